@@ -111,7 +111,7 @@ static int parse_arguments(int argc, char **argv, struct arguments *out) {
         return fflush(stdout) == 0 ? 0 : EXIT_START;
     }
     if (out->options.config == NULL) {
-        (void)command_usage(&command, "--config FILE is missing");
+        (void)command_print_usage_error(&command, "--config FILE is missing");
         return EXIT_USAGE;
     }
     out->options.config = text_full_path(out->options.config);

@@ -9,7 +9,7 @@ enum {
     UNDER_WAY_MS = 1000, /* a statement counts as made so long before this node has learned of it */
 };
 
-static uint64_t taker_bit(const uint64_t *taker, size_t takers, uint64_t member) {
+static uint64_t bit_in_participant_list(const uint64_t *taker, size_t takers, uint64_t member) {
     for (size_t i = 0; i < takers; i++) {
         if (taker[i] == member) {
             return UINT64_C(1) << i;
@@ -18,18 +18,18 @@ static uint64_t taker_bit(const uint64_t *taker, size_t takers, uint64_t member)
     return 0;
 }
 
-static uint64_t bit_of(const struct statement *statement, uint64_t member) {
-    return taker_bit(statement->taker, statement->takers, member);
+static uint64_t participant_bit(const struct statement *statement, uint64_t member) {
+    return bit_in_participant_list(statement->taker, statement->takers, member);
 }
 
 /* Return what a member counts of the stated number. Only takers that hold shares have a part. */
-static int32_t part_of(const struct statement *statement, const struct core *core,
-                       uint64_t member) {
+static int32_t members_part_of_stated_usage(const struct statement *statement,
+                                            const struct core *core, uint64_t member) {
     struct share_holders holders = {.count = 0};
 
     for (uint32_t i = 0; i < core->committed.members; i++) {
         const struct core_member *one = &core->committed.member[i];
-        if (!one->witness && bit_of(statement, one->hash) != 0) {
+        if (!one->witness && participant_bit(statement, one->hash) != 0) {
             holders.hash[holders.count++] = one->hash;
         }
     }
@@ -52,7 +52,7 @@ void statement_draft(const struct core *core, uint64_t now, uint64_t taker[CORE_
 }
 
 /* A member that leaves forgets its part after the hand-over, and its heir may have replaced it. */
-static bool members_change(const struct core *core) {
+static bool share_holders_will_change(const struct core *core) {
     for (int i = 0; core->pending.members != 0 && i < core->peers; i++) {
         if (core->peer[i].holds != core->peer[i].pending_holds) {
             return true;
@@ -61,11 +61,12 @@ static bool members_change(const struct core *core) {
     return false;
 }
 
-static bool is_outdated(const struct core *core, uint64_t epoch, uint64_t term) {
+static bool epoch_or_term_is_outdated(const struct core *core, uint64_t epoch, uint64_t term) {
     return epoch != core->committed.epoch || term != core->persistent.term.number;
 }
 
-static bool has_holder(const struct core *core, const struct statement_message *message) {
+static bool any_participant_holds_shares(const struct core *core,
+                                         const struct statement_message *message) {
     for (size_t i = 0; i < message->takers; i++) {
         const struct core_member *member = core_find_member(&core->committed, message->taker[i]);
         if (member != NULL && !member->witness) {
@@ -75,24 +76,25 @@ static bool has_holder(const struct core *core, const struct statement_message *
     return false;
 }
 
-const char *statement_refusal(const struct statement *statement, const struct core *core,
-                              uint64_t now, const struct statement_message *message) {
-    if (statement_runs(statement)) {
+const char *statement_refusal_reason(const struct statement *statement, const struct core *core,
+                                     uint64_t now, const struct statement_message *message) {
+    if (statement_is_in_progress(statement)) {
         return "another such command is under way";
     }
     if (message->done || message->id == statement->id || message->id == statement->previous_id ||
-        is_outdated(core, message->epoch, message->term) ||
-        taker_bit(message->taker, message->takers, core->self) == 0) {
+        epoch_or_term_is_outdated(core, message->epoch, message->term) ||
+        bit_in_participant_list(message->taker, message->takers, core->self) == 0) {
         return "this host is no member";
     }
-    if (members_change(core)) {
+    if (share_holders_will_change(core)) {
         return "a change of the members is not committed yet";
     }
     if (core->member.leaving || core_has_minority_leader(core, now) ||
         (core->holds && !core_in_session(core, now))) {
         return "this host has no session";
     }
-    return has_holder(core, message) ? NULL : "no member that sends mail is in contact";
+    return any_participant_holds_shares(core, message) ? NULL
+                                                       : "no member that sends mail is in contact";
 }
 
 void statement_begin(struct statement *statement, const struct core *core, uint64_t now,
@@ -108,14 +110,14 @@ void statement_begin(struct statement *statement, const struct core *core, uint6
                                     .began = now,
                                     .count = core_max(before, message->used)};
     memcpy(statement->taker, message->taker, message->takers * sizeof *message->taker);
-    statement->part = part_of(statement, core, core->self);
+    statement->part = members_part_of_stated_usage(statement, core, core->self);
     statement->hidden = statement->count - core_max(before, statement->part);
 }
 
-void statement_stored(struct statement *statement, const struct core *core) {
+void statement_on_count_stored(struct statement *statement, const struct core *core) {
     if (statement->stage == STATEMENT_STORING) {
         statement->stage = STATEMENT_ANNOUNCED;
-        statement->announced |= bit_of(statement, core->self);
+        statement->announced |= participant_bit(statement, core->self);
     }
 }
 
@@ -126,16 +128,16 @@ void statement_receive(struct statement *statement, uint64_t from,
     if (message->id != statement->id) {
         return;
     }
-    statement->announced |= bit_of(statement, from);
+    statement->announced |= participant_bit(statement, from);
     statement->covered = statement->covered || message->covered;
     if (message->done) {
-        statement->done |= bit_of(statement, from);
+        statement->done |= participant_bit(statement, from);
         statement->set_aside = message->set_aside;
     }
 }
 
-bool statement_is_announced(const struct statement *statement, const struct core *core,
-                            uint64_t now) {
+bool statement_needs_resending(const struct statement *statement, const struct core *core,
+                               uint64_t now) {
     if (statement->stage == STATEMENT_DONE) {
         return now <= statement->ended + core->timers.session;
     }
@@ -183,8 +185,10 @@ static void expire_earlier_usage(const struct statement *statement, struct core 
     account_mark_dirty(core, account);
 }
 
-static int32_t set_aside_above_reserves(const struct core *core, const struct account *account) {
-    int64_t sum = account->unaccounted - sum_reserves_of_unknown(core, account->counter, false);
+static int32_t slots_set_aside_above_reserves(const struct core *core,
+                                              const struct account *account) {
+    int64_t sum =
+        account->unaccounted - sum_reserves_of_unknown_members(core, account->counter, false);
 
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
@@ -195,21 +199,23 @@ static int32_t set_aside_above_reserves(const struct core *core, const struct ac
     return core_clamp((int32_t)sum);
 }
 
-static bool is_holding_taker(const struct statement *statement, const struct peer *peer) {
-    return peer->holds && bit_of(statement, peer->hash) != 0;
+static bool is_share_holding_participant(const struct statement *statement,
+                                         const struct peer *peer) {
+    return peer->holds && participant_bit(statement, peer->hash) != 0;
 }
 
 /* Return true if each taker has reported its part. Before that, what one taker ceases to report
  * would be granted to a member that takes no part. */
-static bool account_covers_parts(const struct statement *statement, struct core *core,
-                                 uint64_t now) {
+static bool all_participants_reported_part(const struct statement *statement, struct core *core,
+                                           uint64_t now) {
     const struct account *account = account_find_or_create(core, now, statement->key);
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (is_holding_taker(statement, peer) &&
+        if (is_share_holding_participant(statement, peer) &&
             (peer->lead.state != PEER_LIVE ||
-             account->entry[i].in_use < part_of(statement, core, peer->hash))) {
+             account->entry[i].in_use <
+                 members_part_of_stated_usage(statement, core, peer->hash))) {
             return false;
         }
     }
@@ -218,19 +224,21 @@ static bool account_covers_parts(const struct statement *statement, struct core 
 
 /* Return true if the account is within the limit, or if no taker has more than its part, so that
  * none can send. */
-static bool settle_account(struct statement *statement, struct core *core, uint64_t now) {
+static bool expire_usage_and_check_limit(struct statement *statement, struct core *core,
+                                         uint64_t now) {
     struct account *account = account_find_or_create(core, now, statement->key);
     bool spare = false;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (is_holding_taker(statement, peer) &&
-            account->entry[i].outstanding > part_of(statement, core, peer->hash)) {
+        if (is_share_holding_participant(statement, peer) &&
+            account->entry[i].outstanding >
+                members_part_of_stated_usage(statement, core, peer->hash)) {
             spare = true;
         }
     }
     expire_earlier_usage(statement, core, now, account);
-    statement->set_aside = set_aside_above_reserves(core, account);
+    statement->set_aside = slots_set_aside_above_reserves(core, account);
     return account_free_slots(core, account) >= 0 || !spare;
 }
 
@@ -243,18 +251,18 @@ static void end_statement(struct statement *statement, enum statement_stage stag
 }
 
 int32_t statement_tick(struct statement *statement, struct core *core, uint64_t now) {
-    if (!statement_runs(statement)) {
+    if (!statement_is_in_progress(statement)) {
         return 0;
     }
     if (now > statement->began + (uint64_t)PATIENCE_SESSIONS * core->timers.session ||
-        is_outdated(core, statement->epoch, statement->term) || members_change(core) ||
-        local_counter_find(core, statement->key) == NULL) {
+        epoch_or_term_is_outdated(core, statement->epoch, statement->term) ||
+        share_holders_will_change(core) || local_counter_find(core, statement->key) == NULL) {
         end_statement(statement, STATEMENT_FAILED, now);
         return 0;
     }
     const bool decides = core_is_coordinator(core, now) &&
                          statement_awaited_member(statement) == 0 &&
-                         account_covers_parts(statement, core, now);
+                         all_participants_reported_part(statement, core, now);
     statement->covered = statement->covered || decides;
     if (statement->stage == STATEMENT_ANNOUNCED && statement->covered) {
         statement->stage = STATEMENT_DIVIDED;
@@ -264,10 +272,10 @@ int32_t statement_tick(struct statement *statement, struct core *core, uint64_t 
     if (statement->stage != STATEMENT_DIVIDED) {
         return 0;
     }
-    if (statement->done == 0 && (!decides || !settle_account(statement, core, now))) {
+    if (statement->done == 0 && (!decides || !expire_usage_and_check_limit(statement, core, now))) {
         return 0;
     }
-    statement->done |= bit_of(statement, core->self);
+    statement->done |= participant_bit(statement, core->self);
     end_statement(statement, STATEMENT_DONE, now);
     return statement->count - statement->part;
 }

@@ -32,7 +32,7 @@ enum statement_stage {
     STATEMENT_FAILED,
 };
 
-/** What a taker repeats while statement_is_announced(). */
+/** What a taker repeats while statement_needs_resending(). */
 struct statement_message {
     const char *counter;  /**< the name of the quota's counter, for the driver */
     uint64_t id;          /**< identifies the statement: random, and not 0 */
@@ -70,39 +70,40 @@ void statement_draft(const struct core *core, uint64_t now, uint64_t taker[CORE_
                      struct statement_message *out);
 
 /** Return why this node cannot take part in a statement now; NULL: it can. */
-const char *statement_refusal(const struct statement *statement, const struct core *core,
-                              uint64_t now, const struct statement_message *message);
+const char *statement_refusal_reason(const struct statement *statement, const struct core *core,
+                                     uint64_t now, const struct statement_message *message);
 
 /**
- * Take part in a statement that statement_refusal() allows. First raise the count in the segment to
- * at least message->used, and let all of it count from now.
+ * Take part in a statement that statement_refusal_reason() allows. First raise the count in the
+ * segment to at least message->used, and let all of it count from now.
  * @param before  the count before that
  */
 void statement_begin(struct statement *statement, const struct core *core, uint64_t now,
                      uint32_t key, const struct statement_message *message, int32_t before);
 
 /** Report that the count of statement_begin() survives a boot. */
-void statement_stored(struct statement *statement, const struct core *core);
+void statement_on_count_stored(struct statement *statement, const struct core *core);
 
 /** Pass on the message of another member. One of another statement is ignored. */
 void statement_receive(struct statement *statement, uint64_t from,
                        const struct statement_message *message);
 
 /**
- * Do what is due. Call it several times a second while statement_runs(). Afterwards read the
- * counter for the core, because `hidden` may have changed. The coordinator's driver must also keep
- * the account from then on, with a throttle of CONF_LIMIT_MAX, or the next one sets aside again.
+ * Do what is due. Call it several times a second while statement_is_in_progress(). Afterwards read
+ * the counter for the core, because `hidden` may have changed. The coordinator's driver must also
+ * keep the account from then on, with a throttle of CONF_LIMIT_MAX, or the next one sets aside
+ * again.
  * @return what to subtract from the count in the segment now, before that reading
  */
 int32_t statement_tick(struct statement *statement, struct core *core, uint64_t now);
 
-static inline bool statement_runs(const struct statement *statement) {
+static inline bool statement_is_in_progress(const struct statement *statement) {
     return statement->stage != STATEMENT_NONE && statement->stage < STATEMENT_DONE;
 }
 
 /** Return whether this node must repeat statement_message() now. */
-bool statement_is_announced(const struct statement *statement, const struct core *core,
-                            uint64_t now);
+bool statement_needs_resending(const struct statement *statement, const struct core *core,
+                               uint64_t now);
 /** The message is valid as long as the statement does not change. It has no `counter`. */
 struct statement_message statement_message(const struct statement *statement);
 

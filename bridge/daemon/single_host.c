@@ -20,7 +20,8 @@ int daemon_make_single_host(const char *path, const char *usage) {
         conf_free(conf);
         return EX_CONFIG;
     }
-    int result = control_lock(&control, conf->segment, conf->directory, error, sizeof error);
+    int result =
+        control_take_bridge_lock(&control, conf->segment, conf->directory, error, sizeof error);
     if (result == SLOTSHARE_OK) {
         result = control_convert_to_single_host(control, conf, &usage_known, error, sizeof error);
     }

@@ -10,7 +10,7 @@
 
 /* ---- the service manager ---- */
 
-uint64_t notify_watchdog_ms(void) {
+uint64_t watchdog_keepalive_interval_ms(void) {
     const char *pid = getenv("WATCHDOG_PID");
     const char *usec = getenv("WATCHDOG_USEC");
     if (usec == NULL || (pid != NULL && strtol(pid, NULL, 10) != getpid())) {
@@ -32,7 +32,7 @@ sigset_t termination_signal_set_with(int more) {
 /* SIGRTMIN ends this thread. */
 static void *run_keepalive_thread(void *arg) {
     const sigset_t signals = termination_signal_set_with(SIGRTMIN);
-    const uint64_t alive_ms = notify_watchdog_ms();
+    const uint64_t alive_ms = watchdog_keepalive_interval_ms();
     const struct timespec alive = {.tv_sec = alive_ms > 0 ? (time_t)(alive_ms / 1000) : INT32_MAX,
                                    .tv_nsec = (long)(alive_ms % 1000) * 1000000};
     int signal;
@@ -65,10 +65,10 @@ enum { ABORT_DELAY_S = 2 }; /* abort after this time, even if the last line cann
 static void log_before_abort(const struct watchdog *dog, bool to_syslog) {
     const struct log log = {.fd = dog->fd, .to_syslog = to_syslog, .level = LOG_LEVEL_ERROR};
     const char *step = atomic_load_explicit(&dog->step, memory_order_relaxed);
-    log_event(&log, LOG_LEVEL_ERROR, "main_loop_hangs", "step", step != NULL ? step : "start",
-              "seconds", log_uint((uint64_t)dog->ticks_max * dog->tick_ms / 1000).text, "note",
-              "the main loop has not made a turn in this time: ending by SIGABRT, to be restarted",
-              NULL);
+    log_event(
+        &log, LOG_LEVEL_ERROR, "main_loop_hangs", "step", step != NULL ? step : "start", "seconds",
+        log_format_uint((uint64_t)dog->ticks_max * dog->tick_ms / 1000).text, "note",
+        "the main loop has not made a turn in this time: ending by SIGABRT, to be restarted", NULL);
 }
 
 /* Log to standard error first, because syslog(3) can block. The timer then ends the process. */

@@ -20,7 +20,7 @@ sigset_t termination_signal_set_with(int more);
 
 /** @return how often to send "WATCHDOG=1", in milliseconds: half of the manager's time-out, as
  * sd_watchdog_enabled(3) advises. 0: the manager does not watch this process. */
-uint64_t notify_watchdog_ms(void);
+uint64_t watchdog_keepalive_interval_ms(void);
 
 /**
  * Start a helper thread for a start-up that has to wait. It sends "WATCHDOG=1" to the service

@@ -103,7 +103,7 @@ static bool rate_limit_allows_line(struct log_rate *rate, uint64_t now_ms, uint6
     return ok;
 }
 
-bool log_rate_ok(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms) {
+bool log_rate_limit_allows_event(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms) {
     return rate_limit_allows_line(rate, now_ms, interval_ms, 1);
 }
 
@@ -141,16 +141,16 @@ static void begin_log_line(struct line *line) {
                        level_name[line->level], line->event);
     line->head = line->length;
     append_key_value(line, "left_out",
-                     rate != NULL && rate->before > 0 ? log_uint(rate->before).text : NULL);
+                     rate != NULL && rate->before > 0 ? log_format_uint(rate->before).text : NULL);
 }
 
-struct log_number log_int(int64_t value) {
+struct log_number log_format_int(int64_t value) {
     struct log_number number;
     (void)snprintf(number.text, sizeof number.text, "%" PRId64, value);
     return number;
 }
 
-struct log_number log_uint(uint64_t value) {
+struct log_number log_format_uint(uint64_t value) {
     struct log_number number;
     (void)snprintf(number.text, sizeof number.text, "%" PRIu64, value);
     return number;
@@ -161,7 +161,7 @@ static void write_line(struct line *line) {
     const struct log *log = line->log;
     const uint64_t lost = log->limits != NULL ? log->limits->lost : 0;
     const size_t from = log->to_syslog ? TIME_LENGTH + 1 : 0;
-    append_key_value(line, "lost", lost > 0 ? log_uint(lost).text : NULL);
+    append_key_value(line, "lost", lost > 0 ? log_format_uint(lost).text : NULL);
     line->text[line->length] = '\n';
     struct writer_line out = {.fd = log->to_syslog ? -1 : log->fd,
                               .priority = LOG_DAEMON | priority[line->level],

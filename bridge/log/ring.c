@@ -42,11 +42,11 @@ void event_ring_add(struct event_ring *events, bool often, int64_t time_ms, cons
     (void)pthread_mutex_unlock(&events->lock);
 }
 
-/* A value may be cut within a character; text_json() repairs that. */
+/* A value may be cut within a character; text_to_json_string() repairs that. */
 static json_t *log_event_to_json(const struct event *event) {
     return json_pack("{s:I, s:I, s:s, s:s, s:o}", "number", (json_int_t)event->number, "time_ms",
                      (json_int_t)event->time_ms, "level", event->level, "event", event->event,
-                     "text", text_json(event->text));
+                     "text", text_to_json_string(event->text));
 }
 
 /* @return the oldest event after `after`; NULL: there is none. */

@@ -62,7 +62,7 @@ struct net {
     _Atomic int64_t
         certificates_end; /**< tls_context_certificate_expiry(); other threads read it */
     struct net_watch watch;
-    uint64_t maintained_ms; /**< when net_maintain() was last called */
+    uint64_t maintained_ms; /**< when net_maintain_connections() was last called */
     struct subscriber subscriber[NET_MEMBERS_MAX];
 
     /* The publisher. */
@@ -111,7 +111,7 @@ void publisher_serve(struct net *net, uint64_t now_ms);
  * that. Without TLS every name is allowed. */
 void publisher_allow_member(struct net *net, const char *name);
 /** End the connections whose certificates are revoked now. */
-void publisher_refuse_revoked(struct net *net);
+void publisher_drop_revoked_peers(struct net *net);
 /** Note that a node is no longer a member, so that its open connections do not count as requests to
  * join. */
 void publisher_forget_join_request(struct net *net, const char *name);
@@ -119,7 +119,7 @@ void publisher_forget_join_request(struct net *net, const char *name);
 /** Make no further connection with the present certificates. An open one stays. */
 void subscriber_stop_dialing(struct subscriber *subscriber);
 /** Free the last message that net_receive() returned. */
-void subscriber_drop_message(struct subscriber *subscriber);
+void subscriber_free_last_message(struct subscriber *subscriber);
 /** Close the socket, and free everything and its entry. */
 void subscriber_close(struct subscriber *subscriber);
 
@@ -128,4 +128,4 @@ void subscriber_close(struct subscriber *subscriber);
 enum net_renewal net_load_certificates(struct net *net, const char *const path[TLS_FILES],
                                        char *error, size_t error_size);
 /** Read the certificates again if their files have changed. */
-void net_watch_certificates(struct net *net, uint64_t now_ms);
+void net_reload_changed_certificates(struct net *net, uint64_t now_ms);

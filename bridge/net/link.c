@@ -85,7 +85,7 @@ static int open_socket(struct link *link) {
     return nng_pipe_notify(*socket, NNG_PIPE_EV_REM_POST, on_pipe_event, link);
 }
 
-static void drop_user(struct link *link) {
+static void release_link_reference(struct link *link) {
     (void)pthread_mutex_lock(&link->lock);
     const bool last = --link->users == 0;
     (void)pthread_mutex_unlock(&link->lock);
@@ -112,7 +112,7 @@ int link_open(struct link **out, int event_fd) {
                           .event_fd = event_fd};
     const int rc = open_socket(link);
     if (rc != 0) {
-        drop_user(link);
+        release_link_reference(link);
         return rc;
     }
     *out = link;
@@ -134,7 +134,7 @@ void link_close(struct link *link) {
     link->event_fd = -1;
     set_wanted_dialer(link, NULL);
     (void)pthread_mutex_unlock(&link->lock);
-    drop_user(link);
+    release_link_reference(link);
 }
 
 nng_socket link_socket(const struct link *link) {
@@ -142,13 +142,13 @@ nng_socket link_socket(const struct link *link) {
 }
 
 /* Relaxed: as in on_pipe_event(). */
-uint32_t link_pipe(const struct link *link) {
+uint32_t link_nng_pipe_id(const struct link *link) {
     return link != NULL ? atomic_load_explicit(&link->pipe, memory_order_relaxed) : 0;
 }
 
 /* ---- dialing ---- */
 
-static void close_handle(struct dialer *dialer) {
+static void close_nng_dialer(struct dialer *dialer) {
     if (dialer->handle.id != 0) {
         (void)nng_dialer_close(dialer->handle);
     }
@@ -156,7 +156,7 @@ static void close_handle(struct dialer *dialer) {
 }
 
 /* @return 0; an error of nng's, and there is no handle */
-static int open_handle(struct dialer *dialer) {
+static int create_nng_dialer(struct dialer *dialer) {
     int rc = nng_dialer_create(&dialer->handle, dialer->link->socket, dialer->url);
     if (rc == 0 && dialer->tls != NULL) {
         rc = nng_dialer_set_ptr(dialer->handle, NNG_OPT_TLS_CONFIG, dialer->tls);
@@ -165,13 +165,13 @@ static int open_handle(struct dialer *dialer) {
         rc = nng_dialer_set_bool(dialer->handle, NNG_OPT_TCP_KEEPALIVE, true);
     }
     if (rc != 0) {
-        close_handle(dialer);
+        close_nng_dialer(dialer);
     }
     return rc;
 }
 
 static void free_dialer(struct dialer *dialer) {
-    close_handle(dialer);
+    close_nng_dialer(dialer);
     if (dialer->tls != NULL) {
         nng_tls_config_free(dialer->tls);
     }
@@ -180,7 +180,7 @@ static void free_dialer(struct dialer *dialer) {
 
 /* Wait until the connection of an earlier dialer has ended. @return false: this one is not wanted
  * any more */
-static bool begin_attempt(const struct dialer *dialer) {
+static bool wait_for_turn_to_dial(const struct dialer *dialer) {
     struct link *link = dialer->link;
     (void)pthread_mutex_lock(&link->lock);
     while (link->wanted == dialer && link->accepted != 0) {
@@ -194,19 +194,19 @@ static bool begin_attempt(const struct dialer *dialer) {
     return wanted;
 }
 
-static bool holds_connection(const struct dialer *dialer) {
+static bool dialer_owns_open_connection(const struct dialer *dialer) {
     const struct link *link = dialer->link;
     return link->event_fd >= 0 && link->accepted != 0 && link->accepted_from == dialer->handle.id;
 }
 
 /* Wait until the connection of this attempt has ended, if it has made one, and then pause. nng
  * 1.5.2 can connect again meanwhile, because half of its random times are negative. */
-static void end_attempt(const struct dialer *dialer, nng_duration pause_ms) {
+static void await_disconnect_and_pause(const struct dialer *dialer, nng_duration pause_ms) {
     struct link *link = dialer->link;
     const struct timespec pause = {pause_ms / 1000, pause_ms % 1000 * 1000000L};
     (void)pthread_mutex_lock(&link->lock);
     do {
-        while (holds_connection(dialer)) {
+        while (dialer_owns_open_connection(dialer)) {
             (void)pthread_cond_wait(&link->changed, &link->lock);
         }
         if (link->wanted == dialer) {
@@ -214,7 +214,7 @@ static void end_attempt(const struct dialer *dialer, nng_duration pause_ms) {
             (void)nanosleep(&pause, NULL);
             (void)pthread_mutex_lock(&link->lock);
         }
-    } while (holds_connection(dialer));
+    } while (dialer_owns_open_connection(dialer));
     if (link->wanted == dialer) {
         link->attempt = 0;
     }
@@ -225,17 +225,17 @@ static void *run_dialer_thread(void *arg) {
     struct dialer *dialer = arg;
     struct link *link = dialer->link;
     nng_duration pause_ms = NET_RECONNECT_MIN_MS;
-    while (begin_attempt(dialer)) {
+    while (wait_for_turn_to_dial(dialer)) {
         if (dialer->handle.id != 0 && nng_dialer_start(dialer->handle, 0) == 0) {
             pause_ms = NET_RECONNECT_MIN_MS;
         }
-        end_attempt(dialer, pause_ms);
+        await_disconnect_and_pause(dialer, pause_ms);
         pause_ms = 2 * pause_ms < NET_RECONNECT_MAX_MS ? 2 * pause_ms : NET_RECONNECT_MAX_MS;
-        close_handle(dialer);
-        (void)open_handle(dialer); /* if memory is short, again after the next pause */
+        close_nng_dialer(dialer);
+        (void)create_nng_dialer(dialer); /* if memory is short, again after the next pause */
     }
     free_dialer(dialer);
-    drop_user(link);
+    release_link_reference(link);
     return NULL;
 }
 
@@ -268,7 +268,7 @@ int link_dial(struct link *link, const char *url, nng_tls_config *tls) {
     }
     *dialer = (struct dialer){.link = link, .tls = tls};
     (void)snprintf(dialer->url, sizeof dialer->url, "%s", url);
-    int rc = open_handle(dialer);
+    int rc = create_nng_dialer(dialer);
     if (rc == 0) {
         rc = start_dialer_thread(dialer);
     }

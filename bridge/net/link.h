@@ -39,4 +39,4 @@ void link_stop_dialing(struct link *link);
 /** @return the socket, to receive from it. */
 nng_socket link_socket(const struct link *link);
 /** @return the id of nng's pipe for the open connection; 0: there is none, or `link` is NULL. */
-uint32_t link_pipe(const struct link *link);
+uint32_t link_nng_pipe_id(const struct link *link);

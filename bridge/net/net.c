@@ -51,7 +51,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
     } else {
         tls_context_close(net->tls); /* open connections use it until they end */
         net->tls = side;
-        publisher_refuse_revoked(net);
+        publisher_drop_revoked_peers(net);
     }
     for (uint32_t i = 0; !same && i < NET_MEMBERS_MAX; i++) {
         if (net->subscriber[i].used && value_url_uses_tls(net->subscriber[i].member.url)) {
@@ -111,7 +111,7 @@ enum net_renewal net_reload_certificates(struct net *net, const struct conf *con
 }
 
 /* Replacing the three files is not atomic, so wait until two checks find the same state. */
-void net_watch_certificates(struct net *net, uint64_t now_ms) {
+void net_reload_changed_certificates(struct net *net, uint64_t now_ms) {
     struct net_watch *watch = &net->watch;
     char error[1024];
     if (!net_has_tls(net) || now_ms < watch->next_ms) {
@@ -204,21 +204,22 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
 int net_open(struct net **out, const struct conf *conf, const struct log *log, char *error,
              size_t error_size) {
     *out = NULL;
-    if (net_check_threads(error, error_size) != 0) {
+    if (net_check_threads_can_start(error, error_size) != 0) {
         return -1;
     }
     struct net *net = calloc(1, sizeof *net);
     if (net == NULL) {
-        return text_error(error, error_size, "out of memory");
+        return text_format_error(error, error_size, "out of memory");
     }
     net->conf = conf;
     net->log = log;
     net->event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     net->book.log = log;
     net->listener = net->epoll = -1;
-    const int rc = net->event_fd >= 0 ? open_publisher(net, error, error_size)
-                                      : text_error(error, error_size, "cannot make an eventfd: %s",
-                                                   strerror(errno));
+    const int rc =
+        net->event_fd >= 0
+            ? open_publisher(net, error, error_size)
+            : text_format_error(error, error_size, "cannot make an eventfd: %s", strerror(errno));
     if (rc == 0) {
         *out = net;
     } else {
@@ -255,7 +256,7 @@ bool net_receive(struct net *net, uint32_t i, uint64_t now_ms, struct net_messag
         return false;
     }
     struct subscriber *subscriber = &net->subscriber[i];
-    subscriber_drop_message(subscriber);
+    subscriber_free_last_message(subscriber);
     if (nng_recvmsg(link_socket(subscriber->link), &subscriber->message, NNG_FLAG_NONBLOCK) != 0) {
         return false;
     }
@@ -265,20 +266,20 @@ bool net_receive(struct net *net, uint32_t i, uint64_t now_ms, struct net_messag
     return true;
 }
 
-bool net_connected(const struct net *net, uint32_t i) {
+bool net_member_is_connected(const struct net *net, uint32_t i) {
     return i < NET_MEMBERS_MAX && net->subscriber[i].used &&
-           link_pipe(net->subscriber[i].link) != 0;
+           link_nng_pipe_id(net->subscriber[i].link) != 0;
 }
 
 int64_t net_certificates_expiry(const struct net *net) {
     return net != NULL ? net->certificates_end : 0;
 }
 
-uint16_t net_port(const struct net *net) {
+uint16_t net_listen_port(const struct net *net) {
     return net->port;
 }
 
-const char *net_address(const struct net *net) {
+const char *net_listen_address(const struct net *net) {
     return net->address;
 }
 

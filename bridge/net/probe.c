@@ -146,7 +146,7 @@ static struct addrinfo *resolve_member_address(const struct net_probe *probe, in
     struct addrinfo *list = NULL;
     char host[CONF_URL_MAX + 1];
     const char *port;
-    address_split(probe->member.url, host, sizeof host, &port);
+    address_split_host_and_port(probe->member.url, host, sizeof host, &port);
     return getaddrinfo(host, port, &hints, &list) == 0 ? list : NULL;
 }
 
@@ -234,13 +234,13 @@ struct net_probe *net_probe_start(const struct conf_member *member,
     return probe;
 }
 
-struct net_probe *net_probe_find(const char *url) {
+struct net_probe *net_probe_start_dns_lookup(const char *url) {
     struct conf_member nobody = {0};
     (void)snprintf(nobody.url, sizeof nobody.url, "%s", url);
     return net_probe_start(&nobody, NULL);
 }
 
-const struct net_probe_result *net_probe_read(const struct net_probe *probe) {
+const struct net_probe_result *net_probe_get_result(const struct net_probe *probe) {
     return probe != NULL && atomic_load(&probe->state) == FINISHED ? &probe->result : NULL;
 }
 

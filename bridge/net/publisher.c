@@ -59,7 +59,7 @@ int net_publish(struct net *net, const uint8_t *bytes, size_t size) {
             connection_send(c);
         }
     }
-    message_drop(message);
+    message_unref(message);
     return 0;
 }
 
@@ -328,7 +328,7 @@ static int listen_on_url(struct net *net, const char *url, char *error, size_t e
                                    .ai_flags = AI_PASSIVE | AI_NUMERICSERV};
     struct addrinfo *to = NULL;
     int failure = NET_LATER;
-    address_split(url, host, sizeof host, &port);
+    address_split_host_and_port(url, host, sizeof host, &port);
     const char *why = "the host is unknown, or not an address of this machine; check the URL, or "
                       "set listen = URL in [node]. If this host has moved, or is a clone, which "
                       "can EXCEED limits, run 'slotshare join' here with a new token";
@@ -361,7 +361,7 @@ int publisher_open(struct net *net, const char *url, char *error, size_t error_s
     if (result != 0 || (net->greeting != NULL && watch_fd(net, net->event_fd, EPOLLIN, NULL))) {
         return result;
     }
-    return text_error(error, error_size, "cannot listen on %s: %s", url, strerror(errno));
+    return text_format_error(error, error_size, "cannot listen on %s: %s", url, strerror(errno));
 }
 
 void publisher_close(struct net *net) {
@@ -372,7 +372,7 @@ void publisher_close(struct net *net) {
     tls_context_close(net->tls);
     close(net->listener);
     close(net->epoll);
-    message_drop(net->greeting);
+    message_unref(net->greeting);
 }
 
 /* ---- another address ---- */
@@ -400,7 +400,7 @@ static bool rebind_listener(struct net *net, const struct addrinfo *list) {
         if ((!is_loopback(address) || is_loopback(net->address)) &&
             listen_on_address(net, to) == 0) {
             log_event(net->log, LOG_LEVEL_NOTICE, "address_changed", "address", net->address,
-                      "port", log_uint(net->port).text, NULL);
+                      "port", log_format_uint(net->port).text, NULL);
             return true;
         }
     }
@@ -409,11 +409,12 @@ static bool rebind_listener(struct net *net, const struct addrinfo *list) {
 
 void publisher_rebind_if_moved(struct net *net, uint64_t now) {
     struct net_own *own = &net->own;
-    const struct net_probe_result *found = net_probe_read(own->probe);
+    const struct net_probe_result *found = net_probe_get_result(own->probe);
     if (found != NULL) {
         if (rebind_listener(net, found->addresses)) {
             own->changed = false;
-        } else if (found->addresses != NULL && log_rate_ok(&own->rate, now, COMPLAIN_MS)) {
+        } else if (found->addresses != NULL &&
+                   log_rate_limit_allows_event(&own->rate, now, COMPLAIN_MS)) {
             log_event(net->log, LOG_LEVEL_WARNING, "address_not_changed", "url", own->url,
                       "address", net->address, "reason",
                       "the URL has no address of this host now, or its port is in use", NULL);
@@ -424,7 +425,7 @@ void publisher_rebind_if_moved(struct net *net, uint64_t now) {
     if (own->probe == NULL && now >= own->next_ms) {
         own->next_ms = now + FOLLOW_MS;
         own->probe = own->changed || address_kind(own->url) == ADDRESS_NAME
-                         ? net_probe_find(own->url)
+                         ? net_probe_start_dns_lookup(own->url)
                          : NULL;
     }
 }
@@ -504,10 +505,10 @@ bool net_get_node_wanting_to_join(const struct net *net, size_t i, char *name) {
     return name[0] != '\0';
 }
 
-void publisher_refuse_revoked(struct net *net) {
+void publisher_drop_revoked_peers(struct net *net) {
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];
-        if (c->has_session && !c->ended && tls_is_revoked(net->tls, &c->session)) {
+        if (c->has_session && !c->ended && tls_peer_certificate_is_revoked(net->tls, &c->session)) {
             connection_refuse(c, REFUSAL_REVOKED);
         }
     }

@@ -36,7 +36,7 @@ struct message *message_new(const uint8_t *head, const void *body, size_t size) 
     return message;
 }
 
-void message_drop(struct message *message) {
+void message_unref(struct message *message) {
     if (message != NULL && --message->users == 0) {
         free(message);
     }
@@ -78,7 +78,7 @@ void connection_close(struct connection *c) {
     tls_context_close(c->tls);
     close(c->socket.fd);
     for (; c->queued > 0; c->queued--) {
-        message_drop(c->queue[c->first++ % CONNECTION_QUEUE]);
+        message_unref(c->queue[c->first++ % CONNECTION_QUEUE]);
     }
     free(c);
 }
@@ -164,7 +164,7 @@ bool connection_read_greeting(struct connection *c) {
 void connection_enqueue_message(struct connection *c, struct message *message) {
     if (c->queued == CONNECTION_QUEUE) {
         const unsigned second = (c->first + 1) % CONNECTION_QUEUE;
-        message_drop(c->queue[second]);
+        message_unref(c->queue[second]);
         c->queue[second] = c->queue[c->first];
         c->first = second;
         c->queued--;
@@ -182,7 +182,7 @@ static int send_first_queued_message(struct connection *c) {
     const int done = c->tls != NULL ? mbedtls_ssl_write(&c->session, bytes, size)
                                     : mbedtls_net_send(&c->socket, bytes, size);
     if (done == (int)size) {
-        message_drop(message);
+        message_unref(message);
         c->first = (c->first + 1) % CONNECTION_QUEUE;
         c->queued--;
         c->first_sent = 0;

@@ -33,7 +33,7 @@ struct message {
  * of memory */
 struct message *message_new(const uint8_t *head, const void *body, size_t size);
 /** Drop a reference, and free the message with the last one. NULL is ignored. */
-void message_drop(struct message *message);
+void message_unref(struct message *message);
 
 /** What a subscriber of nng's sends first, and what a publisher answers. */
 extern const uint8_t connection_subscriber[CONNECTION_HEADER];

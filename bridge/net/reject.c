@@ -66,10 +66,10 @@ void refusal_count_and_log(struct refusal_stats *book, enum refusal why, const c
                            const char *name, uint64_t now_ms) {
     struct log_rate *rate = &find_rate_limit_entry(book, why, address)->rate;
     book->count[why]++;
-    if (log_rate_ok(rate, now_ms, REFUSAL_EVERY_MS)) {
+    if (log_rate_limit_allows_event(rate, now_ms, REFUSAL_EVERY_MS)) {
         log_event(book->log, LOG_LEVEL_WARNING, "connection_refused", "from", address, "code",
                   text[why].code, "certificate", *name != '\0' ? name : NULL, "reason",
                   text[why].reason, "suppressed",
-                  rate->before > 0 ? log_uint(rate->before).text : NULL, NULL);
+                  rate->before > 0 ? log_format_uint(rate->before).text : NULL, NULL);
     }
 }

@@ -23,8 +23,8 @@ enum {
     PROBE_FIRST_MS = 2000, /* time without a connection before the first probe */
     PROBE_EVERY_MS = 15000,
     LOST_MAX = 3,    /* failures of nng in a row after which only a new process helps */
-    PAUSE_MS = 1000, /* a longer time between calls of net_maintain() means that this process was
-                        stopped */
+    PAUSE_MS = 1000, /* a longer time between calls of net_maintain_connections() means that this
+                        process was stopped */
     SAME_REASON_MS = 300000, /* minimum interval of log lines with the same reason */
 };
 
@@ -57,8 +57,8 @@ static int dial_member(struct net *net, struct subscriber *subscriber, char *err
         subscriber->outdated = false;
         return 0;
     }
-    return text_error(error, error_size, "cannot connect to member %s at %s: %s", member->name,
-                      member->url, nng_strerror(rc));
+    return text_format_error(error, error_size, "cannot connect to member %s at %s: %s",
+                             member->name, member->url, nng_strerror(rc));
 }
 
 static int open_subscriber(struct net *net, struct subscriber *subscriber,
@@ -71,11 +71,11 @@ static int open_subscriber(struct net *net, struct subscriber *subscriber,
         rc = nng_socket_get_int(link_socket(subscriber->link), NNG_OPT_RECVFD, &subscriber->fd);
     }
     return rc == 0 ? dial_member(net, subscriber, error, error_size)
-                   : text_error(error, error_size, "cannot connect to member %s: %s", member->name,
-                                nng_strerror(rc));
+                   : text_format_error(error, error_size, "cannot connect to member %s: %s",
+                                       member->name, nng_strerror(rc));
 }
 
-void subscriber_drop_message(struct subscriber *subscriber) {
+void subscriber_free_last_message(struct subscriber *subscriber) {
     if (subscriber->message != NULL) {
         nng_msg_free(subscriber->message);
     }
@@ -84,7 +84,7 @@ void subscriber_drop_message(struct subscriber *subscriber) {
 
 void subscriber_close(struct subscriber *subscriber) {
     net_probe_free(subscriber->probe);
-    subscriber_drop_message(subscriber);
+    subscriber_free_last_message(subscriber);
     link_close(subscriber->link);
     *subscriber = (struct subscriber){0};
 }
@@ -120,10 +120,11 @@ int net_add_member(struct net *net, const struct conf_member *member, uint32_t *
         i++;
     }
     if (i == NET_MEMBERS_MAX) {
-        return text_error(error, error_size,
-                          "cannot connect to member %s: too many members were added and removed; "
-                          "restart the bridge",
-                          member->name);
+        return text_format_error(
+            error, error_size,
+            "cannot connect to member %s: too many members were added and removed; "
+            "restart the bridge",
+            member->name);
     }
     if (value_url_uses_tls(member->url) && !net_has_tls(net) &&
         net_load_certificates(net, path, error, error_size) == NET_RENEWAL_BAD) {
@@ -143,13 +144,13 @@ void net_remove_member(struct net *net, uint32_t index) {
         return;
     }
     subscriber->used = false;
-    subscriber->leaving = true; /* until the next net_maintain() finds no connection */
+    subscriber->leaving = true; /* until the next net_maintain_connections() finds no connection */
     publisher_forget_join_request(net, subscriber->member.name);
     subscriber_stop_dialing(subscriber);
     net_probe_free(subscriber->probe);
     subscriber->probe = NULL;
-    subscriber_drop_message(subscriber);
-    (void)eventfd_write(net->event_fd, 1); /* makes the main loop call net_maintain() */
+    subscriber_free_last_message(subscriber);
+    (void)eventfd_write(net->event_fd, 1); /* makes the main loop call net_maintain_connections() */
 }
 
 /* ---- maintaining connections ---- */
@@ -260,7 +261,7 @@ static void apply_reachability_probe(struct net *net, struct subscriber *subscri
 
 /* Probe a disconnected member regularly, to find the reason. */
 static void probe_member(struct net *net, struct subscriber *subscriber, uint64_t now) {
-    const struct net_probe_result *result = net_probe_read(subscriber->probe);
+    const struct net_probe_result *result = net_probe_get_result(subscriber->probe);
     if (subscriber->next_probe_ms == 0) {
         subscriber->next_probe_ms = now + PROBE_FIRST_MS;
     }
@@ -273,14 +274,14 @@ static void probe_member(struct net *net, struct subscriber *subscriber, uint64_
     }
 }
 
-void net_maintain(struct net *net, uint64_t now_ms) {
+void net_maintain_connections(struct net *net, uint64_t now_ms) {
     eventfd_t ignored;
     (void)eventfd_read(net->event_fd, &ignored);
     publisher_serve(net, now_ms);
     reset_timeouts_after_pause(net, now_ms);
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         struct subscriber *subscriber = &net->subscriber[i];
-        const uint32_t pipe = link_pipe(subscriber->link);
+        const uint32_t pipe = link_nng_pipe_id(subscriber->link);
         if (subscriber->leaving) {
             discard_removed_member_messages(net, i, pipe, now_ms);
         }
@@ -302,11 +303,11 @@ void net_maintain(struct net *net, uint64_t now_ms) {
             probe_member(net, subscriber, now_ms);
         }
     }
-    net_watch_certificates(net, now_ms);
+    net_reload_changed_certificates(net, now_ms);
     publisher_rebind_if_moved(net, now_ms);
 }
 
-bool net_is_stuck(const struct net *net) {
+bool net_needs_process_restart(const struct net *net) {
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         if (net->subscriber[i].lost >= LOST_MAX) {
             return true;

@@ -49,7 +49,7 @@ static int try_starting_threads(size_t count) {
     return why;
 }
 
-int net_check_threads(char *error, size_t error_size) {
+int net_check_threads_can_start(char *error, size_t error_size) {
     const long online = sysconf(_SC_NPROCESSORS_ONLN);
     const size_t processors = online > 0 ? (size_t)online : 1;
     const size_t tasks = 2 * processors < TASKS_MAX ? 2 * processors : TASKS_MAX;
@@ -59,7 +59,7 @@ int net_check_threads(char *error, size_t error_size) {
     (void)mallopt(M_ARENA_MAX, 1);
     const int why = try_starting_threads(threads);
     if (why != 0) {
-        return text_error(
+        return text_format_error(
             error, error_size,
             "too little memory for %zu threads, or not so many allowed (%s). Raise the "
             "limits of this process ('ulimit -v', 'ulimit -u'), or those of its unit or "

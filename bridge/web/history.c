@@ -276,7 +276,7 @@ static void write_series(FILE *out, const struct series *series) {
     }
 }
 
-char *history_text(struct history *history) {
+char *history_serialize(struct history *history) {
     char *text = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&text, &size);
@@ -335,7 +335,7 @@ void history_store(struct history *history) {
         return;
     }
     (void)pthread_mutex_lock(&history->storing);
-    char *text = history_text(history);
+    char *text = history_serialize(history);
     if (text != NULL) {
         history->storage.store(history->storage.arg, text);
     }
@@ -477,7 +477,7 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
     qsort(sum, count, sizeof *sum, compare_by_refusals);
     for (size_t i = 0; i < count; i++) {
         json_t *item = hour_json(&sum[i].hour);
-        (void)json_object_set_new(item, "name", text_json(sum[i].series->name));
+        (void)json_object_set_new(item, "name", text_to_json_string(sum[i].series->name));
         (void)json_object_set_new(item, "limit", json_integer(sum[i].series->limit));
         if (one) {
             (void)json_object_set(item, "hours", by_hour);
@@ -491,7 +491,7 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
     return json_pack("{s:I, s:o}", "since", (json_int_t)since, "counters", list);
 }
 
-static json_t *recent_json(const struct history *history, const struct series *series) {
+static json_t *recent_samples_json(const struct history *history, const struct series *series) {
     json_t *list[] = {json_array(), json_array(), json_array()};
     const uint32_t last = history->readings;
     for (uint32_t i = last > RECENT ? last - RECENT + 1 : 1; i <= last; i++) {
@@ -513,7 +513,7 @@ static void add_recent_samples_json(const struct history *history, const char *c
     const struct series *series = find_series(history, counter);
     if (series != NULL) {
         text_escape(name, sizeof name, series->name); /* a key must be UTF-8 */
-        (void)json_object_set_new(counters, name, recent_json(history, series));
+        (void)json_object_set_new(counters, name, recent_samples_json(history, series));
     }
 }
 

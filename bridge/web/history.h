@@ -72,8 +72,8 @@ json_t *history_recent_json(struct history *history, const struct snapshot *snap
 struct history *history_create(void);
 
 /** Write the hours of all limits. @return free() it; NULL: out of memory */
-char *history_text(struct history *history);
-/** Load a text from history_text() into a new history. */
+char *history_serialize(struct history *history);
+/** Load a text from history_serialize() into a new history. */
 void history_restore(struct history *history, const char *text);
 
 /** Begin a sample. Then call history_add() for each counter. */

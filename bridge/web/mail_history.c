@@ -8,7 +8,7 @@ enum { LIMITS_DRAWN = 3 };
 enum figure { QUEUED, SENT };
 
 /* Senders are drawn together, as the row MAIL_ROW_OF_SENDERS. */
-static bool is_reported(const json_t *row) {
+static bool row_is_kept_in_history(const json_t *row) {
     return json_is_integer(json_object_get(row, "queued")) &&
            !counter_is_of_sender(field_text(row, "name"));
 }
@@ -19,7 +19,7 @@ void mail_history_add(struct mail_history *history, const json_t *table, int64_t
     size_t i;
     json_t *row;
     json_array_foreach(json_object_get(table, "limits"), i, row) {
-        if (is_reported(row)) {
+        if (row_is_kept_in_history(row)) {
             (void)json_object_set_new(point, field_text(row, "name"),
                                       json_pack("[II]", (json_int_t)field_number(row, "queued"),
                                                 (json_int_t)field_number(row, "sent_per_minute")));
@@ -54,7 +54,7 @@ json_t *mail_history_json(const struct mail_history *history, const json_t *tabl
     json_t *row;
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         const char *name = field_text(row, "name");
-        if (i < LIMITS_DRAWN && is_reported(row)) {
+        if (i < LIMITS_DRAWN && row_is_kept_in_history(row)) {
             (void)json_array_append_new(limits, json_pack("{s:s, s:o, s:o}", "name", name, "queued",
                                                           series_json(history, name, QUEUED),
                                                           "sent_per_minute",

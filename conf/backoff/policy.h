@@ -82,23 +82,24 @@ static inline struct conf_back_off back_off_default(void) {
     return (struct conf_back_off){BACK_OFF_LEARNS_PERCENT, BACK_OFF_LEARNS_S};
 }
 
-static inline bool back_off_learns(struct conf_back_off by) {
+static inline bool back_off_is_adaptive(struct conf_back_off by) {
     return by.percent == BACK_OFF_LEARNS_PERCENT && by.seconds == BACK_OFF_LEARNS_S;
 }
 
 /** Return the setting for a reply that tells no number of connections. */
 static inline struct conf_back_off back_off_as_penalty(struct conf_back_off by) {
-    return back_off_learns(by) ? (struct conf_back_off){50, 3600} : by;
+    return back_off_is_adaptive(by) ? (struct conf_back_off){50, 3600} : by;
 }
 
 /** Return whether the limit is provisional, because the sum of all hosts is not known yet. */
 static inline bool back_off_is_measuring(const struct conf_override *throttle) {
-    return back_off_learns(throttle->lowered.by) && throttle->lowered.good == 0;
+    return back_off_is_adaptive(throttle->lowered.by) && throttle->lowered.good == 0;
 }
 
 /** Return whether the limit is a first precaution, below the connections that were not refused. */
 static inline bool back_off_is_cautious(const struct conf_override *throttle) {
-    return back_off_learns(throttle->lowered.by) && throttle->limit < throttle->lowered.bad - 1;
+    return back_off_is_adaptive(throttle->lowered.by) &&
+           throttle->limit < throttle->lowered.bad - 1;
 }
 
 /** Return whether the limit is above the highest one that is known to be accepted. */
@@ -108,8 +109,8 @@ static inline bool back_off_is_probing(const struct conf_override *throttle) {
 
 /** Return whether a throttle that learns is at a step that is not worth a line in a log. */
 static inline bool back_off_is_provisional(const struct conf_override *throttle) {
-    return back_off_learns(throttle->lowered.by) && throttle->lowered.good != throttle->limit &&
-           !back_off_is_cautious(throttle);
+    return back_off_is_adaptive(throttle->lowered.by) &&
+           throttle->lowered.good != throttle->limit && !back_off_is_cautious(throttle);
 }
 
 /** Return how long the current step of a throttle lasts, unless a reply or its use ends it. */
@@ -131,12 +132,12 @@ struct back_off_refusal {
 
 /** Lower a throttle, or the configured limit that it starts from. `until` does not change.
  * @return false: the refusal tells nothing new */
-bool back_off_lower(struct conf_override *throttle, const struct back_off_refusal *refusal);
+bool back_off_lower_limit(struct conf_override *throttle, const struct back_off_refusal *refusal);
 
 /** Let a throttle that learns see how many connections are open on all hosts. That can end its
  * measurement, begin a probe, or make it `over`. `until` does not change.
  * @return whether it has changed */
-bool back_off_observe_use(struct conf_override *throttle, uint32_t open, uint64_t now);
+bool back_off_note_open_connections(struct conf_override *throttle, uint32_t open, uint64_t now);
 
 /** When the time of a step is up, raise the throttle to the next step, which begins at that time.
  * @return false: there is none, so the throttle ends; it is unchanged. */

@@ -16,8 +16,8 @@ struct default_addresses {
 };
 
 /* Write the source of the route to an address, as `ip route get` shows it, if there is one. */
-static inline void ask_route_source(int fd, int family, const char *to,
-                                    char out[INET6_ADDRSTRLEN]) {
+static inline void query_route_source_address(int fd, int family, const char *to,
+                                              char out[INET6_ADDRSTRLEN]) {
     const unsigned bytes = family == AF_INET ? sizeof(struct in_addr) : sizeof(struct in6_addr);
     struct {
         struct nlmsghdr header;
@@ -53,12 +53,12 @@ static inline void ask_route_source(int fd, int family, const char *to,
 }
 
 /** Ask the kernel's routing table. Nothing is sent over the network. */
-static inline struct default_addresses find_default_addresses(void) {
+static inline struct default_addresses find_default_source_addresses(void) {
     struct default_addresses found = {"", ""};
     const int fd = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC, NETLINK_ROUTE);
     if (fd >= 0) { /* Addresses for documentation have no route but the default one. */
-        ask_route_source(fd, AF_INET, "203.0.113.255", found.ipv4);
-        ask_route_source(fd, AF_INET6, "2001:db8:ffff::1", found.ipv6);
+        query_route_source_address(fd, AF_INET, "203.0.113.255", found.ipv4);
+        query_route_source_address(fd, AF_INET6, "2001:db8:ffff::1", found.ipv6);
         close(fd);
     }
     return found;

@@ -27,12 +27,12 @@ bool conf_has_other_sending_member(const struct conf *conf, const char *name) {
     bool others = false;
     for (uint32_t i = 0; i < conf->members; i++) {
         const struct conf_member *member = &conf->member[i];
-        others = others || (conf_holds_shares(member) && strcmp(member->name, name) != 0);
+        others = others || (conf_member_holds_shares(member) && strcmp(member->name, name) != 0);
     }
     return others;
 }
 
-static bool has_moved(const struct conf_changes *changes, const char *name) {
+static bool member_url_has_changed(const struct conf_changes *changes, const char *name) {
     for (uint32_t i = 0; i < changes->nodes; i++) {
         if (strcmp(changes->node[i].name, name) == 0) {
             return changes->node[i].moved;
@@ -47,7 +47,7 @@ void conf_copy_node_settings(struct conf *to, const struct conf *from) {
            offsetof(struct conf, clustered) - first);
     for (uint32_t i = 0; i < to->members; i++) {
         const struct conf_member *member = conf_member_find(from, to->member[i].name);
-        if (member != NULL && !has_moved(&to->changes, member->name)) {
+        if (member != NULL && !member_url_has_changed(&to->changes, member->name)) {
             memcpy(to->member[i].url, member->url, sizeof to->member[i].url);
         }
     }

@@ -2,7 +2,7 @@
 #pragma once
 /**
  * Table-driven parsing of options. options.c has the table for configuration files, and serialize.c
- * the table for the text of runtime changes (conf_changes_text()).
+ * the table for the text of runtime changes (conf_changes_serialize()).
  */
 #include "conf/base/parser.h"
 
@@ -51,5 +51,5 @@ void option_set_keyword(struct parse *parse);
 /** Read the next name of a list. @return false: there is none */
 bool option_next_list_item(const char **at, char *out, size_t size);
 
-/** Return the options of the sections that conf_changes_text() writes. */
+/** Return the options of the sections that conf_changes_serialize() writes. */
 const struct option *changes_option_table(size_t *count);

@@ -16,7 +16,7 @@ static int smaller(int one, int other) {
     return one < other ? one : other;
 }
 
-size_t typo_count(const char *one, const char *other) {
+size_t typo_edit_distance(const char *one, const char *other) {
     const size_t rows = strlen(one);
     const size_t columns = strlen(other);
     int count[WORD_MAX + 1][WORD_MAX + 1]; /* between the first i and the first j letters */

@@ -14,7 +14,7 @@ static bool config_still_has_limit(const struct conf_limit *limit) {
     return limit->line != 0 && (limit->overridden ? limit->base : limit->limit) >= 0;
 }
 
-bool conf_loses_limits(const struct conf *now, const struct conf *next) {
+bool conf_would_lose_all_limits(const struct conf *now, const struct conf *next) {
     bool any = false;
     for (size_t i = 0; i < next->limits; i++) {
         if (config_still_has_limit(&next->limit[i])) {
@@ -37,7 +37,7 @@ bool conf_is_empty(const struct conf *conf, const char *path) {
            S_ISREG(status.st_mode) && status.st_size == 0;
 }
 
-bool conf_loses_cluster(const struct conf *conf) {
+bool conf_lost_cluster_section(const struct conf *conf) {
     char enrollment[PATH_MAX];
     char committed[2 * PATH_MAX];
     const char *slash = strrchr(conf->file, '/');

@@ -9,7 +9,7 @@
 
 #include "conf/conf.h"
 
-/** The error message for a file for which conf_loses_limits() is true. */
+/** The error message for a file for which conf_would_lose_all_limits() is true. */
 #define CONF_LOSES_LIMITS                                                                          \
     "sets no limits, but limits are in force, so it may be cut off: nothing is loaded. If you "    \
     "want no limits, use 'slotshare reload --no-limits'"
@@ -18,13 +18,13 @@
  * Return whether `next` sets no limit, although `now` has some. A limit that `next` sets to -1 is
  * removed on purpose, so then the file counts as complete. Overrides do not matter.
  */
-bool conf_loses_limits(const struct conf *now, const struct conf *next);
+bool conf_would_lose_all_limits(const struct conf *now, const struct conf *next);
 
 /** Return whether the file is empty, which may mean that it is just being saved.
  * @param conf loaded from this file. It can still have limits, from its drop-in directory */
 bool conf_is_empty(const struct conf *conf, const char *path);
 
-/** The error message for a file for which conf_loses_cluster() is true. */
+/** The error message for a file for which conf_lost_cluster_section() is true. */
 #define CONF_LOSES_CLUSTER                                                                         \
     "has no [cluster], but this host is a member, and must not use the whole limits. 'slotshare "  \
     "init' restores that section. To leave the cluster, run 'slotshare leave'"
@@ -34,4 +34,4 @@ bool conf_is_empty(const struct conf *conf, const char *path);
  * add that section, so the operator's own copy lacks it. After a boot, the host would be a single
  * one. Only root and the bridge can see the state that shows this.
  */
-bool conf_loses_cluster(const struct conf *conf);
+bool conf_lost_cluster_section(const struct conf *conf);

@@ -8,7 +8,7 @@
 
 /** Split a URL that conf_load() has accepted. Leave out brackets around an IPv6 address.
  * @param port  part of url; a service name or a number */
-void address_split(const char *url, char *host, size_t size, const char **port);
+void address_split_host_and_port(const char *url, char *host, size_t size, const char **port);
 
 enum address_kind {
     ADDRESS_NAME,     /**< no address, but a name besides "localhost" */

@@ -8,8 +8,8 @@
 
 #include "conf/conf.h"
 
-bool conf_needs_restart(const struct conf *running, const struct conf *next, char *out,
-                        size_t size) {
+bool conf_list_changes_needing_restart(const struct conf *running, const struct conf *next,
+                                       char *out, size_t size) {
     const char *listen = conf_own_url(next); /* "": only the cluster lists this node */
     const struct {
         const char *name, *was, *is;

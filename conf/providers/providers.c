@@ -13,8 +13,9 @@ static const char providers_list[] = {
 };
 
 /* Does the section name an MX host that the other one covers? */
-static bool names_host_of(const struct conf *conf, const struct conf_limit *limit,
-                          const struct conf *other_conf, const struct conf_limit *other) {
+static bool section_names_covered_mx_host(const struct conf *conf, const struct conf_limit *limit,
+                                          const struct conf *other_conf,
+                                          const struct conf_limit *other) {
     const char *own = section_name(limit, HOST);
     bool found = *own != '\0' && section_matches_name(other_conf, other, HOST, own);
     for (uint32_t i = limit->selector; i < limit->selector + limit->selectors && !found; i++) {
@@ -34,7 +35,8 @@ static bool limits_all_connections_to_hosts(const struct conf *conf,
 }
 
 /* Find the operator's limit that takes the place of an entry. @return NULL: there is none */
-static const struct conf_limit *find_replacement(const struct conf *own, const struct conf *entry) {
+static const struct conf_limit *find_overriding_operator_limit(const struct conf *own,
+                                                               const struct conf *entry) {
     for (const struct conf_limit *ours = entry->limit; ours < entry->limit + entry->limits;
          ours++) {
         for (size_t i = 0; i < own->limits; i++) {
@@ -46,8 +48,8 @@ static const struct conf_limit *find_replacement(const struct conf *own, const s
             if (ours->limit >= 0 &&
                 (has_same_header || (ours->scope == SLOTSHARE_SCOPE_LIMIT &&
                                      limits_all_connections_to_hosts(own, theirs) &&
-                                     (names_host_of(own, theirs, entry, ours) ||
-                                      names_host_of(entry, ours, own, theirs))))) {
+                                     (section_names_covered_mx_host(own, theirs, entry, ours) ||
+                                      section_names_covered_mx_host(entry, ours, own, theirs))))) {
                 return theirs;
             }
         }
@@ -63,7 +65,7 @@ bool providers_write_list(const struct conf *own, FILE *out, FILE *omitted) {
         if (conf_load_text("", at, (size_t)(next - at), "any", &entry, NULL) != 0) {
             return false;
         }
-        const struct conf_limit *theirs = find_replacement(own, entry);
+        const struct conf_limit *theirs = find_overriding_operator_limit(own, entry);
         if (theirs == NULL) {
             (void)fwrite(at, 1, (size_t)(next - at), out);
         } else {

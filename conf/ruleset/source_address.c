@@ -19,8 +19,9 @@ static bool word_is(struct word word, const char *name) {
 
 /* Translate by the first line that lists one of the names, else by one that lists none.
  * @return length 0: no line applies */
-static struct word find_translation(const char *lines, size_t size, const char *binding,
-                                    const struct default_addresses *local) {
+static struct word find_configured_source_address(const char *lines, size_t size,
+                                                  const char *binding,
+                                                  const struct default_addresses *local) {
     struct word address = {lines, 0};
     struct word for_all = address;
     for (size_t at = 0; at < size;) {
@@ -52,7 +53,7 @@ void source_address_choose(const char *lines, size_t size, const struct default_
         strcmp(local.ipv4, defaults->ipv4) == 0 || strcmp(local.ipv4, defaults->ipv6) == 0) {
         local = *defaults;
     }
-    const struct word translated = find_translation(lines, size, binding, &local);
+    const struct word translated = find_configured_source_address(lines, size, binding, &local);
     const char *name = *local.ipv4 != '\0' ? local.ipv4 : local.ipv6;
     if (translated.length > 0 && translated.length < SOURCE_ADDRESS_SIZE) {
         memcpy(out, translated.text, translated.length);

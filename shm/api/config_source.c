@@ -100,7 +100,7 @@ static bool host_has_limits(const char *path, char *out, size_t size) {
     } else if (conf->clustered) {
         (void)snprintf(out, size, "%s is the configuration of a cluster: start slotshare-bridge",
                        path);
-    } else if (conf_loses_limits(conf, &none)) {
+    } else if (conf_would_lose_all_limits(conf, &none)) {
         (void)snprintf(out, size, "%s has limits: name it as the config file to create the segment",
                        path);
     } else if (conf_is_empty(conf, path)) {
@@ -260,7 +260,7 @@ static int lock_and_create(struct segment *segment, const struct config_source *
     } else if (lock_range_is_held(fd, LOCK_CREATE, 1) < 0) {
         result = segment_describe_errno(segment->lock_path, "use open-file-description locks there",
                                         error);
-    } else if (lock_wait(fd, LOCK_CREATE) != 0) {
+    } else if (lock_byte_with_timeout(fd, LOCK_CREATE) != 0) {
         result = segment_describe_errno(segment->lock_path, "lock", error);
     } else {
         result = create_if_missing(segment, source, conf, fd, error);

@@ -14,7 +14,7 @@
 
 /* ---- what a thread has found before ---------------------------------------------------------- */
 
-static slotshare_counters *cache_entry_for(struct thread *self, uint64_t key) {
+static slotshare_counters *counter_lookup_cache_entry(struct thread *self, uint64_t key) {
     return &self->found[key % (sizeof self->found / sizeof *self->found)];
 }
 
@@ -56,7 +56,7 @@ static bool evict_or_grow_counters(slotshare *handle, const struct thread *self,
     const uint32_t freed = capacity_evict_idle_counters(handle, self->owner, SWEEP_FULL);
     const uint32_t visited = count < SWEEP_FULL ? count : SWEEP_FULL;
     const bool grown =
-        freed <= visited / SWEEP_YIELD && capacity_add_counters(&handle->segment, count);
+        freed <= visited / SWEEP_YIELD && capacity_grow_counter_table(&handle->segment, count);
     return freed > 0 || grown || handle_reap_dead_processes(handle, REAP_EVERY_MS) > 0;
 }
 
@@ -124,7 +124,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     }
     const bool whole = pack_connection_names(connection, counters);
     counters->key = message ? ~counters->key : counters->key;
-    slotshare_counters *known = cache_entry_for(self, counters->key);
+    slotshare_counters *known = counter_lookup_cache_entry(self, counters->key);
     if (whole && cache_entry_is_valid(&handle->segment, known, counters)) {
         counters->count = known->count;
         counters->rates = known->rates;

@@ -17,7 +17,7 @@ void readonly_open(slotshare *handle, struct readonly_view *out) {
     }
     out->segment = handle->segment;
     out->rules = segment_has_expired_override(&handle->segment)
-                     ? reload_preview_without_expired(handle, &size)
+                     ? reload_rules_without_old_overrides(handle, &size)
                      : NULL;
     if (out->rules != NULL) {
         out->segment.rules[0] = out->segment.rules[1] = out->rules;
@@ -33,8 +33,8 @@ bool readonly_in_session(const struct readonly_view *view) {
     return view->rules != NULL || segment_in_session(&view->segment);
 }
 
-uint64_t readonly_cap(const struct readonly_view *view, const struct counter *counter,
-                      const char *name, const struct counter_setup *setup) {
+uint64_t readonly_counter_cap(const struct readonly_view *view, const struct counter *counter,
+                              const char *name, const struct counter_setup *setup) {
     return view->rules != NULL
                ? caps_compute_base_cap(setup)
                : caps_compute_without_storing(&view->segment, setup, name, READ(counter->cap));
@@ -112,7 +112,7 @@ int readonly_open_lock_file(const struct segment *segment) {
     return open(segment->lock_path, O_RDONLY | O_CLOEXEC);
 }
 
-bool readonly_bridge_runs(const struct segment *segment) {
+bool readonly_bridge_is_running(const struct segment *segment) {
     const int fd = readonly_open_lock_file(segment);
     const bool runs = fd >= 0 && lock_range_is_held(fd, LOCK_BRIDGE, 1) == 1;
     close_keeping_errno(fd);

@@ -25,8 +25,8 @@ void readonly_close(struct readonly_view *view);
 bool readonly_in_session(const struct readonly_view *view);
 
 /** Return the cap of a counter with this name and setup. */
-uint64_t readonly_cap(const struct readonly_view *view, const struct counter *counter,
-                      const char *name, const struct counter_setup *setup);
+uint64_t readonly_counter_cap(const struct readonly_view *view, const struct counter *counter,
+                              const char *name, const struct counter_setup *setup);
 
 /** Return the ceiling of a counter; CAP_UNLIMITED: it has none. */
 uint32_t readonly_ceiling(const struct counter_setup *setup);
@@ -55,4 +55,4 @@ int readonly_table_growth_errno(const struct segment *segment);
 /** Open the lock file read-only, which is enough to find out which locks are held. */
 int readonly_open_lock_file(const struct segment *segment);
 
-bool readonly_bridge_runs(const struct segment *segment);
+bool readonly_bridge_is_running(const struct segment *segment);

@@ -169,7 +169,7 @@ static int activate_rule_set(const struct segment *segment, uint32_t me, const s
     }
     const int result = reload_publish_pending_rules(segment, me, conf, error);
     if (result == SLOTSHARE_OK) {
-        caps_commit(segment);
+        caps_activate_pending_rules(segment);
     }
     set_session_end(segment, result == SLOTSHARE_OK ? end : before);
     return result;
@@ -182,8 +182,8 @@ static bool lock_limits_for_change(slotshare *handle, int timeout_ms) {
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= timeout_ms; waited++) {
         if (pthread_mutex_trylock(&handle->mutex) == 0) {
-            if (liveness_try_lock(segment, segment_liveness_probe_fd(segment),
-                                  &segment->header->changing, handle->leader)) {
+            if (liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
+                                                 &segment->header->changing, handle->leader)) {
                 return true;
             }
             pthread_mutex_unlock(&handle->mutex);
@@ -211,7 +211,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
         errno = ETIMEDOUT;
         return segment_describe_errno(segment->lock_path, "change limits", change->error);
     }
-    caps_commit(segment); /* of a process that died before the end */
+    caps_activate_pending_rules(segment); /* of a process that died before the end */
     track_wall_clock(segment);
     result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
@@ -221,7 +221,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
         caps_set_ceiling_rules(segment, self->owner, NULL, 0);
     }
     conf_free(change->conf);
-    liveness_unlock(&segment->header->changing);
+    liveness_unlock_singleton_task(&segment->header->changing);
     pthread_mutex_unlock(&handle->mutex);
     if (result == SLOTSHARE_OK) {
         struct throttle_entry found;
@@ -244,7 +244,7 @@ int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, 
     if (size > 0 || segment_has_ceiling_rules(segment)) {
         caps_set_ceiling_rules(segment, me, rules, size);
     }
-    liveness_unlock(&segment->header->changing);
+    liveness_unlock_singleton_task(&segment->header->changing);
     pthread_mutex_unlock(&handle->mutex);
     return SLOTSHARE_OK;
 }
@@ -267,7 +267,7 @@ COLD bool reload_remove_expired_overrides(slotshare *handle) {
            !segment_has_expired_override(&handle->segment);
 }
 
-void *reload_preview_without_expired(slotshare *handle, size_t *size) {
+void *reload_rules_without_old_overrides(slotshare *handle, size_t *size) {
     struct change change = {.handle = handle, .error = &nowhere};
     void *rules = NULL;
     if (compile_previewed_change(&change, &rules, size) != SLOTSHARE_OK) {
@@ -284,7 +284,7 @@ enum { SECONDS_MAX = 366 * 24 * 3600 };
 static int set_override(struct change *change) {
     struct conf_changes *changes = &change->conf->changes;
     struct conf_override *override = &change->override;
-    const char *problem = conf_check_override(change->conf, override);
+    const char *problem = conf_why_override_is_ineffective(change->conf, override);
     if (problem != NULL) {
         error_set(change->error, "%s", problem);
         return SLOTSHARE_ECONFIG;
@@ -436,7 +436,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
         drop_expired_overrides(&changes);
     }
     char *text = add_throttles_to_listing(&handle->segment, &changes)
-                     ? conf_changes_text(&changes, false)
+                     ? conf_changes_serialize(&changes, false)
                      : NULL;
     conf_changes_free(&changes);
     if (text == NULL) {
@@ -457,7 +457,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
 static int replace_config(struct change *change) {
     struct conf *now = change->conf;
     struct conf *file = change->file;
-    if (!change->no_limits && conf_loses_limits(now, file)) {
+    if (!change->no_limits && conf_would_lose_all_limits(now, file)) {
         error_set(change->error, "%s: " CONF_LOSES_LIMITS, file->file);
         return SLOTSHARE_ECONFIG;
     }

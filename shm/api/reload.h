@@ -58,4 +58,4 @@ bool reload_remove_expired_overrides(slotshare *handle);
 /** When segment_has_expired_override(): return the rule set without these overrides, and its size.
  * Free it with free().
  * @return NULL: out of memory, or the limits are changing now. */
-void *reload_preview_without_expired(slotshare *handle, size_t *size);
+void *reload_rules_without_old_overrides(slotshare *handle, size_t *size);

@@ -53,8 +53,8 @@ static bool has_enough_refusals_to_throttle(const struct segment *segment, uint6
 }
 
 /* Return how many of this node's connections to the counter the receiver has not refused. */
-static uint32_t count_accepted_here(const struct segment *segment, uint32_t index,
-                                    const struct report *latest, int32_t limit) {
+static uint32_t count_local_accepted_connections(const struct segment *segment, uint32_t index,
+                                                 const struct report *latest, int32_t limit) {
     uint32_t record[REPORTS + 1] = {latest->record};
     uint32_t refused = latest->record != 0;
     for (uint32_t i = 0; i < REPORTS; i++) {
@@ -81,7 +81,7 @@ static uint32_t count_accepted_here(const struct segment *segment, uint32_t inde
 static uint64_t end_of_throttle_hold_down(const struct conf_override *found, bool observed) {
     const uint64_t step = found->over ? throttle_tombstone_ms(found) : back_off_step_ms(found);
     const uint64_t began = found->ms > step ? found->ms - step : 0;
-    if (found->over || back_off_is_probing(found) || back_off_learns(found->lowered.by)) {
+    if (found->over || back_off_is_probing(found) || back_off_is_adaptive(found->lowered.by)) {
         return began + (observed ? PAUSE_MS : 0);
     }
     const uint32_t times = found->lowered.times < SLOWEST ? found->lowered.times : SLOWEST;
@@ -104,7 +104,7 @@ static bool reply_can_still_throttle(const struct segment *segment, uint32_t row
             note.at > end_of_throttle_hold_down(&throttle, false));
 }
 
-uint32_t back_off_count_live_reports(const struct segment *segment) {
+uint32_t back_off_count_unexpired_replies(const struct segment *segment) {
     const uint64_t now = clock_boot();
     uint32_t count = 0;
     for (uint32_t row = 0; row < REPORTS; row++) {
@@ -150,15 +150,16 @@ static void record_reply_and_throttle(const struct segment *segment, const struc
     const bool counts_open = !fast && !conf_is_rate_limit(match->option);
     struct back_off_refusal refusal = {
         .by = counts_open ? match->back_off : back_off_as_penalty(match->back_off),
-        .open = throttle_count_open(segment, index),
+        .open = throttle_count_open_connections(segment, index),
         .shared = ruleset_summary(rules).clustered && !conf_is_per_node(match->option) &&
                   !match->observed,
         .now = now};
     /* Such a throttle needs no further proof, so the node that gets a reply acts on it. */
-    const bool learning = again && back_off_learns(next.lowered.by) && back_off_learns(refusal.by);
+    const bool learning =
+        again && back_off_is_adaptive(next.lowered.by) && back_off_is_adaptive(refusal.by);
     /* A closed limit says nothing about what was open before it closed. */
     if (match->overridden || match->limit == 0 || match->back_off.seconds == 0 ||
-        (again && !conf_is_back_off(&next)) || note->at < pause_end ||
+        (again && !conf_override_is_back_off(&next)) || note->at < pause_end ||
         (learning && note->node != 0)) {
         caps_apply_throttle(segment, index); /* if its process has died before it did so */
         return;
@@ -170,8 +171,8 @@ static void record_reply_and_throttle(const struct segment *segment, const struc
         cap_decode_limit(cap_min(cap_encode_limit(next.limit), cap_encode_limit(match->limit)));
     refusal.open = note->in_use = note->in_use > refusal.open ? note->in_use : refusal.open;
     note->counter = counter_unique_id(segment, index);
-    refusal.accepted = count_accepted_here(segment, index, note, next.limit);
-    if (refusal.shared && back_off_learns(refusal.by) && note->node == 0) {
+    refusal.accepted = count_local_accepted_connections(segment, index, note, next.limit);
+    if (refusal.shared && back_off_is_adaptive(refusal.by) && note->node == 0) {
         note->accepted = refusal.accepted + 1;
     }
     const uint64_t number = claim_row_in_reply_ring(segment, now);
@@ -181,7 +182,7 @@ static void record_reply_and_throttle(const struct segment *segment, const struc
     const bool proven =
         learning || has_enough_refusals_to_throttle(segment, note->counter, since, &refusal.open);
     refusal.open = cap_min(refusal.open, CONF_LIMIT_MAX);
-    if (!proven || !back_off_lower(&next, &refusal)) {
+    if (!proven || !back_off_lower_limit(&next, &refusal)) {
         caps_apply_throttle(segment, index); /* for note->accepted */
         return;
     }
@@ -201,7 +202,7 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
     struct conf_override next = found->override;
     struct ruleset_match match;
     uint64_t rules;
-    if (next.over || !conf_is_back_off(&next)) {
+    if (next.over || !conf_override_is_back_off(&next)) {
         return false;
     }
     if (caps_resolve_counter(segment, next.counter, &match, &rules) != SLOTSHARE_OK ||
@@ -210,8 +211,8 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
         next = (struct conf_override){.over = true, .last = next.last};
         return back_off_apply(segment, found->index, &next, false);
     }
-    if (back_off_learns(next.lowered.by)) {
-        const bool changed = throttle_observe_use(segment, found->index);
+    if (back_off_is_adaptive(next.lowered.by)) {
+        const bool changed = throttle_note_open_connections(segment, found->index);
         if (changed) {
             caps_apply_throttle(segment, found->index);
         }
@@ -222,8 +223,8 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
     if (!recent) {
         return false;
     }
-    const uint32_t open =
-        cap_min(throttle_count_open(segment, found->index), cap_encode_limit(match.limit));
+    const uint32_t open = cap_min(throttle_count_open_connections(segment, found->index),
+                                  cap_encode_limit(match.limit));
     next.limit = (int32_t)((uint64_t)open * next.lowered.by.percent / 100);
     return next.limit > found->override.limit &&
            back_off_apply(segment, found->index, &next, false);
@@ -373,8 +374,8 @@ void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
     *seen = last;
 }
 
-void back_off_add_report(const struct segment *segment, uint32_t index, const char *node,
-                         const struct back_off_report *report) {
+void back_off_add_reported_reply(const struct segment *segment, uint32_t index, const char *node,
+                                 const struct back_off_report *report) {
     const uint64_t now = clock_boot();
     const struct ruleset rules = segment_rules(segment, NULL);
     struct ruleset_match match;
@@ -388,7 +389,7 @@ void back_off_add_report(const struct segment *segment, uint32_t index, const ch
         /* Only the beginning of the reply is known here. If that does not tell "too many" from "too
          * fast", nothing is learned from it, and the host that got it decides. */
         const enum reply_meaning means = reply_classify(&rules, note.reply, NULL);
-        if (means != REPLY_UNKNOWN || !back_off_learns(match.back_off)) {
+        if (means != REPLY_UNKNOWN || !back_off_is_adaptive(match.back_off)) {
             record_reply_and_throttle(segment, &rules, &match, index, node, means == REPLY_TOO_FAST,
                                       &note);
         }

@@ -30,7 +30,7 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
 
 /** Return how many replies in the ring can still lead to a throttle. New replies replace the others
  * first. */
-uint32_t back_off_count_live_reports(const struct segment *segment);
+uint32_t back_off_count_unexpired_replies(const struct segment *segment);
 
 /** Visit the reports of workers after number *seen, and advance *seen. */
 typedef void (*back_off_visitor)(const struct back_off_report *report, void *arg);
@@ -40,5 +40,5 @@ void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
 /** Add a report that a bridge has read or received, and throttle its counter if there are enough.
  * @param index  of its counter
  * @param node   that got the reply */
-void back_off_add_report(const struct segment *segment, uint32_t index, const char *node,
-                         const struct back_off_report *report);
+void back_off_add_reported_reply(const struct segment *segment, uint32_t index, const char *node,
+                                 const struct back_off_report *report);

@@ -157,7 +157,7 @@ void control_record_crash(struct control_assumed *assumed, struct control_crash 
     }
 }
 
-void control_record_statement(struct control_assumed *assumed, uint64_t hash, int64_t since) {
+void control_record_stated_usage(struct control_assumed *assumed, uint64_t hash, int64_t since) {
     uint32_t at = 0;
     while (at < assumed->statements && assumed->statement[at].hash != hash) {
         at++;
@@ -168,8 +168,8 @@ void control_record_statement(struct control_assumed *assumed, uint64_t hash, in
     assumed->statement[0] = (struct control_statement){hash, since};
 }
 
-bool control_is_stated_since(const struct control_assumed *assumed, const char *name,
-                             int64_t time) {
+bool control_usage_was_stated_since(const struct control_assumed *assumed, const char *name,
+                                    int64_t time) {
     const uint64_t hash = name_hash_text(name);
     for (uint32_t i = 0; i < assumed->statements; i++) {
         if (assumed->statement[i].hash == hash) {
@@ -179,11 +179,11 @@ bool control_is_stated_since(const struct control_assumed *assumed, const char *
     return false;
 }
 
-static bool is_stated_after(const struct control *control, uint32_t index, int64_t time) {
+static bool usage_was_stated_after(const struct control *control, uint32_t index, int64_t time) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     return control->assumed.statements > 0 &&
            counter_name(&control->handle->segment, index, name) >= 0 &&
-           control_is_stated_since(&control->assumed, name, time);
+           control_usage_was_stated_since(&control->assumed, name, time);
 }
 
 static void apply_usage_assumed_for_crashes(struct control *control, uint32_t index,
@@ -207,7 +207,7 @@ static void apply_usage_assumed_for_crashes(struct control *control, uint32_t in
             crash->kind == CONTROL_CRASH_INHERITED ? CONTROL_CAUSE_INHERITED : CONTROL_CAUSE_BOOT;
         const uint64_t age = (uint64_t)((int64_t)clock_boot() - crash->since);
         if (crash->kind == (setup->node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER) ||
-            is_stated_after(control, index, crash->since)) {
+            usage_was_stated_after(control, index, crash->since)) {
             continue;
         }
         least += each;
@@ -218,8 +218,8 @@ static void apply_usage_assumed_for_crashes(struct control *control, uint32_t in
     }
 }
 
-bool control_rate_inherit_crashes(struct control *control, const struct control_rate *rate,
-                                  const struct control_assumed *theirs, uint64_t hand_over) {
+bool control_rate_inherit_crash_usage(struct control *control, const struct control_rate *rate,
+                                      const struct control_assumed *theirs, uint64_t hand_over) {
     bool added = false;
     if (rate->local || rate->unraised < 0 ||
         control->sample[rate->index].inherited == (uint32_t)hand_over) {
@@ -275,7 +275,7 @@ void control_apply_assumed_usage(struct control *control, uint32_t index,
         !segment_is_clustered(&control->handle->segment) && assumed->holders.count == 0;
     if (assumed->base_shares && (alone || !setup->node) &&
         (assumed->base_shares_up_to == 0 || setup->now.seconds <= assumed->base_shares_up_to) &&
-        !is_stated_after(control, index, assumed->base_shares_since)) {
+        !usage_was_stated_after(control, index, assumed->base_shares_since)) {
         raise_usage_to_at_least(control, index,
                                 alone ? (uint32_t)setup->now.limit
                                       : base_share_when_state_was_lost(assumed, setup),

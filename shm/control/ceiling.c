@@ -58,7 +58,7 @@ void control_ceiling_set_to_reserve(struct control *control, uint32_t index) {
         /* A reply slows mail down, but never stops it. */
         set_local_throttle_ceiling(
             segment, index,
-            reserve == 0 && conf_is_back_off(&found.throttle) ? 1 : (uint32_t)reserve);
+            reserve == 0 && conf_override_is_back_off(&found.throttle) ? 1 : (uint32_t)reserve);
     }
 }
 

@@ -32,8 +32,8 @@ bool convert_lock_limits(slotshare *handle) {
     const struct timespec pause = {.tv_nsec = 1000000};
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= LOCK_WAIT_MS; waited++) {
-        if (liveness_try_lock(segment, segment_liveness_probe_fd(segment),
-                              &segment->header->changing, handle->leader)) {
+        if (liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
+                                             &segment->header->changing, handle->leader)) {
             return true;
         }
         (void)nanosleep(&pause, NULL);
@@ -54,13 +54,13 @@ static int convert_to_member(slotshare *handle, const struct conf *conf,
                              struct conf_changes *changes, const struct error_text *error) {
     const struct segment *segment = &handle->segment;
     struct header *header = segment->header;
-    caps_commit(segment); /* of a process that died in a change */
+    caps_activate_pending_rules(segment); /* of a process that died in a change */
     copy_runtime_changes(segment, changes);
     const int result = reload_publish_pending_rules(segment, handle->leader, conf, error);
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    caps_commit(segment);
+    caps_activate_pending_rules(segment);
     /* To the protocol this is a new incarnation (rules 6, 38 and 42): another host may have had its
      * name until now. Only the sole member has lent nothing, so it can use its reserve at once,
      * unless overrides must be restored first. Relaxed: the next store publishes it. */
@@ -91,7 +91,7 @@ int control_convert_to_member(struct control *control, const struct conf *conf,
     }
     if (convert_lock_limits(handle)) {
         result = convert_to_member(handle, conf, changes, &error);
-        liveness_unlock(&handle->segment.header->changing);
+        liveness_unlock_singleton_task(&handle->segment.header->changing);
     } else {
         errno = ETIMEDOUT;
         result = segment_describe_errno(handle->segment.lock_path, "change limits", &error);

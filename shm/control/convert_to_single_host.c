@@ -19,7 +19,7 @@
 #include "shm/wait/wait.h"
 
 /* Give the configuration the overrides that are in force. @return false: out of memory */
-static bool keep_overrides(const struct ruleset *rules, struct conf *conf) {
+static bool copy_active_overrides_to_config(const struct ruleset *rules, struct conf *conf) {
     const char *text = ruleset_summary(rules).changes;
     const uint64_t now = (uint64_t)time(NULL);
     struct conf_changes cluster = {0};
@@ -44,11 +44,12 @@ static bool holds_shares(const struct ruleset *rules) {
 
 /* Remove what the protocol has left in the segment. The generation of the bridge goes on, because
  * the incarnation does, and members may remember both when this host joins again. */
-static void forget_protocol(struct control *control, bool usage_known) {
+static void clear_cluster_protocol_state(struct control *control, bool usage_known) {
     const struct segment *segment = &control->handle->segment;
     struct core_persistent memory;
-    control_persistent_load(control, &memory);
-    control_persistent_store(control, &(struct core_persistent){.generation = memory.generation});
+    control_load_protocol_state(control, &memory);
+    control_store_protocol_state(control,
+                                 &(struct core_persistent){.generation = memory.generation});
     control_set_coordinator(control, -1);
     if (usage_known) {
         control_note_checkpoint_written(control, 0, 1);
@@ -75,19 +76,19 @@ static int convert_to_single_host(struct control *control, struct conf *conf, bo
         *usage_known = true;
         return SLOTSHARE_OK;
     }
-    if (!keep_overrides(&rules, conf)) {
+    if (!copy_active_overrides_to_config(&rules, conf)) {
         error_set(error, "%s: no memory, or the overrides in it are damaged", segment->path);
         return SLOTSHARE_EDAMAGED;
     }
     *usage_known = *usage_known || !holds_shares(&rules);
-    forget_protocol(control, *usage_known);
+    clear_cluster_protocol_state(control, *usage_known);
     /* Sequentially consistent: without a session, workers keep to their reserves until the end. */
     atomic_store(&header->clustered, 0);
     const int result = reload_publish_pending_rules(segment, control->me, conf, error);
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    caps_commit(segment);
+    caps_activate_pending_rules(segment);
     caps_set_ceiling_rules(segment, control->me, NULL, 0);
     const int64_t clock_offset = wall_clock_offset(clock_boot());
     /* Sequentially consistent: a reader of the session's end also sees the offset and the caps. */
@@ -116,6 +117,6 @@ int control_convert_to_single_host(struct control *control, struct conf *conf, b
         return segment_describe_errno(control->paths.lock_path, "change limits", &error);
     }
     result = convert_to_single_host(control, conf, usage_known, &error);
-    liveness_unlock(&control->handle->segment.header->changing);
+    liveness_unlock_singleton_task(&control->handle->segment.header->changing);
     return result;
 }

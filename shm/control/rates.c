@@ -124,7 +124,7 @@ void control_note_checkpoint_written(struct control *control, uint64_t at, uint6
     atomic_store_explicit(&header->sure, at, memory_order_relaxed);
 }
 
-uint32_t control_unknown_window(const struct control *control) {
+uint32_t control_unknown_usage_window_s(const struct control *control) {
     const struct segment *segment = &control->handle->segment;
     /* relaxed: only the bridge changes it */
     const uint64_t known =
@@ -135,7 +135,7 @@ uint32_t control_unknown_window(const struct control *control) {
     return known != 0 && known < CONF_SECONDS_MAX ? (uint32_t)known : CONF_SECONDS_MAX;
 }
 
-void control_end_unknown_window(struct control *control) {
+void control_end_wait_for_unknown_usage(struct control *control) {
     /* release: after the assumed usage was added */
     atomic_store_explicit(&control->handle->segment.header->starts_known, 1, memory_order_release);
 }
@@ -151,12 +151,12 @@ static uint32_t count_written_ahead_events(const struct control_usage *usage) {
     return usage->count - cap_min(aged, usage->count);
 }
 
-bool control_rate_restore(struct control *control, const struct control_usage *usage,
-                          uint64_t age) {
+bool control_rate_restore_usage(struct control *control, const struct control_usage *usage,
+                                uint64_t age) {
     const struct segment *segment = &control->handle->segment;
     struct rate_stored rate;
     uint32_t index;
-    const int result = control_find(control, usage->name, true, &index);
+    const int result = control_find_or_create_any_counter(control, usage->name, true, &index);
     if (result != SLOTSHARE_OK) {
         return result != SLOTSHARE_ECOUNTERS;
     }
@@ -178,12 +178,12 @@ bool control_rate_restore(struct control *control, const struct control_usage *u
     return true;
 }
 
-int control_rate_inherit(struct control *control, const struct control_usage *usage,
-                         uint64_t hand_over, uint32_t *index) {
+int control_rate_add_inherited_usage(struct control *control, const struct control_usage *usage,
+                                     uint64_t hand_over, uint32_t *index) {
     const struct segment *segment = &control->handle->segment;
     const char *name = usage->name;
     struct counter_setup setup;
-    int result = control_find(control, name, false, index);
+    int result = control_find_or_create_any_counter(control, name, false, index);
     if (result == SLOTSHARE_OK && rate_packed_window_length(segment, *index) == 0) {
         return SLOTSHARE_ENAME;
     }
@@ -212,17 +212,17 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
     return result;
 }
 
-void control_rate_forget(struct control *control, const struct control_rate *rate) {
+void control_rate_clear_usage(struct control *control, const struct control_rate *rate) {
     rate_clear_usage(&control->handle->segment, rate->index, &rate->stored);
     control->sample[rate->index].assumed_in = 0;
 }
 
-int32_t control_rate_recount(struct control *control, const char *name, int32_t less, int32_t least,
-                             uint32_t *index) {
+int32_t control_rate_correct_usage(struct control *control, const char *name, int32_t less,
+                                   int32_t least, uint32_t *index) {
     const struct segment *segment = &control->handle->segment;
     struct control_rate rate = {.name = name};
     struct counter_setup setup;
-    int32_t result = control_find(control, name, true, index);
+    int32_t result = control_find_or_create_any_counter(control, name, true, index);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -237,7 +237,7 @@ int32_t control_rate_recount(struct control *control, const char *name, int32_t 
     result = SLOTSHARE_ESTALE;
     if (rate_read_quota_usage(segment, *index, &rate.stored)) {
         control_rate_revoke_allowance(control, &rate, 0);
-        control_rate_forget(control, &rate);
+        control_rate_clear_usage(control, &rate);
         result = (int32_t)rate.stored.in_use;
         (void)rate_add_events(segment, control->me, *index,
                               (uint32_t)(result - less > least ? result - less : least), NULL, 0);

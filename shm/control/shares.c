@@ -29,7 +29,8 @@ enum {
     ASK_MS = 500, /* a turn to ask for all that a message needs */
 };
 
-int control_find(struct control *control, const char *name, bool local, uint32_t *index) {
+int control_find_or_create_any_counter(struct control *control, const char *name, bool local,
+                                       uint32_t *index) {
     const struct segment *segment = &control->handle->segment;
     struct ruleset_match match;
     const struct ruleset rules = segment_rules(segment, NULL);
@@ -46,7 +47,7 @@ int control_find(struct control *control, const char *name, bool local, uint32_t
         room = counter_count(segment);
         result = counter_insert(segment, control->me, match.counter, match.length,
                                 match.seconds != 0, index, &generation);
-    } while (result == SLOTSHARE_ECOUNTERS && capacity_add_counters(segment, room));
+    } while (result == SLOTSHARE_ECOUNTERS && capacity_grow_counter_table(segment, room));
     if (result == SLOTSHARE_OK) {
         caps_revalidate(segment, *index);
     }
@@ -54,7 +55,7 @@ int control_find(struct control *control, const char *name, bool local, uint32_t
 }
 
 int control_counter_find_or_create(struct control *control, const char *name, uint32_t *index) {
-    return control_find(control, name, false, index);
+    return control_find_or_create_any_counter(control, name, false, index);
 }
 
 int control_counter_lookup(struct control *control, const char *name, uint32_t *index) {
@@ -317,7 +318,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
     return SLOTSHARE_OK;
 }
 
-int32_t control_counter_throttle(const struct control *control, uint32_t index) {
+int32_t control_counter_throttled_limit(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
@@ -589,7 +590,7 @@ static void list_busy_counters(struct control *control) {
 /* Add the next rate limits that are in use to that list. If there are too many, the next list
  * begins at twice the usage, so that the sums of the cluster are there for the quotas that are
  * nearly full. Throttled ones are always listed, because the members divide a throttle by usage. */
-static void list_busy_rates(struct control *control) {
+static void list_rate_limits_in_use(struct control *control) {
     const struct segment *segment = &control->handle->segment;
     struct busy_rates *rates = &control->busy_rates;
     uint32_t left = CONTROL_SLICE;
@@ -625,7 +626,7 @@ bool control_each_busy_counter(struct control *control, control_visitor visit, v
         list_busy_counters(control);
     }
     if (control->busy_rates.listing) {
-        list_busy_rates(control);
+        list_rate_limits_in_use(control);
         if (control->busy_rates.listing || control->busy_count > VISITS) {
             return true; /* The search was enough for one call. */
         }
@@ -638,12 +639,13 @@ bool control_each_busy_counter(struct control *control, control_visitor visit, v
 }
 
 /* acquire: also read the refusals that were counted before the bit was set */
-static bool fetch_and_clear_wanted(const struct segment *segment, uint32_t index) {
+static bool fetch_and_clear_demand_bits(const struct segment *segment, uint32_t index) {
     atomic_fetch_and_explicit(&segment->wanted[index / 64], ~(UINT64_C(1) << index % 64),
                               memory_order_acq_rel);
     return true;
 }
 
 void control_each_refused_counter(struct control *control, control_visitor visit, void *arg) {
-    visit_counter_set(control, control->handle->segment.wanted, fetch_and_clear_wanted, visit, arg);
+    visit_counter_set(control, control->handle->segment.wanted, fetch_and_clear_demand_bits, visit,
+                      arg);
 }

@@ -43,9 +43,9 @@ static int match_in_active_rules(const struct ruleset *now, const struct ruleset
 }
 
 /* Add the counters that are limited by a set which is not in force yet. */
-static void add_pending_counters(const struct ruleset *now, const struct ruleset *set,
-                                 const struct slotshare_connection *connection, bool message,
-                                 struct ruleset_matches *matches) {
+static void add_counters_of_pending_rules(const struct ruleset *now, const struct ruleset *set,
+                                          const struct slotshare_connection *connection,
+                                          bool message, struct ruleset_matches *matches) {
     struct ruleset_matches found;
     struct ruleset_match match;
     if (ruleset_resolve(set, connection, message, &found) != SLOTSHARE_OK) {
@@ -77,8 +77,8 @@ int caps_resolve_connection(const struct segment *segment,
         struct ruleset ceiling = ceiling_rule_set(segment);
         int result = ruleset_resolve(&set, connection, message, matches);
         if (result == SLOTSHARE_OK) {
-            add_pending_counters(&set, &pending, connection, message, matches);
-            add_pending_counters(&set, &ceiling, connection, message, matches);
+            add_counters_of_pending_rules(&set, &pending, connection, message, matches);
+            add_counters_of_pending_rules(&set, &ceiling, connection, message, matches);
         }
         if (limits_gen_is_unchanged(segment, limits_gen)) {
             return result;
@@ -235,8 +235,8 @@ static void find_throttle_ceiling(const struct segment *segment, const struct ru
     setup->lowered = cap_min((uint32_t)lowered.limit, cap_encode_limit(match->limit)) + 1;
     setup->until = lowered.until;
     memcpy(setup->reply, lowered.lowered.reply, sizeof setup->reply);
-    const uint32_t here =
-        cap_min(throttle_get_ceiling(segment, index), throttle_accepted_here(segment, index));
+    const uint32_t here = cap_min(throttle_get_ceiling(segment, index),
+                                  throttle_local_accepted_count(segment, index));
     const uint32_t most = cap_min(setup->lowered - 1, here) + 1;
     setup->ceiling = setup->ceiling != 0 ? cap_min(setup->ceiling, most) : most;
 }
@@ -630,7 +630,7 @@ void caps_revalidate_bridge_counters(const struct segment *segment) {
     }
 }
 
-void caps_commit(const struct segment *segment) {
+void caps_activate_pending_rules(const struct segment *segment) {
     struct header *header = segment->header;
     uint64_t next = atomic_load_explicit(&header->pending, memory_order_acquire);
     if (next == 0) {

@@ -24,8 +24,9 @@
  * therefore revalidate one counter at once, and any of them can die halfway.
  *
  * At a commit, a counter returns to its base share, but keeps a granted share if its limit is
- * unchanged or only rises. Deciding that needs the previous rule set, so caps_commit() revalidates
- * all counters with a grant eagerly, before that set can be overwritten.
+ * unchanged or only rises. Deciding that needs the previous rule set, so
+ * caps_activate_pending_rules() revalidates all counters with a grant eagerly, before that set can
+ * be overwritten.
  *
  * While a set is pending, a connection needs a slot of every counter that either set limits. Open
  * connections keep their slots, and are also charged to the counters that now cover them
@@ -163,7 +164,7 @@ int32_t caps_pending_base_share(const struct segment *segment, uint32_t index);
 
 /** Activate the pending rule set. Counters whose allocation changes lose their grants, and return
  * to their base shares. This also finishes the commit of a process that has died in it. */
-void caps_commit(const struct segment *segment);
+void caps_activate_pending_rules(const struct segment *segment);
 
 /** Invalidate the caps of all counters. Any process can call this. */
 void caps_invalidate(const struct segment *segment);

@@ -35,7 +35,7 @@ void excess_on_cap_lowered(const struct segment *segment, struct counter *counte
     }
 }
 
-uint32_t excess_above_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
+uint32_t excess_count_above_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
     const uint32_t most = cap_min(ceiling, cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part);
     return !(cap & CAP_UNSET) && count > most ? count - most : 0;
 }
@@ -48,11 +48,11 @@ static uint32_t count_above_current_cap(const struct segment *segment,
     if (count <= cap_min(ceiling, cap_unlent_reserve(cap))) {
         return 0; /* at any time */
     }
-    return excess_above_cap(cap, ceiling,
-                            segment_in_session(segment)
-                                ? cap_share(cap)
-                                : segment_share_without_session(segment, cap, clock_boot()),
-                            count);
+    return excess_count_above_cap(cap, ceiling,
+                                  segment_in_session(segment)
+                                      ? cap_share(cap)
+                                      : segment_share_without_session(segment, cap, clock_boot()),
+                                  count);
 }
 
 uint32_t excess_connection_count(const struct segment *segment, const struct counter *counter) {

@@ -33,7 +33,7 @@ void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t a
 
 /** Return how many of `count` are above what the host can hold under this cap. ceiling: from
  * counter_apply_ceiling(); part: from segment_share_without_session() */
-uint32_t excess_above_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count);
+uint32_t excess_count_above_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count);
 
 /** Return how many slots of this counter are in use above what the host can hold now. */
 uint32_t excess_connection_count(const struct segment *segment, const struct counter *counter);

@@ -33,28 +33,31 @@ static json_t *limit_detail_json(slotshare *handle, const struct slotshare_limit
     const struct slotshare_connection names = {detail.section.binding, detail.section.domain,
                                                detail.section.host};
     return json_pack("{s:o, s:o, s:s, s:b, s:s, s:o, s:I, s:o, s:o, s:i}", "section_names",
-                     names_json(detail.section.limit, names), "of", text_json(of), "unit",
+                     names_json(detail.section.limit, names), "of", text_to_json_string(of), "unit",
                      option->unit, "per_node", (detail.flags & SLOTSHARE_DETAIL_PER_NODE) != 0,
-                     "cause", describe_cause_name(detail.cause), "cause_text", text_json(cause),
-                     "until", (json_int_t)detail.until, "reply", text_json(detail.reply), "file",
-                     text_json(detail.file), "line", (int)detail.line);
+                     "cause", describe_cause_name(detail.cause), "cause_text",
+                     text_to_json_string(cause), "until", (json_int_t)detail.until, "reply",
+                     text_to_json_string(detail.reply), "file", text_to_json_string(detail.file),
+                     "line", (int)detail.line);
 }
 
 static void add_limit_json(json_t *list, slotshare *handle, const struct slotshare_limit *limit) {
     struct name_parts parts;
     (void)name_split_counter(limit->counter, &parts);
-    json_t *need = json_pack(
-        "{s:o, s:o, s:o, s:s, s:o, s:i, s:i, s:i, s:i, s:b}", "counter", text_json(limit->counter),
-        "names", names_json(parts.limit, parts.connection), "section", text_json(limit->section),
-        "option", limit->option, "source", text_json(limit->source), "limit", limit->limit,
-        "reserve", limit->reserve, "seconds", (int)limit->seconds, "in_use", limit->cluster_in_use,
-        "observed", limit->observed);
+    json_t *need = json_pack("{s:o, s:o, s:o, s:s, s:o, s:i, s:i, s:i, s:i, s:b}", "counter",
+                             text_to_json_string(limit->counter), "names",
+                             names_json(parts.limit, parts.connection), "section",
+                             text_to_json_string(limit->section), "option", limit->option, "source",
+                             text_to_json_string(limit->source), "limit", limit->limit, "reserve",
+                             limit->reserve, "seconds", (int)limit->seconds, "in_use",
+                             limit->cluster_in_use, "observed", limit->observed);
     (void)json_object_update_new(need, limit_detail_json(handle, limit));
     (void)json_array_append_new(list, need);
 }
 
 /* Choose the first limit of this receiver alone; else the one that decides. */
-static const struct slotshare_limit *choose_main_limit(const struct slotshare_explanation *all) {
+static const struct slotshare_limit *
+choose_most_relevant_limit(const struct slotshare_explanation *all) {
     struct name_parts parts;
     for (uint32_t i = 0; i < all->count; i++) {
         if (all->counter[i].limit >= 0 && name_split_counter(all->counter[i].counter, &parts) &&
@@ -81,7 +84,8 @@ json_t *receiver_limits_json(slotshare *handle, const char *name) {
     if (!named && all.count == 0) {
         return list;
     }
-    const struct slotshare_limit *first = named ? &own.counter[0] : choose_main_limit(&all);
+    const struct slotshare_limit *first =
+        named ? &own.counter[0] : choose_most_relevant_limit(&all);
     add_limit_json(list, handle, first);
     for (uint32_t i = 0; i < all.count; i++) {
         const char *counter = all.counter[i].counter;

@@ -81,7 +81,7 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
         /* The refusal can be old. A share that has only moved, as after a join, returns. */
         const bool is_used_up = stat->cluster_in_use >= stat->limit || !segment->bridge_alive;
         deferred = stat->waiting == 0 && full && is_used_up && stat->seconds != 0 &&
-                   stat->in_use > 0 && !mail_reports_deny_backlog(reports, stat->name);
+                   stat->in_use > 0 && !mail_reports_show_no_backlog(reports, stat->name);
     }
     totals->deferred_last = deferred ? now : totals->deferred_last;
     if (stat->waiting > 0 || deferred) {
@@ -91,7 +91,7 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
         totals->held_last = now;
     } else if (!full || now - totals->deferred_last > lasts ||
                (now - totals->deferred_last > LISTED_S &&
-                mail_reports_deny_backlog(reports, stat->name))) {
+                mail_reports_show_no_backlog(reports, stat->name))) {
         totals->held_since = now - totals->held_last > GAP_S ? 0 : totals->held_since;
         return;
     }
@@ -158,7 +158,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
                 stat->cluster_in_use > 0;
 
     if (stat->refusals > 0 && stat->in_use < stat->limit && stat->seconds != 0) {
-        snapshot_check_quota(out, reading->source->handle, stat->name, stat->seconds);
+        snapshot_flag_quota_without_bridge(out, reading->source->handle, stat->name, stat->seconds);
     }
     if (choice->visit != NULL) {
         choice->visit(stat, choice->arg);
@@ -480,7 +480,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     } else {
         keep_most_used_counters(out, choice->most);
     }
-    snapshot_read_mail(out, source->handle);
+    snapshot_read_mail_queue_table(out, source->handle);
     if (reading.no_memory) {
         errno = ENOMEM;
         return set_read_error(source, "cannot copy the contents of the segment");

@@ -7,8 +7,8 @@
 #include "shm/monitor/mail/table.h"
 #include "shm/util/json_fields.h"
 
-void snapshot_check_quota(struct snapshot *snapshot, slotshare *handle, const char *counter,
-                          int64_t window_s) {
+void snapshot_flag_quota_without_bridge(struct snapshot *snapshot, slotshare *handle,
+                                        const char *counter, int64_t window_s) {
     const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
     struct slotshare_explanation why;
     struct slotshare_detail detail;
@@ -27,21 +27,21 @@ void snapshot_check_quota(struct snapshot *snapshot, slotshare *handle, const ch
 }
 
 /* A holder defers mail without asking if that is in vain, so the counter need not exist. */
-static void check_reported_quotas(struct snapshot *snapshot, slotshare *handle) {
+static void flag_quotas_without_bridge(struct snapshot *snapshot, slotshare *handle) {
     size_t i, j, k;
     json_t *report, *row, *rate;
     json_array_foreach(snapshot->reports, i, report) {
         json_array_foreach(json_object_get(report, "limits"), j, row) {
             json_array_foreach(json_object_get(row, "rates"), k, rate) {
-                snapshot_check_quota(snapshot, handle, field_text(rate, "counter"),
-                                     field_number(rate, "window_s"));
+                snapshot_flag_quota_without_bridge(snapshot, handle, field_text(rate, "counter"),
+                                                   field_number(rate, "window_s"));
             }
         }
     }
 }
 
 /* For a single host, and for a member whose bridge is dead or publishes no table. */
-static json_t *table_of_this_host(const struct snapshot *snapshot) {
+static json_t *build_local_mail_table(const struct snapshot *snapshot) {
     const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
     json_t *hosts = json_object();
     for (size_t i = 0; i < snapshot->members; i++) {
@@ -54,25 +54,25 @@ static json_t *table_of_this_host(const struct snapshot *snapshot) {
 }
 
 /* Where a host reports no queue, only the refusals show that mail waits. */
-static void add_unreported_limits(struct snapshot *snapshot, slotshare *handle) {
+static void add_rows_for_delaying_limits(struct snapshot *snapshot, slotshare *handle) {
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(snapshot->status_file, "trouble"), i, entry) {
         if (field_equals(entry, "kind", PROBLEM_WAITS)) {
-            mail_table_add_unreported(snapshot->mail, handle, field_text(entry, "about"));
+            mail_table_add_row_if_missing(snapshot->mail, handle, field_text(entry, "about"));
         }
     }
     for (i = 0; i < snapshot->counters; i++) {
         if (snapshot->counter[i].held_since != 0) {
-            mail_table_add_unreported(snapshot->mail, handle, snapshot->counter[i].stat.name);
+            mail_table_add_row_if_missing(snapshot->mail, handle, snapshot->counter[i].stat.name);
         }
     }
 }
 
-void snapshot_read_mail(struct snapshot *snapshot, slotshare *handle) {
+void snapshot_read_mail_queue_table(struct snapshot *snapshot, slotshare *handle) {
     json_t *published = json_object_get(snapshot->status_file, "mail");
     snapshot->mail =
-        json_is_object(published) ? json_incref(published) : table_of_this_host(snapshot);
-    add_unreported_limits(snapshot, handle);
-    check_reported_quotas(snapshot, handle);
+        json_is_object(published) ? json_incref(published) : build_local_mail_table(snapshot);
+    add_rows_for_delaying_limits(snapshot, handle);
+    flag_quotas_without_bridge(snapshot, handle);
 }

@@ -4,8 +4,8 @@
 #include "shm/monitor/snapshot.h"
 
 /** Set `mail`. Call it when the rest of the snapshot is read. */
-void snapshot_read_mail(struct snapshot *snapshot, slotshare *handle);
+void snapshot_read_mail_queue_table(struct snapshot *snapshot, slotshare *handle);
 
 /** Set `unserved_quota` if this counter of a rate limit is one. */
-void snapshot_check_quota(struct snapshot *snapshot, slotshare *handle, const char *counter,
-                          int64_t window_s);
+void snapshot_flag_quota_without_bridge(struct snapshot *snapshot, slotshare *handle,
+                                        const char *counter, int64_t window_s);

@@ -134,7 +134,7 @@ uint32_t host_pid_namespace(void) {
     return now;
 }
 
-void host_after_fork(void) {
+void host_reread_pid_ns_after_fork(void) {
     const uint32_t now = host_namespace_inode("pid");
     /* Without /proc: the first process of a namespace has no parent there. */
     if (now != 0 || getppid() == 0) {

@@ -49,4 +49,4 @@ uint32_t host_namespace_inode(const char *kind);
 /** Return the number of the pid namespace of this process; 0: unknown. */
 uint32_t host_pid_namespace(void);
 /** In the child of a fork: it can be in another pid namespace. */
-void host_after_fork(void);
+void host_reread_pid_ns_after_fork(void);

@@ -185,8 +185,8 @@ static bool lock_holder_is_alive(const struct segment *segment, int fd, uint64_t
            liveness_is_alive(segment, fd, (uint32_t)claim);
 }
 
-bool liveness_try_lock(const struct segment *segment, int fd, _Atomic uint64_t *claim,
-                       uint32_t me) {
+bool liveness_try_lock_singleton_task(const struct segment *segment, int fd,
+                                      _Atomic uint64_t *claim, uint32_t me) {
     /* acquire: the changes of the last claimant are visible */
     uint64_t now = atomic_load_explicit(claim, memory_order_acquire);
     if (now != 0 && lock_holder_is_alive(segment, fd, now)) {
@@ -196,6 +196,6 @@ bool liveness_try_lock(const struct segment *segment, int fd, _Atomic uint64_t *
                                                    memory_order_acq_rel, memory_order_relaxed);
 }
 
-void liveness_unlock(_Atomic uint64_t *claim) {
+void liveness_unlock_singleton_task(_Atomic uint64_t *claim) {
     atomic_store_explicit(claim, 0, memory_order_release);
 }

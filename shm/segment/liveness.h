@@ -53,8 +53,9 @@ bool liveness_seems_dead(const struct segment *segment, uint32_t leader);
 /** Try to lock a task for this process.
  * @param me the leader's record of this process; OWNER_NOBODY: it has none, but holds LOCK_GUEST
  * @return false: another living process holds the lock */
-bool liveness_try_lock(const struct segment *segment, int fd, _Atomic uint64_t *claim, uint32_t me);
-void liveness_unlock(_Atomic uint64_t *claim);
+bool liveness_try_lock_singleton_task(const struct segment *segment, int fd,
+                                      _Atomic uint64_t *claim, uint32_t me);
+void liveness_unlock_singleton_task(_Atomic uint64_t *claim);
 
 /** Return the value of owner.process for this process; 0: /proc does not show its namespace. */
 uint64_t liveness_process_id(const struct segment *segment);

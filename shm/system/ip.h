@@ -39,7 +39,7 @@ static inline bool ip_is_loopback(const struct sockaddr *address) {
 }
 
 /** Write an address; "" for another family. An IPv4 address in IPv6's form is written as IPv4. */
-static inline void ip_write(int family, const void *bytes, char out[INET6_ADDRSTRLEN]) {
+static inline void ip_format_address(int family, const void *bytes, char out[INET6_ADDRSTRLEN]) {
     static const unsigned char mapped[12] = {[10] = 0xff, 0xff}; /* before the IPv4 address */
     if (family == AF_INET6 && memcmp(bytes, mapped, sizeof mapped) == 0) {
         family = AF_INET;

@@ -37,13 +37,13 @@ static inline bool port_is_for_mail(uint16_t port) {
 }
 
 /** Return one of `mail_ports`, or from index MAIL_PORTS on, one of the further ones. */
-static inline uint16_t ports_get(const struct ports *further, uint32_t index) {
+static inline uint16_t smtp_ports_get(const struct ports *further, uint32_t index) {
     return index < MAIL_PORTS ? mail_ports[index] : further->port[index - MAIL_PORTS];
 }
 
 /** Add a port, unless it is one of `mail_ports`. @return false: it is no port, or the list is full
  */
-static inline bool ports_add(struct ports *further, unsigned long port) {
+static inline bool smtp_ports_add(struct ports *further, unsigned long port) {
     if (port == 0 || port > UINT16_MAX || further->count == PORTS_MAX) {
         return false;
     }

@@ -101,7 +101,7 @@ bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct po
         const uint16_t rest = (uint16_t)((count - 1 - i) * TEST);
         question.test[i] = (struct port_test){
             .compare = {INET_DIAG_BC_D_EQ, 2 * STEP, rest > 0 ? TEST : TEST + STEP},
-            .port.no = ports_get(further, i),
+            .port.no = smtp_ports_get(further, i),
             .accept = {INET_DIAG_BC_JMP, STEP, STEP + rest}};
     }
     return send_netlink_query(&question, true, take, arg);

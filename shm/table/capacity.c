@@ -87,8 +87,8 @@ uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t v
     }
     uint32_t retired = 0;
     /* One process at a time evicts counters. */
-    if (liveness_try_lock(segment, segment_liveness_probe_fd(&handle->segment),
-                          &segment->header->resizing, handle->leader)) {
+    if (liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(&handle->segment),
+                                         &segment->header->resizing, handle->leader)) {
         uint32_t count = counter_count(segment);
         count = count ? count : 1; /* damaged: avoid a division by 0 */
         uint32_t at = atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % count;
@@ -96,7 +96,7 @@ uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t v
             retired += evict_idle_counter(segment, me, (at + i) % count);
         }
         atomic_store_explicit(&segment->header->sweep, (at + visits) % count, memory_order_relaxed);
-        liveness_unlock(&segment->header->resizing);
+        liveness_unlock_singleton_task(&segment->header->resizing);
     }
     pthread_mutex_unlock(&handle->mutex);
     return retired;
@@ -165,7 +165,7 @@ static void raise_table_size(_Atomic uint32_t *now, uint32_t before, uint32_t ne
                                                   memory_order_relaxed);
 }
 
-bool capacity_add_counters(const struct segment *segment, uint32_t before) {
+bool capacity_grow_counter_table(const struct segment *segment, uint32_t before) {
     uint32_t next = next_table_size(before, segment->counter_max);
     if (counter_count(segment) == before && next > before &&
         capacity_allocate_pages(segment, &segment->counters[before], &segment->counters[next])) {
@@ -174,7 +174,7 @@ bool capacity_add_counters(const struct segment *segment, uint32_t before) {
     return counter_count(segment) > before;
 }
 
-bool capacity_add_owners(const struct segment *segment, uint32_t before) {
+bool capacity_grow_owner_table(const struct segment *segment, uint32_t before) {
     uint32_t next = next_table_size(before, segment->owner_max);
     if (owner_count(segment) == before && next > before &&
         capacity_allocate_pages(segment, &segment->owners[before], &segment->owners[next])) {
@@ -183,7 +183,7 @@ bool capacity_add_owners(const struct segment *segment, uint32_t before) {
     return owner_count(segment) > before;
 }
 
-bool capacity_add_slot_chunks(const struct segment *segment, uint32_t before) {
+bool capacity_grow_slot_table(const struct segment *segment, uint32_t before) {
     uint32_t next = next_table_size(before, segment->chunk_max);
     if (chunk_count(segment) == before && next > before &&
         capacity_allocate_pages(segment, &segment->chunks[before], &segment->chunks[next]) &&

@@ -36,9 +36,9 @@ bool capacity_is_nearly_exhausted(const struct segment *segment);
  * @return true: there is more room, even if another process made it; false: the table has its
  *         largest size, or the disk is full.
  */
-bool capacity_add_counters(const struct segment *segment, uint32_t before);
-bool capacity_add_owners(const struct segment *segment, uint32_t before);
-bool capacity_add_slot_chunks(const struct segment *segment, uint32_t before);
+bool capacity_grow_counter_table(const struct segment *segment, uint32_t before);
+bool capacity_grow_owner_table(const struct segment *segment, uint32_t before);
+bool capacity_grow_slot_table(const struct segment *segment, uint32_t before);
 
 /** Allocate disk space for a part of the mapping. @return false: there is no space or no memory;
  * header.grow_errno and capacity_errno say which */

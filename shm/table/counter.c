@@ -79,7 +79,7 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
 
 /* Make the generation even, because the entry is in the table. *generation: changed from the odd to
  * the even one. */
-static void publish_entry(struct counter *counter, uint32_t *generation) {
+static void mark_entry_as_inserted(struct counter *counter, uint32_t *generation) {
     uint32_t odd = *generation;
     /* release: the next acquire sees the whole entry. If this fails, another process has done it.
      */
@@ -219,7 +219,7 @@ static int search_hash_chain(const struct segment *segment, const struct words *
             if (segment->read_only) {
                 *generation += 1; /* as another process will publish it */
             } else {
-                publish_entry(counter, generation);
+                mark_entry_as_inserted(counter, generation);
             }
             return SLOTSHARE_OK;
         }
@@ -359,7 +359,7 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
         memory_order_relaxed));
     *index = mine;
     *generation = odd;
-    publish_entry(&segment->counters[mine], generation);
+    mark_entry_as_inserted(&segment->counters[mine], generation);
     release_claimed_entries(segment, me, true);
     return SLOTSHARE_OK;
 }
@@ -541,7 +541,7 @@ void counter_recover_interrupted_insert(const struct segment *segment, uint32_t 
     const bool linked = found > 0;
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (linked && generation % 2 != 0) {
-        publish_entry(counter, &generation);
+        mark_entry_as_inserted(counter, &generation);
     }
     release_claimed_entries(segment, victim, linked);
 }

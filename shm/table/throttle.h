@@ -35,7 +35,7 @@ bool throttle_read(const struct segment *segment, uint32_t index, struct conf_ov
 static inline bool throttle_is_effective(const struct conf_override *throttle, int32_t limit) {
     /* as unsigned, "unlimited" is the highest limit */
     return !throttle->over &&
-           (!conf_is_back_off(throttle) || (uint32_t)throttle->limit < (uint32_t)limit);
+           (!conf_override_is_back_off(throttle) || (uint32_t)throttle->limit < (uint32_t)limit);
 }
 
 /** Return whether the counter has a throttle, and therefore must not be evicted. */
@@ -57,17 +57,17 @@ void throttle_raise_to_fit_message(const struct segment *segment, uint32_t index
                                    uint32_t recipients);
 
 /** Return how many connections the counter has on all hosts, as far as this one knows. */
-uint32_t throttle_count_open(const struct segment *segment, uint32_t index);
+uint32_t throttle_count_open_connections(const struct segment *segment, uint32_t index);
 
-/** Apply back_off_observe_use() to the throttle of a counter, if it has one.
+/** Apply back_off_note_open_connections() to the throttle of a counter, if it has one.
  * @return true: it has changed, so call caps_apply_throttle() */
-bool throttle_observe_use(const struct segment *segment, uint32_t index);
+bool throttle_note_open_connections(const struct segment *segment, uint32_t index);
 
 /** Return how many of this node's connections the receiver kept, if it has just refused one of a
  * shared counter; otherwise UINT32_MAX. The node opens no more than that until the cluster has the
  * new limit. So it does not replace refused connections, and the sum of all nodes is what the
  * receiver accepts. */
-uint32_t throttle_accepted_here(const struct segment *segment, uint32_t index);
+uint32_t throttle_local_accepted_count(const struct segment *segment, uint32_t index);
 
 /** Return how much of a throttled counter this node may use, whatever its share is: see
  * shm/control/ceiling.h. UINT32_MAX: all of it. */

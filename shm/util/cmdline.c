@@ -208,7 +208,7 @@ int command_help(const struct command *self) {
 
 /* ---- messages and exit statuses ---- */
 
-int command_usage(const struct command *self, const char *message) {
+int command_print_usage_error(const struct command *self, const char *message) {
     fprintf(stderr, "%s: %s; see '%s --help'\n", self->program, message, self->program);
     return EX_USAGE;
 }
@@ -235,7 +235,7 @@ static int exit_status_for_result(int result) {
     }
 }
 
-int command_fail(const char *program, int result, const char *what) {
+int command_print_library_error(const char *program, int result, const char *what) {
     int saved = errno;
 
     if (result == SLOTSHARE_ECONFIG && what[0] != '\0') {

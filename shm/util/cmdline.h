@@ -84,7 +84,7 @@ int command_parse_or_exit(const struct command *self, int argc, char **argv, voi
 int command_help(const struct command *self);
 
 /** Print "program: message; see 'program --help'" on stderr. @return EX_USAGE */
-int command_usage(const struct command *self, const char *message);
+int command_print_usage_error(const struct command *self, const char *message);
 
 /**
  * Print why a call of libslotshare has failed on stderr.
@@ -92,7 +92,7 @@ int command_usage(const struct command *self, const char *message);
  * @param what  the library's message; "": slotshare_strerror(result)
  * @return the exit status for this result
  */
-int command_fail(const char *program, int result, const char *what);
+int command_print_library_error(const char *program, int result, const char *what);
 
 /**
  * Flush stdout, so that a program whose output was lost does not exit with status 0.

@@ -16,7 +16,7 @@
 #include <wchar.h>
 #include <wctype.h>
 
-int text_error(char *out, size_t size, const char *format, ...) {
+int text_format_error(char *out, size_t size, const char *format, ...) {
     va_list arguments;
     va_start(arguments, format);
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
@@ -161,7 +161,7 @@ void text_escape(char *out, size_t size, const char *in) {
     out[at] = '\0';
 }
 
-json_t *text_json(const char *in) {
+json_t *text_to_json_string(const char *in) {
     json_t *text = json_string(in);
     const size_t size = text == NULL ? TEXT_ESCAPED(strlen(in)) : 0;
     char *copy = size > 0 ? malloc(size) : NULL;
@@ -175,7 +175,7 @@ json_t *text_json(const char *in) {
 }
 
 json_t *text_json_if_nonempty(const char *in) {
-    return *in != '\0' ? text_json(in) : NULL;
+    return *in != '\0' ? text_to_json_string(in) : NULL;
 }
 
 const char *text_full_path(const char *path) {
@@ -314,7 +314,7 @@ void text_wrap(FILE *out, const char *text, int columns, int first, int rest) {
     }
 }
 
-struct short_text text_limit(int64_t limit) {
+struct short_text text_format_limit(int64_t limit) {
     struct short_text out = {"unlimited"};
     if (limit >= 0) {
         (void)snprintf(out.text, sizeof out.text, "%" PRId64, limit);

@@ -14,7 +14,7 @@
 #include <sys/types.h>
 
 /** Format an error message into `out`. @return -1 */
-int text_error(char *out, size_t size, const char *format, ...)
+int text_format_error(char *out, size_t size, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
 /**
@@ -46,7 +46,7 @@ struct short_text {
 };
 
 /** Write a limit; negative: "unlimited". */
-struct short_text text_limit(int64_t limit);
+struct short_text text_format_limit(int64_t limit);
 
 /** Write a digest or a hash as 16 hexadecimal digits. */
 struct short_text text_hex(uint64_t number);
@@ -95,9 +95,9 @@ void text_escape(char *out, size_t size, const char *in);
 
 /** Return a JSON string from any bytes: those that are not UTF-8 become '?'.
  * @return NULL: out of memory. */
-json_t *text_json(const char *in);
+json_t *text_to_json_string(const char *in);
 
-/** As text_json(), but return NULL for "", so that json_pack("s:o*") omits the field. */
+/** As text_to_json_string(), but return NULL for "", so that json_pack("s:o*") omits the field. */
 json_t *text_json_if_nonempty(const char *in);
 
 /** Return the absolute path of a configuration file, as the segment stores it. It is valid until

@@ -94,13 +94,14 @@ static bool make_call(struct bridge *bridge, int call, const struct conf *next) 
         control_each_counter_over_reserve(bridge->control, visit, &sum);
         break;
     case RELOAD:
-        bridge->result = control_reload(bridge->control, next, bridge->error, sizeof bridge->error);
+        bridge->result = control_publish_pending_config(bridge->control, next, bridge->error,
+                                                        sizeof bridge->error);
         break;
     case FITS:
         (void)control_usage_fits_pending_config(bridge->control, &more);
         break;
     case COMMIT:
-        control_commit(bridge->control);
+        control_commit_pending_config(bridge->control);
         break;
     default:
         (void)control_reap_dead_owners(bridge->control);
@@ -134,9 +135,9 @@ static int run(struct bridge *bridge, const struct conf *now, const struct conf 
     if (result != SLOTSHARE_OK) {
         return fail(bridge, "segment", result);
     }
-    control_persistent_load(bridge->control, &memory);
+    control_load_protocol_state(bridge->control, &memory);
     memory.session_end = control_now() + SESSION_MS;
-    control_persistent_store(bridge->control, &memory);
+    control_store_protocol_state(bridge->control, &memory);
     options.directory = now->directory;
     result = slotshare_open(&bridge->worker, now->segment, &options);
     return result != SLOTSHARE_OK ? fail(bridge, "worker", result)

@@ -18,9 +18,9 @@ static int create(const struct conf *conf, const char *name, const char *directo
         return EXIT_FAILURE;
     }
     struct core_persistent memory;
-    control_persistent_load(control, &memory);
+    control_load_protocol_state(control, &memory);
     memory.session_end = control_now() + SESSION_MS;
-    control_persistent_store(control, &memory);
+    control_store_protocol_state(control, &memory);
     control_close(control);
     return EXIT_SUCCESS;
 }

@@ -42,7 +42,7 @@ static void one_line(void **state) {
     (void)state;
     struct log log = {.fd = pipes[1], .level = LOG_LEVEL_INFO};
     log_event(&log, LOG_LEVEL_WARNING, "thing", "name", "m1", "none", NULL, "down",
-              log_int(-3).text, "up", log_uint(18446744073709551615U).text, NULL);
+              log_format_int(-3).text, "up", log_format_uint(18446744073709551615U).text, NULL);
     const char *got = written(pipes[0]);
     /* 2026-01-31T23:59:59.123Z */
     assert_int_equal(strcspn(got, " "), 24);
@@ -178,13 +178,13 @@ static void long_line(void **state) {
 static void rate(void **state) {
     (void)state;
     struct log_rate limit = {0};
-    assert_true(log_rate_ok(&limit, 1000, 500));
+    assert_true(log_rate_limit_allows_event(&limit, 1000, 500));
     assert_int_equal(limit.before, 0);
-    assert_false(log_rate_ok(&limit, 1001, 500));
-    assert_false(log_rate_ok(&limit, 1499, 500));
-    assert_true(log_rate_ok(&limit, 1500, 500));
+    assert_false(log_rate_limit_allows_event(&limit, 1001, 500));
+    assert_false(log_rate_limit_allows_event(&limit, 1499, 500));
+    assert_true(log_rate_limit_allows_event(&limit, 1500, 500));
     assert_int_equal(limit.before, 2);
-    assert_true(log_rate_ok(&limit, 2000, 500));
+    assert_true(log_rate_limit_allows_event(&limit, 2000, 500));
     assert_int_equal(limit.before, 0);
 }
 

@@ -192,7 +192,7 @@ void cluster_close(struct cluster *cluster, uint32_t i) {
 void cluster_maintain(struct cluster *cluster) {
     for (uint32_t i = 0; i < cluster->members; i++) {
         if (cluster->net[i] != NULL) {
-            net_maintain(cluster->net[i], now_ms());
+            net_maintain_connections(cluster->net[i], now_ms());
         }
     }
 }

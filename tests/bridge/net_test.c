@@ -34,10 +34,10 @@ static void everybody_is_heard(void **state) {
     struct net_message message;
     assert_int_equal(net_member_fd(cluster->net[1], 2), -1); /* there are only 0 and 1 */
     assert_false(net_receive(cluster->net[1], 2, now_ms(), &message));
-    assert_true(net_connected(cluster->net[1], 0));
-    assert_true(net_connected(cluster->net[1], 1));
-    assert_false(net_connected(cluster->net[1], 2));
-    assert_int_equal(net_port(cluster->net[1]), cluster->port[1]);
+    assert_true(net_member_is_connected(cluster->net[1], 0));
+    assert_true(net_member_is_connected(cluster->net[1], 1));
+    assert_false(net_member_is_connected(cluster->net[1], 2));
+    assert_int_equal(net_listen_port(cluster->net[1]), cluster->port[1]);
     expect_logged(cluster, 1, "event=member_connected member=m0");
 }
 
@@ -227,7 +227,7 @@ static int greet_subscriber(int listener) {
 static int connect_subscriber(int listener, const struct net *net, uint32_t index) {
     struct pollfd next = {.fd = listener, .events = POLLIN};
     int fd = greet_subscriber(listener);
-    while (!net_connected(net, index)) {
+    while (!net_member_is_connected(net, index)) {
         if (poll(&next, 1, 1) == 1) {
             close(fd);
             fd = greet_subscriber(listener);
@@ -236,7 +236,7 @@ static int connect_subscriber(int listener, const struct net *net, uint32_t inde
     return fd;
 }
 
-enum { LOOK_MS = 500 }; /* interval of net_maintain(), as in the daemon */
+enum { LOOK_MS = 500 }; /* interval of net_maintain_connections(), as in the daemon */
 
 /* A silent connection is replaced by a new one, unless this process did not read it. */
 static void silent_member(void **state) {
@@ -247,16 +247,16 @@ static void silent_member(void **state) {
     expect_logged(cluster, 1, "event=member_connected member=m0");
     assert_int_equal(read(first, header, sizeof header), sizeof header);
     uint64_t now = now_ms() + 60000; /* as if this process had been stopped for a minute */
-    net_maintain(cluster->net[1], now);
-    assert_true(net_connected(cluster->net[1], 0));
+    net_maintain_connections(cluster->net[1], now);
+    assert_true(net_member_is_connected(cluster->net[1], 0));
     char *log = cluster_log(cluster, 1);
     assert_null(strstr(log, "member_silent"));
     free(log);
     for (const uint64_t end = now + NET_SILENT_MS; now < end; now += LOOK_MS) {
         assert_int_equal(recv(first, header, 1, MSG_DONTWAIT), -1); /* still there */
-        net_maintain(cluster->net[1], now);
+        net_maintain_connections(cluster->net[1], now);
     }
-    net_maintain(cluster->net[1], now);
+    net_maintain_connections(cluster->net[1], now);
     log = cluster_log(cluster, 1);
     assert_non_null(strstr(log, "event=member_silent member=m0"));
     free(log);
@@ -295,14 +295,14 @@ static void silent_in_a_message(void **state) {
     for (unsigned round = 0; round < ROUNDS; round++) {
         struct net_message message = {0};
         int fd = connect_subscriber(listener, net, 0);
-        net_maintain(net, now);
+        net_maintain_connections(net, now);
         send_some(fd);
         struct pollfd unread = {.fd = net_member_fd(net, 0), .events = POLLIN};
         assert_int_equal(poll(&unread, 1, 30000), 1);
         for (const uint64_t end = now + NET_SILENT_MS + NET_SILENT_MS; now <= end; now += LOOK_MS) {
-            net_maintain(net, now);
+            net_maintain_connections(net, now);
         }
-        assert_true(net_connected(net, 0));
+        assert_true(net_member_is_connected(net, 0));
         while (message.size != SOME) {
             if (!net_receive(net, 0, now, &message)) {
                 pause_ms(1);
@@ -311,13 +311,13 @@ static void silent_in_a_message(void **state) {
         pause_ms(
             20); /* nng has read all that there is of the next message, so it is really silent */
         for (const uint64_t end = now + NET_SILENT_MS + LOOK_MS; now <= end; now += LOOK_MS) {
-            net_maintain(net, now);
+            net_maintain_connections(net, now);
         }
-        while (net_connected(net, 0)) { /* the next connection has no greeting yet */
+        while (net_member_is_connected(net, 0)) { /* the next connection has no greeting yet */
             pause_ms(1);
         }
         close(fd);
-        assert_false(net_is_stuck(net));
+        assert_false(net_needs_process_restart(net));
     }
     close(listener);
 }
@@ -336,13 +336,13 @@ static void removed_member(void **state) {
     const struct conf_member *member = &cluster->conf[1].member[0];
     expect_logged(cluster, 1, "event=member_connected member=m0");
     net_remove_member(net, 0);
-    assert_false(net_connected(net, 0));
+    assert_false(net_member_is_connected(net, 0));
     assert_int_equal(net_member_fd(net, 0), -1);
     send_some(fd);
-    net_maintain(net, now_ms());
+    net_maintain_connections(net, now_ms());
     assert_int_equal(net_add_member(net, member, &index, error, sizeof error), 0);
     assert_int_equal(index, 0);
-    assert_true(net_connected(net, 0));
+    assert_true(net_member_is_connected(net, 0));
     while (net_receive(net, 0, now_ms(), &message)) {
         ;
     }
@@ -353,7 +353,7 @@ static void removed_member(void **state) {
     uint64_t last = now_ms();
     for (const uint64_t end = last + 30000; now_ms() < last + QUIET_MS; pause_ms(5)) {
         assert_true(now_ms() < end);
-        net_maintain(net, now_ms());
+        net_maintain_connections(net, now_ms());
         fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
         if (fd >= 0) {
             close(fd);
@@ -363,7 +363,7 @@ static void removed_member(void **state) {
     assert_int_equal(fcntl(listener, F_SETFL, 0), 0);
     assert_int_equal(net_add_member(net, member, &index, error, sizeof error), 0);
     fd = greet_subscriber(listener);
-    while (!net_connected(net, index)) {
+    while (!net_member_is_connected(net, index)) {
         pause_ms(1);
     }
     close(fd);
@@ -380,7 +380,7 @@ static void removed_while_dialing(void **state) {
     struct pollfd attempt = {.fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC), .events = POLLIN};
     assert_int_equal(recv(attempt.fd, header, sizeof header, MSG_WAITALL), sizeof header);
     net_remove_member(cluster->net[1], 0);
-    net_maintain(cluster->net[1], now_ms());
+    net_maintain_connections(cluster->net[1], now_ms());
     assert_int_equal(poll(&attempt, 1, 200), 0);
     assert_int_equal(send(attempt.fd, publisher, sizeof publisher, MSG_NOSIGNAL), sizeof publisher);
     assert_int_equal(read(attempt.fd, header, sizeof header), 0);
@@ -417,8 +417,8 @@ static void own_listen(void **state) {
     struct cluster *cluster = *state;
     (void)snprintf(cluster->conf[0].listen, sizeof cluster->conf[0].listen, "tcp://127.0.0.1:0");
     cluster_open(cluster, 0);
-    assert_int_not_equal(net_port(cluster->net[0]), cluster->port[0]);
-    close(connect_port(net_port(cluster->net[0])));
+    assert_int_not_equal(net_listen_port(cluster->net[0]), cluster->port[0]);
+    close(connect_port(net_listen_port(cluster->net[0])));
 }
 
 /* Members come and go, each time with new names. */
@@ -433,7 +433,7 @@ static void many_names(void **state) {
         (void)snprintf(member.name, sizeof member.name, "new%u", i);
         assert_int_equal(net_add_member(cluster->net[0], &member, &index, error, sizeof error), 0);
         net_remove_member(cluster->net[0], index);
-        net_maintain(cluster->net[0], now_ms());
+        net_maintain_connections(cluster->net[0], now_ms());
     }
 }
 

@@ -113,7 +113,7 @@ static void wrong_name(void **state) {
     expect_logged(cluster, 1, "event=member_unreachable member=m0");
     expect_logged(cluster, 1, "TLS refused: its certificate names \\\"m2\\\", and must name m0");
     assert_true(refused(cluster, 1, REFUSAL_WRONG_NAME) > 0);
-    assert_false(net_connected(cluster->net[1], 0));
+    assert_false(net_member_is_connected(cluster->net[1], 0));
     /* The other direction works, because a listener checks only that the CA has signed the
      * certificate. */
     expect_heard(cluster, 1, 0, "hello");
@@ -131,8 +131,8 @@ static void foreign_ca(void **state) {
     expect_logged(cluster, 0, "event=member_unreachable member=m1");
     expect_logged(cluster, 1, "event=member_unreachable member=m0");
     expect_heard(cluster, 2, 1, "hello");
-    assert_false(net_connected(cluster->net[1], 0));
-    assert_false(net_connected(cluster->net[0], cluster->index[0][1]));
+    assert_false(net_member_is_connected(cluster->net[1], 0));
+    assert_false(net_member_is_connected(cluster->net[0], cluster->index[0][1]));
 }
 
 /* A stranger trusts our CA, but its own certificate is of another one. Our listener refuses it. */
@@ -146,7 +146,7 @@ static void foreign_client(void **state) {
     cluster_open(cluster, 0);
     cluster_open(cluster, 1);
     expect_logged(cluster, 0, "event=member_unreachable member=m1");
-    assert_false(net_connected(cluster->net[0], cluster->index[0][1]));
+    assert_false(net_member_is_connected(cluster->net[0], cluster->index[0][1]));
 }
 
 static void bad_files(void **state) {
@@ -261,7 +261,7 @@ static void renewed(void **state) {
     /* A member with an old certificate can no longer connect. */
     cluster_open(cluster, 2);
     expect_logged(cluster, 2, "event=member_unreachable member=m0");
-    assert_false(net_connected(cluster->net[2], 0));
+    assert_false(net_member_is_connected(cluster->net[2], 0));
 }
 
 /* A new member that the others do not know yet is refused, and accepted when they know it. */
@@ -289,7 +289,7 @@ static void plain_client(void **state) {
                    cluster->port[0]);
     cluster_open(cluster, 1);
     expect_logged(cluster, 1, "event=member_unreachable member=m0");
-    assert_false(net_connected(cluster->net[1], 0));
+    assert_false(net_member_is_connected(cluster->net[1], 0));
     cluster_open(cluster, 2);
     expect_heard(cluster, 0, 2, "hello");
 }

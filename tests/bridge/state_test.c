@@ -87,8 +87,10 @@ static void stored_and_loaded(void **arg) {
     assert_int_equal(load(place, state, STATE_PROMISED, &saved), 1);
     assert_true(saved.epoch == 4 && saved.size == 0);
     free(saved.whole);
-    assert_int_equal(state_drop(state, STATE_PROMISED, place->error, sizeof place->error), 0);
-    assert_int_equal(state_drop(state, STATE_PROMISED, place->error, sizeof place->error), 0);
+    assert_int_equal(state_remove_file(state, STATE_PROMISED, place->error, sizeof place->error),
+                     0);
+    assert_int_equal(state_remove_file(state, STATE_PROMISED, place->error, sizeof place->error),
+                     0);
     assert_int_equal(load(place, state, STATE_PROMISED, &saved), 0);
     state_close(state);
 }

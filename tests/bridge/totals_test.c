@@ -156,7 +156,7 @@ static void released_meanwhile(void **state) {
     struct usage_table *totals = usage_table_create();
     assert_non_null(totals);
     usage_send_begin(totals, 0, 1, 1000, ignore, NULL);
-    usage_send(totals, &(struct wire_total){.name = "host:a", .share = -1});
+    usage_send_counter_if_due(totals, &(struct wire_total){.name = "host:a", .share = -1});
     usage_expire(totals, all, 1000);
     assert_int_equal(sum_of(totals, "host:a"), 0);
     usage_send_end(totals, all);
@@ -266,7 +266,7 @@ static uint32_t talk_turn(struct talk *talk, bool lost) {
             talk->truth[i].oldest_ms += TURN_MS;
         }
         if (talk->truth[i].in_use > 0 || talk->truth[i].wants > 0) {
-            usage_send(talk->from, &talk->truth[i]);
+            usage_send_counter_if_due(talk->from, &talk->truth[i]);
         }
     }
     usage_send_end(talk->from, all);

@@ -189,12 +189,12 @@ static void kept_over_a_restart(void **state) {
         add(history, "mx", 10 * i, i, 5);
         add(history, "1.example", i, 0, 1);
     }
-    char *text = history_text(history);
+    char *text = history_serialize(history);
     free(history);
     for (uint64_t days = 0; days <= 8; days += 8) {
         history = history_create();
         history_restore(history, text);
-        char *again = history_text(history);
+        char *again = history_serialize(history);
         assert_string_equal(again, text);
         free(again);
         history_begin_sample(history, BEGIN + 300 + days * 24 * HOUR);

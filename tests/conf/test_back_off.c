@@ -91,7 +91,7 @@ TEST(closes_for_a_while) {
     struct conf_override override = {
         .limit = 20, .ms = 1000, .lowered = {.by = {0, 7200}, .goal = 20}};
     const struct back_off_refusal refusal = {.by = override.lowered.by, .open = 5, .now = 1000};
-    assert_true(back_off_lower(&override, &refusal));
+    assert_true(back_off_lower_limit(&override, &refusal));
     assert_int_equal(override.limit, 0);
     assert_int_equal(override.ms, 7201000);
     for (size_t i = 0; i < sizeof steps / sizeof *steps; i++) {
@@ -99,7 +99,7 @@ TEST(closes_for_a_while) {
         assert_int_equal(override.limit, steps[i]);
         assert_int_equal(override.ms, 7201000 + 1800000 * (i + 1));
     }
-    assert_true(back_off_lower(&override, &refusal)); /* 9 was too many, and 6 was not */
+    assert_true(back_off_lower_limit(&override, &refusal)); /* 9 was too many, and 6 was not */
     assert_int_equal(override.limit, 6);
     assert_int_equal(override.ms, 7201000);
     assert_true(back_off_recover_step(&override));
@@ -156,7 +156,7 @@ TEST(counters_in_the_text) {
         assert_true(conf_override_set_counter(&one, names[i]));
         assert_non_null(conf_override_put(&changes, &one));
     }
-    char *text = conf_changes_text(&changes, true);
+    char *text = conf_changes_serialize(&changes, true);
     assert_int_equal(conf_changes_parse(text, strlen(text), &back), 0);
     assert_int_equal(back.overrides, changes.overrides);
     for (uint32_t i = 0; i < back.overrides; i++) {

@@ -9,7 +9,7 @@ enum {
     MINUTE = 60 * SECOND,
     HOUR = 60 * MINUTE,
     HOSTS = 3,
-    KEEP = BACK_OFF_KEEP_MS / TICK_MS, /* as throttle_accepted_here() */
+    KEEP = BACK_OFF_KEEP_MS / TICK_MS, /* as throttle_local_accepted_count() */
     LAG = 2,                           /* until the hosts have their parts of a limit */
 };
 
@@ -65,7 +65,7 @@ static void report(struct model *model, uint32_t host) {
                                              .accepted = here - 1,
                                              .shared = model->hosts > 1,
                                              .now = now_ms(model)};
-    (void)back_off_lower(&model->throttle, &refusal);
+    (void)back_off_lower_limit(&model->throttle, &refusal);
     if (refusal.shared) {
         model->kept[host] = refusal.accepted;
         model->kept_until[host] = model->tick + KEEP;
@@ -123,7 +123,7 @@ static struct result run(struct model *model, uint32_t ticks) {
             model->known_sum = model->sent_sum;
             model->sent_sum = model->open;
         }
-        (void)back_off_observe_use(&model->throttle, known_open(model), now_ms(model));
+        (void)back_off_note_open_connections(&model->throttle, known_open(model), now_ms(model));
         if (model->throttle.over) {
             model->throttle = new_model(0, 0, 0).throttle;
         }
@@ -202,28 +202,28 @@ TEST(recovers_from_an_accident) {
 TEST(ends_at_the_configured_limit) {
     struct model model = new_model(1, 5, 1);
     (void)run(&model, 5 * SECOND);
-    assert_true(conf_is_back_off(&model.throttle));
+    assert_true(conf_override_is_back_off(&model.throttle));
     assert_false(back_off_recover_step(&model.throttle)); /* after three days without use */
     model.accepts = CONF_AUTO;
     (void)run(&model, 3 * MINUTE);
-    assert_false(conf_is_back_off(&model.throttle));
+    assert_false(conf_override_is_back_off(&model.throttle));
 }
 
 /* "Too many" does not cut short the hour that "too fast" has begun. */
 TEST(a_penalty_is_served_first) {
     struct conf_override throttle = new_model(0, 0, 0).throttle;
     struct back_off_refusal refusal = {.by = back_off_as_penalty(back_off_default()), .open = 20};
-    assert_true(back_off_lower(&throttle, &refusal));
+    assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 10);
-    assert_false(back_off_observe_use(&throttle, 10, 600000));
+    assert_false(back_off_note_open_connections(&throttle, 10, 600000));
     refusal = (struct back_off_refusal){.by = back_off_default(), .open = 10, .accepted = 4};
-    assert_true(back_off_lower(&throttle, &refusal));
+    assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 5);
     assert_int_equal(throttle.ms, 3600000);
     assert_true(back_off_recover_step(&throttle));
-    assert_true(back_off_lower(&throttle, &refusal));
+    assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 3);
-    assert_true(back_off_observe_use(&throttle, 3, BACK_OFF_SUM_MS));
+    assert_true(back_off_note_open_connections(&throttle, 3, BACK_OFF_SUM_MS));
     assert_int_equal(throttle.limit, 4);
-    assert_true(back_off_learns(throttle.lowered.by));
+    assert_true(back_off_is_adaptive(throttle.lowered.by));
 }

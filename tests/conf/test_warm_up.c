@@ -110,7 +110,7 @@ TEST(members_agree) {
             assert_int_equal(conf_changes_merge(&all, &more), 0);
             conf_changes_free(&more);
         }
-        char *text = conf_changes_text(&all, true);
+        char *text = conf_changes_serialize(&all, true);
         assert_string_equal(text, "[changes]\nversion = 9\nday = 28\nday_version = 8\n");
         free(text);
         struct conf_changes other = parse(lists[1]);

@@ -235,7 +235,7 @@ static void perform(struct cluster *cluster, int at) {
             scan(cluster, host);
             break;
         case CORE_PROMISE:
-            core_promise_done(host->core, cluster->now, true);
+            core_on_promise_stored(host->core, cluster->now, true);
             break;
         case CORE_COMMIT:
             commit(cluster, host, action->commit.digest);

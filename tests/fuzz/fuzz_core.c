@@ -30,7 +30,7 @@ static void applied(struct lonely *lonely, const struct core_action *action) {
 }
 
 static void promise(struct lonely *lonely) {
-    core_promise_done(lonely->core, lonely->cluster.now, input_below(&lonely->input, 4) != 1);
+    core_on_promise_stored(lonely->core, lonely->cluster.now, input_below(&lonely->input, 4) != 1);
 }
 
 static void learn(struct lonely *lonely, const struct core_action *action) {
@@ -108,7 +108,7 @@ static void host_says(struct lonely *lonely, uint8_t kind) {
         break;
     case 3:
         if (input_below(input, 16) == 1) {
-            core_leave(core, now);
+            core_begin_leaving_cluster(core, now);
         }
         break;
     case 4:

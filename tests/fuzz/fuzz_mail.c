@@ -31,7 +31,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     write_table(table);
     write_table(report); /* the table in a status file is not trusted either */
     problem_list_init(&problems, "mta1");
-    problem_add_mail_reports(json_object_get(hosts, "mta1"), &problems);
+    problems_detect_in_mail_reports(json_object_get(hosts, "mta1"), &problems);
     json_decref(table);
     json_decref(hosts);
     return 0;

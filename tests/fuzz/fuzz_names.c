@@ -15,8 +15,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct sockaddr_in v4 = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(0xc6120101)};
     struct names names;
 
-    dns_cache_learn(&facts, input.at, (int)first);
-    (first % 2 == 0 ? dns_cache_learn : dns_cache_learn_from_any_program)(
+    dns_cache_store_answer(&facts, input.at, (int)first);
+    (first % 2 == 0 ? dns_cache_store_answer : dns_cache_store_sniffed_answer)(
         &facts, input.at + first, (int)(input.left - first));
     dns_cache_find(&facts, (const struct sockaddr *)&v4, &names, 1);
     must(names.host[0] != '\0' && memchr(names.host, '\0', NAME_BYTES) != NULL, "no host");

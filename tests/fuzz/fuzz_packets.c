@@ -16,7 +16,7 @@ static void edit(struct packet *packet) {
     packet_set_timestamp(packet, timestamp + 1);
     packet_set_seq_and_ack(packet, packet->seq + 1, packet->ack - 1);
     packet_set_note_in_urgent_pointer(packet, 1);
-    packet_shorten(packet, packet->data_size / 2);
+    packet_truncate_payload(packet, packet->data_size / 2);
     must(packet_parse(packet->bytes, packet->size, &again), "an edited packet is invalid");
     must(again.seq == packet->seq && again.ack == packet->ack && again.flags == packet->flags &&
              again.data_size == packet->data_size,
@@ -44,7 +44,7 @@ static void read_status(const uint8_t *data, size_t size) {
     memcpy(text, data, size < sizeof text ? size : sizeof text - 1);
     gate_report_parse(text, &report);
     report.mode = GATE_DIRECT;
-    must(gate_report_print(&report, true, text) < sizeof text, "the status is too long");
+    must(gate_report_serialize(&report, true, text) < sizeof text, "the status is too long");
     gate_report_parse(text, &again);
     must(again.mode == GATE_DIRECT && again.uncounted_count <= report.uncounted_count,
          "the status does not read back");

@@ -14,7 +14,7 @@ static void report(void *arg, const char *line) {
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct smtp_tracker talk = {0};
     bool receives = true;
-    (size > 0 && data[0] == '~' ? smtp_tracker_join : smtp_tracker_begin)(&talk);
+    (size > 0 && data[0] == '~' ? smtp_tracker_begin_mid_session : smtp_tracker_begin)(&talk);
     for (const char *at = (const char *)data, *end = at + size; at < end;) {
         const char *bar = memchr(at, '|', (size_t)(end - at));
         size_t part = (size_t)((bar != NULL ? bar : end) - at);

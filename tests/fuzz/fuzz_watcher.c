@@ -58,7 +58,7 @@ static void as_dialogue(const char *data, size_t size) {
             hears ? dialogue_on_read(&cut, at + i, 1, check_reply)
                   : dialogue_on_write(&cut, at + i, 1);
         }
-        must(dialogue_recipients(&whole) == dialogue_recipients(&cut) &&
+        must(dialogue_recipients_to_count(&whole) == dialogue_recipients_to_count(&cut) &&
                  dialogue_is_idle(&whole) == dialogue_is_idle(&cut),
              "the cuts matter");
         at += part + (bar != NULL);
@@ -92,8 +92,8 @@ static void as_queue_manager(const char *data, size_t size) {
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct turn turn;
     as_request((const char *)data, size);
-    listing_parse((const char *)data, size,
-                  &(struct listing_handlers){check_message, check_deferral});
+    parse_postqueue_json_line((const char *)data, size,
+                              &(struct listing_handlers){check_message, check_deferral});
     as_dialogue((const char *)data, size);
     as_queue_manager((const char *)data, size);
     next_hop_reset();

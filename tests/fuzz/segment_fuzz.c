@@ -74,9 +74,9 @@ static void begin(void) {
     must(control_open(&control, fuzz.conf, NULL, fuzz.directory, text, sizeof text) == SLOTSHARE_OK,
          text);
     struct core_persistent memory;
-    control_persistent_load(control, &memory);
+    control_load_protocol_state(control, &memory);
     memory.session_end = control_now() + UINT64_C(1000) * 3600;
-    control_persistent_store(control, &memory);
+    control_store_protocol_state(control, &memory);
     fuzz.valid = fuzz_make(fuzz.directory, &fuzz.size);
     control_close(control);
     fuzz.changed = malloc(fuzz.size);
@@ -230,7 +230,7 @@ static void serve(void) {
     }
     struct core_persistent memory;
     uint32_t index;
-    control_persistent_load(control, &memory);
+    control_load_protocol_state(control, &memory);
     control_each_refused_counter(control, see_control, control);
     control_each_busy_counter(control, see_control, control);
     control_each_granted_counter(control, see_control, control);
@@ -242,7 +242,7 @@ static void serve(void) {
     }
     (void)control_reap_dead_owners(control);
     (void)control_evict_idle_counters(control);
-    control_persistent_store(control, &memory);
+    control_store_protocol_state(control, &memory);
     (void)control_segment_still_exists(control);
     control_close(control);
 }

@@ -19,7 +19,7 @@ static void report(void *arg, const char *line) {
 static void play(const char *script, size_t piece) {
     talk = (struct smtp_tracker){0};
     reports = 0;
-    (*script == '~' ? smtp_tracker_join : smtp_tracker_begin)(&talk);
+    (*script == '~' ? smtp_tracker_begin_mid_session : smtp_tracker_begin)(&talk);
     script += *script == '~';
     for (bool receives = true; *script != '\0';) {
         const size_t left = strcspn(script, "|");

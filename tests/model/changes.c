@@ -56,7 +56,7 @@ CHECK(settle_during_change) {
 }
 
 static void commit_and_publish(uint32_t me) {
-    caps_commit(SEGMENT);
+    caps_activate_pending_rules(SEGMENT);
     publish(me, 3);
 }
 

@@ -213,8 +213,9 @@ struct control *bridge_open_with(struct place *place, const struct conf *conf) {
 }
 
 void bridge_propose(struct place *place, struct control *control, const struct conf *conf) {
-    assert_int_equal(control_reload(control, conf, place->error, sizeof place->error),
-                     SLOTSHARE_OK);
+    assert_int_equal(
+        control_publish_pending_config(control, conf, place->error, sizeof place->error),
+        SLOTSHARE_OK);
 }
 
 uint32_t find_counter(struct control *control, const char *name) {
@@ -225,9 +226,9 @@ uint32_t find_counter(struct control *control, const char *name) {
 
 void session_until(struct control *control, uint64_t end) {
     struct core_persistent memory;
-    control_persistent_load(control, &memory);
+    control_load_protocol_state(control, &memory);
     memory.session_end = end;
-    control_persistent_store(control, &memory);
+    control_store_protocol_state(control, &memory);
 }
 
 void session_was(struct control *control) {

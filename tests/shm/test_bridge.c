@@ -59,7 +59,7 @@ PLACE_TEST(a_successor_finds_what_was_set, clustered) {
         assert_int_equal(counter.grant, 50 + round);
         assert_int_equal(counter.base_share, 12);
         assert_int_equal(counter.reserve, 3); /* 25% of 24 in two parts: a witness holds none */
-        control_persistent_load(control, &memory);
+        control_load_protocol_state(control, &memory);
         assert_int_equal(memory.generation, 2 * round);
         assert_int_equal(control_counter_lookup(control, "host:other", &index), SLOTSHARE_EINVAL);
         bridge_close(control);
@@ -71,7 +71,7 @@ PLACE_TEST(memory_round_trip, clustered) {
     const uint64_t incarnation = control_incarnation(control);
     const uint64_t created = control_creation_time(control);
     struct core_persistent memory;
-    control_persistent_load(control, &memory);
+    control_load_protocol_state(control, &memory);
     struct core_persistent fresh = {.generation = 1};
     assert_memory_equal(&memory, &fresh, sizeof memory);
     assert_true(created <= control_now());
@@ -81,12 +81,12 @@ PLACE_TEST(memory_round_trip, clustered) {
         for (size_t i = 1; i < sizeof memory / sizeof *word; i++) {
             word[i] = round << 56 | i;
         }
-        control_persistent_store(control, &memory);
-        control_persistent_load(control, &again);
+        control_store_protocol_state(control, &memory);
+        control_load_protocol_state(control, &again);
         assert_memory_equal(&again, &memory, sizeof memory);
         bridge_close(control);
         control = bridge_open(place);
-        control_persistent_load(control, &again);
+        control_load_protocol_state(control, &again);
         memory.generation++;
         assert_memory_equal(&again, &memory, sizeof memory);
         assert_true(control_incarnation(control) == incarnation);
@@ -214,11 +214,11 @@ PLACE_TEST(a_successor_sends_new_reports, clustered) {
     assert_int_equal(take_host(handle, "edge", &slot), SLOTSHARE_OK);
     for (int round = 1; round <= 2; round++) {
         assert_int_equal(slotshare_report(handle, slot, reply), SLOTSHARE_REPLY_TOO_MANY);
-        control_each_report(control, count, &sent);
+        control_each_new_smtp_reply(control, count, &sent);
         assert_int_equal(sent, round);
         bridge_close(control);
         control = bridge_open(place);
-        control_each_report(control, count, &sent);
+        control_each_new_smtp_reply(control, count, &sent);
         assert_int_equal(sent, round);
     }
 }

@@ -161,7 +161,7 @@ PLACE_TEST(before_it_is_agreed, CLUSTER) {
     assert_int_equal(take(handle, "d", "mx", &slot[2]), SLOTSHARE_FULL);
     assert_int_equal(take(handle, "d", "mx2", &slot[2]), SLOTSHARE_OK);
     assert_true(control_usage_fits_pending_config(control, &(bool){false}));
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(take(handle, "d", "mx", &slot[3]), SLOTSHARE_FULL);
     release(handle, slot[1]);
     assert_int_equal(take(handle, "d", "mx", &slot[1]), SLOTSHARE_OK);

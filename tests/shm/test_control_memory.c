@@ -37,7 +37,8 @@ static void serve(struct place *place, struct control *control, const struct con
     control_each_busy_counter(control, add, &sum);
     assert_int_equal(sum, 2);
     place->error[0] = '\0';
-    if (went_well(control_reload(control, next, place->error, sizeof place->error), place->error)) {
+    if (went_well(control_publish_pending_config(control, next, place->error, sizeof place->error),
+                  place->error)) {
         assert_true(control_usage_fits_pending_config(control, &(bool){false}));
         control_withdraw_pending_config(control);
         control_restore_caps(control);

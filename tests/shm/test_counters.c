@@ -177,8 +177,9 @@ PLACE_TEST(a_full_table_waits_for_nobody,
         assert_int_equal(take_domain(handle, name, &slot), SLOTSHARE_OK);
     }
     slotshare *stopped = place_open(place);
-    assert_true(liveness_try_lock(&stopped->segment, segment_liveness_probe_fd(&stopped->segment),
-                                  &stopped->segment.header->resizing, stopped->leader));
+    assert_true(liveness_try_lock_singleton_task(
+        &stopped->segment, segment_liveness_probe_fd(&stopped->segment),
+        &stopped->segment.header->resizing, stopped->leader));
     assert_int_equal(take_domain(handle, "n64.example", &slot), SLOTSHARE_OK);
     assert_int_equal(segment_of(handle).counters_used, 65);
 }

@@ -371,7 +371,7 @@ PLACE_TEST(a_pending_file_that_enforces_counts, CLUSTER(4, no)) {
         assert_int_equal(slotshare_release(handle, slot[i]), SLOTSHARE_OK);
     }
     assert_true(control_usage_fits_pending_config(control, &(bool){false}));
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(counter_of(control).in_use, 2);
     assert_false(counter_of(control).record);
     assert_int_equal(take(handle, &slot[5]), SLOTSHARE_FULL);
@@ -381,7 +381,7 @@ PLACE_TEST(a_pending_file_that_enforces_counts, CLUSTER(4, no)) {
     assert_int_equal(take(handle, &slot[5]), SLOTSHARE_FULL);
     assert_int_equal(stat_of(handle, "host:one").excess, 0);
     assert_true(control_usage_fits_pending_config(control, &(bool){false}));
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(take(handle, &slot[5]), SLOTSHARE_OK);
     place_close(handle);
 }

@@ -218,9 +218,9 @@ PLACE_TEST(a_clustered_file_is_for_the_bridge, limits) {
     assert_int_equal(access(place->segment, F_OK), -1);
     /* The bridge runs, and waits for others. */
     struct control *control = NULL;
-    assert_int_equal(
-        control_lock(&control, NULL, place->directory, place->error, sizeof place->error),
-        SLOTSHARE_OK);
+    assert_int_equal(control_take_bridge_lock(&control, NULL, place->directory, place->error,
+                                              sizeof place->error),
+                     SLOTSHARE_OK);
     control_set_wait_reason(control, "mta2");
     assert_int_equal(try_at(place, NULL, place->directory, true), SLOTSHARE_EGONE);
     assert_says(place, "now for mta2");

@@ -637,7 +637,7 @@ PLACE_TEST(the_largest_numbers, "[node]\nname = mta1\ncounters = 64\n"
     slotshare_slot slot;
     slotshare *handle = place_open(place);
     const struct segment *segment = &handle->segment;
-    while (capacity_add_owners(segment, owner_count(segment))) {
+    while (capacity_grow_owner_table(segment, owner_count(segment))) {
     }
     assert_int_equal(owner_count(segment), OWNERS_MAX);
     place_close(handle);

@@ -257,13 +257,13 @@ PLACE_TEST(pending_then_committed, NULL) {
     bridge_close(control);
     control = bridge_open_with(place, conf);
     assert_true(control_pending_rules(control).size > 0);
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(control_pending_rules(control).size, 0);
     assert_int_equal(stat_of(watch, "host:one").limit, 4);
     assert_int_equal(stat_of(watch, "host:one").share, 2);
     bridge_propose(place, control, conf);
     assert_int_equal(stat_of(watch, "host:one").share, 2); /* a higher limit waits for the commit */
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(stat_of(watch, "host:one").share, 4);
     struct control_counter counter;
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
@@ -336,7 +336,7 @@ PLACE_TEST(a_raise_keeps_shares, NULL) {
     assert_int_equal(counter.share, 7);
     assert_int_equal(counter.reserve, 2);
     assert_true(control_usage_fits_pending_config(control, &(bool){false}));
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
     assert_true(counter.record);
     assert_int_equal(counter.grant, 9);
@@ -345,11 +345,11 @@ PLACE_TEST(a_raise_keeps_shares, NULL) {
     assert_int_equal(counter.reserve, 4);
     control_forget_grant(control, index);
     bridge_propose(place, control, eight);
-    control_commit(control);
+    control_commit_pending_config(control);
     bridge_propose(place, control, sixteen);
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
     assert_int_equal(counter.share, 4);
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
     assert_false(counter.record);
     assert_int_equal(counter.share, 8);
@@ -366,9 +366,9 @@ PLACE_TEST(pending_from_the_first_moment, NULL) {
     struct conf *conf = place_conf(place, CLUSTER(8));
     struct conf *lower = place_conf(place, CLUSTER(4));
     struct control *control = NULL;
-    assert_int_equal(
-        control_lock(&control, conf->segment, place->directory, place->error, sizeof place->error),
-        SLOTSHARE_OK);
+    assert_int_equal(control_take_bridge_lock(&control, conf->segment, place->directory,
+                                              place->error, sizeof place->error),
+                     SLOTSHARE_OK);
     assert_int_equal(
         control_open_member_segment(control, conf, lower, place->error, sizeof place->error),
         SLOTSHARE_OK);
@@ -385,7 +385,7 @@ PLACE_TEST(pending_from_the_first_moment, NULL) {
     assert_int_equal(stat_of(watch, "host:one").share, 4);
     bridge_propose(place, control, lower);
     assert_int_equal(stat_of(watch, "host:one").share, 2);
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(stat_of(watch, "host:one").limit, 4);
     place_close(watch);
     bridge_close(control);
@@ -465,7 +465,7 @@ PLACE_TEST(taken_out_of_the_cluster, NULL) {
     slotshare *watch = place_watch(place);
     bridge_propose(place, control, out);
     assert_int_equal(share_of(watch, "host:one"), 0);
-    control_commit(control);
+    control_commit_pending_config(control);
     assert_int_equal(stat_of(watch, "host:one").limit, 8);
     assert_int_equal(share_of(watch, "host:one"), 0);
     place_close(watch);
@@ -501,7 +501,7 @@ PLACE_TEST(many_overrides, HOST(6)) {
     const struct error_text error = {place->error, sizeof place->error};
     assert_int_equal(reload_publish_pending_rules(&handle->segment, handle->leader, conf, &error),
                      SLOTSHARE_OK);
-    caps_commit(&handle->segment);
+    caps_activate_pending_rules(&handle->segment);
     assert_int_equal(slotshare_explain(handle, &one, &why), SLOTSHARE_OK);
     assert_int_equal(why.counter[0].limit, 1);
     assert_int_equal(slotshare_override_set(handle, &(struct slotshare_section){.host = one.host},

@@ -620,7 +620,7 @@ PLACE_TEST(the_bridge_sees_no_limit_of_this_node,
         place, NODE_SMALL CLUSTER_OF_TWO HOST("h0", 80) "max_outbound_connections = 1\n");
     bridge_propose(place, control, conf);
     assert_true(control_usage_fits_pending_config(control, &(bool){false}));
-    control_commit(control);
+    control_commit_pending_config(control);
     uint64_t deadline = 0;
     assert_int_equal(slotshare_excess(handle, slot[0], &deadline), SLOTSHARE_EXCESS);
     assert_true(deadline == UINT64_MAX);

@@ -382,7 +382,7 @@ PLACE_TEST(nothing_is_learned_from_a_cut_reply,
     struct control *control = bridge_open(place);
     slotshare *handle = place_join(place);
     for (uint64_t i = 0; i < 6; i++) {
-        control_add_report(
+        control_add_smtp_reply(
             control, "mta2",
             &(struct back_off_report){
                 .counter = "host:mx", .in_use = 20, .connection = i, .reply = replies[i / 3]});

@@ -160,7 +160,7 @@ void node_bridge_leave(struct sim *sim, int node, double down_s) {
         node_bridge_crash(sim, node, down_s);
         return;
     }
-    core_leave(n->core, sim_local(sim, node));
+    core_begin_leaving_cluster(n->core, sim_local(sim, node));
     driver_perform_all(sim, node);
     /* The bridge exits after this time, even if its leave was not received. */
     sim_at(sim, sim->leave_s > 0 ? sim->leave_s : SIM_PICK(&sim->random, .02, .2, 1, 3),

@@ -53,10 +53,10 @@ static uint64_t fillable(struct sim *sim, const struct day *day) {
     }
     for (int i = 0; i < sim->top; i++) {
         const struct sim_node *n = &sim->node[i];
-        const uint64_t parts =
-            n->bridge && !n->earlier && n->epoch == sim->epoch
-                ? core_ended_quarantines(n->core, sim_local(sim, i), longest, day->fills_after)
-                : 0;
+        const uint64_t parts = n->bridge && !n->earlier && n->epoch == sim->epoch
+                                   ? core_quarantines_ready_to_end(n->core, sim_local(sim, i),
+                                                                   longest, day->fills_after)
+                                   : 0;
         if (parts != 0) {
             return parts;
         }

@@ -248,7 +248,7 @@ bool quotas_frozen(const struct sim *sim, int node) {
 
 static int find_heir(const struct sim *sim, int node) {
     const struct sim_node *n = &sim->node[node];
-    const uint64_t hash = core_usage_heir(n->core);
+    const uint64_t hash = core_member_inheriting_usage(n->core);
 
     for (int i = 0; i < sim->top; i++) {
         const struct sim_node *heir = &sim->node[i];
@@ -286,7 +286,7 @@ void quotas_inherit_from_dead(struct sim *sim, int node, double age_s) {
     for (int key = 0; key < sim->keys && !sim->inherits_nothing; key++) {
         add_starts(sim, node, key, (int32_t)core_usage_to_inherit(n->core, (uint32_t)key), age_s);
     }
-    core_report_inherited_from_dead(n->core);
+    core_on_dead_members_usage_stored(n->core);
     sim->count[COUNT_DEAD_INHERITED]++;
     sim_log(sim, "node %d: inherits from dead members", node);
 }

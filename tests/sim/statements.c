@@ -60,7 +60,7 @@ void statements_make(struct sim *sim, struct sim_statement *stated, int node, in
     const bool all = message.takers == sim->config[n->config].membership.members;
     message.id = stated->id + 1;
     message.used = (int32_t)sim->total[key] + (all ? unseen : 0);
-    if (statement_refusal(&n->statement, n->core, sim_local(sim, node), &message) != NULL) {
+    if (statement_refusal_reason(&n->statement, n->core, sim_local(sim, node), &message) != NULL) {
         return;
     }
     stated->unfinished += !all; /* a member that returns still counts what it had sent */
@@ -82,7 +82,8 @@ static void broadcast(struct sim *sim, struct sim_statement *stated, int from) {
             sim_draw_uniform(&n->random, 0, 1) < sim->network.loss) {
             continue;
         }
-        if (statement_refusal(&n->statement, n->core, sim_local(sim, to), &message) == NULL) {
+        if (statement_refusal_reason(&n->statement, n->core, sim_local(sim, to), &message) ==
+            NULL) {
             take_part(sim, stated, to, &message);
         }
         statement_receive(&n->statement, sim->node[from].hash, &message);
@@ -94,7 +95,7 @@ static void continue_statement(struct sim *sim, struct sim_statement *stated, in
     const int key = (int)n->statement.key;
     const bool decides = n->statement.done == 0;
 
-    statement_stored(&n->statement, n->core);
+    statement_on_count_stored(&n->statement, n->core);
     const int32_t less = statement_tick(&n->statement, n->core, sim_local(sim, node));
     if (n->statement.stage == STATEMENT_DONE) {
         sim_log(sim, "node %d: counts its part, %d", node, n->statement.part);
@@ -114,16 +115,16 @@ bool statements_tick(struct sim *sim, struct sim_statement *stated) {
 
     for (int i = 0; i < sim->top; i++) {
         struct sim_node *n = &sim->node[i];
-        if (acts(sim, i) && statement_runs(&n->statement)) {
+        if (acts(sim, i) && statement_is_in_progress(&n->statement)) {
             continue_statement(sim, stated, i);
         }
         if (acts(sim, i) && n->statement.id == stated->id &&
-            statement_is_announced(&n->statement, n->core, sim_local(sim, i))) {
+            statement_needs_resending(&n->statement, n->core, sim_local(sim, i))) {
             broadcast(sim, stated, i);
         }
     }
     for (int i = 0; i < sim->top; i++) {
-        runs = runs || (sim->node[i].bridge && statement_runs(&sim->node[i].statement));
+        runs = runs || (sim->node[i].bridge && statement_is_in_progress(&sim->node[i].statement));
     }
     return runs;
 }

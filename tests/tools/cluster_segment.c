@@ -16,10 +16,10 @@ static int store(struct control *control, const char *counter, int share) {
     uint32_t index = 0;
     uint64_t now = control_now();
 
-    control_persistent_load(control, &memory);
+    control_load_protocol_state(control, &memory);
     memory.session.number = 1;
     memory.session_end = now + SESSION_MS;
-    control_persistent_store(control, &memory);
+    control_store_protocol_state(control, &memory);
     if (control_counter_find_or_create(control, counter, &index) != SLOTSHARE_OK ||
         control_share_set(control, index, share, GRANT) < 0) {
         fprintf(stderr, "cluster_segment: cannot set the share of '%s'\n", counter);

@@ -52,7 +52,7 @@ static const struct ports no_ports;
 static void is_unknown(const char *what_to_do) {
     struct connections connections = {.ignored = &none, .further = &no_ports};
     char error[512] = "";
-    assert_false(connections_read(&connections, error, sizeof error));
+    assert_false(connections_list_from_kernel(&connections, error, sizeof error));
     assert_non_null(strstr(error, what_to_do));
     connections_free(&connections);
 }
@@ -70,7 +70,7 @@ static void says_why_it_is_unknown(void **state) {
     socket_error = EMFILE;
     is_unknown(strerror(EMFILE));
     socket_error = 0;
-    assert_true(connections_read(&connections, error, sizeof error));
+    assert_true(connections_list_from_kernel(&connections, error, sizeof error));
     connections_free(&connections);
 }
 

@@ -43,7 +43,7 @@ static void learn(unsigned char *length) {
     const size_t size = (size_t)(end - length) - 2;
     length[0] = (unsigned char)(size >> 8);
     length[1] = (unsigned char)size;
-    dns_cache_learn(&facts, message, (int)(end - message));
+    dns_cache_store_answer(&facts, message, (int)(end - message));
 }
 
 static void learn_mx(const char *domain, uint16_t preference, const char *host) {

@@ -47,8 +47,8 @@ static inline uint64_t count_acquires(slotshare *handle, const char *counter) {
 }
 
 /* Does a section apply to this host that does not apply to every host? */
-static inline bool host_has_own_section(slotshare *handle, struct slotshare_connection to,
-                                        const char *host) {
+static inline bool mx_host_has_own_config_section(slotshare *handle, struct slotshare_connection to,
+                                                  const char *host) {
     struct slotshare_explanation own, any;
     to.host = host;
     const bool known = slotshare_explain(handle, &to, &own) == SLOTSHARE_OK;
@@ -76,8 +76,9 @@ static inline bool host_has_own_section(slotshare *handle, struct slotshare_conn
 static inline void use_host_alias_if_it_has_limits(slotshare *handle,
                                                    struct slotshare_connection *connection,
                                                    const char *alias) {
-    if (alias != NULL && alias[0] != '\0' && host_has_own_section(handle, *connection, alias) &&
-        !host_has_own_section(handle, *connection, connection->host)) {
+    if (alias != NULL && alias[0] != '\0' &&
+        mx_host_has_own_config_section(handle, *connection, alias) &&
+        !mx_host_has_own_config_section(handle, *connection, connection->host)) {
         connection->host = alias;
     }
 }

@@ -8,14 +8,14 @@
 enum { BUCKETS = 8192 };
 static int64_t reserved[BUCKETS];
 
-static void add_to_buckets(const struct booking *booking, int64_t sign) {
+static void adjust_reserved_totals(const struct booking *booking, int64_t sign) {
     for (unsigned i = 0; i < booking->count; i++) {
         const struct booked *part = &booking->part[i];
         reserved[part->bucket] += sign * (part->counts_recipients ? booking->recipients : 1);
     }
 }
 
-static bool has_reserved(const struct booking *booking, const struct bound *bound) {
+static bool booking_covers_limit(const struct booking *booking, const struct bound *bound) {
     for (unsigned i = 0; booking != NULL && i < booking->count; i++) {
         if (booking->part[i].bucket == bound->id % BUCKETS) {
             return true;
@@ -24,13 +24,14 @@ static bool has_reserved(const struct booking *booking, const struct bound *boun
     return false;
 }
 
-const struct bound *booking_find_shortage(const struct booking *own,
-                                          const struct limits_view *limits, unsigned recipients) {
+const struct bound *booking_find_exhausted_limit(const struct booking *own,
+                                                 const struct limits_view *limits,
+                                                 unsigned recipients) {
     for (unsigned i = 0; i < limits->count; i++) {
         const struct bound *bound = &limits->bound[i];
         const int64_t needed =
             reserved[bound->id % BUCKETS] + bound_cost_of_message(bound, recipients);
-        if (bound_counts_messages(bound) && !has_reserved(own, bound) &&
+        if (bound_counts_messages(bound) && !booking_covers_limit(own, bound) &&
             needed > bound->share - bound->in_use) {
             return bound;
         }
@@ -50,10 +51,10 @@ void booking_reserve(struct booking *booking, const struct limits_view *limits,
                 (uint16_t)(bound->id % BUCKETS), bound->unit == SLOTSHARE_UNIT_RECIPIENTS};
         }
     }
-    add_to_buckets(booking, 1);
+    adjust_reserved_totals(booking, 1);
 }
 
 void booking_cancel(struct booking *booking) {
-    add_to_buckets(booking, -1);
+    adjust_reserved_totals(booking, -1);
     *booking = (struct booking){0};
 }

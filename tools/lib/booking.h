@@ -31,8 +31,9 @@ struct booking {
 /** Find a limit whose capacity does not suffice for a message, besides what this process has
  * reserved. own: the message's booking so far; NULL: none
  * @return NULL: the message can be reserved */
-const struct bound *booking_find_shortage(const struct booking *own,
-                                          const struct limits_view *limits, unsigned recipients);
+const struct bound *booking_find_exhausted_limit(const struct booking *own,
+                                                 const struct limits_view *limits,
+                                                 unsigned recipients);
 
 /** Reserve a message with at least one recipient, in place of what the booking has had. */
 void booking_reserve(struct booking *booking, const struct limits_view *limits,

@@ -146,7 +146,7 @@ static bool cache_dns_record(struct dns_cache *facts, const ns_msg *message, con
         return true;
     }
     if ((type == ns_t_a && size == NS_INADDRSZ) || (type == ns_t_aaaa && size == NS_IN6ADDRSZ)) {
-        ip_write(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), text);
+        ip_format_address(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), text);
         add_cache_entry(facts, text, asked);
         return true;
     }
@@ -215,21 +215,21 @@ static void cache_dns_answer(struct dns_cache *facts, const unsigned char *answe
     (void)pthread_mutex_unlock(&mutex);
 }
 
-void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int length) {
+void dns_cache_store_answer(struct dns_cache *facts, const unsigned char *answer, int length) {
     cache_dns_answer(facts, answer, length, false);
 }
 
-void dns_cache_learn_from_any_program(struct dns_cache *facts, const unsigned char *answer,
-                                      int length) {
+void dns_cache_store_sniffed_answer(struct dns_cache *facts, const unsigned char *answer,
+                                    int length) {
     cache_dns_answer(facts, answer, length, true);
 }
 
-void dns_cache_learn_address(struct dns_cache *facts, const char *host, int family,
-                             const void *address) {
+void dns_cache_store_host_address(struct dns_cache *facts, const char *host, int family,
+                                  const void *address) {
     const int why = errno;
     char text[INET6_ADDRSTRLEN];
     struct names names;
-    ip_write(family, address, text);
+    ip_format_address(family, address, text);
     (void)pthread_mutex_lock(&mutex);
     (void)find_names_for_key(facts, host, &names, 1);
     add_cache_entry(facts, text, &names);
@@ -240,7 +240,7 @@ void dns_cache_learn_address(struct dns_cache *facts, const char *host, int fami
 void dns_cache_refresh_entry(struct dns_cache *facts, const struct sockaddr *address,
                              const struct names *names) {
     char text[INET6_ADDRSTRLEN];
-    ip_write(address->sa_family, ip_bytes(address), text);
+    ip_format_address(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
     add_cache_entry(facts, text, names);
     (void)pthread_mutex_unlock(&mutex);
@@ -249,7 +249,7 @@ void dns_cache_refresh_entry(struct dns_cache *facts, const struct sockaddr *add
 size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *address,
                       struct names *out, size_t room) {
     char text[INET6_ADDRSTRLEN];
-    ip_write(address->sa_family, ip_bytes(address), text);
+    ip_format_address(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
     const size_t found = find_names_for_key(facts, text, out, room);
     (void)pthread_mutex_unlock(&mutex);

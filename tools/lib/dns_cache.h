@@ -42,17 +42,17 @@ struct dns_cache {
 const unsigned char *dns_find_answer(const unsigned char *data, size_t *size);
 
 /** Store the names in a DNS answer, which can have any content. */
-void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int length);
+void dns_cache_store_answer(struct dns_cache *facts, const unsigned char *answer, int length);
 
-/** As dns_cache_learn(), for a caller that sees all answers of a host and chooses among several
- * names. It also stores the targets of CNAME records, but no addresses in 127/8, which block lists
- * answer with. */
-void dns_cache_learn_from_any_program(struct dns_cache *facts, const unsigned char *answer,
-                                      int length);
+/** As dns_cache_store_answer(), for a caller that sees all answers of a host and chooses among
+ * several names. It also stores the targets of CNAME records, but no addresses in 127/8, which
+ * block lists answer with. */
+void dns_cache_store_sniffed_answer(struct dns_cache *facts, const unsigned char *answer,
+                                    int length);
 
 /** Store the address of a host. */
-void dns_cache_learn_address(struct dns_cache *facts, const char *host, int family,
-                             const void *address);
+void dns_cache_store_host_address(struct dns_cache *facts, const char *host, int family,
+                                  const void *address);
 
 /** Store the names of an address again, so that they are the last to be replaced. */
 void dns_cache_refresh_entry(struct dns_cache *facts, const struct sockaddr *address,

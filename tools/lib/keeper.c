@@ -46,7 +46,7 @@ pid_t keeper_fork(struct keeper *keeper) {
     return pid;
 }
 
-bool keeper_await_other_end(const struct keeper *keeper, int timeout_ms) {
+bool keeper_wait_for_lifeline_close(const struct keeper *keeper, int timeout_ms) {
     struct pollfd other = {.fd = keeper->lifeline, .events = POLLIN};
     int ready;
     do {
@@ -56,7 +56,7 @@ bool keeper_await_other_end(const struct keeper *keeper, int timeout_ms) {
 }
 
 bool keeper_is_running(const struct keeper *keeper) {
-    return keeper->pid > 0 && !keeper_await_other_end(keeper, 0);
+    return keeper->pid > 0 && !keeper_wait_for_lifeline_close(keeper, 0);
 }
 
 void keeper_detach(struct keeper *keeper) {
@@ -78,7 +78,7 @@ void keeper_stop(struct keeper *keeper) {
 
 /* ---- its descriptors ---- */
 
-static void close_from_to(int first, int last) {
+static void close_fd_range(int first, int last) {
     if (first <= last && syscall(SYS_close_range, first, last, 0) != 0) {
         const long most = sysconf(_SC_OPEN_MAX);
         for (int fd = first; fd <= last && fd < most; fd++) {
@@ -95,7 +95,7 @@ void close_other_descriptors(const int *kept, size_t count) {
                 next = kept[i];
             }
         }
-        close_from_to(last + 1, next - 1);
+        close_fd_range(last + 1, next - 1);
         last = next;
     }
 }

@@ -31,7 +31,7 @@ bool keeper_is_running(const struct keeper *keeper);
 /** Wait until the other end of the lifeline has closed, or has sent something.
  * @param timeout_ms  negative: none
  * @return false: the time is over */
-bool keeper_await_other_end(const struct keeper *keeper, int timeout_ms);
+bool keeper_wait_for_lifeline_close(const struct keeper *keeper, int timeout_ms);
 
 /** Close the lifeline, and leave the keeper to its work. */
 void keeper_detach(struct keeper *keeper);

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-bool number_read(const char *text, double low, double high, double *out) {
+bool parse_number_in_range(const char *text, double low, double high, double *out) {
     char *end = NULL;
     errno = 0;
     *out = strtod(text, &end);
@@ -31,7 +31,7 @@ static bool parse_key_value_word(const struct key_value_row *row, char *out, con
         return true;
     }
     if (row->kind == KEY_VALUE_FLAG ? *value != '\0'
-                                    : !number_read(value, row->low, row->high, &number)) {
+                                    : !parse_number_in_range(value, row->low, row->high, &number)) {
         return false;
     }
     const int64_t found = (int64_t)(number * row->unit);

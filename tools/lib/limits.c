@@ -137,7 +137,7 @@ const struct bound *limits_find(const struct limits_view *limits, uint64_t id) {
     return NULL;
 }
 
-bool limits_enforce_unit(const struct limits_view *limits, enum slotshare_unit unit) {
+bool limits_any_enforced_with_unit(const struct limits_view *limits, enum slotshare_unit unit) {
     for (unsigned i = 0; i < limits->count; i++) {
         if (limits->bound[i].unit == unit) {
             return true;
@@ -155,7 +155,7 @@ static bool is_exhausted_rate(const struct bound *bound, int64_t wait_ms) {
            bound->retry_ms > wait_ms;
 }
 
-bool bound_is_futile(const struct bound *bound, int64_t wait_ms) {
+bool bound_is_futile_to_wait_for(const struct bound *bound, int64_t wait_ms) {
     return bound->is_closed || is_exhausted_rate(bound, wait_ms);
 }
 

@@ -60,11 +60,11 @@ int limits_read(slotshare *handle, struct slotshare_connection *to, unsigned rec
 const struct bound *limits_find(const struct limits_view *limits, uint64_t id);
 
 /** Is a limit with this unit enforced? */
-bool limits_enforce_unit(const struct limits_view *limits, enum slotshare_unit unit);
+bool limits_any_enforced_with_unit(const struct limits_view *limits, enum slotshare_unit unit);
 
 /** Is waiting for this limit in vain, because it is closed, or exhausted for longer than that?
  * @param wait_ms  negative: no timeout, so only a closed limit is */
-bool bound_is_futile(const struct bound *bound, int64_t wait_ms);
+bool bound_is_futile_to_wait_for(const struct bound *bound, int64_t wait_ms);
 
 /** Find a limit for which waiting is in vain; a closed one before others. @return NULL: none */
 const struct bound *limits_find_futile(const struct limits_view *limits, int64_t wait_ms);

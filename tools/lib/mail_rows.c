@@ -31,24 +31,24 @@ static void set_number(json_t *row, const char *key, int64_t number) {
     (void)json_object_set_new(row, key, json_integer(number));
 }
 
-static void add_number(json_t *row, const char *key, int64_t more) {
+static void add_to_number_field(json_t *row, const char *key, int64_t more) {
     set_number(row, key, field_number(row, key) + more);
 }
 
-static void raise_number(json_t *row, const char *key, int64_t least) {
+static void raise_field_to_at_least(json_t *row, const char *key, int64_t least) {
     if (least > field_number(row, key)) {
         set_number(row, key, least);
     }
 }
 
-static void add_figures(json_t *row, const struct mail_figures *mail) {
+static void add_queue_statistics_to_row(json_t *row, const struct mail_figures *mail) {
     const int64_t known_idle_s = field_number(row, "idle_s");
-    add_number(row, "queued", mail->queued);
-    add_number(row, "recipients", mail->recipients);
-    add_number(row, "sent", mail->sent);
-    add_number(row, "pace", mail->pace);
-    raise_number(row, "oldest_s", mail->oldest_s);
-    raise_number(row, "stuck_s", mail->stuck_s);
+    add_to_number_field(row, "queued", mail->queued);
+    add_to_number_field(row, "recipients", mail->recipients);
+    add_to_number_field(row, "sent", mail->sent);
+    add_to_number_field(row, "pace", mail->pace);
+    raise_field_to_at_least(row, "oldest_s", mail->oldest_s);
+    raise_field_to_at_least(row, "stuck_s", mail->stuck_s);
     if (mail->idle_s != 0 && (known_idle_s == 0 || mail->idle_s < known_idle_s)) {
         set_number(row, "idle_s", mail->idle_s);
     }
@@ -58,21 +58,21 @@ static bool is_per_node(const struct bound *bound) {
     return (bound->flags & SLOTSHARE_DETAIL_PER_NODE) != 0;
 }
 
-static int used_of(const struct bound *bound) {
+static int slots_in_use_of_limit(const struct bound *bound) {
     const bool is_local = is_per_node(bound) || bound->in_use > bound->cluster_in_use;
     return is_local ? bound->in_use : bound->cluster_in_use;
 }
 
-static void set_connections(json_t *row, const struct bound *bound) {
+static void set_connection_usage_in_row(json_t *row, const struct bound *bound) {
     if (!is_per_node(bound) || json_object_get(row, "connections") == NULL) {
         (void)json_object_set_new(row, "connections",
-                                  json_pack("{s:i, s:i, s:b}", "used", used_of(bound), "limit",
-                                            bound->limit, "per_node", is_per_node(bound)));
+                                  json_pack("{s:i, s:i, s:b}", "used", slots_in_use_of_limit(bound),
+                                            "limit", bound->limit, "per_node", is_per_node(bound)));
     }
 }
 
 /* @return false: the row has no room for it */
-static bool add_rate(json_t *row, const struct bound *bound, const char *counter) {
+static bool add_rate_limit_to_row(json_t *row, const struct bound *bound, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     json_t *rates = json_object_get(row, "rates");
     size_t i;
@@ -85,30 +85,32 @@ static bool add_rate(json_t *row, const struct bound *bound, const char *counter
     mail_row_name(counter, name);
     const int64_t retry_s = bound->admits || bound->retry_ms < 0 ? 0 : bound->retry_ms / 1000 + 1;
     (void)json_array_append_new(
-        rates, json_pack("{s:o, s:o, s:b, s:b, s:i, s:i, s:I, s:I}", "counter", text_json(counter),
-                         "of", text_json(name), "recipients",
-                         bound->unit == SLOTSHARE_UNIT_RECIPIENTS, "per_node", is_per_node(bound),
-                         "used", used_of(bound), "limit", bound->limit, "window_s",
-                         (json_int_t)(bound->window_ms / 1000), "retry_s", (json_int_t)retry_s));
+        rates,
+        json_pack("{s:o, s:o, s:b, s:b, s:i, s:i, s:I, s:I}", "counter",
+                  text_to_json_string(counter), "of", text_to_json_string(name), "recipients",
+                  bound->unit == SLOTSHARE_UNIT_RECIPIENTS, "per_node", is_per_node(bound), "used",
+                  slots_in_use_of_limit(bound), "limit", bound->limit, "window_s",
+                  (json_int_t)(bound->window_ms / 1000), "retry_s", (json_int_t)retry_s));
     return true;
 }
 
 /* Add what one limit of a class means for a row of that class.
  * @return it closes that row. A stopped sender does not close the row of a receiver */
-static bool add_limit(json_t *row, const struct mail_class_view *class, const struct bound *bound) {
+static bool add_limit_state_to_row(json_t *row, const struct mail_class_view *class,
+                                   const struct bound *bound) {
     const struct slotshare_limit *limit = &class->why.counter[bound->index];
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(limit->counter, name);
     const bool is_own = field_equals(row, "name", name);
     if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && is_own) {
-        set_connections(row, bound);
+        set_connection_usage_in_row(row, bound);
     }
     if (class->mail.queued == 0) {
         return false;
     }
     if (bound->is_closed && (is_own || !bound_is_by_sender(bound))) {
-        raise_number(row, "opens_at",
-                     get_limit_details(class->handle, limit, class->binding).until);
+        raise_field_to_at_least(row, "opens_at",
+                                get_limit_details(class->handle, limit, class->binding).until);
         return true;
     }
     bool is_open_ended = bound->is_closed || (bound->unit == SLOTSHARE_UNIT_CONNECTIONS &&
@@ -117,7 +119,7 @@ static bool add_limit(json_t *row, const struct mail_class_view *class, const st
     const bool is_of_sender = counter_is_of_sender(limit->counter);
     if (!is_open_ended && bound_counts_messages(bound) &&
         (!is_of_sender || bound_explains_wait(bound))) {
-        is_open_ended = !add_rate(row, bound, limit->counter) && is_of_sender;
+        is_open_ended = !add_rate_limit_to_row(row, bound, limit->counter) && is_of_sender;
     }
     if (is_open_ended) {
         (void)json_object_set_new(row, "open_ended", json_true());
@@ -128,8 +130,9 @@ static bool add_limit(json_t *row, const struct mail_class_view *class, const st
 static json_t *find_or_add_row(json_t *rows, const char *name) {
     if (json_object_get(rows, name) == NULL) {
         (void)json_object_set_new_nocheck(rows, name,
-                                          json_pack("{s:o, s:i, s:[]}", "name", text_json(name),
-                                                    "rank", MAIL_RANK_NONE, "rates"));
+                                          json_pack("{s:o, s:i, s:[]}", "name",
+                                                    text_to_json_string(name), "rank",
+                                                    MAIL_RANK_NONE, "rates"));
     }
     return json_object_get(rows, name);
 }
@@ -144,7 +147,7 @@ static int64_t looseness(const struct bound *bound) {
         kind = CLOSED;
     } else if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS) {
         kind = CONNECTIONS;
-    } else if (!bound->admits || INT64_C(10) * used_of(bound) >= 9 * limit) {
+    } else if (!bound->admits || INT64_C(10) * slots_in_use_of_limit(bound) >= 9 * limit) {
         kind = USED_UP;
     }
     return kind * INT32_MAX + limit;
@@ -180,7 +183,7 @@ static void rank_rows(json_t *rows, const struct mail_class_view *class) {
     }
 }
 
-void mail_rows_add(json_t *rows, const struct mail_class_view *class) {
+void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class) {
     const struct limits_view *limits = &class->limits;
     json_t *own[SLOTSHARE_LIMITS_MAX];
     size_t count = 0;
@@ -198,13 +201,14 @@ void mail_rows_add(json_t *rows, const struct mail_class_view *class) {
         count += at == count;
     }
     for (size_t at = 0; at < count; at++) {
-        add_figures(own[at], &class->mail);
+        add_queue_statistics_to_row(own[at], &class->mail);
         bool is_closed = false;
         for (unsigned i = 0; i < limits->count; i++) {
             const struct bound *bound = &limits->bound[i];
-            is_closed |= bound->limit >= 0 ? add_limit(own[at], class, bound) : bound->is_closed;
+            is_closed |= bound->limit >= 0 ? add_limit_state_to_row(own[at], class, bound)
+                                           : bound->is_closed;
         }
-        add_number(own[at], "closed", is_closed ? class->mail.queued : 0);
+        add_to_number_field(own[at], "closed", is_closed ? class->mail.queued : 0);
     }
     rank_rows(rows, class);
 }
@@ -237,11 +241,11 @@ void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
     mail_row_name(class->why.counter[full->index].counter, name);
     json_t *row = find_or_add_row(rows, name);
     set_number(row, "rank", MAIL_RANK_HOLDS);
-    add_figures(row, own);
-    add_number(row, "closed", add_limit(row, class, full) ? own->queued : 0);
+    add_queue_statistics_to_row(row, own);
+    add_to_number_field(row, "closed", add_limit_state_to_row(row, class, full) ? own->queued : 0);
 }
 
-static bool goes_before(const json_t *a, const json_t *b) {
+static bool row_is_more_important(const json_t *a, const json_t *b) {
     static const char *const keys[] = {"stuck_s", "queued", "sent"};
     for (size_t i = 0; i < sizeof keys / sizeof *keys; i++) {
         if (field_number(a, keys[i]) != field_number(b, keys[i])) {
@@ -267,7 +271,7 @@ static bool append_first_rows(json_t *limits, json_t *rows, bool are_minor, size
             /* Only a part of its mail is held back, which another row shows. */
             set_number(row, "stuck_s", 0);
         }
-        while (at > first && goes_before(row, json_array_get(limits, at - 1))) {
+        while (at > first && row_is_more_important(row, json_array_get(limits, at - 1))) {
             at--;
         }
         (void)json_array_insert(limits, at, row);

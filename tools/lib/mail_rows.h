@@ -25,7 +25,7 @@ struct mail_class_view {
 };
 
 /** Add a class to an object that has a row for each name. */
-void mail_rows_add(json_t *rows, const struct mail_class_view *class);
+void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class);
 
 /** Is this limit a reason for mail to wait? */
 bool bound_explains_wait(const struct bound *bound);

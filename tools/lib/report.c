@@ -13,7 +13,7 @@ static int close_after_error(int fd) {
     return -1;
 }
 
-int open_own_file(const char *path, mode_t mode) {
+int open_or_recreate_owned_file(const char *path, mode_t mode) {
     enum { FLAGS = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC };
     struct stat file;
     int fd = open(path, FLAGS);
@@ -28,7 +28,7 @@ int open_own_file(const char *path, mode_t mode) {
 
 int report_open(const char *path) {
     const struct flock lock = {.l_type = F_WRLCK};
-    const int fd = open_own_file(path, S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
+    const int fd = open_or_recreate_owned_file(path, S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
     return fd < 0 || fcntl(fd, F_SETLK, &lock) == 0 ? fd : close_after_error(fd);
 }
 

@@ -12,7 +12,7 @@
 /** Open a file in the segment's directory for reading and writing. Other users can write to that
  * directory, so anything but this user's own file with this mode is replaced.
  * @return -1, and errno */
-int open_own_file(const char *path, mode_t mode);
+int open_or_recreate_owned_file(const char *path, mode_t mode);
 
 /** Open a report, and lock it until the process closes any descriptor of it. @return -1, and errno
  */

@@ -12,7 +12,7 @@ static void record_segment_state(struct supervisor *self, int result, const char
     char reason[sizeof self->reason] = "";
     if (result != SLOTSHARE_OK) {
         (void)snprintf(reason, sizeof reason, "%s", error);
-        fill_default_reason(reason, sizeof reason, result);
+        complete_failure_reason_line(reason, sizeof reason, result);
     }
     const bool is_news = strcmp(reason, self->reason) != 0;
     memcpy(self->reason, reason, sizeof reason);
@@ -70,7 +70,7 @@ bool supervisor_open_or_check_segment(struct supervisor *self, int64_t now) {
     return true;
 }
 
-void supervisor_retire_segment(struct supervisor *self, int result, int64_t now) {
+void supervisor_stop_using_segment(struct supervisor *self, int result, int64_t now) {
     record_segment_state(self, result, "", now);
 }
 

@@ -63,7 +63,7 @@ static inline bool result_means_segment_is_lost(int result) {
 bool supervisor_open_or_check_segment(struct supervisor *self, int64_t now);
 
 /** Stop serving, because a call of the library has returned this result. */
-void supervisor_retire_segment(struct supervisor *self, int result, int64_t now);
+void supervisor_stop_using_segment(struct supervisor *self, int result, int64_t now);
 
 /** Close the segment, which releases all slots. `result` stays until the next attempt to open. */
 void supervisor_close(struct supervisor *self);

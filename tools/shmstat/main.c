@@ -63,7 +63,7 @@ static void print_extended_help(void) {
     screen_help(stdout);
     snapshot_json_help(stdout);
     fputs("\nMetrics:\n", stdout);
-    metrics_describe(stdout);
+    metrics_print_descriptions(stdout);
     fputs("\nEnvironment:\n"
           "  SLOTSHARE_DIR  where segments are, unless --directory is given\n"
           "  NO_COLOR       when set and not empty: no colours\n",
@@ -126,7 +126,7 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
         int result = snapshot_read(source, &choice, &snapshot);
         if (result != SLOTSHARE_OK) {
             if (!gone) {
-                status = command_fail(program, result, source->error);
+                status = command_print_library_error(program, result, source->error);
             }
             gone = true;
             continue;
@@ -160,7 +160,7 @@ static int print_metrics(struct segment_reader *source, const struct settings *s
     }
     snapshot_free(&snapshot);
     return result == SLOTSHARE_OK ? command_flush_stdout(program, EX_OK)
-                                  : command_fail(program, result, source->error);
+                                  : command_print_library_error(program, result, source->error);
 }
 
 static int run_selected_mode(const struct settings *settings) {
@@ -170,7 +170,7 @@ static int run_selected_mode(const struct settings *settings) {
     int status;
 
     if (result != SLOTSHARE_OK) {
-        status = command_fail(program, result, source.error);
+        status = command_print_library_error(program, result, source.error);
     } else if (settings->openmetrics || settings->prometheus) {
         status = print_metrics(&source, settings);
     } else if (!settings->once && !settings->events && !settings->json && isatty(STDIN_FILENO) &&
@@ -197,11 +197,12 @@ static int run_command(const struct command *self, int argc, char **argv) {
     if ((settings.openmetrics || settings.prometheus) &&
         (settings.json || settings.counter != NULL || settings.count > 1 || settings.from != NULL ||
          settings.events)) {
-        return command_usage(self, "metrics go with neither --json, --counter, --count, "
-                                   "--from nor --events");
+        return command_print_usage_error(self,
+                                         "metrics go with neither --json, --counter, --count, "
+                                         "--from nor --events");
     }
     if (settings.once && settings.count > 1) {
-        return command_usage(self, "--once and --count exclude each other");
+        return command_print_usage_error(self, "--once and --count exclude each other");
     }
     return run_selected_mode(&settings);
 }

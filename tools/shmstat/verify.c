@@ -103,8 +103,9 @@ static int run_verify(struct segment_reader *source) {
         }
         (void)poll(NULL, 0, PAUSE_MS);
     }
-    const int status = result == SLOTSHARE_OK ? report_differences(&snapshot, suspects)
-                                              : command_fail(program, result, source->error);
+    const int status = result == SLOTSHARE_OK
+                           ? report_differences(&snapshot, suspects)
+                           : command_print_library_error(program, result, source->error);
     json_decref(suspects);
     snapshot_free(&snapshot);
     segment_reader_close(source);

@@ -176,7 +176,7 @@ void host_networks_read(void);
 
 /** Is this address on the link of this interface, and is that a `bridge` or `veth` and no uplink?
  * Any thread may ask. */
-bool host_network_has(uint32_t device, const union address *address);
+bool host_network_contains_address(uint32_t device, const union address *address);
 
 /* ---- the firewall (nftables.c) ---- */
 
@@ -266,7 +266,7 @@ extern struct segment_facts segment_facts;
 /** Note the result of a library call, which can show that the segment is lost. */
 static inline void gate_segment_note_result(int result) {
     if (gate_segment.result == SLOTSHARE_OK && result_means_segment_is_lost(result)) {
-        supervisor_retire_segment(&gate_segment, result, clock_ms());
+        supervisor_stop_using_segment(&gate_segment, result, clock_ms());
     }
 }
 

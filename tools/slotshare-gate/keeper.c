@@ -82,7 +82,7 @@ static bool pass_slots_to_next_gate(int kept, int listener) {
 static void wait_until_connections_end(int kept, int listener) {
     enum { LOOK_MS = 200 };
     conntrack_reset_after_fork();
-    flow_store_read_holders(remember_open_flow);
+    flow_store_each_flow_with_slot(remember_open_flow);
     /* After a reset by the program, the receiver needs a moment to notice. */
     for (int64_t end = open_count > 0 ? INT64_MAX : 0; clock_ms() < end;) {
         if (poll(&(struct pollfd){.fd = listener, .events = POLLIN}, 1, LOOK_MS) > 0 &&
@@ -102,7 +102,7 @@ static bool fork_keeper(struct keeper *keeper, int kept, int listener, bool outl
     }
     redirect_stdio_to_null();
     close_other_descriptors((const int[]){keeper->lifeline, kept, listener}, 3);
-    (void)keeper_await_other_end(keeper, -1);
+    (void)keeper_wait_for_lifeline_close(keeper, -1);
     if (outlives) {
         wait_until_connections_end(kept, listener);
     } else { /* the kernel closes a relay's connections, and receivers need a moment to notice */

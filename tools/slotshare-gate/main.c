@@ -136,7 +136,7 @@ static sigset_t block_signals(void) {
 }
 
 /* @return false, after a message */
-static bool switch_on(enum gate_mode chosen) {
+static bool start_gate(enum gate_mode chosen) {
     static struct watcher watcher = {read_signal};
     const sigset_t ends = block_signals();
     (void)signal(SIGPIPE, SIG_IGN);
@@ -165,7 +165,7 @@ static int remove_rules_and_files(void) {
         (void)unlink(path);
     }
     publish_extra_ports(false);
-    const char *saved = gate_find_saved_rules();
+    const char *saved = gate_find_saved_firewall_file();
     if (saved != NULL) {
         service_log("%s has a copy of the gate's rules, which can fail to load, or stop all "
                     "outgoing mail if it is from 0.2.0; delete the tables slotshare_* from it",
@@ -196,7 +196,7 @@ static int await_stop(int status) {
                                            : status;
 }
 
-static int switch_off(void) {
+static int stop_gate_and_remove_rules(void) {
     pid_t pid = 0;
     if (gate_state_read(settings.segment, &pid) == GATE_RUNS &&
         (pid == 0 || kill(pid, SIGTERM) != 0)) {
@@ -214,7 +214,7 @@ static int switch_off(void) {
 static bool add_port(void *arg, const char *word) {
     char *end;
     const unsigned long port = strtoul(word, &end, 10);
-    return *end == '\0' && port != (unsigned long)settings.listen && ports_add(arg, port);
+    return *end == '\0' && port != (unsigned long)settings.listen && smtp_ports_add(arg, port);
 }
 
 static bool add_binding(void *arg, const char *word) {
@@ -247,7 +247,7 @@ static int read_settings(int argc, char **argv) {
     settings.ends_idle_early = settings.idle_ms != 0;
     settings.idle_ms = settings.ends_idle_early ? settings.idle_ms : IDLE_MS;
     if (!settings.holds && strcmp(settings.if_ended, "pass") != 0) {
-        return command_usage(&command, "--if-ended takes wait or pass");
+        return command_print_usage_error(&command, "--if-ended takes wait or pass");
     }
     if (!gate_parse_option_list("ports", settings.ports, "one of at most 64 ports for mail",
                                 add_port, &settings.further) ||
@@ -256,13 +256,13 @@ static int read_settings(int argc, char **argv) {
         return EX_USAGE;
     }
     if (settings.segment[0] == '\0') {
-        return command_usage(&command, "the path of the segment is too long");
+        return command_print_usage_error(&command, "the path of the segment is too long");
     }
     return settings.off || firewall_check_settings() ? -1 : EX_USAGE;
 }
 
 /* Refuse a connection before connect() gives up, which is after 2^(retries + 1) - 1 seconds. */
-static void limit_syn_wait(void) {
+static void cap_wait_below_connect_timeout(void) {
     enum { RETRIES_DEFAULT = 6 };
     char text[16] = "";
     const int fd = open("/proc/sys/net/ipv4/tcp_syn_retries", O_RDONLY | O_CLOEXEC);
@@ -309,7 +309,7 @@ static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *prev
     if (settings.relay) {
         settings.ends_idle_early = true;
     } else {
-        limit_syn_wait();
+        cap_wait_below_connect_timeout();
     }
     return chosen;
 }
@@ -324,14 +324,14 @@ int main(int argc, char **argv) {
         return status == EX_USAGE && was_holding ? await_stop(status) : status;
     }
     if (settings.off) {
-        return switch_off();
+        return stop_gate_and_remove_rules();
     }
     if (previous.state == GATE_RUNS) {
         service_log("another gate runs, as process %d; end it with: slotshare-gate --off",
                     (int)previous.pid);
         return EX_OSERR;
     }
-    if (!switch_on(choose_direct_or_relay_mode(&previous))) {
+    if (!start_gate(choose_direct_or_relay_mode(&previous))) {
         status_withdraw();
         if (previous.state == GATE_OFF && firewall_is_loaded()) {
             supervisor_close(&gate_segment);

@@ -58,13 +58,13 @@ struct relayed {
 static char chunk[128 * 1024];
 static bool is_stopping;
 
-static bool is_parked(const struct flow *flow) {
+static bool is_parked_without_server(const struct flow *flow) {
     return flow->relayed->session >= SESSION_PARKED;
 }
 
 /* ---- ending ---- */
 
-static void close_side(struct side *side) {
+static void close_relay_socket(struct side *side) {
     if (side->fd >= 0) {
         gate_unwatch_fd(side->fd);
         (void)close(side->fd);
@@ -74,13 +74,13 @@ static void close_side(struct side *side) {
 }
 
 static void close_both_sides(struct flow *flow) {
-    close_side(&flow->relayed->server);
-    close_side(&flow->relayed->client);
+    close_relay_socket(&flow->relayed->server);
+    close_relay_socket(&flow->relayed->client);
 }
 
 /* Close the connection to the receiver, release its slot, and go on in this stage. */
 static void close_server(struct flow *flow, enum flow_stage stage) {
-    close_side(&flow->relayed->server);
+    close_relay_socket(&flow->relayed->server);
     cancel_first_message_reservation(flow);
     flow_release_slot(flow, CLAIM_NEEDLESS);
     flow_set_stage(flow, stage);
@@ -106,7 +106,7 @@ static void send_421(int fd, const struct flow *flow, const char *code, const ch
 
 /* Tell the program why its connection ends. With TLS that is impossible, and it goes on hearing the
  * receiver, which may still owe it a reply. */
-static void dismiss_program(struct flow *flow, const char *code, const char *reason) {
+static void send_client_closing_reply(struct flow *flow, const char *code, const char *reason) {
     flow_log_end(flow, reason);
     if (!flow->relayed->smtp.in_tls) {
         send_421(flow->relayed->client.fd, flow, code, reason);
@@ -115,7 +115,7 @@ static void dismiss_program(struct flow *flow, const char *code, const char *rea
 }
 
 static void refuse_connection(struct flow *flow, const char *code, const char *reason) {
-    dismiss_program(flow, code, reason);
+    send_client_closing_reply(flow, code, reason);
     end_connection(flow);
 }
 
@@ -129,7 +129,7 @@ static void reset_server_on_close(const struct flow *flow) {
 }
 
 /* The slot is released at once, and only a reset ends the connection at the receiver as soon. */
-static void cut_connection(struct flow *flow, const char *reason) {
+static void abort_connection_with_reset(struct flow *flow, const char *reason) {
     reset_server_on_close(flow);
     refuse_connection(flow, "4.4.2", reason);
 }
@@ -141,12 +141,12 @@ static void half_close_server(struct flow *flow) {
 
 /* End the connection to the receiver, although the program has not.
  * @param reason  for the program; NULL: it is parked */
-static void interrupt_connection(struct flow *flow, const char *reason) {
+static void close_server_side_early(struct flow *flow, const char *reason) {
     if (smtp_phase(&flow->relayed->smtp) == SMTP_IDLE) {
         send_text(flow->relayed->server.fd, "QUIT\r\n");
     }
     if (reason != NULL) {
-        dismiss_program(flow, "4.4.2", reason);
+        send_client_closing_reply(flow, "4.4.2", reason);
     } else {
         flow->relayed->session = SESSION_PARKED;
     }
@@ -154,7 +154,7 @@ static void interrupt_connection(struct flow *flow, const char *reason) {
 }
 
 static bool close_idle_connection(struct flow *flow, const char *reason) {
-    interrupt_connection(flow, smtp_tracker_can_reconnect(&flow->relayed->smtp) ? NULL : reason);
+    close_server_side_early(flow, smtp_tracker_can_reconnect(&flow->relayed->smtp) ? NULL : reason);
     return true;
 }
 
@@ -236,11 +236,11 @@ static void track_replies(struct flow *flow, size_t size) {
     struct smtp_tracker *smtp = &flow->relayed->smtp;
     const bool was_lost = smtp->is_lost;
     if (was_lost && !smtp->is_answered) {
-        counting_note_unseen_turn(flow);
+        counting_note_opaque_reply(flow);
     }
     smtp_tracker_on_reply(smtp, chunk, size, report_reply, flow);
     if (smtp->is_lost && !was_lost) {
-        counting_lose_sight(flow);
+        counting_note_stream_is_opaque(flow);
     }
 }
 
@@ -257,8 +257,8 @@ static void forward_from_server(struct flow *flow) {
         consume_socket_data(&relayed->server, used, size);
     }
     if (size < 0 && flow->stage == FLOW_RESUMING) {
-        cut_connection(flow, "the receiver has closed a new connection");
-    } else if (size < 0 && is_parked(flow)) {
+        abort_connection_with_reset(flow, "the receiver has closed a new connection");
+    } else if (size < 0 && is_parked_without_server(flow)) {
         close_server(flow, FLOW_PARKED);
     } else if (size < 0) {
         end_connection(flow);
@@ -266,21 +266,21 @@ static void forward_from_server(struct flow *flow) {
 }
 
 /* Can the program make this step now? */
-static bool admit_step(struct flow *flow, enum smtp_step step) {
+static bool admit_smtp_command(struct flow *flow, enum smtp_step step) {
     const struct smtp_tracker *smtp = &flow->relayed->smtp;
     if (step == STEP_MAIL && smtp->messages > 0 && smtp_tracker_can_reconnect(smtp) &&
-        (is_stopping || eviction_takes_slot(flow, TURN_MS))) {
-        interrupt_connection(flow, NULL);
+        (is_stopping || eviction_should_yield_slot(flow, TURN_MS))) {
+        close_server_side_early(flow, NULL);
         return false;
     }
-    const int result = counting_admit_step(flow, smtp, step);
+    const int result = counting_admit_smtp_command(flow, smtp, step);
     if (result == SLOTSHARE_OK) {
         flow->paused_at = 0;
         return true;
     }
-    const char *reason = counting_pause(flow, smtp, result);
+    const char *reason = counting_delay_smtp_command(flow, smtp, result);
     if (reason != NULL) {
-        interrupt_connection(flow, reason);
+        close_server_side_early(flow, reason);
     }
     return false;
 }
@@ -291,7 +291,7 @@ static void forward_from_client(struct flow *flow) {
     ssize_t size;
     while ((size = peek_socket_data(&relayed->client)) > 0) {
         if (!relayed->is_counted &&
-            !admit_step(flow, smtp_tracker_classify_command(smtp, chunk, (size_t)size))) {
+            !admit_smtp_command(flow, smtp_tracker_classify_command(smtp, chunk, (size_t)size))) {
             return;
         }
         struct smtp_tracker after = *smtp;
@@ -306,9 +306,9 @@ static void forward_from_client(struct flow *flow) {
             (void)smtp_tracker_on_command(&after, chunk, (size_t)used);
         }
         if (after.is_lost && !smtp->is_lost) {
-            counting_lose_sight(flow);
+            counting_note_stream_is_opaque(flow);
         } else if (after.messages != smtp->messages) { /* a MAIL that came in pieces was no step */
-            counting_assume_message(flow);
+            counting_count_unseen_message(flow);
         }
         *smtp = after;
         flow->reports = 0;
@@ -329,7 +329,7 @@ static void finish_connect(struct flow *flow) {
     if (getpeername(relayed->server.fd, &peer.any, &size) == 0 ||
         recv(relayed->server.fd, chunk, 1, MSG_PEEK) > 0) { /* a refusal, and then a reset */
         smtp_tracker_begin(&relayed->smtp);
-        flow_set_stage(flow, is_parked(flow) ? FLOW_RESUMING : FLOW_OPEN);
+        flow_set_stage(flow, is_parked_without_server(flow) ? FLOW_RESUMING : FLOW_OPEN);
         flow->active_at = flow->since;
     } else if (errno != EAGAIN) {
         refuse_connection(flow, "4.4.1", strerror(errno));
@@ -344,7 +344,7 @@ static void resume_session(struct flow *flow) {
     }
     if (smtp->code / 100 != 2 || smtp->is_lost) {
         smtp->reply.text[strcspn(smtp->reply.text, "\r\n")] = '\0';
-        interrupt_connection(flow, smtp->reply.text);
+        close_server_side_early(flow, smtp->reply.text);
     } else if (relayed->session == SESSION_PARKED && smtp->hello.length > 0) {
         relayed->session = SESSION_REPLAYED;
         smtp->awaited++;
@@ -387,11 +387,11 @@ static void advance_connection(struct flow *flow) {
     for (enum flow_stage stage = FLOW_GONE; stage != flow->stage;) {
         stage = flow->stage;
         /* A connection that has reached the receiver keeps its slot until that has closed it. */
-        if (stage == FLOW_CONNECTING && !(client->hung_up && is_parked(flow))) {
+        if (stage == FLOW_CONNECTING && !(client->hung_up && is_parked_without_server(flow))) {
             finish_connect(flow);
         }
         if (flow->stage <= FLOW_CONNECTING && client->hung_up &&
-            (is_parked(flow) || peek_socket_data(client) <= 0)) {
+            (is_parked_without_server(flow) || peek_socket_data(client) <= 0)) {
             end_connection(flow); /* the program has given up */
         } else if (stage == FLOW_RESUMING || stage == FLOW_OPEN || stage == FLOW_LEAVING) {
             forward_from_server(flow);
@@ -419,7 +419,7 @@ static void on_socket_event(struct watcher *self, uint32_t events) {
 /* ---- new connections ---- */
 
 /* Fill in a path that has the program's address. @return false: the firewall has not led it here */
-static bool read_path(int fd, struct path *path) {
+static bool read_original_destination(int fd, struct path *path) {
     struct tuple *tuple = &path->tuple;
     const int family = tuple->from.any.sa_family;
     union address local = {0};
@@ -447,7 +447,7 @@ static bool read_path(int fd, struct path *path) {
 }
 
 static void begin_connection(int fd, const struct path *path) {
-    const struct flow initial = flow_on_path(path);
+    const struct flow initial = flow_init_for_network_path(path);
     struct flow *flow = flow_add(&initial);
     if (flow == NULL) {
         flow_log_end(&initial, TOO_MANY_FLOWS);
@@ -473,7 +473,7 @@ static void accept_connections(int listener) {
         if (fd < 0) {
             return;
         }
-        if (read_path(fd, &path)) {
+        if (read_original_destination(fd, &path)) {
             begin_connection(fd, &path);
         } else {
             (void)close(fd);
@@ -504,7 +504,8 @@ static void check_connection(struct flow *flow, int64_t now) {
     } else if ((flow->stage == FLOW_CONNECTING || flow->stage == FLOW_RESUMING) &&
                age_ms >= CONNECT_MS) {
         refuse_connection(flow, "4.4.1", strerror(ETIMEDOUT));
-    } else if (flow->stage == FLOW_LEAVING && is_parked(flow) && age_ms >= CLOSE_MS) {
+    } else if (flow->stage == FLOW_LEAVING && is_parked_without_server(flow) &&
+               age_ms >= CLOSE_MS) {
         close_server(flow, FLOW_PARKED);
     } else if ((flow->stage == FLOW_LEAVING && age_ms >= (awaits_reply ? REPLY_MS : CLOSE_MS)) ||
                (flow->stage == FLOW_PARKED && age_ms >= PARKED_MS)) {
@@ -590,8 +591,8 @@ static void end_all_connections(void) {
     struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->stage == FLOW_RESUMING || flow->stage == FLOW_OPEN) {
-            interrupt_connection(flow, GATE_ENDS);
-        } else if (flow->stage == FLOW_LEAVING && is_parked(flow)) {
+            close_server_side_early(flow, GATE_ENDS);
+        } else if (flow->stage == FLOW_LEAVING && is_parked_without_server(flow)) {
             flow->relayed->session = SESSION_REFUSED;
         } else if (flow->stage <= FLOW_CONNECTING || flow->stage == FLOW_PARKED) {
             refuse_waiting_connection(flow, GATE_ENDS);
@@ -617,5 +618,5 @@ const struct mode relay_mode = {.start = start_relay,
                                 .check = check_connection,
                                 .phase = connection_phase,
                                 .close_idle = close_idle_connection,
-                                .cut = cut_connection,
+                                .cut = abort_connection_with_reset,
                                 .ended = close_both_sides};

@@ -51,7 +51,7 @@ static void prepare_to_close_segment(struct supervisor *self) {
     gate_unwatch_fd(slotshare_queue_fd(self->queue));
 }
 
-static void log_result(struct supervisor *self) {
+static void log_segment_open_result(struct supervisor *self) {
     if (self->result == SLOTSHARE_OK) {
         service_log("the segment is available again");
     } else {
@@ -66,7 +66,7 @@ static const struct supervisor_policy policy = {.open_every_ms = 500,
                                                 .opened = hand_slots_to_keeper,
                                                 .watch = watch_slot_queue_fd,
                                                 .closing = prepare_to_close_segment,
-                                                .changed = log_result};
+                                                .changed = log_segment_open_result};
 
 struct supervisor gate_segment = {.policy = &policy, .result = SLOTSHARE_EGONE};
 

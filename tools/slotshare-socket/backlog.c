@@ -31,10 +31,12 @@ static uint64_t key_of_message(const struct request *request) {
 }
 
 /* @return NULL: the request has no limits */
-static struct backlog_class *class_of(struct service *service, const struct request *request) {
+static struct backlog_class *backlog_class_of_request(struct service *service,
+                                                      const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
-    if (explain_request(service, request, &why, &limits) != SLOTSHARE_OK || limits.count == 0) {
+    if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||
+        limits.count == 0) {
         return NULL;
     }
     const uint64_t key = (limits.key + limits.message_key) | 1;
@@ -52,7 +54,7 @@ static struct backlog_class *class_of(struct service *service, const struct requ
 
 static void note_waits(struct service *service, const struct request *request, uint32_t count) {
     const struct backlog_class *class =
-        request->message != NULL ? class_of(service, request) : NULL;
+        request->message != NULL ? backlog_class_of_request(service, request) : NULL;
     if (class == NULL) {
         return;
     }
@@ -75,12 +77,12 @@ static void note_waits(struct service *service, const struct request *request, u
     service->names_messages = any_has_waited = true;
 }
 
-void backlog_note_wait(struct service *service, const struct request *request) {
+void backlog_note_message_waiting(struct service *service, const struct request *request) {
     note_waits(service, request, 1);
 }
 
 void backlog_replace(struct service *service, const struct request *request) {
-    backlog_note_slot(service, request);
+    backlog_note_slot_granted(service, request);
     if (request->waiters > 0) {
         note_waits(service, request, (uint32_t)request->waiters);
     }
@@ -107,7 +109,7 @@ void backlog_note_oversized(struct service *service, const struct request *reque
     }
 }
 
-void backlog_note_slot(struct service *service, const struct request *request) {
+void backlog_note_slot_granted(struct service *service, const struct request *request) {
     if (request->message != NULL) {
         service_end_warning(name_of_message(request).text);
     }
@@ -123,13 +125,13 @@ void backlog_note_slot(struct service *service, const struct request *request) {
 
 void backlog_note_sent(struct service *service, const struct request *request) {
     const bool is_mail = request->message != NULL || (request->attempt && service->names_messages);
-    struct backlog_class *class = is_mail ? class_of(service, request) : NULL;
+    struct backlog_class *class = is_mail ? backlog_class_of_request(service, request) : NULL;
     if (class != NULL) {
         sent_meter_count(&class->meter, service_clock());
     }
 }
 
-const struct backlog_class *backlog_count(void) {
+const struct backlog_class *backlog_sum_by_class(void) {
     const int64_t now = now_s();
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {

@@ -18,11 +18,11 @@ struct backlog_class {
     struct cached cached; /**< in seconds */
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES]; /**< of one */
     struct sent_meter meter;              /**< in the time of service_clock() */
-    int64_t queued, recipients, oldest_s; /**< set by backlog_count() */
+    int64_t queued, recipients, oldest_s; /**< set by backlog_sum_by_class() */
 };
 
 /** The message of this request waits for a slot. */
-void backlog_note_wait(struct service *service, const struct request *request);
+void backlog_note_message_waiting(struct service *service, const struct request *request);
 
 /** For a client that asks only for the first of its waiting mail: `waiters` messages now wait under
  * the name of the request's message. */
@@ -32,13 +32,13 @@ void backlog_replace(struct service *service, const struct request *request);
 void backlog_note_oversized(struct service *service, const struct request *request);
 
 /** The message has got a slot. */
-void backlog_note_slot(struct service *service, const struct request *request);
+void backlog_note_slot_granted(struct service *service, const struct request *request);
 
 /** It is being sent. */
 void backlog_note_sent(struct service *service, const struct request *request);
 
 /** Add up the waiting mail. @return all BACKLOG_CLASSES entries */
-const struct backlog_class *backlog_count(void);
+const struct backlog_class *backlog_sum_by_class(void);
 
 /** Publish the backlog and the last warning every few seconds (report.c). Call it often. */
-void backlog_report(struct service *service);
+void backlog_publish_report_if_due(struct service *service);

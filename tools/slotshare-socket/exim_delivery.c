@@ -29,7 +29,7 @@ struct part *part_of(const struct request *request) {
 }
 
 /* Routing can name another host next time, so it is repeated at growing intervals. */
-void part_postpone(const struct request *request) {
+void part_postpone_for_lack_of_slot(const struct request *request) {
     struct part *part = part_of(request);
     const int64_t hold_ms = request->queued_ms / 4;
     const char *host = empty_if_null(request->to.host);
@@ -39,7 +39,7 @@ void part_postpone(const struct request *request) {
     (void)snprintf(part->host, sizeof part->host, "%s", host);
 }
 
-struct host_notes *notes_of_host(const char *host) {
+struct host_notes *find_or_add_mx_host_state(const char *host) {
     static struct host_notes hosts[HOSTS];
     const uint64_t key = exim_hash(host, 0);
     struct host_notes *notes = CACHE_PLACE(hosts, key);
@@ -58,7 +58,8 @@ struct exim_process *exim_find_process(const struct service *service, pid_t pid)
     return NULL;
 }
 
-struct parent *parent_of(const struct service *service, const struct request *request) {
+struct parent *find_parent_delivery_process(const struct service *service,
+                                            const struct request *request) {
     const uint64_t message = exim_hash(request->message, 0);
     for (struct process *process = service->processes; process != NULL; process = process->next) {
         if (process->exim != NULL && process->exim->parent.message == message) {
@@ -81,40 +82,42 @@ int64_t estimate_recipients(const struct facts *facts, int64_t least) {
     return clamp_recipient_count((unsigned)count);
 }
 
-void take_slot(struct service *service, struct client *client, const struct request_hooks *hooks) {
+void acquire_slot_until_process_exit(struct service *service, struct client *client,
+                                     const struct request_hooks *hooks) {
     client->request.hooks = hooks;
     client->request.until_exit = client->request.attempt = true;
     client->deadline = service_clock() + client->request.wait_ms;
     answer_take_slot(service, client);
 }
 
-uint64_t key_of_limits(struct service *service, const struct request *request) {
+uint64_t hash_limits_of_request(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
-    if (explain_request(service, request, &why, &limits) != SLOTSHARE_OK ||
+    if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||
         limits_find_closed(&limits) != NULL) {
         return 0;
     }
     return (limits.key + 2 * limits.message_key) | 1;
 }
 
-void describe_lease(struct service *service, const struct client *client, struct lease *lease) {
-    lease->exim.limits = key_of_limits(service, &client->request);
+void record_limits_in_lease(struct service *service, const struct client *client,
+                            struct lease *lease) {
+    lease->exim.limits = hash_limits_of_request(service, &client->request);
     lease->exim.message_key = client->limits.message_key;
     lease->exim.recipients = client->request.recipients;
 }
 
 /* ---- refusals ---- */
 
-bool result_holds_mail(const struct request *request, int result) {
+bool result_defers_mail(const struct request *request, int result) {
     return slotshare_must_hold(result) || request->needs_limits;
 }
 
 /* If each limit admits by now, or others have reserved it, name the last one. */
-static void answer_limit(struct service *service, struct client *client) {
+static void answer_with_blocking_limit(struct service *service, struct client *client) {
     struct slotshare_explanation why;
     struct limits_view limits;
-    if (explain_request(service, &client->request, &why, &limits) != SLOTSHARE_OK ||
+    if (read_limits_of_request(service, &client->request, &why, &limits) != SLOTSHARE_OK ||
         limits.count == 0) {
         client_append(client, "no mail waits for a slot\n");
     } else if (why.would_admit) {
@@ -129,14 +132,14 @@ static void answer_limit(struct service *service, struct client *client) {
 
 void answer_no_slot(struct service *service, struct client *client, int result) {
     if (result == SLOTSHARE_FULL) {
-        backlog_note_wait(service, &client->request);
-        answer_limit(service, client);
+        backlog_note_message_waiting(service, &client->request);
+        answer_with_blocking_limit(service, client);
     } else if (result == SLOTSHARE_ERECIPIENTS) {
         char reason[2 * REASON_BYTES];
         explain_too_many_recipients(service->segment.handle, reason, sizeof reason);
         backlog_note_oversized(service, &client->request);
         client_append(client, "no mail waits: %s\n", reason);
-    } else if (result_holds_mail(&client->request, result)) {
+    } else if (result_defers_mail(&client->request, result)) {
         service_handle_error(service, result);
         client_append(client, "no mail waits: %s\n", service_error_text(service, result));
     } else {

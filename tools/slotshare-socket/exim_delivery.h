@@ -87,56 +87,60 @@ uint64_t exim_hash(const char *text, uint64_t seed);
 struct part *part_of(const struct request *request);
 
 /** Note that the host of a request has had no slot. */
-void part_postpone(const struct request *request);
+void part_postpone_for_lack_of_slot(const struct request *request);
 
-struct host_notes *notes_of_host(const char *host);
+struct host_notes *find_or_add_mx_host_state(const char *host);
 
 /** @return NULL: it is unknown, or has ended */
 struct exim_process *exim_find_process(const struct service *service, pid_t pid);
 
 /** Find the parent that delivers the message of a request. @return NULL: it is unknown */
-struct parent *parent_of(const struct service *service, const struct request *request);
+struct parent *find_parent_delivery_process(const struct service *service,
+                                            const struct request *request);
 
 /** Estimate the recipients of a connection, because Exim names them only if there is one. */
 int64_t estimate_recipients(const struct facts *facts, int64_t least);
 
 /** Wait for a slot that lasts until the client's process ends. */
-void take_slot(struct service *service, struct client *client, const struct request_hooks *hooks);
+void acquire_slot_until_process_exit(struct service *service, struct client *client,
+                                     const struct request_hooks *hooks);
 
 /** Note in a new lease which limits it has. */
-void describe_lease(struct service *service, const struct client *client, struct lease *lease);
+void record_limits_in_lease(struct service *service, const struct client *client,
+                            struct lease *lease);
 
 /** @return a hash of the limits of a request; 0: one of them is closed, or they are unknown */
-uint64_t key_of_limits(struct service *service, const struct request *request);
+uint64_t hash_limits_of_request(struct service *service, const struct request *request);
 
 /** Answer why there is no slot. On a host without limits, the answer can be "ok". */
 void answer_no_slot(struct service *service, struct client *client, int result);
 
 /** Must mail wait after this result? */
-bool result_holds_mail(const struct request *request, int result);
+bool result_defers_mail(const struct request *request, int result);
 
 /* ---- exim_parent.c ---- */
 
-void before_routing(struct service *service, struct client *client, const struct facts *facts);
-void after_routing(struct service *service, struct client *client, const struct facts *facts,
-                   struct parent *parent);
+void exim_answer_before_routing(struct service *service, struct client *client,
+                                const struct facts *facts);
+void exim_answer_after_routing(struct service *service, struct client *client,
+                               const struct facts *facts, struct parent *parent);
 
 /* ---- exim_transport.c ---- */
 
-void before_host(struct service *service, struct client *client, const struct facts *facts,
-                 struct process *process);
-void before_connection(struct service *service, struct client *client, const struct facts *facts,
-                       struct process *process);
-void at_greeting(struct service *service, struct client *client, const struct facts *facts,
-                 struct transport *transport);
-void after_connection(struct service *service, struct process *process);
+void exim_answer_before_trying_host(struct service *service, struct client *client,
+                                    const struct facts *facts, struct process *process);
+void exim_answer_tcp_connect_event(struct service *service, struct client *client,
+                                   const struct facts *facts, struct process *process);
+void exim_answer_smtp_greeting_event(struct service *service, struct client *client,
+                                     const struct facts *facts, struct transport *transport);
+void exim_handle_tcp_close_event(struct service *service, struct process *process);
 
 /* ---- exim_retry_rule.c ---- */
 
-bool parent_has_name(const struct parent *parent, enum name_kind kind, const char *text);
+bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind, const char *text);
 
 /** @param parent  NULL: do nothing */
-void parent_add_name(struct parent *parent, enum name_kind kind, const char *text);
+void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, const char *text);
 
 /** Listen on the open socket, unless the service does already. A failure is logged. */
-void ensure_open_socket(struct service *service);
+void ensure_retry_rule_socket_listens(struct service *service);

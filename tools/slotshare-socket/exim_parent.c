@@ -18,7 +18,7 @@ enum {
 };
 
 /* Another process means another delivery. */
-static struct part *part_in_delivery(const struct client *client) {
+static struct part *domain_state_for_this_delivery(const struct client *client) {
     struct part *part = part_of(&client->request);
     if (part->parent != client->pid) {
         part->parent = client->pid;
@@ -32,48 +32,50 @@ static struct part *part_in_delivery(const struct client *client) {
 /* The parent has no $transport_name, so only a transport can tell to which host the alias belongs.
  */
 static void drop_alias_of_other_host(struct request *request) {
-    if (request->alias != NULL && !notes_of_host(request->to.host)->has_alias) {
+    if (request->alias != NULL && !find_or_add_mx_host_state(request->to.host)->has_alias) {
         request->alias = NULL;
     }
 }
 
 /* hold_domains, once for each address. */
-void before_routing(struct service *service, struct client *client, const struct facts *facts) {
+void exim_answer_before_routing(struct service *service, struct client *client,
+                                const struct facts *facts) {
     struct request *request = &client->request;
-    struct part *part = part_in_delivery(client);
+    struct part *part = domain_state_for_this_delivery(client);
     bool holds = false;
     part->recipients++;
     request->wait_ms = request->wait_ms > 0 ? request->wait_ms : 1; /* 0 asks only for waiters */
     if (part->held_until > service_clock() && !facts->is_connected) {
         request->to.host = part->host[0] != '\0' ? part->host : NULL;
         drop_alias_of_other_host(request);
-        holds = look_for_slot(service, request) == SLOTSHARE_FULL;
+        holds = check_slot_availability(service, request) == SLOTSHARE_FULL;
     } else if (facts->mxs != NULL && !facts->is_connected) {
         request->to.host = facts->mxs;
         request->alias = NULL;
-        holds = look_at_each_host(service, client) == SLOTSHARE_FULL;
+        holds = check_any_host_has_slot(service, client) == SLOTSHARE_FULL;
     }
     if (holds) {
         request->recipients = part->recipients;
-        backlog_note_wait(service, request);
+        backlog_note_message_waiting(service, request);
     }
     client_append(client, holds ? "no mail waits: its host has no slot\n" : "ok\n");
 }
 
 /* ---- the reservation ---- */
 
-static void on_reservation(struct service *service, const struct client *client,
-                           struct lease *lease) {
-    const bool is_counted = limits_enforce_unit(&client->limits, SLOTSHARE_UNIT_CONNECTIONS) ||
-                            (client->limits.message_key != 0 && client->counting == COUNT_NOW);
-    describe_lease(service, client, lease);
+static void on_slot_reserved(struct service *service, const struct client *client,
+                             struct lease *lease) {
+    const bool is_counted =
+        limits_any_enforced_with_unit(&client->limits, SLOTSHARE_UNIT_CONNECTIONS) ||
+        (client->limits.message_key != 0 && client->counting == COUNT_NOW);
+    record_limits_in_lease(service, client, lease);
     lease->exim.part = part_of(&client->request)->cached.key;
     lease->until = service_clock() + (is_counted ? COUNTED_MS : RESERVED_MS);
 }
 
-static void on_no_reservation(struct service *service, struct client *client, int result) {
+static void on_slot_reservation_failed(struct service *service, struct client *client, int result) {
     const struct request *request = &client->request;
-    struct parent *parent = parent_of(service, request);
+    struct parent *parent = find_parent_delivery_process(service, request);
     if (parent != NULL && client->counter[0] != '\0') {
         parent->waited_in_vain = true;
     }
@@ -81,9 +83,9 @@ static void on_no_reservation(struct service *service, struct client *client, in
         client_append(client, "ok\n");
         return;
     }
-    if (result_holds_mail(request, result)) {
-        part_postpone(request);
-        parent_add_name(parent, POSTPONED_HOST, request->to.host);
+    if (result_defers_mail(request, result)) {
+        part_postpone_for_lack_of_slot(request);
+        parent_record_host_or_domain(parent, POSTPONED_HOST, request->to.host);
     }
     answer_no_slot(service, client, result);
 }
@@ -92,7 +94,7 @@ static void on_no_reservation(struct service *service, struct client *client, in
  * ahead without a slot, as a probe. If all hosts have expired and that batch is refused, Exim would
  * bounce the later ones without an attempt (smtp.c:5798). So these wait for its outcome. */
 static void reserve(struct service *service, struct client *client) {
-    static const struct request_hooks hooks = {on_reservation, on_no_reservation};
+    static const struct request_hooks hooks = {on_slot_reserved, on_slot_reservation_failed};
     const struct request *request = &client->request;
     struct part *part = part_of(request);
     const uint64_t host = exim_hash(request->to.host, 0);
@@ -109,16 +111,16 @@ static void reserve(struct service *service, struct client *client) {
             client_append(client, "no mail waits until %s has taken other recipients\n",
                           request->to.host != NULL ? request->to.host : "the host");
         }
-    } else if (notes_of_host(request->to.host)->has_failed) {
+    } else if (find_or_add_mx_host_state(request->to.host)->has_failed) {
         part->probe = (struct probe){.host = host, .until = service_clock() + PROBE_MS};
         client_append(client, "ok\n");
     } else {
-        take_slot(service, client, &hooks);
+        acquire_slot_until_process_exit(service, client, &hooks);
     }
 }
 
 /* @return when a process has started, in ticks since the boot; 0: unknown */
-static unsigned long long start_time(pid_t pid) {
+static unsigned long long process_start_time(pid_t pid) {
     enum { FIELDS_AFTER_NAME = 20 };
     char text[1024];
     const char *field =
@@ -131,25 +133,25 @@ static unsigned long long start_time(pid_t pid) {
 
 /* Could an earlier service have refused this process? If /proc does not show it, that is impossible
  * if this one has seen its routing, or has run for long. */
-static bool may_be_older_than_service(const struct service *service, const struct part *part) {
+static bool process_may_predate_service(const struct service *service, const struct part *part) {
     enum { LONG_DELIVERY_MS = 10 * 60 * 1000 };
     static unsigned long long own;
-    const unsigned long long started = start_time(part->parent);
+    const unsigned long long started = process_start_time(part->parent);
     if (started == 0) {
         return part->recipients == 0 && service_clock() - service->started_at < LONG_DELIVERY_MS;
     }
-    own = own != 0 ? own : start_time(getpid());
+    own = own != 0 ? own : process_start_time(getpid());
     return started < own;
 }
 
 /* message_size_limit, for each batch. The host is the first one on its list. Exim gives every
  * deferred address to the fallback hosts (deliver.c:3783), also one that was only postponed. */
-void after_routing(struct service *service, struct client *client, const struct facts *facts,
-                   struct parent *parent) {
+void exim_answer_after_routing(struct service *service, struct client *client,
+                               const struct facts *facts, struct parent *parent) {
     struct request *request = &client->request;
-    const struct part *part = part_in_delivery(client);
+    const struct part *part = domain_state_for_this_delivery(client);
     const bool is_first = parent->message == 0;
-    if (facts->is_refused || (is_first && may_be_older_than_service(service, part))) {
+    if (facts->is_refused || (is_first && process_may_predate_service(service, part))) {
         parent->is_incomplete = true;
     }
     parent->message = exim_hash(request->message, 0);

@@ -47,7 +47,7 @@ static const struct key_value_row rows[] = {
 #undef AT
 
 /* @return the receiver's reply in Exim's text about a failure; NULL: it has none */
-static const char *find_reply(const char *text) {
+static const char *find_smtp_reply_in_error_text(const char *text) {
     while (text != NULL && (text = strstr(text, ": ")) != NULL) {
         text += 2;
         if ((text[0] == '4' || text[0] == '5') && strspn(text, "0123456789") == 3) {
@@ -58,7 +58,7 @@ static const char *find_reply(const char *text) {
 }
 
 /* @return NULL; or the first invalid word */
-static const char *parse_facts(struct facts *facts, char *words) {
+static const char *parse_exim_request_fields(struct facts *facts, char *words) {
     enum { WAIT_MS = 5000, BURST_MS = 60000, WAITERS = 2 };
     struct request *request = &facts->request;
     *facts = (struct facts){.request = {.verb = "exim", .wait_ms = -1, .waiters = WAITERS},
@@ -75,7 +75,7 @@ static const char *parse_facts(struct facts *facts, char *words) {
     if (request->wait_ms < 0) {
         request->wait_ms = WAIT_MS;
     }
-    request->reply = find_reply(data);
+    request->reply = find_smtp_reply_in_error_text(data);
     request->needs_limits = facts->place.config != NULL || facts->else_hold ||
                             (facts->missing != NULL && strcmp(facts->missing, "hold") == 0);
     return wrong;
@@ -88,10 +88,10 @@ static bool is_ip_address(const char *text) {
 }
 
 /* Join the binding, the source address and the sender. A reply is not about a sender. */
-static void set_identity(struct request *request, const struct facts *facts) {
+static void set_binding_and_sender_identity(struct request *request, const struct facts *facts) {
     if (request->to.binding != NULL && strlen(request->to.binding) <= SLOTSHARE_BINDING_MAX &&
         is_ip_address(facts->source)) {
-        identity_with_address(request->with_address, request->to.binding, facts->source);
+        identity_join_binding_address(request->with_address, request->to.binding, facts->source);
         request->to.binding = request->with_address;
     }
     if (request->reply == NULL) {
@@ -101,10 +101,10 @@ static void set_identity(struct request *request, const struct facts *facts) {
 }
 
 /* A new message with one or two recipients delays no other mail, so it can wait longer. */
-static void set_request(struct client *client, const struct facts *facts) {
+static void fill_request_from_exim_fields(struct client *client, const struct facts *facts) {
     struct request *request = &client->request;
     *request = facts->request;
-    set_identity(request, facts);
+    set_binding_and_sender_identity(request, facts);
     request->sender = NULL;
     request->burst = !facts->is_runner && request->recipients <= 2 && facts->burst_ms != 0;
     if (request->burst) {
@@ -116,39 +116,42 @@ static void set_request(struct client *client, const struct facts *facts) {
     client->counter[0] = '\0';
 }
 
-static bool differs(const char *asked, const char *own, const char *usual) {
+static bool setting_differs_from_own(const char *asked, const char *own, const char *usual) {
     return asked != NULL && strcmp(asked, own != NULL ? own : usual) != 0;
 }
 
 static bool is_for_other_segment(const struct service *service, const struct facts *facts) {
-    return differs(facts->place.name, service->place.name, "slotshare") ||
-           differs(facts->place.directory, service->place.directory, "/run/slotshare");
+    return setting_differs_from_own(facts->place.name, service->place.name, "slotshare") ||
+           setting_differs_from_own(facts->place.directory, service->place.directory,
+                                    "/run/slotshare");
 }
 
-static void answer_check(struct service *service, struct client *client, const char *wrong) {
+static void answer_settings_check(struct service *service, struct client *client,
+                                  const char *wrong) {
     if (wrong != NULL) {
         client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n", wrong);
     } else {
-        ensure_open_socket(service);
+        ensure_retry_rule_socket_listens(service);
         client_append(client, "ok\n");
     }
 }
 
 /* The events about a failure. A refusal has such events, too. */
-static void report_failure(struct service *service, struct client *client,
-                           const struct facts *facts) {
+static void report_smtp_failure_event(struct service *service, struct client *client,
+                                      const struct facts *facts) {
     const struct exim_process *process = exim_find_process(service, client->pid);
     const bool was_refused =
         facts->is_refused || (process != NULL && process->transport.verdict >= HOST_RENEWED);
     if (strcmp(facts->event, "msg:host:defer") == 0 && !was_refused) {
-        struct host_notes *notes = notes_of_host(facts->request.to.host);
+        struct host_notes *notes = find_or_add_mx_host_state(facts->request.to.host);
         notes->has_failed = true;
         notes->cached.used_at = service_clock();
     }
-    answer_report_request(service, client);
+    answer_smtp_reply_report(service, client);
 }
 
-static void answer_step(struct service *service, struct client *client, const struct facts *facts) {
+static void dispatch_delivery_event(struct service *service, struct client *client,
+                                    const struct facts *facts) {
     struct process *process = watch_for_process_exit(service, client->pid);
     if (process != NULL && process->exim == NULL) {
         process->exim = calloc(1, sizeof *process->exim);
@@ -157,18 +160,18 @@ static void answer_step(struct service *service, struct client *client, const st
         client_append(client, "no mail waits: slotshare-socket cannot see this process. Run it in "
                               "Exim's PID namespace, or in a parent of that\n");
     } else if (strcmp(facts->event, "routed") == 0) {
-        ensure_open_socket(service);
-        after_routing(service, client, facts, &process->exim->parent);
+        ensure_retry_rule_socket_listens(service);
+        exim_answer_after_routing(service, client, facts, &process->exim->parent);
     } else if (strcmp(facts->event, "host") == 0) {
-        before_host(service, client, facts, process);
+        exim_answer_before_trying_host(service, client, facts, process);
     } else if (strcmp(facts->event, "tcp:connect") == 0) {
-        before_connection(service, client, facts, process);
+        exim_answer_tcp_connect_event(service, client, facts, process);
     } else if (strcmp(facts->event, "tcp:close") == 0) {
-        after_connection(service, process);
+        exim_handle_tcp_close_event(service, process);
         client_append(client, "ok\n");
     } else if (strcmp(facts->event, "smtp:connect") == 0 ||
                strcmp(facts->event, "smtp:ehlo") == 0) {
-        at_greeting(service, client, facts, &process->exim->transport);
+        exim_answer_smtp_greeting_event(service, client, facts, &process->exim->transport);
     } else {
         client_append(client, "ok\n"); /* a later Exim can have further events */
     }
@@ -176,20 +179,20 @@ static void answer_step(struct service *service, struct client *client, const st
 
 void exim_answer(struct service *service, struct client *client, char *words) {
     struct facts facts;
-    const char *wrong = parse_facts(&facts, words);
-    set_request(client, &facts);
+    const char *wrong = parse_exim_request_fields(&facts, words);
+    fill_request_from_exim_fields(client, &facts);
     service->names_messages = true;
     service->server = "Exim";
     if (strcmp(facts.event, "address") == 0) {
-        before_routing(service, client, &facts);
+        exim_answer_before_routing(service, client, &facts);
     } else if (is_for_other_segment(service, &facts)) {
         client_append(client, "no mail waits: give slotshare-socket the --name and --directory "
                               "that SLOTSHARE_SETTINGS has\n");
     } else if (strcmp(facts.event, "check") == 0) {
-        answer_check(service, client, wrong);
+        answer_settings_check(service, client, wrong);
     } else if (strncmp(facts.event, "msg:", strlen("msg:")) == 0) {
-        report_failure(service, client, &facts);
+        report_smtp_failure_event(service, client, &facts);
     } else {
-        answer_step(service, client, &facts);
+        dispatch_delivery_event(service, client, &facts);
     }
 }

@@ -23,7 +23,7 @@ struct name {
     char text[HOST_BYTES];
 };
 
-bool parent_has_name(const struct parent *parent, enum name_kind kind, const char *text) {
+bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind, const char *text) {
     for (const struct name *name = parent->names; name != NULL; name = name->next) {
         if (name->kind == kind && strcmp(name->text, empty_if_null(text)) == 0) {
             return true;
@@ -32,8 +32,8 @@ bool parent_has_name(const struct parent *parent, enum name_kind kind, const cha
     return false;
 }
 
-void parent_add_name(struct parent *parent, enum name_kind kind, const char *text) {
-    if (parent == NULL || parent_has_name(parent, kind, text)) {
+void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, const char *text) {
+    if (parent == NULL || parent_has_host_or_domain(parent, kind, text)) {
         return;
     }
     struct name *name = malloc(sizeof *name);
@@ -46,7 +46,7 @@ void parent_add_name(struct parent *parent, enum name_kind kind, const char *tex
     parent->names = name;
 }
 
-void exim_forget(struct exim_process *process) {
+void exim_free_process_state(struct exim_process *process) {
     while (process != NULL && process->parent.names != NULL) {
         struct name *name = process->parent.names;
         process->parent.names = name->next;
@@ -64,12 +64,12 @@ static bool is_plain_name(const char *text) {
 }
 
 /* @return false: the pattern must match everything */
-static bool write_pattern(const struct parent *parent, FILE *out) {
+static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
     for (const struct name *name = parent->names; name != NULL; name = name->next) {
         if (name->kind == POSTPONED_HOST) {
             /* If it has deferred the text for another batch, the next delivery of this message
              * would skip it (retry.c:244). */
-            if (is_plain_name(name->text) && !notes_of_host(name->text)->has_failed) {
+            if (is_plain_name(name->text) && !find_or_add_mx_host_state(name->text)->has_failed) {
                 (void)fprintf(out, "*@%s : ", name->text);
             }
         } else if (!is_plain_name(name->text)) {
@@ -85,7 +85,7 @@ static bool write_pattern(const struct parent *parent, FILE *out) {
 
 /* ---- the socket ---- */
 
-void exim_answer_open_socket(struct service *service) {
+void exim_answer_retry_rule_query(struct service *service) {
     struct ucred peer;
     socklen_t size = sizeof peer;
     char text[16 * LINE_BYTES];
@@ -98,7 +98,8 @@ void exim_answer_open_socket(struct service *service) {
     const struct exim_process *process = is_known ? exim_find_process(service, peer.pid) : NULL;
     FILE *out = process != NULL ? fmemopen(text, sizeof text, "w") : NULL;
     if (out != NULL) {
-        length = write_pattern(&process->parent, out) && fflush(out) == 0 ? ftell(out) : -1;
+        length =
+            write_retry_rule_pattern(&process->parent, out) && fflush(out) == 0 ? ftell(out) : -1;
         (void)fclose(out);
     }
     const bool fits = length >= 0 && length < (long)sizeof text - 1;
@@ -107,7 +108,7 @@ void exim_answer_open_socket(struct service *service) {
 }
 
 /* Only hosts with Exim need it, so the first delivery opens it. */
-void ensure_open_socket(struct service *service) {
+void ensure_retry_rule_socket_listens(struct service *service) {
     enum { RETRY_MS = 10000, DIRECTORY_MODE = 0755, SOCKET_MODE = 0666 };
     static int64_t retry_at;
     char path[PATH_MAX];

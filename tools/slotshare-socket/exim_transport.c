@@ -19,34 +19,34 @@ static bool is_refused(const struct transport *transport) {
     return transport->verdict >= HOST_RENEWED;
 }
 
-static void refuse(struct service *service, const struct request *request,
-                   struct transport *transport) {
-    struct parent *parent = parent_of(service, request);
+static void mark_host_refused(struct service *service, const struct request *request,
+                              struct transport *transport) {
+    struct parent *parent = find_parent_delivery_process(service, request);
     struct part *part = part_of(request);
     transport->verdict = HOST_REFUSED;
     part->is_postponed = true;
     if (part->probe.host != 0) {
         part->stopped_host = part->probe.host;
     }
-    parent_add_name(parent, REFUSED_HOST, request->to.host);
-    parent_add_name(parent, REFUSED_DOMAIN, request->to.domain);
+    parent_record_host_or_domain(parent, REFUSED_HOST, request->to.host);
+    parent_record_host_or_domain(parent, REFUSED_DOMAIN, request->to.domain);
     if (parent != NULL && parent->is_in_fallback) { /* Exim has regrouped the addresses */
         parent->is_incomplete = true;
     }
 }
 
-static void on_refusal(struct service *service, struct client *client, int result) {
+static void on_slot_refused(struct service *service, struct client *client, int result) {
     struct exim_process *process = exim_find_process(service, client->pid);
-    if (result_holds_mail(&client->request, result) && process != NULL) {
-        part_postpone(&client->request);
-        refuse(service, &client->request, &process->transport);
+    if (result_defers_mail(&client->request, result) && process != NULL) {
+        part_postpone_for_lack_of_slot(&client->request);
+        mark_host_refused(service, &client->request, &process->transport);
         process->transport.verdict = HOST_RENEWED;
         renewed_until[process->transport.address % ADDRESSES] = service_clock() + RENEWED_MS;
     }
     answer_no_slot(service, client, result);
 }
 
-static const struct request_hooks delivery_hooks = {describe_lease, on_refusal};
+static const struct request_hooks delivery_hooks = {record_limits_in_lease, on_slot_refused};
 static const struct request_hooks callout_hooks = {NULL, answer_no_slot};
 
 /* ---- choosing a host ---- */
@@ -54,7 +54,8 @@ static const struct request_hooks callout_hooks = {NULL, answer_no_slot};
 /* Batches of one part can have different hosts, so prefer a reservation with the same limits. */
 static void claim_reservation(struct service *service, const struct request *request,
                               const struct process *process) {
-    const uint64_t part = part_of(request)->cached.key, limits = key_of_limits(service, request);
+    const uint64_t part = part_of(request)->cached.key,
+                   limits = hash_limits_of_request(service, request);
     struct lease *best = NULL;
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         if (!lease->over && lease->exim.part == part &&
@@ -70,11 +71,11 @@ static void claim_reservation(struct service *service, const struct request *req
 
 /* retry_include_ip_address. Exim expands it before it tries or skips an address, and again after a
  * failure if the address has had no retry record. */
-void before_host(struct service *service, struct client *client, const struct facts *facts,
-                 struct process *process) {
+void exim_answer_before_trying_host(struct service *service, struct client *client,
+                                    const struct facts *facts, struct process *process) {
     const struct request *request = &client->request;
     struct transport *transport = &process->exim->transport;
-    struct parent *parent = parent_of(service, request);
+    struct parent *parent = find_parent_delivery_process(service, request);
     const uint64_t address = exim_hash(facts->address, exim_hash(request->to.host, 0));
     const bool is_new = address != transport->address;
     if (transport->address == 0) {
@@ -89,12 +90,12 @@ void before_host(struct service *service, struct client *client, const struct fa
      * another key. If it skips a doubtful host even so, that is a refusal for this batch, too. */
     if (transport->verdict != HOST_ALLOWED || facts->is_refused ||
         (is_new && renewed_until[address % ADDRESSES] > service_clock())) {
-        refuse(service, request, transport);
+        mark_host_refused(service, request, transport);
     } else if (is_new && (parent == NULL || parent->is_incomplete ||
-                          parent_has_name(parent, REFUSED_HOST, request->to.host))) {
+                          parent_has_host_or_domain(parent, REFUSED_HOST, request->to.host))) {
         transport->verdict = HOST_DOUBTFUL;
         part_of(request)->is_postponed = true;
-        parent_add_name(parent, REFUSED_DOMAIN, request->to.domain);
+        parent_record_host_or_domain(parent, REFUSED_DOMAIN, request->to.domain);
     }
     transport->address = address;
     transport->step = TRANSPORT_CHOOSING;
@@ -136,52 +137,53 @@ static void count_message(struct service *service, struct client *client,
 }
 
 /* Is this the reservation for such a connection, or the slot of an unreachable address? */
-static bool lease_fits(struct service *service, const struct lease *lease,
-                       const struct request *request) {
+static bool lease_matches_connection(struct service *service, const struct lease *lease,
+                                     const struct request *request) {
     return lease != NULL && lease->until > service_clock() &&
            lease->segment == service->segment.generation &&
            lease->exim.recipients >= request->recipients && lease->exim.limits != 0 &&
-           lease->exim.limits == key_of_limits(service, request);
+           lease->exim.limits == hash_limits_of_request(service, request);
 }
 
 /* Can the message be counted at the greeting? With TLS on connect, that has no event. If Exim
  * pipelines, it ignores a refusal there (smtp.c:760). */
-static bool greeting_can_refuse(const struct facts *facts, const struct transport *transport) {
+static bool can_count_message_at_greeting(const struct facts *facts,
+                                          const struct transport *transport) {
     enum { SMTP = 25, SUBMISSION = 587, OTHER = 2525 };
     return !facts->is_callout && !transport->pipelines &&
            (facts->port == SMTP || facts->port == SUBMISSION || facts->port == OTHER);
 }
 
 /* tcp:connect */
-void before_connection(struct service *service, struct client *client, const struct facts *facts,
-                       struct process *process) {
+void exim_answer_tcp_connect_event(struct service *service, struct client *client,
+                                   const struct facts *facts, struct process *process) {
     struct request *request = &client->request;
     struct transport *transport = &process->exim->transport;
     struct lease *lease = find_own_lease(service, client);
     request->recipients = estimate_recipients(facts, 2);
-    request->sends = !greeting_can_refuse(facts, transport);
+    request->sends = !can_count_message_at_greeting(facts, transport);
     request->waiters = request->burst = 0;
     if (facts->is_callout) {
         end_leases(service, process);
         request->wait_ms = facts->request.wait_ms;
-        take_slot(service, client, &callout_hooks);
+        acquire_slot_until_process_exit(service, client, &callout_hooks);
         return;
     }
     if (is_refused(transport) || facts->is_refused) {
         const struct part *part = part_of(request);
         end_leases(service, process);
-        refuse(service, request, transport);
+        mark_host_refused(service, request, transport);
         request->to.host = part->host[0] != '\0' ? part->host : request->to.host;
         answer_no_slot(service, client, SLOTSHARE_FULL);
         return;
     }
-    struct host_notes *notes = notes_of_host(request->to.host);
+    struct host_notes *notes = find_or_add_mx_host_state(request->to.host);
     notes->has_failed = false;
     notes->has_alias = request->alias != NULL;
     notes->cached.used_at = notes->has_alias ? service_clock() : 0;
     transport->verdict = HOST_ALLOWED;
     transport->step = TRANSPORT_CONNECTING;
-    if (lease_fits(service, lease, request)) {
+    if (lease_matches_connection(service, lease, request)) {
         lease->until = INT64_MAX;
         lease->exim.recipients = request->recipients;
         count_message(service, client, request->sends ? lease : NULL);
@@ -190,11 +192,11 @@ void before_connection(struct service *service, struct client *client, const str
     end_leases(service, process);
     request->counted = transport->counted;
     request->wait_ms = WAIT_MS;
-    take_slot(service, client, &delivery_hooks);
+    acquire_slot_until_process_exit(service, client, &delivery_hooks);
 }
 
 /* Without this, the slot lasts until tcp:close, or until the process ends. */
-static void tie_to_connection(struct lease *lease, const char *text) {
+static void tie_lease_to_tcp_connection(struct lease *lease, const char *text) {
     struct connection_ends ends;
     if (lease != NULL && text != NULL && connection_parse_endpoints(&ends, text) &&
         connection_state(&ends) != CONNECTION_UNKNOWN) {
@@ -204,12 +206,12 @@ static void tie_to_connection(struct lease *lease, const char *text) {
 }
 
 /* smtp:connect and smtp:ehlo */
-void at_greeting(struct service *service, struct client *client, const struct facts *facts,
-                 struct transport *transport) {
+void exim_answer_smtp_greeting_event(struct service *service, struct client *client,
+                                     const struct facts *facts, struct transport *transport) {
     struct lease *lease = find_own_lease(service, client);
     const bool is_banner = !facts->is_callout && strcmp(facts->event, "smtp:connect") == 0;
     if (is_banner && transport->step == TRANSPORT_UNKNOWN) { /* so its message was not counted */
-        refuse(service, &client->request, transport);
+        mark_host_refused(service, &client->request, transport);
         client_append(client, "no mail waits, because slotshare-socket has just restarted\n");
     } else if (is_banner && transport->step == TRANSPORT_CHOOSING) {
         transport->pipelines = true; /* only then does this event precede tcp:connect */
@@ -220,13 +222,13 @@ void at_greeting(struct service *service, struct client *client, const struct fa
         if (lease != NULL && !lease->tied) {
             backlog_note_sent(service, &client->request);
         }
-        tie_to_connection(lease, client->request.ends);
+        tie_lease_to_tcp_connection(lease, client->request.ends);
         count_message(service, client, lease);
     }
 }
 
 /* tcp:close */
-void after_connection(struct service *service, struct process *process) {
+void exim_handle_tcp_close_event(struct service *service, struct process *process) {
     process->exim->transport.step = TRANSPORT_CHOOSING;
     process->exim->transport.pipelines = false;
     end_leases(service, process);

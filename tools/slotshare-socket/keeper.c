@@ -37,7 +37,7 @@ static void run_keeper(struct service *service, int keep,
     close_other_descriptors((const int[]){keep, line}, 2); /* clients must notice the end */
     do {
         (void)outgoing_table_read(&service->outgoing_table, service_clock());
-    } while (!keeper_await_other_end(&service->keeper, SAMPLE_MS));
+    } while (!keeper_wait_for_lifeline_close(&service->keeper, SAMPLE_MS));
     const bool killed = read(line, &byte, 1) != 1;
     if (killed && holdings->leases > 0) {
         service_log("killed; its %u slots stay counted until their connections have ended",
@@ -117,7 +117,7 @@ bool keeper_hand_over_or_stop(struct service *service, bool keep) {
     const bool kept = keep && service->holdings->leases > 0;
     if (keep && keeper_is_running(&service->keeper)) {
         (void)send(service->keeper.lifeline, "", 1, MSG_NOSIGNAL); /* this is no kill */
-        (void)keeper_await_other_end(&service->keeper, kept ? 0 : END_MS);
+        (void)keeper_wait_for_lifeline_close(&service->keeper, kept ? 0 : END_MS);
         keeper_detach(&service->keeper);
     }
     keeper_stop(&service->keeper);

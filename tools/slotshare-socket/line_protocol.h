@@ -18,7 +18,7 @@ struct request_hooks {
 
 void answer_take_slot(struct service *service, struct client *client);
 void answer_send_request(struct service *service, struct client *client);
-void answer_report_request(struct service *service, struct client *client);
+void answer_smtp_reply_report(struct service *service, struct client *client);
 
 /** Let retry_waiting_requests() call `resume` soon. @return false: the client's time is over */
 bool schedule_request_retry(struct service *service, struct client *client,
@@ -29,15 +29,15 @@ struct slotshare_connection names_for_limits(struct service *service,
                                              const struct request *request);
 
 /** Read the limits of a request. @return as limits_read() */
-int explain_request(struct service *service, const struct request *request,
-                    struct slotshare_explanation *why, struct limits_view *limits);
+int read_limits_of_request(struct service *service, const struct request *request,
+                           struct slotshare_explanation *why, struct limits_view *limits);
 
 /** Is a slot for this request free, or worth waiting for? @return as slotshare_acquire() */
-int look_for_slot(struct service *service, const struct request *request);
+int check_slot_availability(struct service *service, const struct request *request);
 
 /** The same for any of several hosts, with commas between them. They must be in the client's line.
  * The request keeps the first. */
-int look_at_each_host(struct service *service, struct client *client);
+int check_any_host_has_slot(struct service *service, struct client *client);
 
 /** Find a lease of this client or its process. Without an id in the request, that is the newest one
  * that is not tied. @return NULL: none */

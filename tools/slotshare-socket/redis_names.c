@@ -10,7 +10,7 @@
 
 enum { KEY_BYTES = NAME_LENGTH_MAX + 2 }; /* a name that is too long stays so */
 
-/* Return the part of a name that identifies it: see find_name(). */
+/* Return the part of a name that identifies it: see find_lease_name_entry(). */
 static const char *key_of_name(const char *name, char room[KEY_BYTES]) {
     if (strncmp(name, "slotshare ", strlen("slotshare ")) != 0) {
         return name;
@@ -28,7 +28,7 @@ static const char *key_of_name(const char *name, char room[KEY_BYTES]) {
     return room;
 }
 
-struct limited **find_name(struct service *service, const char *name) {
+struct limited **find_lease_name_entry(struct service *service, const char *name) {
     char room[KEY_BYTES];
     const char *key = key_of_name(name, room);
     struct limited **link = &service->limited[XXH3_64bits(key, strlen(key)) % NAME_HASHES];
@@ -38,8 +38,8 @@ struct limited **find_name(struct service *service, const char *name) {
     return link;
 }
 
-struct limited *find_or_add_name(struct service *service, const char *name) {
-    struct limited **link = find_name(service, name);
+struct limited *find_or_add_lease_name_entry(struct service *service, const char *name) {
+    struct limited **link = find_lease_name_entry(service, name);
     char room[KEY_BYTES];
     const char *key = key_of_name(name, room);
     const size_t length = strlen(key);
@@ -53,7 +53,7 @@ struct limited *find_or_add_name(struct service *service, const char *name) {
 
 static bool log_rate_limit_allows(struct service *service, const char *name) {
     enum { QUIET_MS = 60000 };
-    struct limited *limited = find_or_add_name(service, name);
+    struct limited *limited = find_or_add_lease_name_entry(service, name);
     if (limited == NULL || service_clock() < limited->quiet_until) {
         return false;
     }
@@ -61,13 +61,13 @@ static bool log_rate_limit_allows(struct service *service, const char *name) {
     return true;
 }
 
-void log_once(struct service *service, const char *name, const char *text) {
+void log_rate_limited_per_name(struct service *service, const char *name, const char *text) {
     if (log_rate_limit_allows(service, name)) {
         service_log("%s", text);
     }
 }
 
-void log_reason(struct service *service, const char *name, const char *reason) {
+void log_why_mail_waits(struct service *service, const char *name, const char *reason) {
     if (log_rate_limit_allows(service, name)) {
         service_log("mail of KumoMTA waits for \"%.300s\": %s", name, reason);
     }

@@ -28,16 +28,16 @@ struct limited {
 /** Return the link to this name; it leads to NULL if there is none. A refresh of a ready queue
  * renames its lease under open connections, with any domain of its site. So skip= is ignored, and
  * a name with idle= is identified by its binding and site alone. */
-struct limited **find_name(struct service *service, const char *name);
+struct limited **find_lease_name_entry(struct service *service, const char *name);
 
 /** @return NULL: out of memory, too many names, or the name is too long. */
-struct limited *find_or_add_name(struct service *service, const char *name);
+struct limited *find_or_add_lease_name_entry(struct service *service, const char *name);
 
 /** Log a text, once a minute at most for each name. */
-void log_once(struct service *service, const char *name, const char *text);
+void log_rate_limited_per_name(struct service *service, const char *name, const char *text);
 
 /** Log why mail waits, because KumoMTA does not. Each name is logged once a minute at most. */
-void log_reason(struct service *service, const char *name, const char *reason);
+void log_why_mail_waits(struct service *service, const char *name, const char *reason);
 
 /** Read a name into `text`, which has NAME_LENGTH_MAX + 1 bytes. */
 enum name_kind read_name(struct lease_name *out, char *text, const char *name);

@@ -20,7 +20,7 @@ enum {
 
 void grant_redis_lease(struct service *service, struct client *client, const char *name,
                        const char *id, int64_t lasts, struct site_slots *slots) {
-    struct limited *limited = find_or_add_name(service, name);
+    struct limited *limited = find_or_add_lease_name_entry(service, name);
     struct lease *lease =
         limited != NULL ? lease_add(service, &limited->leases, client, true) : NULL;
     if (lease == NULL) {
@@ -117,7 +117,8 @@ static struct limited *find_skipped_hosts_entry(struct service *service, const c
     char name[NAME_LENGTH_MAX + 1];
     (void)snprintf(name, sizeof name, "\nskip %s %s", binding != NULL ? binding : "",
                    site != NULL ? site : "");
-    return add ? find_or_add_name(service, name) : *find_name(service, name);
+    return add ? find_or_add_lease_name_entry(service, name)
+               : *find_lease_name_entry(service, name);
 }
 
 void note_skipped_hosts(struct service *service, const char *binding, const char *site) {
@@ -134,7 +135,7 @@ static void list_blocking_hosts(slotshare *handle, const struct lease_name *name
     site_list_closed_hosts(handle, &to, name->skip, out, HOST_BYTES);
 }
 
-uint32_t hash_requests_blocked_by_closed_host(struct service *service, pid_t pid) {
+uint32_t hash_requests_awaiting_closed_host(struct service *service, pid_t pid) {
     slotshare *handle = service->segment.handle;
     uint32_t hash = 0;
     for (const struct pending_lease *at = service->pending_leases; at != NULL && handle != NULL;
@@ -144,7 +145,8 @@ uint32_t hash_requests_blocked_by_closed_host(struct service *service, pid_t pid
         (void)read_name(&name, line, at->name);
         list_blocking_hosts(handle, &name, closed);
         name.to.domain = NULL;
-        if (at->pid == pid && closed[0] != '\0' && !site_is_closed(handle, &name.to, -1)) {
+        if (at->pid == pid && closed[0] != '\0' &&
+            !site_all_hosts_are_closed(handle, &name.to, -1)) {
             hash += XXH32(closed, strlen(closed), XXH32(at->name, strlen(at->name), 0));
         }
     }
@@ -168,7 +170,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending_le
     char line[NAME_LENGTH_MAX + 1];
     struct lease_name name;
     (void)read_name(&name, line, pending_lease->name);
-    const struct limited *limited = *find_name(service, pending_lease->name);
+    const struct limited *limited = *find_lease_name_entry(service, pending_lease->name);
     const struct ready_queue *queue = ready_queue_find_and_update(
         service, pending_lease->pid, &name, limited != NULL ? limited->leases : NULL,
         SILENT_AFTER_ACQUIRE_MS);
@@ -186,7 +188,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending_le
     if (pending_lease->client != NULL && request_waits_for_skipped_host(service, &name)) {
         return OUTDATED;
     }
-    return ready_queue_acquire(service, queue, &name, wanted, &pending_lease->slots);
+    return ready_queue_acquire_slots(service, queue, &name, wanted, &pending_lease->slots);
 }
 
 static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending_lease,
@@ -202,7 +204,7 @@ static int acquire_for_pending_lease(struct service *service, struct pending_lea
 
 /* KumoMTA leaves a queue alone for a minute after an error, but only for 3 s after a refusal. So
  * refuse if the problem can be over soon, such as a segment that does not exist yet. */
-static bool is_refusal(int result) {
+static bool should_refuse_rather_than_fail(int result) {
     return result == SLOTSHARE_FULL ||
            (result < SLOTSHARE_OK && result != SLOTSHARE_EINVAL && !slotshare_is_full(result));
 }
@@ -225,7 +227,7 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
     } else if (result == OUTDATED) {
         append_error(client,
                      "slotshare: a host of this site is closed, and the next attempt skips it");
-    } else if (is_refusal(result)) {
+    } else if (should_refuse_rather_than_fail(result)) {
         append_number(client, 1); /* KumoMTA retries after 3 s, whatever the number is */
     } else {
         struct slotshare_explanation why;
@@ -239,7 +241,7 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
 /* Return how many leases have this name, but at most MOST. */
 static int count_leases_with_name(struct service *service, const char *name) {
     enum { MOST = 32 };
-    const struct limited *limited = *find_name(service, name);
+    const struct limited *limited = *find_lease_name_entry(service, name);
     const struct lease *lease = limited != NULL ? limited->leases : NULL;
     int count = 0;
     for (; lease != NULL && count < MOST; lease = lease->next) {
@@ -259,7 +261,8 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
         (result != SLOTSHARE_FULL || now >= pending_lease->until)) {
         struct slotshare_explanation why;
         if (result != SLOTSHARE_OK && result != OUTDATED && service->end_at == 0) {
-            log_reason(service, pending_lease->name, explain_refusal(service, result, &why));
+            log_why_mail_waits(service, pending_lease->name,
+                               explain_refusal(service, result, &why));
         }
         answer_pending_lease(service, pending_lease, result);
         pending_lease->until = now + (result == SLOTSHARE_FULL ? AGAIN_MS : 0);

@@ -18,7 +18,7 @@ void note_skipped_hosts(struct service *service, const char *binding, const char
 
 /** Return a hash of the requests that wait for a closed host of a site with an open one; 0: there
  * are none. When it changes, KumoMTA must configure its sites again to skip such hosts. */
-uint32_t hash_requests_blocked_by_closed_host(struct service *service, pid_t pid);
+uint32_t hash_requests_awaiting_closed_host(struct service *service, pid_t pid);
 
 /** Acquire slots for a lease. The client waits if there are none. */
 void acquire_slots(struct service *service, struct client *client, const char *name, const char *id,

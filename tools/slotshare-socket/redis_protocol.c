@@ -49,8 +49,9 @@ static void answer_acquire(struct service *service, struct client *client, char 
     const char *name = word[3], *id = word[7];
     double start = 0, expires = 0, limit = 0;
     if (strcmp(word[2], "1") != 0 || strlen(id) != sizeof((struct lease *)0)->id - 1 ||
-        strlen(name) > NAME_LENGTH_MAX || !number_read(word[4], 0, 1e12, &start) ||
-        !number_read(word[5], 0, 1e12, &expires) || !number_read(word[6], 0, 1e18, &limit)) {
+        strlen(name) > NAME_LENGTH_MAX || !parse_number_in_range(word[4], 0, 1e12, &start) ||
+        !parse_number_in_range(word[5], 0, 1e12, &expires) ||
+        !parse_number_in_range(word[6], 0, 1e18, &limit)) {
         append_error(client, "not a lease of KumoMTA");
         return;
     }
@@ -58,10 +59,10 @@ static void answer_acquire(struct service *service, struct client *client, char 
     char line[NAME_LENGTH_MAX + 1];
     const int64_t lasts = (int64_t)((expires - start) * 1000);
     const enum name_kind kind = read_name(&parts, line, name);
-    struct limited *limited = *find_name(service, name);
+    struct limited *limited = *find_lease_name_entry(service, name);
     if (kind == NAME_INVALID) {
         static const char advice[] = "write the name as: slotshare binding=B domain=D host=SITE";
-        log_reason(service, name, advice);
+        log_why_mail_waits(service, name, advice);
         append_error(client, advice);
     } else if ((limited != NULL && lease_sweep(service, &limited->leases) >= limit) ||
                (kind == NAME_SLOT && service->end_at != 0)) {
@@ -75,7 +76,7 @@ static void answer_acquire(struct service *service, struct client *client, char 
 
 /* Find the lease if its slots are still valid. NULL: there is none. */
 static struct lease *find_lease(struct service *service, const char *name, const char *id) {
-    struct limited *limited = *find_name(service, name);
+    struct limited *limited = *find_lease_name_entry(service, name);
     if (limited == NULL || id[0] == '\0') {
         return NULL;
     }
@@ -93,8 +94,8 @@ static struct lease *find_lease(struct service *service, const char *name, const
  * program ends? A node that begins to send gets a slot at once. But a slot that moves back and
  * forth would spend its time on greetings. So then a connection has a turn, which ends early enough
  * for its last message to end before the deadline. */
-static bool is_in_excess(const struct service *service, struct limited *limited,
-                         struct lease *lease) {
+static bool lease_must_be_given_up(const struct service *service, struct limited *limited,
+                                   struct lease *lease) {
     enum { SHARED_MS = 60000 };
     const int64_t now = service_clock();
     bool excess = service->end_at != 0 && lease->slots.count > 0;
@@ -119,7 +120,8 @@ record_queue_activity(struct service *service, const struct client *client, cons
     struct lease_name name;
     return read_name(&name, line, text) == NAME_SLOT
                ? ready_queue_find_and_update(service, client->pid, &name,
-                                             (*find_name(service, text))->leases, SILENT_MS)
+                                             (*find_lease_name_entry(service, text))->leases,
+                                             SILENT_MS)
                : NULL;
 }
 
@@ -128,11 +130,11 @@ record_queue_activity(struct service *service, const struct client *client, cons
 static void answer_lease_extension(struct service *service, struct client *client, char **word) {
     struct lease *lease = find_lease(service, word[1], word[5]);
     double expires = 0;
-    if (!number_read(word[4], 0, 1e12, &expires)) {
+    if (!parse_number_in_range(word[4], 0, 1e12, &expires)) {
         append_error(client, "not a time");
         return;
     }
-    struct limited *limited = *find_name(service, word[1]);
+    struct limited *limited = *find_lease_name_entry(service, word[1]);
     if (lease != NULL) {
         for (struct lease *other = limited->leases; other != NULL; other = other->next) {
             if (other->over) {
@@ -145,7 +147,7 @@ static void answer_lease_extension(struct service *service, struct client *clien
                         : lease->same_netns && lease->slots.limited ? CANDIDATES_LATER
                                                                     : CANDIDATES_FOUND;
     }
-    append_number(client, lease != NULL && !is_in_excess(service, limited, lease) &&
+    append_number(client, lease != NULL && !lease_must_be_given_up(service, limited, lease) &&
                               slots_cover_ready_queue_domains(
                                   record_queue_activity(service, client, word[1]), &lease->slots));
 }
@@ -158,29 +160,31 @@ static void answer_release(struct service *service, struct client *client, char 
         (void)record_queue_activity(service, client, word[1]);
         lease_end(lease);
         service->outgoing_table.at = 0; /* read them again, even in the same millisecond */
-        (void)lease_sweep(service, &(*find_name(service, word[1]))->leases);
+        (void)lease_sweep(service, &(*find_lease_name_entry(service, word[1]))->leases);
     }
     append_number(client, lease != NULL);
 }
 
 /* Answer DOMAIN SITE DOMAIN: KumoMTA has mail for this domain, which belongs to the site. */
 static void answer_domain_command(struct service *service, struct client *client, char **word) {
-    ready_queue_note_domain(service, word[1], kumomta_read_domain(word[2]));
+    ready_queue_note_domain(service, word[1], kumomta_domain_without_port(word[2]));
     client_append(client, "+OK\r\n");
 }
 
 /* Answer SENDER TENANT DOMAIN SITE COUNTED: a message is about to enter a ready queue, in which
  * its tenant is no longer known. The answer is -1 if it must wait, and otherwise the seconds for
  * which it counts. */
-static void answer_sender(struct service *service, struct client *client, char **word) {
+static void answer_tenant_admission_query(struct service *service, struct client *client,
+                                          char **word) {
     char identity[SLOTSHARE_BINDING_MAX + 1];
-    const struct slotshare_connection to = {identity, kumomta_read_domain(word[2]), word[3]};
+    const struct slotshare_connection to = {identity, kumomta_domain_without_port(word[2]),
+                                            word[3]};
     int64_t window_ms = 0;
     (void)slotshare_with_sender(identity, NULL, word[1]);
     int result = service_ensure_segment_open(service);
     if (result == SLOTSHARE_OK) {
-        result =
-            site_count_sender(service->segment.handle, &to, strcmp(word[4], "1") == 0, &window_ms);
+        result = site_count_message_for_sender(service->segment.handle, &to,
+                                               strcmp(word[4], "1") == 0, &window_ms);
         service_handle_error(service, result);
     }
     if (result != SLOTSHARE_OK) {
@@ -188,8 +192,8 @@ static void answer_sender(struct service *service, struct client *client, char *
         char text[REASON_BYTES];
         (void)snprintf(text, sizeof text, "mail of KumoMTA waits for its tenant %s: %s",
                        identity_split(identity).sender, explain_refusal(service, result, &why));
-        log_once(service, "\ntenants",
-                 text); /* one name for all, or tenants could fill the table */
+        log_rate_limited_per_name(service, "\ntenants",
+                                  text); /* one name for all, or tenants could fill the table */
     }
     client_append(client, ":%" PRId64 "\r\n", result == SLOTSHARE_OK ? window_ms / 1000 : -1);
 }
@@ -204,9 +208,11 @@ static void answer_kumod_started(struct service *service, struct client *client,
 /* Answer CLOSED SOURCE SITE BEST ALL with those of ALL hosts that are closed, or with none if the
  * BEST ones all are, because their mail must not go to a backup. */
 static void answer_closed_hosts_query(struct service *service, struct client *client, char **word) {
-    struct slotshare_connection to = {.binding = kumomta_read_source(word[1]), .host = word[3]};
+    struct slotshare_connection to = {.binding = kumomta_binding_of_source(word[1]),
+                                      .host = word[3]};
     char closed[LINE_BYTES / 4] = "";
-    if (service->segment.handle != NULL && !site_is_closed(service->segment.handle, &to, -1)) {
+    if (service->segment.handle != NULL &&
+        !site_all_hosts_are_closed(service->segment.handle, &to, -1)) {
         to.host = word[4];
         site_list_closed_hosts(service->segment.handle, &to, NULL, closed, sizeof closed);
     }
@@ -220,7 +226,7 @@ static void answer_blocked_requests_query(struct service *service, struct client
                                           char **word) {
     (void)word;
     client_append(client, ":%" PRIu32 "\r\n",
-                  hash_requests_blocked_by_closed_host(service, client->pid));
+                  hash_requests_awaiting_closed_host(service, client->pid));
 }
 
 /* Have replies lowered a limit of this connection? They do not with `back_off = no`, or if the
@@ -239,7 +245,7 @@ static bool is_throttled_by_reply(struct service *service, const struct slotshar
 
 /* Answer REPORT SITE QUEUE PEER RESPONSE, which are fields of a log record, with the number of
  * receivers' replies in it. The record names no peer if all hosts have refused the connection. */
-static void answer_report(struct service *service, struct client *client, char **word) {
+static void answer_smtp_reply_report(struct service *service, struct client *client, char **word) {
     struct slotshare_connection to;
     char host[HOST_BYTES], reply[REASON_BYTES];
     const char *rest = word[4];
@@ -260,7 +266,8 @@ static void answer_report(struct service *service, struct client *client, char *
                       (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
         }
         if (refused && is_throttled_by_reply(service, &to)) {
-            reduce_queue_connections(find_queue(service, queue.binding, queue.host, true));
+            reduce_queue_connections(
+                find_slow_start_entry_of_queue(service, queue.binding, queue.host, true));
         }
     }
     append_number(client, count);
@@ -311,11 +318,11 @@ static const struct {
                 {"SELECT", 2, 2, NULL, "+OK\r\n"},
                 {"CLIENT", 2, 4, NULL, "+OK\r\n"},
                 {"DOMAIN", 3, 3, answer_domain_command, NULL},
-                {"SENDER", 5, 5, answer_sender, NULL},
+                {"SENDER", 5, 5, answer_tenant_admission_query, NULL},
                 {"START", 1, 1, answer_kumod_started, NULL},
                 {"CLOSED", 5, 5, answer_closed_hosts_query, NULL},
                 {"BLOCKED", 1, 1, answer_blocked_requests_query, NULL},
-                {"REPORT", 5, 5, answer_report, NULL}};
+                {"REPORT", 5, 5, answer_smtp_reply_report, NULL}};
 
 void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {
     char *words[WORDS_MAX + 1] = {0}; /* ends with NULL */

@@ -71,7 +71,7 @@ static struct limited *find_site(struct service *service, const char *site) {
         return NULL;
     }
     (void)snprintf(name, sizeof name, "%s%s", prefix, site);
-    struct limited *limited = find_or_add_name(service, name);
+    struct limited *limited = find_or_add_lease_name_entry(service, name);
     if (limited != NULL && limited->site == NULL &&
         (limited->site = calloc(1, sizeof *limited->site)) != NULL) {
         limited->site->name = limited->name + strlen(prefix);
@@ -96,9 +96,10 @@ static void forget_oldest_domain(struct service *service, struct site *site) {
 static struct mail_domain *add_domain(struct service *service, struct site *site,
                                       const char *name) {
     if (service->domain_count >= DOMAINS_MAX && site->oldest != NULL) {
-        log_once(service, "\ndomains",
-                 "KumoMTA has mail for more than 200,000 domains, so the oldest are forgotten: a "
-                 "limit that you add for one of them misses the mail that is in a ready queue");
+        log_rate_limited_per_name(
+            service, "\ndomains",
+            "KumoMTA has mail for more than 200,000 domains, so the oldest are forgotten: a "
+            "limit that you add for one of them misses the mail that is in a ready queue");
         forget_oldest_domain(service, site);
     }
     struct mail_domain *domain = calloc(1, sizeof *domain + strlen(name) + 1);
@@ -139,17 +140,17 @@ static void record_mail_for_domain(struct service *service, struct site *site, c
 
 static bool domain_is_closed_for_queue(slotshare *handle, const struct ready_queue *queue,
                                        const char *domain) {
-    return site_is_closed(handle,
-                          &(struct slotshare_connection){queue->binding, domain, queue->site->name},
-                          EXHAUSTED_MS);
+    return site_all_hosts_are_closed(
+        handle, &(struct slotshare_connection){queue->binding, domain, queue->site->name},
+        EXHAUSTED_MS);
 }
 
 /* Is a domain closed whichever source KumoMTA chooses? A section for a binding or a host can
  * replace that of the domain. */
 static bool domain_is_closed(slotshare *handle, const struct site *site, const char *domain) {
-    bool closed =
-        site->queues != NULL &&
-        site_is_closed(handle, &(struct slotshare_connection){.domain = domain}, EXHAUSTED_MS);
+    bool closed = site->queues != NULL &&
+                  site_all_hosts_are_closed(
+                      handle, &(struct slotshare_connection){.domain = domain}, EXHAUSTED_MS);
     for (const struct ready_queue *at = site->queues; at != NULL && closed; at = at->next) {
         closed = domain_is_closed_for_queue(handle, at, domain);
     }
@@ -308,7 +309,8 @@ static void warn_if_domain_blocks_others(struct limited *site, const struct read
 static struct limited *find_kumod_start_entry(struct service *service, pid_t pid, bool add) {
     char name[32];
     (void)snprintf(name, sizeof name, "\nstart %d", pid);
-    return add ? find_or_add_name(service, name) : *find_name(service, name);
+    return add ? find_or_add_lease_name_entry(service, name)
+               : *find_lease_name_entry(service, name);
 }
 
 void ready_queue_note_kumod_start(struct service *service, pid_t pid) {
@@ -405,8 +407,8 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
     return queue;
 }
 
-int ready_queue_acquire(struct service *service, const struct ready_queue *queue,
-                        const struct lease_name *name, int wanted, struct site_slots *out) {
+int ready_queue_acquire_slots(struct service *service, const struct ready_queue *queue,
+                              const struct lease_name *name, int wanted, struct site_slots *out) {
     struct slotshare_connection to = name->to;
     if (queue == NULL) {
         return site_acquire(service->segment.handle, &to, name->skip, NULL, wanted, out);

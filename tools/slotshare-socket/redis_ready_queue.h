@@ -48,8 +48,8 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
                                                 const struct lease *leases, int64_t silent_ms);
 
 /** As site_acquire(), for the domains of a queue. */
-int ready_queue_acquire(struct service *service, const struct ready_queue *queue,
-                        const struct lease_name *name, int wanted, struct site_slots *out);
+int ready_queue_acquire_slots(struct service *service, const struct ready_queue *queue,
+                              const struct lease_name *name, int wanted, struct site_slots *out);
 
 /** Do these slots still count for all domains of the queue? */
 bool slots_cover_ready_queue_domains(const struct ready_queue *queue,

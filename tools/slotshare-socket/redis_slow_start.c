@@ -6,12 +6,13 @@
 
 enum { SLOW_MS = 20000 };
 
-struct limited *find_queue(struct service *service, const char *binding, const char *site,
-                           bool add) {
+struct limited *find_slow_start_entry_of_queue(struct service *service, const char *binding,
+                                               const char *site, bool add) {
     char name[NAME_LENGTH_MAX + 1];
     (void)snprintf(name, sizeof name, "\nqueue %s %s", binding != NULL ? binding : "",
                    site != NULL ? site : "");
-    return add ? find_or_add_name(service, name) : *find_name(service, name);
+    return add ? find_or_add_lease_name_entry(service, name)
+               : *find_lease_name_entry(service, name);
 }
 
 /* Return how many connections a queue can have now. */
@@ -31,11 +32,12 @@ void reduce_queue_connections(struct limited *queue) {
 
 bool queue_is_in_slow_start(struct service *service, const char *text,
                             const struct lease_name *name) {
-    struct limited *queue = find_queue(service, name->to.binding, name->site, false);
+    struct limited *queue =
+        find_slow_start_entry_of_queue(service, name->to.binding, name->site, false);
     if (queue == NULL || queue->slow_until <= service_clock()) {
         return false;
     }
-    const struct limited *limited = *find_name(service, text);
+    const struct limited *limited = *find_lease_name_entry(service, text);
     double open = 0;
     for (const struct lease *at = limited != NULL ? limited->leases : NULL; at != NULL;
          at = at->next) {
@@ -46,6 +48,7 @@ bool queue_is_in_slow_start(struct service *service, const char *text,
     if (open < allowed_queue_connections(queue)) {
         return false;
     }
-    log_reason(service, text, "the receiver refuses connections, so further ones begin slowly");
+    log_why_mail_waits(service, text,
+                       "the receiver refuses connections, so further ones begin slowly");
     return true;
 }

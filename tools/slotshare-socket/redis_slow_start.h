@@ -11,8 +11,8 @@
 #include "tools/slotshare-socket/redis_names.h"
 
 /** @return NULL: it is not known, or cannot be added */
-struct limited *find_queue(struct service *service, const char *binding, const char *site,
-                           bool add);
+struct limited *find_slow_start_entry_of_queue(struct service *service, const char *binding,
+                                               const char *site, bool add);
 
 void reduce_queue_connections(struct limited *queue);
 

@@ -85,9 +85,10 @@ static bool count_messages(struct service *service, struct client *client, const
     if (kind == NAME_MAIL) {
         const bool waits = !ready_queue_admits_domain(service, parts.site, parts.to.domain);
         if (waits) {
-            log_reason(service, name,
-                       "the domain is closed or has exhausted a rate limit, so its mail stays in "
-                       "the scheduled queue");
+            log_why_mail_waits(
+                service, name,
+                "the domain is closed or has exhausted a rate limit, so its mail stays in "
+                "the scheduled queue");
         }
         /* The remaining capacity tells the module whether it must send SENDER for each message. */
         slotshare *handle = service->segment.handle;
@@ -100,7 +101,7 @@ static bool count_messages(struct service *service, struct client *client, const
         append_error(client, "at most 1000 messages can be counted in one request");
         return true;
     }
-    struct limited *limited = *find_name(service, name);
+    struct limited *limited = *find_lease_name_entry(service, name);
     const struct lease *lease = kind == NAME_SLOT && limited != NULL
                                     ? find_counting_lease(service, limited->leases, client->pid)
                                     : NULL;
@@ -131,7 +132,7 @@ static bool count_messages(struct service *service, struct client *client, const
     const char *reason = lease != NULL ? explain_refusal(service, result, &why)
                                        : "no slot has this name: unless this service has just "
                                          "started, use it in additional_connection_limits, too";
-    log_reason(service, name, reason);
+    log_why_mail_waits(service, name, reason);
     if (result != SLOTSHARE_FULL) {
         append_cl_throttle_reply(client, true, 1, 0, AWAY_S, AWAY_S);
         return true;
@@ -147,8 +148,10 @@ static bool count_messages(struct service *service, struct client *client, const
 
 void answer_cl_throttle(struct service *service, struct client *client, char **word) {
     double burst = 0, count = 0, seconds = 0, quantity = 0;
-    if (!number_read(word[2], 0, 1e9, &burst) || !number_read(word[3], 1, 1e9, &count) ||
-        !number_read(word[4], 1, 1e9, &seconds) || !number_read(word[5], 0, 1e9, &quantity)) {
+    if (!parse_number_in_range(word[2], 0, 1e9, &burst) ||
+        !parse_number_in_range(word[3], 1, 1e9, &count) ||
+        !parse_number_in_range(word[4], 1, 1e9, &seconds) ||
+        !parse_number_in_range(word[5], 0, 1e9, &quantity)) {
         append_error(client, "not a rate");
         return;
     }
@@ -160,7 +163,7 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
         append_error(client, "not a rate: too slow");
         return;
     }
-    struct limited *limited = find_or_add_name(service, word[1]);
+    struct limited *limited = find_or_add_lease_name_entry(service, word[1]);
     if (limited == NULL) {
         append_error(client, "too many names, or out of memory");
         return;

@@ -9,8 +9,8 @@
 
 enum { EVERY_MS = 2000 };
 
-static void add_class(slotshare *handle, json_t *rows, json_t *senders,
-                      const struct backlog_class *class) {
+static void add_mail_class_to_rows(slotshare *handle, json_t *rows, json_t *senders,
+                                   const struct backlog_class *class) {
     struct slotshare_connection to = {class->binding, class->domain, class->host};
     struct mail_class_view view = {.handle = handle, .binding = class->binding};
     view.mail = mail_figures_of_meter(&class->meter, service_clock());
@@ -19,17 +19,17 @@ static void add_class(slotshare *handle, json_t *rows, json_t *senders,
     view.mail.oldest_s = class->oldest_s;
     if (view.mail.queued > 0 || view.mail.sent > 0) {
         (void)limits_read(handle, &to, 1, &view.why, &view.limits);
-        mail_rows_add(rows, &view);
+        mail_rows_add_mail_class(rows, &view);
         mail_rows_add_sender(senders, &view, &view.mail);
     }
 }
 
 static void add_rows(json_t *report, slotshare *handle) {
-    const struct backlog_class *classes = backlog_count();
+    const struct backlog_class *classes = backlog_sum_by_class();
     json_t *rows = json_object(), *senders = json_object();
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
-            add_class(handle, rows, senders, &classes[i]);
+            add_mail_class_to_rows(handle, rows, senders, &classes[i]);
         }
     }
     mail_report_add_rows(report, rows);
@@ -46,7 +46,7 @@ static json_t *report_json(const struct service *service) {
     }
     json_t *warnings = warning[0] == '\0' ? json_array()
                                           : json_pack("[{s:s, s:o}]", "about", service_program,
-                                                      "text", text_json(warning));
+                                                      "text", text_to_json_string(warning));
     json_t *report = mail_report_create(service->server != NULL ? service->server : service_program,
                                         warnings, is_listed);
     if (is_listed) {
@@ -57,7 +57,7 @@ static json_t *report_json(const struct service *service) {
     return report;
 }
 
-void backlog_report(struct service *service) {
+void backlog_publish_report_if_due(struct service *service) {
     static int64_t due_at;
     if (service_clock() >= due_at) {
         due_at = service_clock() + EVERY_MS;

@@ -12,11 +12,11 @@ enum { PATIENCE_MS = 10000 };
 
 static bool has_seen_shim;
 
-void presence_note_shim(void) {
+void presence_note_shim_is_loaded(void) {
     has_seen_shim = true;
 }
 
-const char *presence_describe_main_cf(void) {
+const char *presence_missing_shim_warning(void) {
     static char text[sizeof settings->given + 256];
     (void)snprintf(text, sizeof text,
                    "main.cf no longer loads slotshare, so a restart of Postfix can end the limits: "
@@ -26,7 +26,7 @@ const char *presence_describe_main_cf(void) {
     return text;
 }
 
-void presence_check(void) {
+void presence_warn_if_shim_is_missing(void) {
     static int64_t began_at;
     began_at = began_at != 0 ? began_at : now;
     const bool is_overdue = now - began_at >= PATIENCE_MS && postfix_was_running_at(time(NULL));
@@ -35,7 +35,7 @@ void presence_check(void) {
                     "Postfix runs without slotshare, so mail leaves without limits: run 'slotshare "
                     "postfix on' before each start of Postfix, and restart it now");
     } else if (!settings->loads_shim) {
-        problem_set(PROBLEM_PRESENCE, "%s", presence_describe_main_cf());
+        problem_set(PROBLEM_PRESENCE, "%s", presence_missing_shim_warning());
     } else {
         problem_clear(PROBLEM_PRESENCE);
     }

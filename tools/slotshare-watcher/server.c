@@ -62,7 +62,7 @@ static ssize_t receive_packet(int fd, char packet[PACKET_BYTES], int *copy) {
 
 static void send_status(int fd) {
     char packet[PACKET_BYTES] = {VERDICT_GO};
-    segment_check();
+    segment_open_or_check_health();
     problems_list(packet + 1, sizeof packet - 1);
     (void)send(fd, packet, strlen(packet), MSG_DONTWAIT | MSG_NOSIGNAL);
 }
@@ -76,7 +76,7 @@ static bool handle_request(struct client *client, const struct request *request)
     if (client->job != NULL) {
         next_hops_note_outcome(client->job->next_hop, request->outcome);
     }
-    presence_note_shim();
+    presence_note_shim_is_loaded();
     end_job(client);
     if (request->outcome ==
         OUTCOME_REFUSED) { /* also for deleted mail, which can suspend its destination */
@@ -99,7 +99,7 @@ static void read_request(struct event_source *source) {
     }
     const bool is_valid = size > 0 && request_parse(packet, &request);
     if (is_valid && request.verb == VERB_LOG) {
-        problems_log_to(copy);
+        problems_set_postlog_socket(copy);
         return;
     }
     if (is_valid && client->job != NULL && request.verb != VERB_JOB && request.verb != VERB_DONE &&
@@ -197,7 +197,8 @@ static void drop_clients_without_connection(void) {
 void log_outside_watcher(int priority, const char *text) {
     syslog(priority, "%s", text);
     if (geteuid() == 0 && settings != NULL && settings->has_log_file) {
-        (void)child_read((const char *const[]){"postlog", "-t", service_program, text, NULL});
+        (void)child_run_and_capture_output(
+            (const char *const[]){"postlog", "-t", service_program, text, NULL});
     }
 }
 
@@ -230,7 +231,7 @@ static void connect_to_postlog(void) {
     static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = "public/postlog"};
     const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (connect(fd, (const struct sockaddr *)&address, sizeof address) == 0) {
-        problems_log_to(fd);
+        problems_set_postlog_socket(fd);
     } else {
         (void)close(fd);
     }
@@ -246,7 +247,7 @@ int server_run(int fd, pid_t master, int starter) {
     listener = fd;
     starter_line = starter;
     if (starter >= 0) {
-        presence_note_shim();
+        presence_note_shim_is_loaded();
     }
     connect_to_postlog();
     (void)signal(SIGTERM, on_stop_signal);
@@ -255,16 +256,16 @@ int server_run(int fd, pid_t master, int starter) {
     }
     for (int timeout_ms = 0; listener >= 0 || !TAILQ_EMPTY(&connections);) {
         events_run(timeout_ms);
-        segment_check();
+        segment_open_or_check_health();
         if (listener >= 0 && (was_signalled || supervisor_is_retiring(&segment) ||
                               program_file_was_replaced(master))) {
             stop_listening();
         }
-        lifetimes_follow_queue_manager(master);
+        lifetimes_detect_qmgr_restart(master);
         if (listener < 0) {
             drop_clients_without_connection();
         } else {
-            presence_check();
+            presence_warn_if_shim_is_missing();
             report_update();
         }
         const bool is_closing = connections_sweep();

@@ -56,7 +56,7 @@ static bool find_account(const char *name, struct account *out) {
 
 /* The real group is that of postqueue(1), and child.c gives it to Postfix's commands. So postqueue
  * needs no set-group-ID bit, which no_new_privs ignores, and accepts any MAIL_CONFIG. */
-static bool become(struct account account) {
+static bool switch_to_account(struct account account) {
     const struct group *postdrop = getgrnam(settings->setgid_group);
     const gid_t real = postdrop != NULL ? postdrop->gr_gid : account.gid;
     account.group[account.groups++] = real;
@@ -71,7 +71,8 @@ static bool can_write_segment(const struct account *account) {
                    settings->place.name != NULL ? settings->place.name : "slotshare");
     const pid_t child = fork();
     if (child == 0) {
-        const bool can = become(*account) && access(segment_directory(), W_OK | X_OK) == 0 &&
+        const bool can = switch_to_account(*account) &&
+                         access(segment_directory(), W_OK | X_OK) == 0 &&
                          (access(path, R_OK | W_OK) == 0 || errno == ENOENT);
         _exit(can ? EX_OK : EX_NOPERM);
     }
@@ -93,7 +94,7 @@ static void create_segment_directory(const struct account *owner) {
 }
 
 /* The unit of Debian 13 lacks CAP_FOWNER, so root can change only the mode of its own files. */
-static bool hand_over_directory(int fd, uid_t owner, gid_t group, mode_t mode) {
+static bool set_directory_owner_and_mode(int fd, uid_t owner, gid_t group, mode_t mode) {
     struct stat status;
     if (fstat(fd, &status) == 0 && (status.st_mode & ALLPERMS) == mode && status.st_uid == owner &&
         status.st_gid == group) {
@@ -111,7 +112,7 @@ static bool prepare_directories(int lock, struct account *watcher, const struct 
     if (is_postfix) {
         *watcher = *postfix;
     }
-    return hand_over_directory(lock, owner, postfix->gid, is_postfix ? 0770 : 0750);
+    return set_directory_owner_and_mode(lock, owner, postfix->gid, is_postfix ? 0770 : 0750);
 }
 
 /* ---- its life ---- */
@@ -142,13 +143,13 @@ static void warn_before_restart(void) {
         (void)settings_load();
     }
     if (!settings->loads_shim && access(WATCHER_OFF, F_OK) != 0) {
-        (void)snprintf(text, sizeof text, "warning: %s", presence_describe_main_cf());
+        (void)snprintf(text, sizeof text, "warning: %s", presence_missing_shim_warning());
         log_outside_watcher(LOG_WARNING, text);
     }
 }
 
 /* @return false: Postfix has ended first */
-static bool await_watcher_retirement(int line, pid_t master) {
+static bool wait_for_watcher_to_exit(int line, pid_t master) {
     struct pollfd closed = {.fd = line, .events = POLLIN};
     const int64_t earliest = clock_ms() + PAUSE_MS; /* in case each watcher fails at once */
     while (closed.revents == 0) {
@@ -163,7 +164,7 @@ static bool await_watcher_retirement(int line, pid_t master) {
     return !is_stopping;
 }
 
-static int run_again(char *program, int lock) {
+static int reexec_starter(char *program, int lock) {
     enum { TRIES = 10 }; /* an installation from source removes the file for a moment */
     (void)setenv("SLOTSHARE_PRELOAD", settings->given, 1); /* main.cf may no longer have them */
     (void)signal(SIGTERM, SIG_DFL);
@@ -209,15 +210,15 @@ int starter_run(char *program, int inherited) {
     if (child == 0) {
         (void)close(lock);
         (void)close(line[0]);
-        return become(account) ? server_run(listener, master, line[1])
-                               : log_fatal_error("cannot give up root's rights");
+        return switch_to_account(account) ? server_run(listener, master, line[1])
+                                          : log_fatal_error("cannot give up root's rights");
     }
     (void)close(listener);
     (void)close(line[1]);
     (void)prctl(PR_SET_NAME, "slotshare-start");
     (void)signal(SIGTERM, on_stop_signal);
-    if (await_watcher_retirement(line[0], master)) {
-        return run_again(program, lock);
+    if (wait_for_watcher_to_exit(line[0], master)) {
+        return reexec_starter(program, lock);
     }
     (void)close(lock); /* for the next Postfix */
     warn_before_restart();

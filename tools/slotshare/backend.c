@@ -72,7 +72,8 @@ int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
     char error[4096] = "";
     const struct segment_location place = {ask->name, ask->directory, .read_only = read_only};
     const int result = open_segment_at(&place, out, error, sizeof error);
-    return result == SLOTSHARE_OK ? EX_OK : command_fail(ask->program, result, error);
+    return result == SLOTSHARE_OK ? EX_OK
+                                  : command_print_library_error(ask->program, result, error);
 }
 
 /* ---- a configuration file ---- */
@@ -190,8 +191,9 @@ int limits_open(const struct command *self, const char *config, const struct ask
                 struct limits *out) {
     *out = (struct limits){.recipients = 1};
     if (config != NULL && (ask->name != NULL || ask->directory != NULL)) {
-        return command_usage(self, "--config goes with neither --name nor --directory: a file, or "
-                                   "a segment");
+        return command_print_usage_error(
+            self, "--config goes with neither --name nor --directory: a file, or "
+                  "a segment");
     }
     if (config != NULL) {
         return load_rules(self->program, config, &out->rules);
@@ -199,10 +201,12 @@ int limits_open(const struct command *self, const char *config, const struct ask
     struct slotshare_segment_stat stat;
     out->source = (struct segment_reader){.name = ask->name, .directory = ask->directory};
     const int result = segment_reader_stat(&out->source, &stat);
-    return result == SLOTSHARE_OK ? EX_OK : command_fail(self->program, result, out->source.error);
+    return result == SLOTSHARE_OK
+               ? EX_OK
+               : command_print_library_error(self->program, result, out->source.error);
 }
 
-void limits_close(struct limits *limits) {
+void limits_free(struct limits *limits) {
     unload_rules(&limits->rules);
     segment_reader_close(&limits->source);
 }
@@ -240,7 +244,7 @@ void limits_get_details(const struct limits *limits, const char *counter, const 
     }
 }
 
-void find_file_in_force(const struct ask *ask, char *path, size_t size) {
+void find_active_config_path(const struct ask *ask, char *path, size_t size) {
     struct segment_reader source = {.name = ask->name, .directory = ask->directory};
     struct slotshare_segment_stat stat;
     path[0] = '\0';
@@ -255,7 +259,7 @@ void find_file_in_force(const struct ask *ask, char *path, size_t size) {
     }
 }
 
-const char *find_file_of_host(void) {
+const char *find_default_config_path(void) {
     for (size_t i = 0; i < CONF_USUAL_FILES; i++) {
         if (access(conf_usual_file[i], F_OK) == 0 || errno != ENOENT) {
             return conf_usual_file[i];
@@ -270,9 +274,9 @@ struct conf *load_file(const char *path) {
     return conf;
 }
 
-struct conf *load_file_in_force(const struct ask *ask) {
+struct conf *load_active_config_file(const struct ask *ask) {
     char path[PATH_MAX];
-    find_file_in_force(ask, path, sizeof path);
+    find_active_config_path(ask, path, sizeof path);
     return path[0] != '\0' ? load_file(path) : NULL;
 }
 
@@ -353,7 +357,7 @@ json_t *ask_bridge_status_quietly(const struct ask *ask) {
 }
 
 /* Say that all members have this configuration. Only scripts need its number. */
-static void print_in_force(const char *before, const char *state, const json_t *answer) {
+static void print_config_is_committed(const char *before, const char *state, const json_t *answer) {
     if (terminal_width(stdout) > 0) {
         print_line(stdout, "%s%s%s on all hosts", before, *before != '\0' ? ": " : "", state);
     } else {
@@ -458,7 +462,7 @@ static int print_outcome_of_change(const json_t *status, const struct accepted_c
     }
     if (is_file ? field_equals(status, "digest", accepted->digest)
                 : field_number(changes, "committed") >= accepted->version) {
-        print_in_force("", "committed", status);
+        print_config_is_committed("", "committed", status);
         return EX_OK;
     }
     if (is_file && strcmp(pending, accepted->digest) != 0) {
@@ -503,12 +507,12 @@ static void print_limit_until_commit(const struct ask *ask, const struct conf_ov
     if (raised) {
         print_line(stdout,
                    "the limit is %s already on the hosts that run; the commit waits for the others",
-                   text_limit(override->limit).text);
+                   text_format_limit(override->limit).text);
     } else if (rises) {
         print_line(stdout,
                    "the limit rises from %s to %s when the members have agreed; a small limit "
                    "also waits for a host that is down",
-                   text_limit(before).text, text_limit(override->limit).text);
+                   text_format_limit(before).text, text_format_limit(override->limit).text);
     } else if (override->limit >= 0) {
         print_line(stdout, "%s until %s on each host that is in contact with this one",
                    override->limit == 0 ? "mail is stopped"
@@ -520,7 +524,7 @@ static void print_limit_until_commit(const struct ask *ask, const struct conf_ov
 
 /* Say what a change of the members costs. What a node has sent still counts against rate limits. */
 static void warn_of_member_change_cost(const struct ask *ask, const char *node) {
-    struct conf *conf = load_file_in_force(ask);
+    struct conf *conf = load_active_config_file(ask);
     bool shared = false;
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         shared = shared || (conf->limit[i].seconds > 0 && !conf_is_per_node(conf->limit[i].option));
@@ -568,7 +572,7 @@ int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, 
     *(node ? &new->node->last : &new->override->last) = (struct conf_stamp){1, "slotshare"};
     conf_set_user_and_reason(node ? &new->node->note : &new->override->note, user_name(),
                              ask->reason);
-    char *text = conf_changes_text(new, true);
+    char *text = conf_changes_serialize(new, true);
     json_t *question =
         json_pack("{s:s, s:s, s:b}", "command", "change", "changes", text, "all", all);
     free(text);
@@ -583,7 +587,7 @@ int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, 
     }
     const char *result = field_text(answer, "result");
     if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
-        print_in_force("", "in force", answer);
+        print_config_is_committed("", "in force", answer);
     } else {
         print_differences(field_text(answer, "changes"));
         const struct accepted_change accepted = {.digest = field_text(answer, "digest"),
@@ -642,8 +646,8 @@ int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bo
         ask, bridge_answer_timeout_ms(ask->wait_ms),
         json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command", dry_run ? "reload-dry-run" : "reload",
                   "no_limits", no_limits, "all", all, "force", force, "user",
-                  text_json(user_name()), "reason",
-                  text_json(ask->reason != NULL ? ask->reason : "")),
+                  text_to_json_string(user_name()), "reason",
+                  text_to_json_string(ask->reason != NULL ? ask->reason : "")),
         &answer);
     if (status != EX_OK) {
         return status;
@@ -665,10 +669,11 @@ int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bo
         print_proposed_config(answer);
         print_line(stdout, "%s: " NOT_LOADED, field_text(answer, "file"));
     } else if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
-        print_in_force(field_text(answer, "file"),
-                       strcmp(result, CHANGE_IN_FORCE) == 0 ? "in force already"
-                                                            : "what was proposed is withdrawn",
-                       answer);
+        print_config_is_committed(field_text(answer, "file"),
+                                  strcmp(result, CHANGE_IN_FORCE) == 0
+                                      ? "in force already"
+                                      : "what was proposed is withdrawn",
+                                  answer);
     } else {
         print_proposed_config(answer);
         status = wait_until_committed(

@@ -25,14 +25,14 @@ struct walk {
     enum descendants found;
 };
 
-static void record_most_active_descendant_state(struct walk *walk, enum descendants state) {
+static void keep_most_active_state(struct walk *walk, enum descendants state) {
     walk->found = state > walk->found ? state : walk->found;
 }
 
 /* A process that has just ended needs nothing. After any other error, assume a connection. */
 static void record_error_unless_exited(struct walk *walk) {
-    record_most_active_descendant_state(
-        walk, errno == ENOENT || errno == ESRCH ? DESCENDANTS_ACTIVE : DESCENDANTS_CONNECTED);
+    keep_most_active_state(walk, errno == ENOENT || errno == ESRCH ? DESCENDANTS_ACTIVE
+                                                                   : DESCENDANTS_CONNECTED);
 }
 
 static bool clear_inode_if_found(const struct inet_diag_msg *found, void *arg) {
@@ -54,10 +54,10 @@ static void inspect_socket(struct walk *walk, const char *path, uint32_t inode, 
         record_error_unless_exited(walk);
     } else if (strstr(protocol, "TCP") != NULL) { /* also TCPv6 and MPTCP */
         const uint8_t family = strstr(protocol, "v6") != NULL ? AF_INET6 : AF_INET;
-        record_most_active_descendant_state(
-            walk, is_listening_socket(inode, family) ? DESCENDANTS_IDLE : DESCENDANTS_CONNECTED);
+        keep_most_active_state(walk, is_listening_socket(inode, family) ? DESCENDANTS_IDLE
+                                                                        : DESCENDANTS_CONNECTED);
     } else if (!is_stdio) {
-        record_most_active_descendant_state(walk, DESCENDANTS_ACTIVE);
+        keep_most_active_state(walk, DESCENDANTS_ACTIVE);
     }
 }
 
@@ -90,7 +90,7 @@ static int read_process_state(pid_t pid) {
     return end != NULL && end[1] == ' ' ? (unsigned char)end[2] : 'X';
 }
 
-enum descendants descendants_inspect(uint32_t ignored) {
+enum descendants descendants_check_for_connections(uint32_t ignored) {
     struct walk walk = {.found = DESCENDANTS_IDLE, .ignored = ignored};
     if (!add_children_of_process(getpid(), walk.pid, &walk.count, PROCESSES_MAX)) {
         return DESCENDANTS_CONNECTED;
@@ -98,7 +98,7 @@ enum descendants descendants_inspect(uint32_t ignored) {
     for (size_t i = 0; i < walk.count && walk.found != DESCENDANTS_CONNECTED; i++) {
         const int state = read_process_state(walk.pid[i]);
         if (state == 'R' || state == 'D') {
-            record_most_active_descendant_state(&walk, DESCENDANTS_ACTIVE);
+            keep_most_active_state(&walk, DESCENDANTS_ACTIVE);
         }
         if (state != 'Z') {
             inspect_descriptors(&walk, walk.pid[i]);

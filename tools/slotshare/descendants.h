@@ -14,4 +14,4 @@ enum descendants {
 
 /** Inspect all descendants of this process, which must be a subreaper to have them all.
  * @param ignored  inode of a socket that does not count */
-enum descendants descendants_inspect(uint32_t ignored);
+enum descendants descendants_check_for_connections(uint32_t ignored);

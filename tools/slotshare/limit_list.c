@@ -31,16 +31,16 @@ int list_limits(const char *path) {
     json_t *list = json_array();
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        const int32_t value = conf_limit_while_open(conf, limit);
+        const int32_t value = conf_limit_during_open_hours(conf, limit);
         char section[CONF_SECTION_TEXT];
         if (value >= 0 && !limit->observed) {
             (void)json_array_append_new(
-                list,
-                json_pack("{s:o, s:i, s:b, s:b, s:I, s:I}", "section",
-                          text_json(conf_format_section_and_option(limit, section)), "limit", value,
-                          "recipients", conf_counts_recipients(limit->option), "senders",
-                          conf_is_by_sender(limit), "window_s", (json_int_t)limit->seconds,
-                          "closed_s", (json_int_t)60 * longest_closure_minutes(conf, limit)));
+                list, json_pack("{s:o, s:i, s:b, s:b, s:I, s:I}", "section",
+                                text_to_json_string(conf_format_section_and_option(limit, section)),
+                                "limit", value, "recipients", conf_counts_recipients(limit->option),
+                                "senders", conf_is_by_sender(limit), "window_s",
+                                (json_int_t)limit->seconds, "closed_s",
+                                (json_int_t)60 * longest_closure_minutes(conf, limit)));
         }
     }
     const int status = json_dumpf(list, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;

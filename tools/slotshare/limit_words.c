@@ -27,7 +27,7 @@ static void write_window(FILE *out, uint32_t seconds) {
 }
 
 /* Write "at most 5 connections at once". */
-static void write_amount(FILE *out, const struct conf_limit *limit, int32_t most) {
+static void write_limit_value_in_words(FILE *out, const struct conf_limit *limit, int32_t most) {
     const bool is_rate = conf_is_rate_limit(limit->option);
     const char *unit = is_rate ? name_option[limit->option].unit : "connections";
     if (most < 0) {
@@ -45,9 +45,9 @@ static void write_amount(FILE *out, const struct conf_limit *limit, int32_t most
 }
 
 /* Write what has a counter of its own, besides the names in the header. */
-static void write_counters(FILE *out, const struct conf_limit *limit) {
+static void write_count_per_in_words(FILE *out, const struct conf_limit *limit) {
     static const char *const names[] = {"binding", "domain", "MX host"}; /* as enum conf_part */
-    unsigned named = section_name_kinds_of_scope(limit->scope);
+    unsigned named = section_default_count_per(limit->scope);
     if (limit->scope == SLOTSHARE_SCOPE_GLOBAL || limit->each) {
         named &= ~(unsigned)CONF_PART_RECEIVER;
     }
@@ -85,15 +85,15 @@ static void write_names(FILE *out, const struct conf *conf, const struct conf_li
 
 static void write_limit(FILE *out, const struct conf *conf, const struct conf_limit *limit) {
     char header[CONF_SECTION_TEXT];
-    const int32_t most = conf_limit_while_open(conf, limit);
+    const int32_t most = conf_limit_during_open_hours(conf, limit);
     fprintf(out, "%s: ", section_format_header(limit, header));
-    write_amount(out, limit, most);
+    write_limit_value_in_words(out, limit, most);
     if (conf_is_per_node(limit->option)) {
         fputs(" on each host by itself", out);
     } else if (conf->clustered) {
         fputs(" in the whole cluster", out);
     }
-    write_counters(out, limit);
+    write_count_per_in_words(out, limit);
     write_names(out, conf, limit, CONF_PART_BINDING | CONF_PART_PREFIX, ", from the bindings");
     write_names(out, conf, limit, CONF_PART_SENDER, ", from the senders");
     write_names(out, conf, limit, CONF_PART_NOT_SENDER, ", not from the senders");
@@ -141,7 +141,7 @@ void print_limits_in_words(const struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
         print_limit_in_words("", conf, order[i]);
     }
-    if (conf_names_senders(conf)) {
+    if (conf_depends_on_sender(conf)) {
         print_wrapped(4, "Senders are not known for mail of the gate and the preloaded "
                          "library, so that mail passes their limits.");
     }

@@ -49,8 +49,8 @@ static struct conf *load_config_with_changes(const struct conf *conf,
     char *file = NULL;
     char *whole = NULL;
     size_t size = 0;
-    char *more = conf_changes_text(changes, true);
-    if (more != NULL && conf_read(conf->file, &file, &size, NULL) == 0 &&
+    char *more = conf_changes_serialize(changes, true);
+    if (more != NULL && conf_read_with_drop_ins(conf->file, &file, &size, NULL) == 0 &&
         asprintf(&whole, "%.*s\n%s", (int)size, file, more) >= 0) {
         (void)conf_load_stored(conf->file, whole, strlen(whole), conf->node, conf->defaults, &out,
                                NULL);

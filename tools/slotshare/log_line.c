@@ -13,7 +13,7 @@ static bool is_error_code(const char *at) {
 
 /* Find the code in "host H said: 421 ...", but not the port in "[192.0.2.1]:425 ".
  * @return NULL: there is none */
-static const char *find_code(const char *line) {
+static const char *find_smtp_reply_code(const char *line) {
     for (const char *at = line; *at != '\0'; at++) {
         if (!is_error_code(at) || (at > line + 1 && strncmp(at - 2, "]:", 2) == 0)) {
             continue;
@@ -26,7 +26,7 @@ static const char *find_code(const char *line) {
 }
 
 /* Return the text after the last `mark` before `end`; NULL: there is none. */
-static const char *after_last(const char *line, const char *end, const char *mark) {
+static const char *text_after_last_marker(const char *line, const char *end, const char *mark) {
     const char *found = NULL;
     const size_t length = strlen(mark);
     for (const char *at = line; (at = memmem(at, (size_t)(end - at), mark, length)) != NULL;) {
@@ -37,7 +37,7 @@ static const char *after_last(const char *line, const char *end, const char *mar
 }
 
 /* Is the reply at `code` no new answer of a receiver? */
-static bool is_from_this_host(const char *line, const char *code) {
+static bool reply_was_generated_locally(const char *line, const char *code) {
     static const char *const marks[] = {/* Postfix refuses a client */
                                         "/smtpd[", "/postscreen[", "reject: ", "reject_warning: ",
                                         /* Exim refuses a client */
@@ -49,18 +49,19 @@ static bool is_from_this_host(const char *line, const char *code) {
                                         "status=sent ", " C=\"2"};
     bool found = strstr(code, " slotshare") != NULL; /* an adapter stands in for the receiver */
     for (size_t i = 0; i < sizeof marks / sizeof *marks && !found; i++) {
-        found = after_last(line, code, marks[i]) != NULL;
+        found = text_after_last_marker(line, code, marks[i]) != NULL;
     }
     return found;
 }
 
 static void copy_host(const char *line, const char *code, struct log_line *out) {
-    const char *host = after_last(line, code, "H="); /* Exim; the others are Postfix's */
+    const char *host =
+        text_after_last_marker(line, code, "H="); /* Exim; the others are Postfix's */
     if (host == NULL) {
-        host = after_last(line, code, "host ");
+        host = text_after_last_marker(line, code, "host ");
     }
     if (host == NULL) {
-        host = after_last(line, code, "relay=");
+        host = text_after_last_marker(line, code, "relay=");
     }
     if (host != NULL) {
         (void)snprintf(out->host, sizeof out->host, "%.*s", (int)strcspn(host, " [,:"), host);
@@ -77,9 +78,9 @@ static void copy_reply(const char *code, struct log_line *out) {
 }
 
 void log_line_parse(const char *line, struct log_line *out) {
-    const char *code = find_code(line);
+    const char *code = find_smtp_reply_code(line);
     *out = (struct log_line){.text = code != NULL ? code : line};
-    if (code != NULL && !is_from_this_host(line, code)) {
+    if (code != NULL && !reply_was_generated_locally(line, code)) {
         copy_host(line, code, out);
         copy_reply(code, out);
     }

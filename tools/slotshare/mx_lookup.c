@@ -168,7 +168,8 @@ static int find_mx_hosts(struct lookup *lookup, struct mx_list *out) {
     out->host = calloc((size_t)records + 1, sizeof *out->host);
     if (status != EX_OK || out->host == NULL) {
         return status != EX_OK ? status
-                               : command_fail(lookup->program, SLOTSHARE_ESYSTEM, "out of memory");
+                               : command_print_library_error(lookup->program, SLOTSHARE_ESYSTEM,
+                                                             "out of memory");
     }
     for (int i = 0; i < records; i++) {
         ns_rr record;
@@ -193,7 +194,7 @@ int mx_look_up(const char *program, const char *domain, const char *server, stru
         return EX_USAGE;
     }
     if (res_ninit(&lookup.resolver) != 0) {
-        return command_fail(program, SLOTSHARE_ESYSTEM, "");
+        return command_print_library_error(program, SLOTSHARE_ESYSTEM, "");
     }
     lookup.resolver.retrans = TIMEOUT_S;
     lookup.resolver.retry = TRIES;

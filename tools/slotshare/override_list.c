@@ -16,7 +16,7 @@ static json_t *runtime_changes_to_json(const struct conf_changes *changes) {
     }
     for (uint32_t i = 0; i < changes->nodes; i++) {
         const struct conf_node *node = &changes->node[i];
-        (void)json_array_append_new(drained, text_json(node->name));
+        (void)json_array_append_new(drained, text_to_json_string(node->name));
         (void)json_object_set_new(drained_by, node->name,
                                   override_user_and_reason_json(&node->note));
     }
@@ -94,7 +94,7 @@ static void print_throttle_cause(const char *before, const json_t *lowered) {
     if (lowered != NULL) {
         print_line(stdout, "%s%s %s; at %s a receiver replied to %s: %s", before,
                    field_is_true(lowered, "climbs") ? "climbs back to" : "was",
-                   text_limit(field_number(lowered, "from")).text,
+                   text_format_limit(field_number(lowered, "from")).text,
                    text_day_and_time(field_number(lowered, "at")).text, field_text(lowered, "node"),
                    field_text(lowered, "reply"));
     }
@@ -126,7 +126,7 @@ bool print_changes(const char *before, const json_t *changes) {
     (void)snprintf(below, sizeof below, "%*s", (int)strlen(before) + 10, "");
     json_array_foreach(overrides, i, item) {
         const int64_t end = field_number(item, "until");
-        printf("%s%-9s ", before, text_limit(field_number(item, "limit")).text);
+        printf("%s%-9s ", before, text_format_limit(field_number(item, "limit")).text);
         print_text(field_text(item, "of"));
         printf(" until %s, %s left", text_day_and_time(end).text,
                text_duration_seconds(end - time(NULL)).text);

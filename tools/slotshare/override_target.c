@@ -48,8 +48,8 @@ static void print_candidates(const struct candidates *found) {
     fputs(found->count == SHOWN ? ", ...\n" : "\n", stderr);
 }
 
-/* Add the sections whose header has just this name. A host is left to add_sections_of_mail(),
- * because a domain that was mistaken for one would match here. */
+/* Add the sections whose header has just this name. A host is left to
+ * add_sections_matching_receiver(), because a domain that was mistaken for one would match here. */
 static void add_sections_of_name(const struct conf *conf, const char *name,
                                  struct candidates *found) {
     for (size_t i = 0; i < conf->limits; i++) {
@@ -65,14 +65,16 @@ static void add_sections_of_name(const struct conf *conf, const char *name,
 
 /* Add the sections that name this receiver, for any binding. Of scopes, only the one that applies
  * counts. An override of a rate needs that rate. */
-static void add_sections_of_mail(const struct conf *conf, const char *domain, const char *host,
-                                 enum conf_option option, struct candidates *found) {
+static void add_sections_matching_receiver(const struct conf *conf, const char *domain,
+                                           const char *host, enum conf_option option,
+                                           struct candidates *found) {
     const struct conf_limit *scope = NULL;
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
         const bool names_receiver =
             limit->name[0] != '\0' || (limit->listed & CONF_PART_RECEIVER) != 0;
-        if (!names_receiver || conf_is_by_sender(limit) || conf_limit_while_open(conf, limit) < 0 ||
+        if (!names_receiver || conf_is_by_sender(limit) ||
+            conf_limit_during_open_hours(conf, limit) < 0 ||
             (option != CONF_OPEN && limit->option != option) ||
             !section_matches_name(conf, limit, BINDING, NULL) ||
             !section_matches_name(conf, limit, DOMAIN, domain) ||
@@ -101,18 +103,18 @@ static bool has_limits_by_host(const struct conf *conf) {
 }
 
 /* Add the sections of a domain's best MX hosts. A name without any can be a host itself. */
-static void add_sections_of_receiver(const char *program, const struct conf *conf, const char *name,
-                                     const char *server, enum conf_option option,
-                                     struct candidates *found) {
+static void add_sections_of_best_mx_hosts(const char *program, const struct conf *conf,
+                                          const char *name, const char *server,
+                                          enum conf_option option, struct candidates *found) {
     struct mx_list mx = {.count = 0};
     if (has_limits_by_host(conf)) {
         (void)mx_look_up(program, name, server, &mx);
     }
     for (size_t i = 0; i < mx.count && mx.host[i].preference == mx.host[0].preference; i++) {
-        add_sections_of_mail(conf, name, mx.host[i].name, option, found);
+        add_sections_matching_receiver(conf, name, mx.host[i].name, option, found);
     }
     if (mx.count == 0) {
-        add_sections_of_mail(conf, name, name, option, found);
+        add_sections_matching_receiver(conf, name, name, option, found);
     }
     if (found->count == 0) {
         fputs(mx.error, stderr);
@@ -135,7 +137,7 @@ static void print_named_limits(const char *program, const struct conf *conf, con
 int override_find_section(const struct ask *ask, const char *name, const char *server,
                           enum conf_option option, struct conf_limit *out) {
     struct candidates found = {.count = 0};
-    struct conf *conf = load_file_in_force(ask);
+    struct conf *conf = load_active_config_file(ask);
     if (conf == NULL) {
         fprintf(stderr,
                 "%s: no valid file is in force to look the name up in: use --limit, --domain or "
@@ -148,7 +150,7 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
                              name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
     add_sections_of_name(conf, name, &found);
     if (found.count == 0 && is_receiver) {
-        add_sections_of_receiver(ask->program, conf, out->name, server, option, &found);
+        add_sections_of_best_mx_hosts(ask->program, conf, out->name, server, option, &found);
     }
     int status = EX_OK;
     if (found.count == 1) {
@@ -171,16 +173,17 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
 void override_print_change(const struct ask *ask, const struct conf_override *override) {
     char text[CONF_SECTION_TEXT];
     const struct conf_limit section = conf_override_to_limit(override);
-    struct conf *conf = load_file_in_force(ask);
+    struct conf *conf = load_active_config_file(ask);
     const struct conf_limit *old = conf != NULL ? section_find(conf, conf->limits, &section) : NULL;
     print_line(stdout, "%s: %s%s%s until %s", conf_format_section_and_option(&section, text),
-               old != NULL ? text_limit(old->limit).text : "", old != NULL ? " -> " : "",
-               text_limit(override->limit).text, text_day_and_time((int64_t) override->until).text);
+               old != NULL ? text_format_limit(old->limit).text : "", old != NULL ? " -> " : "",
+               text_format_limit(override->limit).text,
+               text_day_and_time((int64_t) override->until).text);
     conf_free(conf);
 }
 
 void override_suggest_limits(const struct ask *ask, const char *name) {
-    struct conf *conf = load_file_in_force(ask);
+    struct conf *conf = load_active_config_file(ask);
     struct candidates found = {.count = 0};
     if (conf == NULL) {
         return;
@@ -225,7 +228,8 @@ void override_warn_of_unknown_name(const struct ask *ask, const char *identity) 
         (void)slotshare_stat_counters(source.handle, note_binding, &search);
     }
     segment_reader_close(&source);
-    struct conf *conf = search.any && !search.found && !is_sender ? load_file_in_force(ask) : NULL;
+    struct conf *conf =
+        search.any && !search.found && !is_sender ? load_active_config_file(ask) : NULL;
     if (is_sender ? !search.found : conf != NULL && !file_names_binding(conf, identity)) {
         print_line(stderr,
                    "warning: no mail has been counted here for a %s \"%s\". 'shmstat --idle' "

@@ -10,7 +10,7 @@
 #include "tools/slotshare/subprocess.h"
 
 /* @return NULL: the command has failed */
-static json_t *ask_command(const char *server) {
+static json_t *run_mta_problems_subcommand(const char *server) {
     char self[PATH_MAX] = "";
     pid_t child;
     if (readlink("/proc/self/exe", self, sizeof self - 1) <= 0) {
@@ -26,7 +26,7 @@ static json_t *ask_command(const char *server) {
 }
 
 /* The watcher's report has its warnings, too, unless it cannot open the segment. */
-static bool is_reported(const struct problem_list *problems, const char *warning) {
+static bool problem_is_already_reported(const struct problem_list *problems, const char *warning) {
     for (size_t i = 0; i < problems->count; i++) {
         const struct problem *row = &problems->row[i];
         if (strcmp(row->node, problems->node) == 0 &&
@@ -37,8 +37,8 @@ static bool is_reported(const struct problem_list *problems, const char *warning
     return false;
 }
 
-static void add_problems_of(const char *server, struct problem_list *out) {
-    json_t *found = ask_command(server);
+static void add_problems_of_mail_server(const char *server, struct problem_list *out) {
+    json_t *found = run_mta_problems_subcommand(server);
     bool is_added = false;
     json_t *entry;
     size_t i;
@@ -50,7 +50,7 @@ static void add_problems_of(const char *server, struct problem_list *out) {
             .cost = field_text(entry, "cost"),
             .advice = field_text(entry, "advice"),
             .command = field_text(entry, "command")};
-        if (!is_reported(out, field_text(entry, "what"))) {
+        if (!problem_is_already_reported(out, field_text(entry, "what"))) {
             problem_add(out, &facts, "%s", field_text(entry, "what"));
             is_added = true;
         }
@@ -66,9 +66,9 @@ void postfix_health_add_problems(struct problem_list *out) {
         return;
     }
     if (getenv("MAIL_CONFIG") != NULL || access("/etc/postfix", F_OK) == 0) {
-        add_problems_of("postfix", out);
+        add_problems_of_mail_server("postfix", out);
     }
     if (access("/etc/exim4", F_OK) == 0 || access("/etc/exim", F_OK) == 0) {
-        add_problems_of("exim", out);
+        add_problems_of_mail_server("exim", out);
     }
 }

@@ -20,14 +20,14 @@ static bool ask_bridge_for_field(const struct ask *ask, json_t *request, const c
     return answered;
 }
 
-void quota_write_command(FILE *out, const struct ask *ask, const char *counter) {
+void quota_write_set_used_command(FILE *out, const struct ask *ask, const char *counter) {
     fputs("slotshare quota set-used ", out);
     text_shell_quote(out, counter);
     fputs(" NUMBER", out);
     write_segment_options(out, ask->name, ask->directory);
 }
 
-void quota_add_command(const struct ask *ask, json_t *quota) {
+void quota_add_suggested_command(const struct ask *ask, json_t *quota) {
     bool helps = false;
     char *text = NULL;
     size_t size = 0;
@@ -41,17 +41,18 @@ void quota_add_command(const struct ask *ask, json_t *quota) {
     if (out == NULL) {
         return;
     }
-    quota_write_command(out, ask, field_text(quota, "counter"));
+    quota_write_set_used_command(out, ask, field_text(quota, "counter"));
     if (fclose(out) == 0) {
-        (void)json_object_set_new(quota, "command", text_json(text));
+        (void)json_object_set_new(quota, "command", text_to_json_string(text));
     }
     free(text);
 }
 
 bool quota_fetch_breakdown(const struct ask *ask, const char *counter, json_t **out) {
-    json_t *request = json_pack("{s:s, s:o}", "command", "nodes", "counter", text_json(counter));
+    json_t *request =
+        json_pack("{s:s, s:o}", "command", "nodes", "counter", text_to_json_string(counter));
     const bool answered = ask_bridge_for_field(ask, request, "quota", out);
-    quota_add_command(ask, *out);
+    quota_add_suggested_command(ask, *out);
     return answered;
 }
 
@@ -59,7 +60,7 @@ json_t *quota_fetch_breakdowns(const struct ask *ask) {
     json_t *list = NULL;
     (void)ask_bridge_for_field(ask, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
     for (size_t i = 0; i < json_array_size(list); i++) {
-        quota_add_command(ask, json_array_get(list, i));
+        quota_add_suggested_command(ask, json_array_get(list, i));
     }
     return list;
 }
@@ -99,7 +100,7 @@ void quota_write_breakdown(FILE *out, const json_t *quota) {
     }
 }
 
-void quota_offer_command(FILE *out, const json_t *quota, char separator) {
+void quota_write_command_suggestion(FILE *out, const json_t *quota, char separator) {
     const char *command = field_text(quota, "command");
     if (*command != '\0') {
         fprintf(out, "\nif you know how much is used:%c%s", separator, command);
@@ -116,7 +117,7 @@ static void print_quota(const json_t *quota) {
     fprintf(out, "quota        %s, with a limit of %" PRId64, field_text(quota, "counter"),
             field_number(quota, "limit"));
     quota_write_breakdown(out, quota);
-    quota_offer_command(out, quota, ' ');
+    quota_write_command_suggestion(out, quota, ' ');
     char *rest = fclose(out) == 0 ? text : NULL;
     for (const char *line = NULL; (line = strsep(&rest, "\n")) != NULL;) {
         print_line(stdout, "%s%s", line == text ? "" : "  ", line);

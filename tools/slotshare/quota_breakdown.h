@@ -25,13 +25,13 @@ json_t *quota_fetch_breakdowns(const struct ask *ask);
 void quota_write_breakdown(FILE *out, const json_t *quota);
 
 /** Write the command with which an operator states the usage of a quota. */
-void quota_write_command(FILE *out, const struct ask *ask, const char *counter);
+void quota_write_set_used_command(FILE *out, const struct ask *ask, const char *counter);
 
 /** Add that to a breakdown as "command", if it would help. The functions that fetch one do so. */
-void quota_add_command(const struct ask *ask, json_t *quota);
+void quota_add_suggested_command(const struct ask *ask, json_t *quota);
 
 /** Write a clause that offers the "command" of a breakdown, if any, after this separator. */
-void quota_offer_command(FILE *out, const json_t *quota, char separator);
+void quota_write_command_suggestion(FILE *out, const json_t *quota, char separator);
 
 /** Print such a list as lines of `slotshare status`. */
 void quota_print_list(const json_t *list);

@@ -15,19 +15,19 @@
 int sender_join_options(const struct command *self, const char *binding, const char *sender,
                         char out[SLOTSHARE_BINDING_MAX + 1]) {
     const int result = slotshare_with_sender(out, binding, sender);
-    return result == SLOTSHARE_OK ? EX_OK : command_fail(self->program, result, "");
+    return result == SLOTSHARE_OK ? EX_OK : command_print_library_error(self->program, result, "");
 }
 
 int address_join_options(const struct command *self, const char *binding, const char *address,
                          char out[SLOTSHARE_BINDING_MAX + 1]) {
     char name[SOURCE_ADDRESS_SIZE] = SOURCE_ADDRESS_PRIVATE;
     if (strcmp(address, name) != 0 && name_normalize_address(address, name) <= 0) {
-        return command_usage(self, "--address takes an IP address, or 'private'");
+        return command_print_usage_error(self, "--address takes an IP address, or 'private'");
     }
     if (name_normalize_binding(binding, out, SLOTSHARE_BINDING_MAX) < 0) {
-        return command_fail(self->program, SLOTSHARE_ENAME, "");
+        return command_print_library_error(self->program, SLOTSHARE_ENAME, "");
     }
-    identity_with_address(out, binding != NULL ? binding : "", name);
+    identity_join_binding_address(out, binding != NULL ? binding : "", name);
     return EX_OK;
 }
 
@@ -49,7 +49,7 @@ static bool limit_fits_names(const struct conf_limit *limit, const char *identit
 }
 
 /* Does it count a sender's mail whatever its binding and receiver? */
-static bool covers_all_mail(const struct conf_limit *limit) {
+static bool limit_covers_all_senders_mail(const struct conf_limit *limit) {
     return (limit->listed & ~CONF_PART_SENDERS) == 0;
 }
 
@@ -57,8 +57,8 @@ static bool covers_all_mail(const struct conf_limit *limit) {
  * But `clear` looks for the override. */
 static int rank_limit(const struct conf_limit *limit, bool is_overridden,
                       enum sender_action action) {
-    return (action == SENDER_CLEAR ? 8 : 2) * is_overridden + 4 * covers_all_mail(limit) +
-           !conf_is_per_node(limit->option);
+    return (action == SENDER_CLEAR ? 8 : 2) * is_overridden +
+           4 * limit_covers_all_senders_mail(limit) + !conf_is_per_node(limit->option);
 }
 
 static bool counter_has_override(const struct conf_changes *changes, const char *counter) {
@@ -71,8 +71,9 @@ static bool counter_has_override(const struct conf_changes *changes, const char 
 }
 
 /* Name the counter that a [limit] would have for these names. */
-static void write_counter(const struct conf_limit *limit, const char *identity,
-                          const struct slotshare_section *names, char *out, size_t size) {
+static void format_sender_counter_name(const struct conf_limit *limit, const char *identity,
+                                       const struct slotshare_section *names, char *out,
+                                       size_t size) {
     char name[SLOTSHARE_DOMAIN_MAX + 1] = "";
     char tail[SLOTSHARE_COUNTER_MAX + 1];
     const bool host = names->host != NULL;
@@ -83,9 +84,9 @@ static void write_counter(const struct conf_limit *limit, const char *identity,
 }
 
 /* @return how many limits count the sender by itself. best: one of them */
-static unsigned find_limits(slotshare *handle, const struct conf *conf, const char *identity,
-                            const struct slotshare_section *names, enum sender_action action,
-                            const struct conf_limit **best) {
+static unsigned find_per_sender_limits(slotshare *handle, const struct conf *conf,
+                                       const char *identity, const struct slotshare_section *names,
+                                       enum sender_action action, const struct conf_limit **best) {
     struct conf_changes changes = {0};
     unsigned count = 0;
     int best_rank = -1;
@@ -94,7 +95,7 @@ static unsigned find_limits(slotshare *handle, const struct conf *conf, const ch
         const struct conf_limit *limit = &conf->limit[i];
         char counter[2 * SLOTSHARE_COUNTER_MAX];
         struct slotshare_detail detail;
-        write_counter(limit, identity, names, counter, sizeof counter);
+        format_sender_counter_name(limit, identity, names, counter, sizeof counter);
         if (!limit_fits_names(limit, identity, names) ||
             slotshare_explain_detail(handle, counter, NULL, &detail, sizeof detail) !=
                 SLOTSHARE_OK) {
@@ -113,15 +114,18 @@ static unsigned find_limits(slotshare *handle, const struct conf *conf, const ch
 
 /* Find a limit with one count that has all mail of the sender.
  * @param alone  it must have no other sender's */
-static const struct conf_limit *find_section(const struct conf *conf, const char *sender,
-                                             const struct slotshare_section *names, bool alone) {
+static const struct conf_limit *find_section_covering_sender(const struct conf *conf,
+                                                             const char *sender,
+                                                             const struct slotshare_section *names,
+                                                             bool alone) {
     enum { SENDER = 3 }; /* the part of section_matches_name() */
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
         const bool lists_sender = (limit->listed & CONF_PART_SENDER) != 0 &&
                                   section_matches_name(conf, limit, SENDER, sender);
-        if (lists_sender && covers_all_mail(limit) && !conf_counts_per_sender(limit) &&
-            !conf_is_per_node(limit->option) && is_unset_or_equal(names->limit, limit->binding) &&
+        if (lists_sender && limit_covers_all_senders_mail(limit) &&
+            !conf_counts_per_sender(limit) && !conf_is_per_node(limit->option) &&
+            is_unset_or_equal(names->limit, limit->binding) &&
             is_unset_or_equal(names->rate, name_option[limit->option].unit) &&
             (!alone || (limit->selectors == 1 &&
                         strcmp(conf->selector[limit->selector].name, sender) == 0))) {
@@ -136,7 +140,7 @@ static void print_limit_to_add(const struct ask *ask, const struct conf *conf, c
     const char *each = *sender == '*' ? "sender_domain" : "sender";
     char path[PATH_MAX];
     char reload[PROBLEM_PART_MAX];
-    find_file_in_force(ask, path, sizeof path);
+    find_active_config_path(ask, path, sizeof path);
     problem_write_reload_command(path, reload);
     fprintf(stderr,
             "To stop or slow all mail of any one sender, add these lines to the file:\n"
@@ -155,7 +159,7 @@ static void print_limit_to_add(const struct ask *ask, const struct conf *conf, c
 static void print_how_to_stop_sender(const struct ask *ask, const struct conf *conf,
                                      const char *sender) {
     const struct conf_limit *shared =
-        find_section(conf, sender, &(struct slotshare_section){0}, false);
+        find_section_covering_sender(conf, sender, &(struct slotshare_section){0}, false);
     print_limit_to_add(ask, conf, sender);
     if (shared != NULL) {
         print_line(stderr, "Or stop it now, together with the other senders of [limit \"%s\"]:",
@@ -176,15 +180,16 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
         names->limit == NULL && names->domain == NULL && names->host == NULL;
     const struct conf_limit *best = NULL;
     const struct conf_limit *own = names->domain == NULL && names->host == NULL
-                                       ? find_section(conf, sender, names, true)
+                                       ? find_section_covering_sender(conf, sender, names, true)
                                        : NULL;
-    const unsigned count = find_limits(handle, conf, found->identity, names, action, &best);
+    const unsigned count =
+        find_per_sender_limits(handle, conf, found->identity, names, action, &best);
     if (count + (own != NULL) > 1 && action == SENDER_SLOW) {
         print_line(stderr, "%s: %s: several limits count this sender: choose by --limit and --rate",
                    ask->program, sender);
         return EX_CONFIG;
     }
-    if (own != NULL && (best == NULL || !covers_all_mail(best))) {
+    if (own != NULL && (best == NULL || !limit_covers_all_senders_mail(best))) {
         best = own;
         names->binding = NULL;
     }
@@ -196,7 +201,7 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
         }
         return EX_CONFIG;
     }
-    if (action == SENDER_STOP && is_free_choice && !covers_all_mail(best)) {
+    if (action == SENDER_STOP && is_free_choice && !limit_covers_all_senders_mail(best)) {
         print_line(stderr,
                    "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
                    best->binding, sender);
@@ -214,11 +219,12 @@ int sender_find_counter(const struct command *self, const struct ask *ask, const
     slotshare *handle = NULL;
     found->identity[0] = ',';
     if (names->binding != NULL || name_normalize_listed_sender(sender, found->identity + 1) <= 0) {
-        return command_usage(self, "--sender takes a name or *@DOMAIN, and no --binding");
+        return command_print_usage_error(self,
+                                         "--sender takes a name or *@DOMAIN, and no --binding");
     }
     names->binding = found->identity;
     int status = open_segment(ask, true, &handle);
-    struct conf *conf = status == EX_OK ? load_file_in_force(ask) : NULL;
+    struct conf *conf = status == EX_OK ? load_active_config_file(ask) : NULL;
     if (conf != NULL) {
         status = choose_limit(ask, handle, conf, action, names, found);
     } else if (status == EX_OK && (names->limit == NULL || names->rate == NULL)) {

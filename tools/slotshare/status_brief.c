@@ -78,7 +78,7 @@ void status_print_brief(const json_t *status, const struct snapshot *snapshot,
     mail_table_print(stdout, snapshot->mail);
     if (problems->count > 0) {
         putchar('\n');
-        tables_show_problem(stdout, problems);
+        tables_print_problem_list(stdout, problems);
     }
     if (pending != NULL) {
         print_wrapped(LABEL_WIDTH, "pending      %s", field_text(pending, "changes"));

@@ -7,7 +7,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-static int execute(const void *data) {
+static int exec_from_path_or_sbin(const void *data) {
     char *const *arguments = data;
     char path[PATH_MAX];
     const int nothing = open("/dev/null", O_RDWR | O_CLOEXEC);
@@ -20,7 +20,7 @@ static int execute(const void *data) {
 }
 
 FILE *subprocess_open(const char *const *arguments, pid_t *child) {
-    return subprocess_fork(execute, arguments, child);
+    return subprocess_fork(exec_from_path_or_sbin, arguments, child);
 }
 
 FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child) {

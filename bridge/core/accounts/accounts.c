@@ -102,8 +102,8 @@ static bool may_have_session(const struct core *core, uint64_t now,
 }
 
 /* Return true if each member that can have a session has stored the grant limit. Rule 47. */
-static bool all_know_grant_limit(const struct core *core, uint64_t now,
-                                 const struct account *account) {
+static bool all_stored_grant_limit(const struct core *core, uint64_t now,
+                                   const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
         if ((!entry->confirmed || entry->grant_limit != account->grant_limit) &&
@@ -143,11 +143,11 @@ int32_t min_share_after_raise(const struct core *core, const struct account *acc
     return core_max(entry->outstanding, least);
 }
 
-int64_t sum_reserves_of_unknown(const struct core *core, const struct counter *counter,
-                                bool pending) {
+int64_t sum_reserves_of_unknown_members(const struct core *core, const struct counter *counter,
+                                        bool pending) {
     int64_t sum = 0;
     for (int i = 0; i < core->peers; i++) {
-        if (coordinator_is_unknown(&core->peer[i])) {
+        if (peer_is_unknown_to_coordinator(&core->peer[i])) {
             sum += member_reserve(core, counter, core->peer[i].hash, pending);
         }
     }
@@ -173,7 +173,8 @@ int32_t account_reserve(const struct core *core, const struct account *account,
 }
 
 /* Rules 39, 45, 50. */
-void account_recall_reserve(struct core *core, struct account *account, const struct peer *peer) {
+void account_reclaim_lent_reserve(struct core *core, struct account *account,
+                                  const struct peer *peer) {
     struct account_entry *entry = account_entry(core, account, peer);
     int32_t reserve = account_reserve(core, account, peer);
     uint64_t due = peer->lead.contact + (uint64_t)LENT_SESSIONS * core->timers.session;
@@ -270,7 +271,7 @@ static void lower_unaccounted_slots(const struct core *core, uint64_t now,
     bool known = coordinator_knows_all_members(core) || all_unknown_members_are_gone(core, account);
 
     if (known && !usage_may_be_unreported(core, now, account)) {
-        int64_t most = sum_reserves_of_unknown(core, account->counter, false);
+        int64_t most = sum_reserves_of_unknown_members(core, account->counter, false);
         int32_t noted = offline_usage_bound(core, now, account);
         const struct counter *counter = account->counter;
         int32_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
@@ -318,7 +319,7 @@ void account_set_grant_limit(struct core *core, uint64_t now, struct account *ac
     } else if (fits || account->grant_limit <= limit) {
         account->grant_limit = next;
     }
-    if (account->announced >= account->grant_limit || all_know_grant_limit(core, now, account)) {
+    if (account->announced >= account->grant_limit || all_stored_grant_limit(core, now, account)) {
         account->announced = account->grant_limit;
     }
     core->change.raised_at = account->grant_limit > limit ? now : core->change.raised_at;
@@ -333,7 +334,7 @@ static int64_t usage_of_missing_members(const struct core *core, const struct ac
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
         const struct peer *peer = &core->peer[i];
-        if (coordinator_is_unknown(peer)) {
+        if (peer_is_unknown_to_coordinator(peer)) {
             const bool left = offline_note_covers_member(core, peer) &&
                               (core->quota.inherited.at_base_share & peer->bit) == 0;
             if_idle += left ? entry->reserve : entry->base_share;
@@ -346,7 +347,7 @@ static int64_t usage_of_missing_members(const struct core *core, const struct ac
 }
 
 /* Rules 20, 61. */
-int32_t account_ceiling(const struct core *core, const struct account *account) {
+int32_t account_max_for_live_members(const struct core *core, const struct account *account) {
     const struct counter *counter = account->counter;
     const int32_t throttle = counter->lowered != 0 ? counter->lowered - 1 : INT32_MAX;
 
@@ -419,8 +420,9 @@ static int32_t rate_share_not_lent_out(const struct counter *counter,
 
 /* Count a member that has reported nothing about this counter, like all others.
  * @return the slots that are not part of `unaccounted` Rule 13. */
-static int32_t account_for_unreported(const struct core *core, uint64_t now,
-                                      const struct counter *counter, struct account_entry *entry) {
+static int32_t assume_share_of_unreported_member(const struct core *core, uint64_t now,
+                                                 const struct counter *counter,
+                                                 struct account_entry *entry) {
     bool base_share = was_at_base_share(core, now, counter, entry->peer);
 
     entry->lingers = base_share && entry->peer->lead.state == PEER_GONE;
@@ -457,9 +459,10 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
         if (peer->lead.state != PEER_NONE) {
             entry->base_share = member_base_share(core, counter, peer->hash, false);
             entry->reserve = member_reserve(core, counter, peer->hash, false);
-            entry->peer = coordinator_is_unknown(peer) ? NULL : peer;
-            unaccounted -=
-                entry->peer != NULL ? account_for_unreported(core, now, counter, entry) : 0;
+            entry->peer = peer_is_unknown_to_coordinator(peer) ? NULL : peer;
+            unaccounted -= entry->peer != NULL
+                               ? assume_share_of_unreported_member(core, now, counter, entry)
+                               : 0;
             entry->held = core_min(entry->outstanding, account_base_share(core, account, peer));
         }
     }

@@ -313,7 +313,8 @@ static int32_t slots_counted_for_member(const struct core *core, const struct ac
 /* Rule 45. */
 int64_t account_free_slots(const struct core *core, const struct account *account) {
     bool raises = limit_rises_before_commit(core, account->counter);
-    int64_t unaccounted = raises ? sum_reserves_of_unknown(core, account->counter, true) : 0;
+    int64_t unaccounted =
+        raises ? sum_reserves_of_unknown_members(core, account->counter, true) : 0;
     int64_t left = limit_to_allocate(core, account) -
                    (account->unaccounted > unaccounted ? account->unaccounted : unaccounted);
 
@@ -337,7 +338,7 @@ int64_t account_grantable_slots(const struct core *core, const struct account *a
 
 /* Return true if the member certainly has a session. One that was just admitted may not know that
  * yet. */
-static bool has_certain_session(const struct peer *peer) {
+static bool member_surely_has_session(const struct peer *peer) {
     return peer->lead.state == PEER_LIVE && peer->lead.reported;
 }
 
@@ -354,7 +355,7 @@ static void gather_member_demands(const struct core *core, const struct account 
     table->cap = left;
     for (int i = 0; i < core->peers; i++) {
         struct account_entry *entry = &account->entry[i];
-        if (entry->peer == NULL || !has_certain_session(entry->peer)) {
+        if (entry->peer == NULL || !member_surely_has_session(entry->peer)) {
             continue;
         }
         int32_t most = entry->pending_cap;
@@ -379,12 +380,13 @@ static void gather_member_demands(const struct core *core, const struct account 
     table->cap = lowered < table->cap ? lowered : table->cap;
 }
 
-/* Divide only what account_ceiling() leaves of the limit. No share grows into what a member holds
- * that has just lost its session, as at a restart. Once it is gone, it counts only against the
- * whole limit, because otherwise the reserve of a dead host could stop all mail. Rule 20. */
+/* Divide only what account_max_for_live_members() leaves of the limit. No share grows into what a
+ * member holds that has just lost its session, as at a restart. Once it is gone, it counts only
+ * against the whole limit, because otherwise the reserve of a dead host could stop all mail.
+ * Rule 20. */
 static void apply_ceiling_to_limit(const struct core *core, const struct account *account,
                                    struct table *table) {
-    const int32_t ceiling = account_ceiling(core, account);
+    const int32_t ceiling = account_max_for_live_members(core, account);
     int64_t most = ceiling;
 
     table->cap = most < table->cap ? most : table->cap;
@@ -406,7 +408,7 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
                                   struct table *table) {
     int64_t left = table->cap;
     bool hungry = limit_to_allocate(core, account) < account->counter->limit.slots ||
-                  account_ceiling(core, account) != INT32_MAX;
+                  account_max_for_live_members(core, account) != INT32_MAX;
     bool base_share = true, all = true;
 
     for (int i = 0; i < table->count; i++) {
@@ -429,7 +431,7 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        all = all && (peer->lead.state == PEER_NONE || has_certain_session(peer));
+        all = all && (peer->lead.state == PEER_NONE || member_surely_has_session(peer));
     }
     /* `unaccounted` can include events of former members. A new account would not know of them. */
     bool forgets = left < 0;
@@ -481,7 +483,7 @@ static void shrink_shares(struct core *core, struct account *account, struct tab
 /* If priority callers need slots that are in use, lower every other target by at least one.
  * Then they get the next slot that is released, on whichever member.
  * @return true: they do. Rule 52. */
-static bool reclaim_for_priority(struct table *table, int64_t left) {
+static bool reclaim_slots_for_priority_callers(struct table *table, int64_t left) {
     int64_t needed = 0;
 
     for (int i = 0; i < table->count; i++) {
@@ -502,7 +504,7 @@ static bool reclaim_for_priority(struct table *table, int64_t left) {
     return true;
 }
 
-static bool share_grows_before(const struct demand *a, const struct demand *b) {
+static bool share_is_raised_first(const struct demand *a, const struct demand *b) {
     const struct account_entry *one = a->entry, *other = b->entry;
     if ((one->share < a->first) != (other->share < b->first)) {
         return one->share < a->first;
@@ -516,7 +518,7 @@ static void grow_shares(struct core *core, struct account *account, struct table
                         int64_t left) {
     struct demand *sorted[CORE_MEMBERS_MAX];
 
-    sort_demands(table, 0, share_grows_before, sorted);
+    sort_demands(table, 0, share_is_raised_first, sorted);
     for (int i = 0; i < table->count; i++) {
         struct account_entry *entry = sorted[i]->entry;
         /* If more is out than there is, some of `outstanding` may have drained already. No share
@@ -539,7 +541,7 @@ static void grow_shares(struct core *core, struct account *account, struct table
 /* Count accounts that exceed the limit for no known reason. Old readings, pending files and a
  * higher grant limit are such reasons. So are events of a rate limit that no member reports, or
  * that were made under a higher limit. */
-static void count_over_allocated(struct core *core, struct account *account, int64_t left) {
+static void count_accounts_over_limit(struct core *core, struct account *account, int64_t left) {
     if (!coordinator_knows_all_members(core)) {
         return;
     }
@@ -599,7 +601,7 @@ void divide_slots_among_members(struct core *core, uint64_t now, struct account 
     account_set_grant_limit(core, now, account,
                             account->grant_limit != 0 && account_free_slots(core, account) >= 0);
     int64_t left = account_free_slots(core, account), room = account_grantable_slots(core, account);
-    count_over_allocated(core, account, left);
+    count_accounts_over_limit(core, account, left);
     gather_member_demands(core, account, left, &table);
     account->recall = room < 0 || table.lowered < 0 ? account->recall : CORE_NEVER;
     apply_ceiling_to_limit(core, account, &table);
@@ -608,7 +610,8 @@ void divide_slots_among_members(struct core *core, uint64_t now, struct account 
         return;
     }
     bool all =
-        reclaim_for_priority(&table, table.lowered < room ? table.lowered : room) || table.recalls;
+        reclaim_slots_for_priority_callers(&table, table.lowered < room ? table.lowered : room) ||
+        table.recalls;
     int64_t needed = 0, coming = left, lowered = table.lowered; /* free, or draining */
     for (int i = 0; i < table.count; i++) {
         struct account_entry *entry = table.demand[i].entry;

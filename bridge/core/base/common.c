@@ -97,7 +97,7 @@ static bool action_queue_has_room(const struct core *core, uint32_t spare) {
     return core->out.action_tail + spare < core->out.action_room;
 }
 
-void core_store_if_dirty(struct core *core) {
+void core_persist_state_if_dirty(struct core *core) {
     if (core->persistent_dirty && action_queue_has_room(core, 0)) {
         core->out.action[core->out.action_tail++] =
             (struct core_action){.type = CORE_STORE_PERSISTENT, .persistent = core->persistent};
@@ -116,7 +116,7 @@ bool core_push_action(struct core *core, struct core_action action) {
         if (!action_queue_has_room(core, 2 * core->keys + ACTIONS_SPARE / 2)) {
             return false; /* the same as a lost message */
         }
-        core_store_if_dirty(core);
+        core_persist_state_if_dirty(core);
     }
     if (!action_queue_has_room(core, 0)) {
         return false;
@@ -147,7 +147,7 @@ const struct core_action *core_next_action(struct core *core) {
 
 /* ---- when to send ---- */
 
-uint64_t next_send_time(const struct core *core, uint64_t next, uint64_t now) {
+uint64_t next_rate_limited_send_time(const struct core *core, uint64_t next, uint64_t now) {
     uint64_t burst = (uint64_t)(BURST - 1) * core->timers.coalesce;
     uint64_t paid = core_later(next + burst, now) + core->timers.coalesce;
     return paid > burst ? paid - burst : 0;
@@ -162,7 +162,7 @@ void schedule_broadcast_at(struct core *core, uint64_t at) {
     core->lead.publish_due = core_earlier(core->lead.publish_due, at);
 }
 
-void repeat_leaving_join(struct core *core) {
+void reset_leave_acknowledgement(struct core *core) {
     core->member.leave_sequence = 0;
     core->member.left = false;
 }

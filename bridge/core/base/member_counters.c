@@ -174,7 +174,7 @@ int32_t local_usable_slots(const struct core *core, uint64_t now, const struct c
 }
 
 /* Rule 4. */
-int32_t local_held_slots(const struct core *core, uint64_t now, const struct counter *counter) {
+int32_t local_max_held_slots(const struct core *core, uint64_t now, const struct counter *counter) {
     int32_t held = local_slot_cap(core, now, counter);
 
     if (counter->applying) {
@@ -189,7 +189,7 @@ uint64_t local_last_grant(const struct core *core, const struct counter *counter
     return counter->record != RECORD_NONE ? counter->grant : core->persistent.grant_floor;
 }
 
-void local_update_watched(struct core *core, uint64_t now, struct counter *counter) {
+void local_update_polled_counter_set(struct core *core, uint64_t now, struct counter *counter) {
     bool need = counter->record != RECORD_NONE || counter->applying || counter->contended ||
                 counter->offline != 0 || counter->in_use > counter->base_share ||
                 counter->wants > local_usable_slots(core, now, counter) ||
@@ -247,7 +247,7 @@ void local_drop_record(struct core *core, struct counter *counter) {
     counter->share = counter->base_share;
 }
 
-void local_request_reading(struct core *core, const struct counter *counter) {
+void local_request_usage_reading(struct core *core, const struct counter *counter) {
     core_push_action(core, (struct core_action){.type = CORE_READ, .share = {counter->key}});
 }
 
@@ -271,7 +271,8 @@ void local_time_out_share_changes(struct core *core, uint64_t now) {
 }
 
 /* Above its share, another node may wait for each slot. So read the counter soon. */
-static void schedule_drain_reading(struct core *core, uint64_t now, const struct counter *counter) {
+static void schedule_poll_of_draining_counter(struct core *core, uint64_t now,
+                                              const struct counter *counter) {
     uint64_t pause = DRAIN_READ_MS + local_window_ms(counter) / DRAIN_READS;
 
     if (local_enforced_usage(core, now, counter) > local_slot_cap(core, now, counter) &&
@@ -289,7 +290,7 @@ void local_poll_draining_counters(struct core *core, uint64_t now) {
         const struct counter *counter = &core->counter[core->watched[i]];
         if (local_enforced_usage(core, now, counter) > local_slot_cap(core, now, counter) &&
             !counter->applying) {
-            local_request_reading(core, counter);
+            local_request_usage_reading(core, counter);
         }
     }
 }
@@ -343,7 +344,7 @@ void core_counter_restore(struct core *core, uint32_t key, int32_t share, uint64
     counter->grant = grant;
     set_in_use(counter, in_use);
     counter->wants = core_clamp(wants);
-    local_update_watched(core, 0, counter);
+    local_update_polled_counter_set(core, 0, counter);
 }
 
 void core_counter_set_priority_demand(struct core *core, uint32_t key, int32_t first) {
@@ -366,14 +367,14 @@ bool local_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t
     set_in_use(counter, in_use);
     counter->wants = core_clamp(wants);
     counter->scanned = core->member.scan == SCAN_RUNS;
-    local_update_watched(core, now, counter);
+    local_update_polled_counter_set(core, now, counter);
     int32_t cap = local_slot_cap(core, now, counter);
     bool hungry = counter->wants > local_usable_slots(core, now, counter) && !counter->sent_hungry;
     bool drained =
         counter->last.in_use > cap && counter->in_use < counter->last.in_use && counter->watch != 0;
     bool read = counter->unread && counter->contended;
     counter->unread = false;
-    schedule_drain_reading(core, now, counter);
+    schedule_poll_of_draining_counter(core, now, counter);
     if (!hungry && !drained && !read && !local_demand_has_fallen(core, now, counter)) {
         return false;
     }
@@ -394,8 +395,8 @@ bool local_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t
     counter->share = counter->next_share;
     counter->grant = grant;
     set_in_use(counter, in_use);
-    schedule_drain_reading(core, now, counter);
-    local_update_watched(core, now, counter);
+    schedule_poll_of_draining_counter(core, now, counter);
+    local_update_polled_counter_set(core, now, counter);
     schedule_heartbeat_soon(core, now);
     return true;
 }

@@ -53,8 +53,8 @@ static void fill_holders_of_both_configs(struct core *core, struct division *par
 }
 
 /* Count the members of both configurations. */
-static uint32_t count_members_of_both(const struct core_membership *a,
-                                      const struct core_membership *b) {
+static uint32_t count_members_of_both_configs(const struct core_membership *a,
+                                              const struct core_membership *b) {
     uint32_t count = a->members;
     for (uint32_t i = 0; i < b->members; i++) {
         count += core_has_member(a, b->member[i].hash) ? 0 : 1;
@@ -111,7 +111,7 @@ static void recompute_from_configs(struct core *core, uint64_t now) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
             local_compute_base_shares(core, counter);
-            local_update_watched(core, now, counter);
+            local_update_polled_counter_set(core, now, counter);
         }
     }
 }
@@ -141,7 +141,7 @@ bool config_options_are_valid(const struct core_options *options) {
         return !options->promised;
     }
     return membership_is_valid(pending) &&
-           count_members_of_both(committed, pending) <= CORE_MEMBERS_MAX &&
+           count_members_of_both_configs(committed, pending) <= CORE_MEMBERS_MAX &&
            (!options->promised || pending->epoch > committed->epoch);
 }
 
@@ -192,7 +192,7 @@ enum core_config_result core_config_check(const struct core *core,
     if (core->committed.epoch != 0 && core->committed.digest == config->digest) {
         return core->pending.members == 0 ? CORE_CONFIG_SAME : CORE_CONFIG_WITHDRAWN;
     }
-    uint32_t both = count_members_of_both(&core->committed, config);
+    uint32_t both = count_members_of_both_configs(&core->committed, config);
     /* Without a common member, new nodes would not learn that a cluster exists, and would found
      * another one. */
     bool apart = core->committed.epoch != 0 && both == core->committed.members + config->members;
@@ -223,7 +223,7 @@ static void reread_reported_counters(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->watch != 0) {
-            local_request_reading(core, counter);
+            local_request_usage_reading(core, counter);
         } else {
             counter->in_use = counter->last_read;
         }
@@ -310,7 +310,7 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
  * its proposal lowers no cap. But it must send nothing after the commit, of which it may learn
  * late.
  * @return true: it has no share left. Rule 44. */
-static bool give_up_rate_shares(struct core *core) {
+static bool give_up_rate_limit_shares(struct core *core) {
     bool done = true;
 
     for (uint32_t i = 0; i < core->watched_count; i++) {
@@ -327,7 +327,7 @@ static bool give_up_rate_shares(struct core *core) {
 void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
     if (core->change.promised || core->change.promising || core->pending.members == 0 ||
         core->pending.digest != digest || epoch <= core->committed.epoch ||
-        !give_up_rate_shares(core)) {
+        !give_up_rate_limit_shares(core)) {
         return;
     }
     if (core_push_action(
@@ -337,7 +337,7 @@ void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
     }
 }
 
-void config_record_early_raise(struct core *core, uint64_t now, uint64_t digest) {
+void config_note_raise_before_commit(struct core *core, uint64_t now, uint64_t digest) {
     core->change.raised_at = digest != 0 ? now : core->change.raised_at;
     core->persistent_dirty = core->persistent_dirty || core->persistent.raised != digest;
     core->persistent.raised = digest;
@@ -367,7 +367,7 @@ static bool request_commit_from_driver(struct core *core, uint64_t epoch,
 
 /* Follow the segment. At a commit, all counters that change start again from their base shares. So
  * do counters without a record in the segment if their limit rises. Rule 23. */
-static void drop_changed_records(struct core *core) {
+static void drop_records_of_changed_limits(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
         bool absent = counter->record != RECORD_STORED;
@@ -391,27 +391,27 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
         /* The next configuration may bring this node back, and then counts it without a session.
          * Store that first, because the bridge can be killed after any action. */
         end_session(core, now);
-        core_store_if_dirty(core);
+        core_persist_state_if_dirty(core);
     }
     if (!request_commit_from_driver(core, epoch, &core->pending)) {
         return false;
     }
-    drop_changed_records(core);
+    drop_records_of_changed_limits(core);
     quarantine_carry_over_ages(core, now, epoch);
-    notes_before_commit(core);
+    notes_forget_leaving_holders(core);
     notes_reset_for_new_epoch(core);
     core->committed = core->pending;
     core->committed.epoch = epoch;
     memset(&core->pending, 0, sizeof core->pending);
     core->change.fits = false;
-    config_record_early_raise(core, now, 0);
+    config_note_raise_before_commit(core, now, 0);
     core->member.gone = core->member.gone_before = 0;
     for (uint32_t key = 0; key < core->keys; key++) {
         core->counter[key].limit = core->counter[key].pending;
     }
     recompute_from_configs(core, now);
     core->member.scan = SCAN_NEEDED; /* the last one has omitted what is within the old reserves */
-    repeat_leaving_join(core);       /* the new epoch needs its report (55) */
+    reset_leave_acknowledgement(core); /* the new epoch needs its report (55) */
     schedule_heartbeat_soon(core, now);
     return true;
 }

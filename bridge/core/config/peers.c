@@ -12,7 +12,7 @@ static uint64_t digest_of_loaded_file(uint64_t committed, uint64_t proposed) {
     return proposed != 0 ? proposed : committed;
 }
 
-static void compare_files(struct core *core, uint64_t now, struct peer *peer) {
+static void warn_if_peer_config_differs(struct core *core, uint64_t now, struct peer *peer) {
     uint64_t theirs = digest_of_loaded_file(peer->last.epoch_digest, peer->last.proposed);
 
     if (theirs == digest_of_loaded_file(core->committed.digest, core->pending.digest)) {
@@ -30,8 +30,8 @@ static void compare_files(struct core *core, uint64_t now, struct peer *peer) {
     }
 }
 
-static void learn_declared_dead(struct core *core, uint64_t now,
-                                const struct core_heartbeat *heartbeat) {
+static void learn_members_declared_dead(struct core *core, uint64_t now,
+                                        const struct core_heartbeat *heartbeat) {
     for (uint32_t i = 0; i < heartbeat->vouched && heartbeat->epoch == core->committed.epoch; i++) {
         int at = core_find_peer(core, heartbeat->vouched_dead[i]);
         if (at >= 0 && core->peer[at].hash != core->self &&
@@ -52,8 +52,8 @@ void peers_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
     peer->vouch_until = 0;
     core->election.led = heartbeat->echo_time != peer->last.echo_time ? now : core->election.led;
     peer->last = *heartbeat;
-    learn_declared_dead(core, now, heartbeat);
-    compare_files(core, now, peer);
+    learn_members_declared_dead(core, now, heartbeat);
+    warn_if_peer_config_differs(core, now, peer);
 }
 
 bool core_member_state(const struct core *core, uint64_t member, struct core_member_state *out) {
@@ -155,7 +155,7 @@ static bool peer_has_same_proposal(const struct core *core, uint64_t now, const 
 }
 
 /* Rule 46. */
-bool peers_agree(const struct core *core, uint64_t now) {
+bool peers_all_propose_pending_config(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->change.partial &&
            is_true_for_all_other_members(core, now, peer_has_same_proposal);
 }
@@ -205,7 +205,7 @@ static bool may_raise_limits_before_commit(const struct core *core, int have, in
 
 /* A raise that has begun goes on while most members have the file. So a member that returns with an
  * old file does not end it, and neither does a new coordinator. Rule 45. */
-bool peers_allow_raise(const struct core *core, uint64_t now) {
+bool peers_allow_raise_before_commit(const struct core *core, uint64_t now) {
     int members = 0, have = 0, gone = 0;
 
     if (core->pending.members == 0 || core->committed.epoch == 0 || core->lead.minority) {
@@ -252,7 +252,7 @@ uint32_t peers_list_dead(struct core *core, uint64_t now) {
  * contact. Only one content can be promised, except by a new node, because the others can agree on
  * a file without it. So a new node counts only if no other member has promised. @return NULL: there
  * is none. Rule 22. */
-static const struct peer *find_promising_peer(const struct core *core, uint64_t now) {
+static const struct peer *find_peer_with_open_promise(const struct core *core, uint64_t now) {
     const struct peer *found = NULL;
 
     for (int i = 0; i < core->peers; i++) {
@@ -267,7 +267,7 @@ static const struct peer *find_promising_peer(const struct core *core, uint64_t 
 
 uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
     bool open = core->pending.members != 0 && !core->change.promised;
-    const struct peer *other = open ? find_promising_peer(core, now) : NULL;
+    const struct peer *other = open ? find_peer_with_open_promise(core, now) : NULL;
 
     return other != NULL && other->last.ready_digest == core->pending.digest ? core->pending.digest
                                                                              : 0;
@@ -276,7 +276,7 @@ uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
 /* Return the digest that another member has promised. Members that this node does not know are
  * reported by others. @return 0: there is none. */
 static uint64_t digest_promised_by_peer(const struct core *core, uint64_t now) {
-    const struct peer *other = find_promising_peer(core, now);
+    const struct peer *other = find_peer_with_open_promise(core, now);
 
     for (int i = 0; other == NULL && i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
@@ -306,7 +306,8 @@ static bool peer_has_not_committed(const struct core *core, uint64_t now, const 
     return core_in_contact(core, now, peer) && peer->last.epoch_digest != core->pending.digest;
 }
 
-static bool peer_proposes_pending(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool peer_proposes_pending_config(const struct core *core, uint64_t now,
+                                         const struct peer *peer) {
     (void)now;
     return peer->last.proposed == core->pending.digest;
 }
@@ -318,5 +319,5 @@ bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->change.promised && !core->change.overtaken &&
            digest_promised_by_peer(core, now) == 0 &&
            is_true_for_all_other_members(core, now, peer_has_not_committed) &&
-           !is_true_for_all_other_members(core, now, peer_proposes_pending);
+           !is_true_for_all_other_members(core, now, peer_proposes_pending_config);
 }

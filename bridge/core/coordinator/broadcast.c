@@ -63,7 +63,7 @@ static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *p
     if (peer->lead.held_back && !peer->lead.admit) {
         peer->lead.ack = 0;
     }
-    peer->lead.held_back = false; /* until check_unconfirmed_grants() finds that again */
+    peer->lead.held_back = false; /* until schedule_resend_of_grants() finds that again */
     *part = (struct core_part){.to = peer->hash,
                                .boot = peer->lead.boot,
                                .ack = peer->lead.ack,
@@ -126,7 +126,8 @@ static bool some_member_has_not_reported(const struct core *core, const struct a
 
 /* Return true if the message must name this new account, because some members have not reported it.
  * Rule 33. */
-static bool ask_for_records(struct core *core, uint64_t now, struct account *account) {
+static bool poll_for_usage_reports_if_due(struct core *core, uint64_t now,
+                                          struct account *account) {
     bool due = account->ask_due <= now;
     bool ask = due && account->asks < ASKS_MAX && some_member_has_not_reported(core, account);
 
@@ -139,7 +140,7 @@ static bool ask_for_records(struct core *core, uint64_t now, struct account *acc
 }
 
 /* Note whether members have to confirm grants of this account, and when to send these again. */
-static void check_unconfirmed_grants(struct core *core, uint64_t now, struct account *account) {
+static void schedule_resend_of_grants(struct core *core, uint64_t now, struct account *account) {
     bool waiting = false;
 
     for (int i = 0; account->granting && i < core->peers; i++) {
@@ -154,19 +155,20 @@ static void check_unconfirmed_grants(struct core *core, uint64_t now, struct acc
     account->granting = waiting;
 }
 
-static void prepare_counter_lists(struct core *core, uint64_t now) {
+static void list_contended_counters(struct core *core, uint64_t now) {
     core->out.allocation.whole = now >= core->lead.whole_due;
     core->out.allocation.contended_key = core->out.contended_key;
     bool notes = core->out.allocation.whole && core->out.allocation.offline.id != 0;
     core->out.allocation.offline_held = notes ? core->out.offline_held : NULL;
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
-        if (ask_for_records(core, now, &core->lead.account[i]) || core->out.allocation.whole) {
+        if (poll_for_usage_reports_if_due(core, now, &core->lead.account[i]) ||
+            core->out.allocation.whole) {
             core->out.offline_held[core->out.allocation.contended] =
                 notes ? offline_published_usage_bound(core, now, &core->lead.account[i]) : 0;
             core->out.contended_key[core->out.allocation.contended++] =
                 core->lead.account[i].counter->key;
         }
-        check_unconfirmed_grants(core, now, &core->lead.account[i]);
+        schedule_resend_of_grants(core, now, &core->lead.account[i]);
     }
     if (core->out.allocation.whole) {
         core->lead.whole_due = now + WHOLE_MS;
@@ -245,14 +247,14 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         .starts_known = !core->lead.minority && knows_all_quota_usage(core, now),
         .part = core->out.part};
     core->out.allocation.agreed_digest = core->persistent.raised;
-    if (!core->lead.minority && peers_agree(core, now)) {
+    if (!core->lead.minority && peers_all_propose_pending_config(core, now)) {
         core->out.allocation.agreed = core->pending.epoch;
         core->out.allocation.agreed_digest = core->pending.digest;
     }
     offline_publish_note(core, now);
-    prepare_counter_lists(core, now);
+    list_contended_counters(core, now);
     fill_replies_to_members(core, now);
-    core->lead.publish_next = next_send_time(core, core->lead.publish_next, now);
+    core->lead.publish_next = next_rate_limited_send_time(core, core->lead.publish_next, now);
     if (!core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
                                                      .allocation = &core->out.allocation})) {
         return false;

@@ -125,9 +125,9 @@ static bool may_have_lent_unlisted_quota(const struct core_heartbeat *heartbeat,
 
 /* Return the slots that are no longer part of `unaccounted` because this member is known. Rules 13,
  * 17. */
-static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
-                                   const struct account *account,
-                                   const struct account_entry *entry) {
+static int32_t slots_accounted_for_by_join(const struct core_heartbeat *heartbeat,
+                                           const struct account *account,
+                                           const struct account_entry *entry) {
     int32_t held = entry->outstanding;
     int32_t reported = account->joins != NULL ? slots_reported_by_member(account) : 0;
     bool rate = local_window_ms(account->counter) != 0;
@@ -148,9 +148,9 @@ static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
 static void subtract_from_unaccounted(struct core *core, const struct core_heartbeat *heartbeat,
                                       struct account *account, const struct account_entry *entry) {
     /* The other unknown members have at least their reserves. */
-    int64_t least_unaccounted = sum_reserves_of_unknown(core, account->counter, false) -
-                                (coordinator_is_unknown(entry->peer) ? entry->reserve : 0);
-    int32_t held = slots_now_accounted(heartbeat, account, entry);
+    int64_t least_unaccounted = sum_reserves_of_unknown_members(core, account->counter, false) -
+                                (peer_is_unknown_to_coordinator(entry->peer) ? entry->reserve : 0);
+    int32_t held = slots_accounted_for_by_join(heartbeat, account, entry);
 
     account->unaccounted -= account->unaccounted_raised;
     account->unaccounted_raised = 0;
@@ -206,7 +206,7 @@ static void account_for_joining_member(struct core *core, uint64_t now,
         subtract_from_unaccounted(core, heartbeat, account, entry);
     } else {
         if (!valid) {
-            account_recall_reserve(core, account, peer);
+            account_reclaim_lent_reserve(core, account, peer);
         }
         /* Its session has certainly ended, so this is all that it holds. */
         bool over = new_boot || peer->lead.state == PEER_LOST || peer->lead.state == PEER_GONE ||
@@ -227,7 +227,7 @@ static void account_for_joining_member(struct core *core, uint64_t now,
 }
 
 /* Count what a member holds of all contended counters, and of those that it reports. */
-static void count_held_in_all_accounts(struct core *core, uint64_t now,
+static void count_slots_held_by_member(struct core *core, uint64_t now,
                                        const struct core_heartbeat *heartbeat,
                                        const struct peer *peer, bool new_boot) {
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
@@ -309,7 +309,7 @@ static void start_member_session(struct core *core, uint64_t now,
                 core_min(entry->share,
                          admission_share_under_lower_limit(core, &core->lead.account[i], peer));
         }
-        if (account_ceiling(core, &core->lead.account[i]) != INT32_MAX) {
+        if (account_max_for_live_members(core, &core->lead.account[i]) != INT32_MAX) {
             /* Its base share is a part of the whole limit, and others may have all that is left.
              * Rule 20.
              */
@@ -383,7 +383,7 @@ static void process_join_request(struct core *core, uint64_t now,
     if (heartbeat->omits != CORE_OMITS_NOTHING && peer->lead.ended == 0) {
         peer->lead.ended = now; /* what it omits can count for a window from now */
     }
-    count_held_in_all_accounts(core, now, heartbeat, peer, new_boot);
+    count_slots_held_by_member(core, now, heartbeat, peer, new_boot);
     note_quota_report(core, heartbeat, peer);
     offline_on_join(core, now, heartbeat);
     if (heartbeat->lost_state) {
@@ -393,7 +393,7 @@ static void process_join_request(struct core *core, uint64_t now,
         peer->lead.joined = heartbeat->join;
         peer->lead.grants_only = heartbeat->grants_only;
     }
-    if (coordinator_is_unknown(peer)) {
+    if (peer_is_unknown_to_coordinator(peer)) {
         peer->lead.state = valid ? PEER_LIVE : PEER_GONE;
         peer->lead.last_ack = now;
         accounts_shrink_unaccounted(core, now);
@@ -437,7 +437,7 @@ static void process_join_request(struct core *core, uint64_t now,
 /* Return true if a new node could take the committed configuration for the newest one. What this
  * node has promised may be committed elsewhere, after an operator declared that new node's name
  * dead. So it gets no answer. Rule 25. */
-static bool committed_may_be_outdated(const struct core *core, const struct peer *peer) {
+static bool committed_config_may_be_stale(const struct core *core, const struct peer *peer) {
     bool bound = core->change.promised || core->change.promising;
     return peer->lead.is_new && bound && core->committed.epoch != 0 &&
            peer->lead.proposed != core->pending.digest;
@@ -480,7 +480,7 @@ static void store_reported_configs(struct core *core, uint64_t now,
                                               heartbeat->from, 22};
     }
     const bool asks = differs || needs_answer_to_confirm_note(core, heartbeat, peer);
-    if (asks && !committed_may_be_outdated(core, peer)) {
+    if (asks && !committed_config_may_be_stale(core, peer)) {
         peer->lead.hello = heartbeat->sequence;
     }
 }
@@ -503,7 +503,7 @@ static void note_config_mismatch(struct core *core, uint64_t now,
 
     if (peer->lead.state == PEER_UNKNOWN_GONE ||
         (peer->lead.state == PEER_UNKNOWN && heartbeat->epoch == 0)) {
-        count_held_in_all_accounts(core, now, &nothing, peer, false);
+        count_slots_held_by_member(core, now, &nothing, peer, false);
         peer->lead.state = PEER_GONE;
         accounts_shrink_unaccounted(core, now);
     }

@@ -8,7 +8,7 @@
 /* ---- leadership ---- */
 
 /* Rule 45. */
-void coordinator_take_over(struct core *core, uint64_t now) {
+void coordinator_assume_leadership(struct core *core, uint64_t now) {
     core->lead.leading = true;
     core->lead.since = core->election.reached_most = now;
     core->quota.starts_known = false;
@@ -66,7 +66,7 @@ static void mark_member_lost(struct core *core, struct peer *peer) {
     peer->lead.state = PEER_LOST;
     peer->lead.ended = peer->lead.last_ack;
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
-        account_recall_reserve(core, &core->lead.account[i], peer);
+        account_reclaim_lent_reserve(core, &core->lead.account[i], peer);
     }
 }
 
@@ -81,7 +81,7 @@ static void mark_member_gone(struct core *core, uint64_t now, struct peer *peer)
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         struct account *account = &core->lead.account[i];
         struct account_entry *entry = account_entry(core, account, peer);
-        account_recall_reserve(core, account, peer);
+        account_reclaim_lent_reserve(core, account, peer);
         account_reduce_to_reserve(core, now, account, peer);
         entry->confirmed = true;
         entry->wants = entry->first = 0;
@@ -201,7 +201,8 @@ static bool may_commit_pending_config(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         bool asked = peer->hash != 0 && !peer->vouched_dead;
-        if (asked && (!member_is_ready_to_commit(core, peer) || coordinator_is_unknown(peer))) {
+        if (asked &&
+            (!member_is_ready_to_commit(core, peer) || peer_is_unknown_to_coordinator(peer))) {
             return false;
         }
     }
@@ -385,10 +386,10 @@ void coordinator_run(struct core *core, uint64_t now) {
         if (!core->lead.leading) {
             return;
         }
-        config_record_early_raise(core, now,
-                                  peers_allow_raise(core, now) ? core->pending.digest : 0);
+        config_note_raise_before_commit(
+            core, now, peers_allow_raise_before_commit(core, now) ? core->pending.digest : 0);
         if (may_commit_pending_config(core) && core->member.applying == 0 &&
-            !commit_awaits_inheritance(core, now)) {
+            !commit_awaits_dead_members_usage(core, now)) {
             commit_pending_config(core, now);
         }
         check_next_batch_of_accounts(core, now);

@@ -19,7 +19,8 @@ uint64_t members_that_held_shares(const struct core *core) {
 }
 
 /* Rule 57. */
-void notes_learn_past_holders(struct core *core, uint64_t epoch, uint64_t digest, uint64_t served) {
+void notes_learn_past_share_holders(struct core *core, uint64_t epoch, uint64_t digest,
+                                    uint64_t served) {
     if (core->committed.epoch == 0 && epoch != 0 && digest == core->pending.digest) {
         const struct core_member *self = core_find_member(&core->pending, core->self);
         const ptrdiff_t at = self != NULL ? self - core->pending.member : 64;
@@ -35,8 +36,8 @@ void notes_learn_past_holders(struct core *core, uint64_t epoch, uint64_t digest
 
 void notes_on_heartbeat(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                         struct peer *peer) {
-    notes_learn_past_holders(core, heartbeat->epoch, heartbeat->epoch_digest,
-                             heartbeat->served | peer->bit);
+    notes_learn_past_share_holders(core, heartbeat->epoch, heartbeat->epoch_digest,
+                                   heartbeat->served | peer->bit);
     if (heartbeat->epoch == core->committed.epoch &&
         heartbeat->quarantined == core->committed.quarantined) {
         quarantine_merge_ages(core, now, heartbeat->quarantine_age);
@@ -45,7 +46,7 @@ void notes_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
     peer->inherited = peer->inherited && heartbeat->epoch != 0;
 }
 
-void notes_before_commit(struct core *core) {
+void notes_forget_leaving_holders(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].served = core->peer[i].served && core->peer[i].pending_holds;
     }
@@ -78,7 +79,7 @@ void notes_restore(struct core *core, uint64_t now, const struct core_notes *not
     if (notes == NULL || notes->epoch == 0 || notes->epoch != core->committed.epoch) {
         return;
     }
-    notes_learn_past_holders(core, notes->epoch, core->committed.digest, notes->served);
+    notes_learn_past_share_holders(core, notes->epoch, core->committed.digest, notes->served);
     if (notes->quarantined == core->committed.quarantined) {
         quarantine_merge_ages(core, now, notes->quarantine_age);
     }

@@ -101,7 +101,7 @@ void offline_set_usage_bounds(struct core *core, uint64_t now, const struct core
     for (uint32_t i = 0; i < count; i++) {
         struct counter *counter = &core->counter[key[i]];
         counter->offline = (int32_t)core_earlier(bound[i], CONF_LIMIT_MAX + 1);
-        local_update_watched(core, now, counter);
+        local_update_polled_counter_set(core, now, counter);
     }
     core->quota.offline.complete = true;
     core->quota.offline.at_base_share = note->at_base_share;
@@ -214,7 +214,7 @@ void offline_note_ends_for_member(struct core *core, const struct peer *peer) {
     }
 }
 
-int64_t offline_member_since(const struct core *core, const struct peer *peer) {
+int64_t offline_latest_session_end(const struct core *core, const struct peer *peer) {
     return offline_note_covers_member(core, peer)
                ? core->quota.inherited.since
                : (int64_t)core_later(peer->lead.ended, core->lead.since);
@@ -252,11 +252,11 @@ int32_t offline_usage_bound(const struct core *core, uint64_t now, const struct 
 /* Return true if members that have not joined hold at most their base shares of counters without an
  * account. That is so if all others have joined in a session, and thus have kept their own base
  * shares. */
-static bool unknown_are_at_base_share(const struct core *core, uint64_t now) {
+static bool unjoined_are_at_base_share(const struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->holds && (peer->lead.joined != CORE_JOIN_VALID || peer->lead.grants_only) &&
-            (!coordinator_is_unknown(peer) || core_in_contact(core, now, peer))) {
+            (!peer_is_unknown_to_coordinator(peer) || core_in_contact(core, now, peer))) {
             return false;
         }
     }
@@ -274,7 +274,8 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
     /* An inherited note is more exact, so leave time to confirm one. */
     const bool waited = now > core->lead.since + core->timers.session;
     return offline_note_covers_member(core, peer) ||
-           (coordinator_is_unknown(peer) && waited && unknown_are_at_base_share(core, now)) ||
+           (peer_is_unknown_to_coordinator(peer) && waited &&
+            unjoined_are_at_base_share(core, now)) ||
            ((lead->state == PEER_LOST || lead->state == PEER_GONE) &&
             lead->joined != CORE_JOIN_NO && !lead->lost_state &&
             !member_has_unlisted_quotas(core, peer) &&
@@ -292,7 +293,7 @@ static uint64_t offline_members(const struct core *core, uint64_t now) {
         if (member_counts_as_offline(core, now, &core->peer[i])) {
             members |= core->peer[i].bit;
             named++;
-        } else if (coordinator_is_unknown(&core->peer[i])) {
+        } else if (peer_is_unknown_to_coordinator(&core->peer[i])) {
             return 0; /* it could not confirm this note, and the last one may be about it */
         }
     }
@@ -300,14 +301,14 @@ static uint64_t offline_members(const struct core *core, uint64_t now) {
 }
 
 /* Remember which members that have not joined hold at most their base shares. The commit that
- * removes one needs that fact, but unknown_are_at_base_share() is false once the removal is
+ * removes one needs that fact, but unjoined_are_at_base_share() is false once the removal is
  * proposed. Rule 59. */
 static void remember_unknown_at_base_share(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers && core->stores && !core->lead.minority; i++) {
         struct peer *peer = &core->peer[i];
-        if (coordinator_is_unknown(peer) && !peer->lead.at_base_share) {
+        if (peer_is_unknown_to_coordinator(peer) && !peer->lead.at_base_share) {
             peer->lead.at_base_share =
-                offline_note_covers_member(core, peer) || unknown_are_at_base_share(core, now);
+                offline_note_covers_member(core, peer) || unjoined_are_at_base_share(core, now);
         }
     }
 }
@@ -334,8 +335,8 @@ void offline_publish_note(struct core *core, uint64_t now) {
             const bool at_reserve = lead->left && lead->omits == CORE_OMITS_NOTHING;
             const bool base_share =
                 covered ? is_in_member_set(core->quota.inherited.at_base_share, peer)
-                        : coordinator_is_unknown(peer) || (!at_reserve && lead->ended != 0);
-            const int64_t since = offline_member_since(core, peer);
+                        : peer_is_unknown_to_coordinator(peer) || (!at_reserve && lead->ended != 0);
+            const int64_t since = offline_latest_session_end(core, peer);
             note.at_base_share |= base_share ? peer->bit : 0;
             note.age = core_earlier(note.age, (uint64_t)((int64_t)now - since));
             note.reported = note.reported && (covered ? core->quota.inherited.reported

@@ -111,8 +111,8 @@ static bool accounts_cover_usage_of_member(const struct core *core, const struct
 }
 
 /* Return the most that the member can have used of a quota; 0: the counter is no quota. */
-static int64_t usage_in_account(const struct core *core, const struct account *account,
-                                const struct peer *peer) {
+static int64_t max_quota_usage_of_member(const struct core *core, const struct account *account,
+                                         const struct peer *peer) {
     const struct account_entry *entry = account_entry(core, account, peer);
     const bool unknown = entry->peer == NULL || peer->lead.joined == CORE_JOIN_NO;
 
@@ -137,8 +137,9 @@ static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) 
         const struct account *account = &core->lead.account[i];
         const struct counter *counter = account->counter;
         const int32_t limit = core_min(counter->limit.slots, counter->pending.slots);
-        const int64_t excess =
-            inherits ? usage_in_account(core, account, peer) - equal_part_of_limit(core, limit) : 0;
+        const int64_t excess = inherits ? max_quota_usage_of_member(core, account, peer) -
+                                              equal_part_of_limit(core, limit)
+                                        : 0;
         account_entry(core, account, peer)->inherited =
             excess > 0 ? (int32_t)core_earlier((uint64_t)excess, CONF_LIMIT_MAX) : 0;
         some = some || excess > 0;
@@ -149,14 +150,14 @@ static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) 
 /* Return how long ago the member can last have used more than its reserve, or less. */
 static uint64_t age_of_borrowed_usage(const struct core *core, uint64_t now,
                                       const struct peer *peer) {
-    const int64_t ended = offline_member_since(core, peer);
+    const int64_t ended = offline_latest_session_end(core, peer);
     const int64_t age = (int64_t)now - ended - (int64_t)core_drain_timeout_ms(core);
 
     return age > 0 ? (uint64_t)(age - age / 25) : 0; /* for clock drift, twice over */
 }
 
 /* If the driver cannot store the usage, the commit goes on with a larger bound. Rule 62. */
-bool commit_awaits_inheritance(struct core *core, uint64_t now) {
+bool commit_awaits_dead_members_usage(struct core *core, uint64_t now) {
     struct inheritance_from_dead *from_dead = &core->quota.from_dead;
 
     if (from_dead->began == 0 && core->holds && core->pending_holds) {
@@ -185,7 +186,7 @@ uint32_t core_usage_to_inherit(const struct core *core, uint32_t key) {
     return (uint32_t)core_earlier(sum, CONF_LIMIT_MAX);
 }
 
-void core_report_inherited_from_dead(struct core *core) {
+void core_on_dead_members_usage_stored(struct core *core) {
     core->quota.from_dead.stored = core->quota.from_dead.began != 0;
 }
 
@@ -200,7 +201,7 @@ uint32_t quarantine_bound_for_leaving_member(const struct core *core, const stru
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const struct account *account = &core->lead.account[i];
         const int32_t limit = account->counter->limit.slots;
-        const int64_t held = usage_in_account(core, account, peer) -
+        const int64_t held = max_quota_usage_of_member(core, account, peer) -
                              (inherited ? account_entry(core, account, peer)->inherited : 0);
         if (held > equal_part_of_limit(core, limit)) {
             bound = (uint32_t)core_later(bound, fraction_of_limit(held, limit));
@@ -247,7 +248,7 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
 }
 
 /* Rule 55. */
-static bool all_holders_have_reported(const struct core *core) {
+static bool all_holders_reported_quotas(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         if (core->peer[i].holds &&
             !member_has_reported_quotas(core, &core->peer[i], CORE_OMITS_WITHIN_BASE_SHARE)) {
@@ -325,7 +326,7 @@ bool quarantined_usage_is_accounted(const struct core *core, uint64_t now) {
 
 /* ---- the hand-over ---- */
 
-uint64_t core_usage_heir(const struct core *core) {
+uint64_t core_member_inheriting_usage(const struct core *core) {
     for (uint32_t i = 0; i < core->committed.members; i++) {
         const struct peer *peer = &core->peer[core_find_peer(core, core->committed.member[i].hash)];
         if (peer->holds && peer->pending_holds) {
@@ -363,7 +364,7 @@ void core_report_quotas_read(struct core *core, const struct share_holders *lost
     core->quota.rates_read = true;
     core->quota.rates_assumed = lost_among != NULL;
     core->quota.rates_omits = omits;
-    repeat_leaving_join(core);
+    reset_leave_acknowledgement(core);
     local_resend_records(core);
 }
 
@@ -393,12 +394,12 @@ static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64
 }
 
 /* Rules 44, 55, 60. */
-uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t longest,
-                                uint64_t unstored) {
+uint64_t core_quarantines_ready_to_end(const struct core *core, uint64_t now, uint64_t longest,
+                                       uint64_t unstored) {
     const bool decides =
         core_is_coordinator(core, now) && !core->lead.minority && all_support_quarantine_ages(core);
     const bool counted =
-        decides && all_holders_have_reported(core) && !any_usage_is_uncounted(core, now, longest);
+        decides && all_holders_reported_quotas(core) && !any_usage_is_uncounted(core, now, longest);
     uint64_t parts = 0;
     bool all = true;
 

@@ -46,10 +46,10 @@ static struct change_status status_of_uncommitted_change(const struct listing *l
 
 /* ---- what has not ended ---- */
 
-static void add_change_in_force(struct listing *listing, json_t *entry,
-                                struct change_status change_status) {
+static void add_active_change_to_listing(struct listing *listing, json_t *entry,
+                                         struct change_status change_status) {
     (void)json_object_set_new(entry, "state", json_string(change_status.state));
-    (void)json_object_set_new(entry, "note", text_json(change_status.note));
+    (void)json_object_set_new(entry, "note", text_to_json_string(change_status.note));
     if (field_equals(entry, "state", CHANGE_IN_FORCE)) {
         (void)json_object_set(listing->covered, field_text(entry, "of"), entry);
     }
@@ -70,13 +70,14 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
         if (one->over) {
             continue;
         }
-        const char *problem = conf_check_override(committed, one);
-        add_change_in_force(listing, audit_override_entry(daemon, one),
-                            problem != NULL ? make_change_status("without effect", problem, "")
-                            : changes_contain_override(&committed->changes, one)
-                                ? make_change_status(CHANGE_IN_FORCE, "", "")
-                                : status_of_uncommitted_change(
-                                      listing, daemon_committed_limit(daemon, one) == one->limit));
+        const char *problem = conf_why_override_is_ineffective(committed, one);
+        add_active_change_to_listing(
+            listing, audit_override_entry(daemon, one),
+            problem != NULL ? make_change_status("without effect", problem, "")
+            : changes_contain_override(&committed->changes, one)
+                ? make_change_status(CHANGE_IN_FORCE, "", "")
+                : status_of_uncommitted_change(listing,
+                                               daemon_committed_limit(daemon, one) == one->limit));
     }
     /* The end of a lower limit is a raise, which can wait for long. */
     for (uint32_t i = 0; i < committed->changes.overrides; i++) {
@@ -85,7 +86,7 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
         if (!one->over && !changes_contain_override(now, one) &&
             daemon_committed_limit(daemon, one) == one->limit &&
             (next == NULL || next->over || next->limit != one->limit) && *listing->waits != '\0') {
-            add_change_in_force(
+            add_active_change_to_listing(
                 listing, audit_override_entry(daemon, one),
                 make_change_status(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
         }
@@ -93,10 +94,10 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_member *member = conf_member_find(committed, now->node[i].name);
         if (now->node[i].drained) {
-            add_change_in_force(listing, audit_node_entry(daemon, &now->node[i], "drain"),
-                                member != NULL && member->drained
-                                    ? make_change_status(CHANGE_IN_FORCE, "", "")
-                                    : status_of_uncommitted_change(listing, true));
+            add_active_change_to_listing(listing, audit_node_entry(daemon, &now->node[i], "drain"),
+                                         member != NULL && member->drained
+                                             ? make_change_status(CHANGE_IN_FORCE, "", "")
+                                             : status_of_uncommitted_change(listing, true));
         }
     }
 }
@@ -106,15 +107,16 @@ static void add_live_throttles(struct listing *listing) {
     struct throttle_entry found;
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
         const struct conf_override *one = &found.override;
-        const bool climbs = conf_is_back_off(one) && one->lowered.times == 0;
+        const bool climbs = conf_override_is_back_off(one) && one->lowered.times == 0;
         if (throttle_is_effective(one, control_counter_limit(daemon->control, one->counter))) {
             json_t *entry = audit_override_entry(daemon, one);
             if (back_off_is_provisional(one)) { /* the audit log has no entry for it */
                 (void)json_object_set_new(entry, "from", json_integer(one->lowered.goal));
             }
-            add_change_in_force(listing, entry,
-                                make_change_status(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
-                                                   climbs ? log_int(one->limit).text : ""));
+            add_active_change_to_listing(
+                listing, entry,
+                make_change_status(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
+                                   climbs ? log_format_int(one->limit).text : ""));
         }
     }
 }
@@ -124,8 +126,8 @@ static void find_live_changes(struct listing *listing) {
     const struct conf_changes *seen = &daemon->auditor->seen;
     for (uint32_t i = 0; i < seen->overrides; i++) {
         if (seen->override[i].ms > daemon->now) {
-            add_change_in_force(listing, audit_override_entry(daemon, &seen->override[i]),
-                                make_change_status(CHANGE_IN_FORCE, "", ""));
+            add_active_change_to_listing(listing, audit_override_entry(daemon, &seen->override[i]),
+                                         make_change_status(CHANGE_IN_FORCE, "", ""));
         }
     }
     add_live_throttles(listing);
@@ -137,7 +139,7 @@ static void find_live_changes(struct listing *listing) {
     listing->agreed = true;
     daemon_each_member(daemon, member) {
         uint64_t digest = 0;
-        if (daemon_member_digest(daemon, member, &digest)) {
+        if (daemon_member_config_digest(daemon, member, &digest)) {
             listing->agreed = listing->agreed && digest == daemon_latest_config(daemon)->digest;
         }
     }
@@ -146,8 +148,8 @@ static void find_live_changes(struct listing *listing) {
 /* ---- one entry ---- */
 
 /* Return the entry that came after this one about the same subject, and take its place. */
-static const json_t *swap_with_next_audit_entry_of_subject(struct listing *listing, json_t *entry,
-                                                           const char *subject, const char *node) {
+static const json_t *exchange_later_entry_of_subject(struct listing *listing, json_t *entry,
+                                                     const char *subject, const char *node) {
     char key[KEY_MAX];
     (void)snprintf(key, sizeof key, "%s %s %s", subject, node, field_text(entry, "of"));
     const json_t *later = json_object_get(listing->later, key); /* others have references, too */
@@ -167,12 +169,11 @@ static struct change_status file_change_status(struct listing *listing, json_t *
     const bool shared = json_object_get(entry, "epoch") != NULL;
     const struct member *member = daemon_member(daemon, name_hash_text(node));
     uint64_t digest = 0;
-    const bool contact = daemon_member_digest(daemon, member, &digest);
+    const bool contact = daemon_member_config_digest(daemon, member, &digest);
     const bool committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
-    const json_t *here = swap_with_next_audit_entry_of_subject(listing, entry, "file", node);
+    const json_t *here = exchange_later_entry_of_subject(listing, entry, "file", node);
     const json_t *anywhere =
-        shared && committed ? swap_with_next_audit_entry_of_subject(listing, entry, "commit", "")
-                            : NULL;
+        shared && committed ? exchange_later_entry_of_subject(listing, entry, "commit", "") : NULL;
     if (here != NULL || (anywhere != NULL && audit_limit_as_ordered_number(anywhere, "to") !=
                                                  audit_limit_as_ordered_number(entry, "to"))) {
         return make_change_status("replaced",
@@ -195,13 +196,13 @@ static struct change_status file_change_status(struct listing *listing, json_t *
                                                     audit_limit_as_ordered_number(entry, "from"));
     }
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
-    return make_change_status(CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
-                              cover != NULL && limit ? log_int(field_number(cover, "to")).text
-                                                     : "");
+    return make_change_status(
+        CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
+        cover != NULL && limit ? log_format_int(field_number(cover, "to")).text : "");
 }
 
 static struct change_status status_of_override_entry(struct listing *listing, json_t *entry) {
-    const json_t *later = swap_with_next_audit_entry_of_subject(listing, entry, "override", "");
+    const json_t *later = exchange_later_entry_of_subject(listing, entry, "override", "");
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
     if (field_equals(entry, "kind", "clear")) {
@@ -220,8 +221,7 @@ static struct change_status node_change_status(struct listing *listing, json_t *
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
     const bool lists = field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
-    if (swap_with_next_audit_entry_of_subject(listing, entry, lists ? "member" : "drain", "") !=
-        NULL) {
+    if (exchange_later_entry_of_subject(listing, entry, lists ? "member" : "drain", "") != NULL) {
         return make_change_status("replaced", "", "");
     }
     if (committed != NULL && field_equals(entry, "kind", "drain")) {
@@ -236,7 +236,7 @@ static struct change_status node_change_status(struct listing *listing, json_t *
 }
 
 static struct change_status stated_usage_status(struct listing *listing, json_t *entry) {
-    if (swap_with_next_audit_entry_of_subject(listing, entry, "quota", "") != NULL) {
+    if (exchange_later_entry_of_subject(listing, entry, "quota", "") != NULL) {
         return make_change_status("replaced", "", "");
     }
     return make_change_status(field_number(entry, "until") > time(NULL) ? CHANGE_IN_FORCE : "ended",
@@ -276,12 +276,13 @@ static json_t *describe_audit_entry(const json_t *entry) {
             return json_sprintf("%s %s", of, deeds[i][1]);
         }
     }
-    return from && to
-               ? json_sprintf("%s %s -> %s", of, text_limit(field_number(entry, "from")).text,
-                              text_limit(field_number(entry, "to")).text)
-           : to   ? json_sprintf("%s set to %s", of, text_limit(field_number(entry, "to")).text)
+    return from && to ? json_sprintf("%s %s -> %s", of,
+                                     text_format_limit(field_number(entry, "from")).text,
+                                     text_format_limit(field_number(entry, "to")).text)
+           : to
+               ? json_sprintf("%s set to %s", of, text_format_limit(field_number(entry, "to")).text)
            : from ? json_sprintf("%s removed, was %s", of,
-                                 text_limit(field_number(entry, "from")).text)
+                                 text_format_limit(field_number(entry, "from")).text)
                   : json_string(field_text(entry, "what"));
 }
 

@@ -23,8 +23,9 @@
 /* Add the absolute path of the configuration, and of the file of a member that replaces it. */
 static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *reply) {
     char *path = realpath(daemon->config_path, NULL);
-    set_field(reply, "file", text_json(path != NULL ? path : daemon->config_path));
-    set_field(reply, "adopted", pushed ? text_json(state_path(daemon->state, STATE_PUSHED)) : NULL);
+    set_field(reply, "file", text_to_json_string(path != NULL ? path : daemon->config_path));
+    set_field(reply, "adopted",
+              pushed ? text_to_json_string(state_path(daemon->state, STATE_PUSHED)) : NULL);
     free(path);
 }
 
@@ -32,16 +33,18 @@ static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *r
 static bool check_pushed_file_undoes_no_change(struct daemon *daemon, const json_t *request,
                                                json_t *reply) {
     char reverts[1000];
-    if (!daemon_describe_changes_file_would_undo(daemon, reverts, sizeof reverts)) {
+    if (!daemon_describe_reverted_changes(daemon, reverts, sizeof reverts)) {
         return true;
     }
-    set_field(reply, "reverts", text_json(reverts));
+    set_field(reply, "reverts", text_to_json_string(reverts));
     if (!field_is_true(request, "all") || field_is_true(request, "force")) {
         return true;
     }
-    admin_refuse(reply, "%s: is outdated, and would undo what another member has sent: %s",
-                 daemon->config_path, reverts);
-    admin_refuse(reply, "Make these changes in the file, too. To send it as it is, add --force.");
+    admin_add_error_to_reply(reply,
+                             "%s: is outdated, and would undo what another member has sent: %s",
+                             daemon->config_path, reverts);
+    admin_add_error_to_reply(
+        reply, "Make these changes in the file, too. To send it as it is, add --force.");
     return false;
 }
 
@@ -65,13 +68,13 @@ static void add_reload_outcome(const struct daemon *daemon, struct reload_outcom
     set_field(reply, "result", json_string(daemon_reload_result_name(outcome->result)));
     add_config_paths(daemon, outcome->pushed, reply);
     set_field(reply, "digest", hex_json(outcome->digest));
-    set_field(reply, "changes", text_json(outcome->difference));
+    set_field(reply, "changes", text_to_json_string(outcome->difference));
     set_field(reply, "differences", json_integer(outcome->differences));
     set_field(reply, "epoch", json_integer((json_int_t)daemon->configs.epoch));
     set_field(reply, "certificates", json_string(certificates[outcome->certificates]));
-    set_field(reply, "certificates_error", text_json(outcome->certificates_error));
+    set_field(reply, "certificates_error", text_to_json_string(outcome->certificates_error));
     for (size_t i = 0; i < outcome->errors.count; i++) {
-        admin_refuse(reply, "%s", outcome->errors.line[i]);
+        admin_add_error_to_reply(reply, "%s", outcome->errors.line[i]);
     }
     conf_errors_free(&outcome->errors);
 }
@@ -88,20 +91,20 @@ static void answer_restart_needed(struct daemon *daemon, const json_t *request, 
     char settings[128];
     (void)request;
     if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
-        conf_needs_restart(daemon->conf, file.conf, settings, sizeof settings)) {
-        set_field(reply, "settings", text_json(settings));
+        conf_list_changes_needing_restart(daemon->conf, file.conf, settings, sizeof settings)) {
+        set_field(reply, "settings", text_to_json_string(settings));
     }
     config_version_free(&file);
 }
 
 /* Only the bridge knows the members that the file lacks, and some warnings depend on them. */
-static void add_warnings(struct daemon *daemon, json_t *reply) {
+static void add_config_warnings_to_reply(struct daemon *daemon, json_t *reply) {
     struct config_version file;
     if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
         daemon_add_changes_to_config(daemon, &file) == 0) {
         json_t *lines = json_array();
         for (size_t i = 0; i < file.conf->warnings.count; i++) {
-            (void)json_array_append_new(lines, text_json(file.conf->warnings.line[i]));
+            (void)json_array_append_new(lines, text_to_json_string(file.conf->warnings.line[i]));
         }
         set_field(reply, "warnings", lines);
     }
@@ -120,12 +123,12 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
                   &outcome);
     if (outcome.result != RELOAD_REFUSED) {
         const struct conf_note note = author_and_reason_of_request(request);
-        daemon_audit_file(daemon, &note, all ? "reload --all" : "");
+        daemon_audit_config_file_changes(daemon, &note, all ? "reload --all" : "");
     }
     if (all && outcome.result != RELOAD_REFUSED) {
         daemon_push_begin(daemon);
     }
-    add_warnings(daemon, reply);
+    add_config_warnings_to_reply(daemon, reply);
     add_reload_outcome(daemon, &outcome, reply);
 }
 
@@ -136,13 +139,13 @@ static void answer_reload_dry_run(struct daemon *daemon, const json_t *request, 
     }
     daemon_reload_dry_run(daemon, field_is_true(request, "no_limits"), &outcome);
     add_reload_outcome(daemon, &outcome, reply);
-    add_warnings(daemon, reply);
+    add_config_warnings_to_reply(daemon, reply);
     (void)json_object_del(reply, "result"); /* nothing was loaded */
 }
 
 static void answer_change_request(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
-    if (daemon_admin_change(daemon, request, reply, &outcome)) {
+    if (daemon_apply_operator_changes(daemon, request, reply, &outcome)) {
         add_reload_outcome(daemon, &outcome, reply);
     }
 }
@@ -156,11 +159,11 @@ static void answer_declare_dead(struct daemon *daemon, const json_t *request, js
     }
     if (name != NULL && daemon_declare_dead(daemon, name_hash_text(name))) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "vouched_dead", "member", name, NULL);
-        set_field(reply, "member", text_json(name));
+        set_field(reply, "member", text_to_json_string(name));
         daemon_perform_actions(daemon);
         return;
     }
-    admin_refuse(
+    admin_add_error_to_reply(
         reply,
         "%.200s: this is no other member, or it is alive: its last message came within the last "
         "seconds",
@@ -184,7 +187,8 @@ static void answer_history(struct daemon *daemon, const json_t *request, json_t 
             ? history_json(daemon->history, (unsigned)hours, field_text(request, "counter"))
             : NULL;
     if (json_object_update_new(reply, found) != 0) {
-        admin_refuse(reply, "the history is not known: out of memory, or a wrong number of hours");
+        admin_add_error_to_reply(
+            reply, "the history is not known: out of memory, or a wrong number of hours");
     }
 }
 
@@ -192,16 +196,17 @@ static void answer_history(struct daemon *daemon, const json_t *request, json_t 
 static void answer_audit_log_query(struct daemon *daemon, const json_t *request, json_t *reply) {
     if (json_object_update_new(reply, daemon_audit_query(daemon, field_number(request, "since"),
                                                          field_text(request, "find"))) != 0) {
-        admin_refuse(reply, "the changes are not known: out of memory");
+        admin_add_error_to_reply(reply, "the changes are not known: out of memory");
     }
 }
 
 /* A command has changed the segment: {"kind", "of", "user", "reason"}, as in struct attribution. */
-static void answer_attribute_change(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_record_change_author(struct daemon *daemon, const json_t *request,
+                                        json_t *reply) {
     (void)reply;
-    daemon_audit_attribute(daemon, &(struct attribution){field_text(request, "kind"),
-                                                         field_text(request, "of"),
-                                                         author_and_reason_of_request(request)});
+    daemon_audit_record_change_author(
+        daemon, &(struct attribution){field_text(request, "kind"), field_text(request, "of"),
+                                      author_and_reason_of_request(request)});
 }
 
 static const struct {
@@ -223,7 +228,7 @@ static const struct {
     {"events", answer_log_events_query, true},
     {"history", answer_history, true},
     {"changes", answer_audit_log_query, true},
-    {"sign", answer_attribute_change, true},
+    {"sign", answer_record_change_author, true},
     {"restart-needed", answer_restart_needed, true},
 };
 
@@ -240,9 +245,11 @@ void daemon_answer_admin_command(struct daemon *daemon) {
         i++;
     }
     if (i == sizeof commands / sizeof *commands) {
-        admin_refuse(reply, "no such command: use the slotshare program of this version");
+        admin_add_error_to_reply(reply,
+                                 "no such command: use the slotshare program of this version");
     } else if (!commands[i].alone && !daemon->conf->clustered) {
-        admin_refuse(reply, "%s: this is for clusters, and this bridge is of a single host", name);
+        admin_add_error_to_reply(
+            reply, "%s: this is for clusters, and this bridge is of a single host", name);
     } else {
         commands[i].answer(daemon, request, reply);
     }

@@ -24,7 +24,8 @@ static json_t *to_hex_json(const char *begin, const char *end) {
     return out;
 }
 
-/* Undo conf_read(), which joins the files and puts a line with its path before each drop-in.
+/* Undo conf_read_with_drop_ins(), which joins the files and puts a line with its path before each
+ * drop-in.
  * @return NULL: out of memory */
 static json_t *split_config_into_files(const char *text, const char *end) {
     static const char mark[] = "\n" FILES_MARK;
@@ -52,14 +53,14 @@ static json_t *split_config_into_files(const char *text, const char *end) {
 void admin_answer_files(struct daemon *daemon, const json_t *request, json_t *reply) {
     const struct config_version *committed = &daemon->configs.committed;
     (void)request;
-    if (!admin_is_privileged(daemon->admin)) {
-        admin_refuse(reply, "only root and the user of the bridge may read its files");
+    if (!admin_client_is_privileged(daemon->admin)) {
+        admin_add_error_to_reply(reply, "only root and the user of the bridge may read its files");
     } else if (committed->conf == NULL) {
-        admin_refuse(reply, "this new host has no committed configuration yet");
+        admin_add_error_to_reply(reply, "this new host has no committed configuration yet");
     } else if (json_object_set_new(reply, "files",
                                    split_config_into_files(
                                        committed->text, committed->text + committed->file_size)) !=
                0) {
-        admin_refuse(reply, "the files cannot be sent: out of memory");
+        admin_add_error_to_reply(reply, "the files cannot be sent: out of memory");
     }
 }

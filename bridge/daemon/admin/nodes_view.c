@@ -49,7 +49,7 @@ static json_t *node_json(const struct daemon *daemon, const struct node *node) {
     const struct member_status *status = node->status;
     const bool received = status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT;
     json_t *out = json_object();
-    set_field(out, "name", text_json(status->member->name));
+    set_field(out, "name", text_to_json_string(status->member->name));
     set_field(out, "state", json_string(states[status->contact]));
     set_field(out, "role", json_string(status->role));
     set_field(out, "silent_ms",
@@ -73,12 +73,12 @@ __attribute__((format(printf, 4, 5))) static void add_wait_reason(const struct d
     va_end(args);
     const int64_t left = (int64_t)daemon_ms_until(daemon, until);
     const json_int_t at = left > 0 ? clock_read_ms(CLOCK_REALTIME) + left : 0;
-    (void)json_array_append_new(list,
-                                json_pack("{s:o, s:I}", "what", text_json(what), "until_ms", at));
+    (void)json_array_append_new(
+        list, json_pack("{s:o, s:I}", "what", text_to_json_string(what), "until_ms", at));
 }
 
-static void add_wait_for_draining_member(const struct daemon *daemon, const struct node *node,
-                                         json_t *list) {
+static void add_draining_member_wait_reason(const struct daemon *daemon, const struct node *node,
+                                            json_t *list) {
     const struct core_timers *timers = &daemon->timers;
     const uint64_t end = node->usage.drain_end;
     const int above = (int)(node->usage.in_use - node->usage.share);
@@ -96,9 +96,9 @@ static void add_wait_for_draining_member(const struct daemon *daemon, const stru
                                       : "should have ended these by now");
 }
 
-static void add_wait_for_silent_member(const struct daemon *daemon,
-                                       const struct member_status *status, bool rate,
-                                       json_t *list) {
+static void add_silent_member_wait_reason(const struct daemon *daemon,
+                                          const struct member_status *status, bool rate,
+                                          json_t *list) {
     const char *name = status->member->name;
     const uint64_t gone = status->protocol.received + daemon_member_expiry_ms(daemon);
     if (status->condition != CONDITION_UNKNOWN && status->condition != CONDITION_DOWN) {
@@ -124,11 +124,11 @@ static void add_wait_for_silent_member(const struct daemon *daemon,
     }
 }
 
-static void add_node_waits(const struct daemon *daemon, const struct node *node, bool rate,
-                           json_t *list) {
+static void add_wait_reasons_of_node(const struct daemon *daemon, const struct node *node,
+                                     bool rate, json_t *list) {
     const struct member_status *status = node->status;
     if (status_is_silent(status) && !status->witness) {
-        add_wait_for_silent_member(daemon, status, rate, list);
+        add_silent_member_wait_reason(daemon, status, rate, list);
         return;
     }
     if (!status->session && !status->witness && (node->reported || status->member->self)) {
@@ -138,14 +138,14 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
     }
     /* Mail that a rate limit has counted cannot be drained like a connection. */
     if (!rate && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
-        add_wait_for_draining_member(daemon, node, list);
+        add_draining_member_wait_reason(daemon, node, list);
     }
 }
 
 /* limit: -1: none, or unknown. wanting: nodes that use or request slots; asking: nodes that request
  * more than they have. */
-static void add_cluster_waits(struct daemon *daemon, int32_t limit, uint32_t wanting,
-                              uint32_t asking, json_t *list) {
+static void add_wait_reasons_of_cluster(struct daemon *daemon, int32_t limit, uint32_t wanting,
+                                        uint32_t asking, json_t *list) {
     const struct configs *configs = &daemon->configs;
     const char *who = daemon->status.waits_for;
     char difference[300];
@@ -192,10 +192,11 @@ static void list_usage_by_node(struct daemon *daemon, const char *counter, json_
         wanting += node.usage.wants > 0;
         asking += node.usage.wants > node.usage.in_use;
         (void)json_array_append_new(nodes, node_json(daemon, &node));
-        add_node_waits(daemon, &node, match.seconds != 0, waits);
+        add_wait_reasons_of_node(daemon, &node, match.seconds != 0, waits);
     }
     if (daemon->conf->clustered) {
-        add_cluster_waits(daemon, match.seconds == 0 ? match.limit : -1, wanting, asking, waits);
+        add_wait_reasons_of_cluster(daemon, match.seconds == 0 ? match.limit : -1, wanting, asking,
+                                    waits);
     }
     set_field(reply, "nodes", nodes);
     set_field(reply, "waits", waits);
@@ -225,7 +226,7 @@ static void add_counter_to_listing(const char *name, const struct member_usage *
         listing->left_out++;
         return;
     }
-    json_t *item = json_pack("{s:o}", "name", text_json(name));
+    json_t *item = json_pack("{s:o}", "name", text_to_json_string(name));
     add_usage_fields(item, usage);
     (void)json_array_append_new(listing->list, item);
 }
@@ -239,7 +240,7 @@ static void refuse_unknown_node(const struct daemon *daemon, const char *name, j
                                length > 0 ? "," : "", member->name);
         }
     }
-    admin_refuse(reply, "%.200s: no such member; there are%s", name, text);
+    admin_add_error_to_reply(reply, "%.200s: no such member; there are%s", name, text);
 }
 
 void admin_answer_node_counters(struct daemon *daemon, const json_t *request, json_t *reply) {

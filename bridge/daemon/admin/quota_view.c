@@ -26,16 +26,17 @@ struct cause {
 };
 
 /* assumed: 0 for a part that is set aside */
-static void add_unusable_part(struct breakdown *to, const char *node, struct cause cause,
-                              int32_t assumed, uint64_t left_ms) {
+static void add_unusable_quota_to_breakdown(struct breakdown *to, const char *node,
+                                            struct cause cause, int32_t assumed, uint64_t left_ms) {
     char why[PROBLEM_PART_MAX];
     (void)snprintf(why, sizeof why, "%s %s", *node != '\0' ? node : "this host", cause.why);
     const json_int_t until = left_ms > 0 ? daemon_quota_expiry_time(left_ms) : 0;
-    (void)json_array_append_new(
-        to->reasons,
-        json_pack("{s:s, s:o, s:o*, s:s, s:I, s:o}", "kind", assumed > 0 ? "assumed" : "set-aside",
-                  "node", text_json(node), "count", assumed > 0 ? json_integer(assumed) : NULL,
-                  "cause", cause.word, "until", until, "why", text_json(why)));
+    (void)json_array_append_new(to->reasons, json_pack("{s:s, s:o, s:o*, s:s, s:I, s:o}", "kind",
+                                                       assumed > 0 ? "assumed" : "set-aside",
+                                                       "node", text_to_json_string(node), "count",
+                                                       assumed > 0 ? json_integer(assumed) : NULL,
+                                                       "cause", cause.word, "until", until, "why",
+                                                       text_to_json_string(why)));
 }
 
 /* ---- what the members count ---- */
@@ -51,8 +52,8 @@ static void add_sent_and_assumed_usage(struct breakdown *to, const char *node, i
     to->counted += in_use;
     to->assumed += assumed.count;
     if (assumed.count > 0) {
-        add_unusable_part(to, node, causes[cap_min(assumed.cause, CONTROL_CAUSES)], assumed.count,
-                          assumed.left_ms);
+        add_unusable_quota_to_breakdown(to, node, causes[cap_min(assumed.cause, CONTROL_CAUSES)],
+                                        assumed.count, assumed.left_ms);
     }
 }
 
@@ -90,7 +91,7 @@ static void add_usage_of_members(struct breakdown *to, const struct share_holder
 
 /* Rules 44, 53 and 55. A part that was handed over is free as soon as all holders have reported, so
  * it is named only if it has outlasted the commit that should have ended its quarantine. */
-static void add_quarantined_parts(struct breakdown *to) {
+static void add_quarantined_quota_shares(struct breakdown *to) {
     enum { ENDED_MS = 120000 };
     static const struct cause left = {"left", "has left without handing over what it had sent"};
     static const struct cause unbounded = {
@@ -108,17 +109,19 @@ static void add_quarantined_parts(struct breakdown *to) {
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         if (ages->uncounted < window) {
-            add_unusable_part(to, committed->quarantined[i], ages->bound != 0 ? left : unbounded, 0,
-                              window - ages->uncounted);
+            add_unusable_quota_to_breakdown(to, committed->quarantined[i],
+                                            ages->bound != 0 ? left : unbounded, 0,
+                                            window - ages->uncounted);
         } else if (ages->changed < window && (to->match.seconds <= CONF_SECONDS_STORED ||
                                               (ages->changed > ENDED_MS && !uncounted))) {
-            add_unusable_part(to, committed->quarantined[i], moved, 0, window - ages->changed);
+            add_unusable_quota_to_breakdown(to, committed->quarantined[i], moved, 0,
+                                            window - ages->changed);
         }
     }
 }
 
 /* Rules 16 and 41. */
-static void add_parts_of_silent_members(struct breakdown *to) {
+static void add_quota_held_by_silent_members(struct breakdown *to) {
     static const struct cause down = {"down", "is not in contact, and may have sent them"};
     static const struct cause kept = {"reserve",
                                       "is not in contact, and its reserve is kept for it"};
@@ -128,12 +131,12 @@ static void add_parts_of_silent_members(struct breakdown *to) {
     status_each_member(&daemon->status, each) {
         const struct member *member = each->member;
         if (member->position >= 0 && status_is_silent(each) &&
-            conf_holds_shares(&daemon->configs.committed.conf->member[member->position])) {
+            conf_member_holds_shares(&daemon->configs.committed.conf->member[member->position])) {
             const uint64_t last =
                 each->protocol.received != 0 ? each->protocol.received : member->added;
             const uint64_t left =
                 last < to->released_at ? 0 : daemon_ms_until(daemon, last + counts);
-            add_unusable_part(to, member->name, left > 0 ? down : kept, 0, left);
+            add_unusable_quota_to_breakdown(to, member->name, left > 0 ? down : kept, 0, left);
         }
     }
 }
@@ -162,16 +165,17 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
     const size_t assumptions = json_array_size(all.reasons);
     all.released_at = stated_usage_released_at(daemon, all.match.counter);
     if (all.rest > 0 && all.released_at == 0) {
-        add_quarantined_parts(&all);
+        add_quarantined_quota_shares(&all);
     }
     if (all.rest > 0) {
-        add_parts_of_silent_members(&all);
+        add_quota_held_by_silent_members(&all);
     }
     const json_int_t set_aside = json_array_size(all.reasons) > assumptions ? all.rest : 0;
-    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:o}", "counter", text_json(all.match.counter),
-                     "limit", all.match.limit, "sent", (json_int_t)(all.counted - all.assumed),
-                     "assumed", (json_int_t)all.assumed, "set_aside", set_aside, "stored",
-                     all.match.seconds > CONF_SECONDS_STORED, "reasons", all.reasons);
+    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:o}", "counter",
+                     text_to_json_string(all.match.counter), "limit", all.match.limit, "sent",
+                     (json_int_t)(all.counted - all.assumed), "assumed", (json_int_t)all.assumed,
+                     "set_aside", set_aside, "stored", all.match.seconds > CONF_SECONDS_STORED,
+                     "reasons", all.reasons);
 }
 
 /* ---- the command "quotas" ---- */

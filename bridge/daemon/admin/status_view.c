@@ -9,8 +9,9 @@ enum { DRAINS_MAX = 20 /* draining counters in one reply */ };
 
 static int add_draining_counter(const struct control_counter *counter, void *arg) {
     json_t *list = arg;
-    (void)json_array_append_new(list, json_pack("{s:o, s:i}", "counter", text_json(counter->name),
-                                                "in_use", counter->in_use));
+    (void)json_array_append_new(list, json_pack("{s:o, s:i}", "counter",
+                                                text_to_json_string(counter->name), "in_use",
+                                                counter->in_use));
     return json_array_size(list) >= DRAINS_MAX;
 }
 
@@ -28,18 +29,19 @@ static json_t *pending_config_json(struct daemon *daemon, const struct core_conf
     return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}", "digest",
                      hex_json(state->pending_digest), "promised", (json_int_t)state->promised,
                      "fits", state->fits, "raised", daemon->status.raises, "changes",
-                     text_json(changes), "waits_for", text_json(daemon->status.waits_for), "drains",
-                     drains);
+                     text_to_json_string(changes), "waits_for",
+                     text_to_json_string(daemon->status.waits_for), "drains", drains);
 }
 
 static json_t *member_json(const struct daemon *daemon, const struct member_status *status) {
     const struct member *member = status->member;
     const struct core_member_state *state = &status->protocol;
-    json_t *out = json_pack("{s:o, s:o, s:b, s:b, s:b}", "name", text_json(member->name), "url",
-                            text_json(member->url), "self", member->self, "member_now",
-                            state->committed, "member_then", state->pending);
+    json_t *out = json_pack("{s:o, s:o, s:b, s:b, s:b}", "name", text_to_json_string(member->name),
+                            "url", text_to_json_string(member->url), "self", member->self,
+                            "member_now", state->committed, "member_then", state->pending);
     if (!member->self) {
-        set_field(out, "connected", json_boolean(net_connected(daemon->net, member->net)));
+        set_field(out, "connected",
+                  json_boolean(net_member_is_connected(daemon->net, member->net)));
         set_field(out, "vouched_dead", json_boolean(state->vouched_dead));
     }
     if (status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT) {
@@ -64,10 +66,10 @@ static json_t *override_status_json(const struct daemon *daemon,
                                     const struct override_status *status) {
     json_t *item = override_json(status->override);
     set_field(item, "without_effect",
-              status->without_effect != NULL ? text_json(status->without_effect) : NULL);
+              status->without_effect != NULL ? text_to_json_string(status->without_effect) : NULL);
     set_field(item, "left_ms",
               json_integer((json_int_t)daemon_ms_until(daemon, status->override->ms)));
-    set_field(item, "by", text_json(status->author));
+    set_field(item, "by", text_to_json_string(status->author));
     return item;
 }
 
@@ -84,9 +86,9 @@ static json_t *runtime_changes_json(const struct daemon *daemon) {
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_node *node = &now->node[i];
         if (node->drained) {
-            (void)json_array_append_new(drained, text_json(node->name));
+            (void)json_array_append_new(drained, text_to_json_string(node->name));
             json_t *note = override_user_and_reason_json(&node->note);
-            set_field(note, "node", text_json(node->last.author));
+            set_field(note, "node", text_to_json_string(node->last.author));
             set_field(drained_by, node->name, note);
         }
     }
@@ -112,9 +114,9 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     uint64_t coordinator = daemon_coordinator(daemon);
     char error[1024];
     status_refresh(daemon);
-    set_field(reply, "node", text_json(daemon->conf->node));
-    set_field(reply, "cluster", text_json(daemon->conf->cluster));
-    daemon_state_error(daemon, error, sizeof error);
+    set_field(reply, "node", text_to_json_string(daemon->conf->node));
+    set_field(reply, "cluster", text_to_json_string(daemon->conf->cluster));
+    daemon_describe_state_write_error(daemon, error, sizeof error);
     set_field(reply, "state_error", text_json_if_nonempty(error));
     set_field(reply, "segment", json_boolean(daemon->serving));
     set_field(reply, "epoch", json_integer((json_int_t)state.committed));
@@ -133,7 +135,8 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     set_field(reply, "changes", runtime_changes_json(daemon));
     set_field(reply, "file_later", json_boolean(daemon->configs.queued.conf != NULL));
     set_field(reply, "coordinator",
-              coordinator != 0 ? text_json(daemon_member_name(daemon, coordinator)) : json_null());
+              coordinator != 0 ? text_to_json_string(daemon_member_name(daemon, coordinator))
+                               : json_null());
     set_field(reply, "minority", json_boolean(core_has_minority_leader(daemon->core, daemon->now)));
     set_field(reply, "session", json_boolean(daemon_in_session(daemon)));
     set_field(reply, "certificates_end", json_integer(net_certificates_expiry(daemon->net)));

@@ -52,7 +52,7 @@ static json_t *make_audit_entry(const char *kind, const char *of, const char *no
     char text[CONF_SECTION_TEXT + SLOTSHARE_BINDING_MAX + 64];
     (void)snprintf(text, sizeof text, "%s %s %s %" PRIu64, kind, of, node, unique);
     return json_pack("{s:s, s:s, s:o, s:o}", "id", text_hex(name_hash_text(text)).text, "kind",
-                     kind, "of", text_json(of), "node", text_json(node));
+                     kind, "of", text_to_json_string(of), "node", text_to_json_string(node));
 }
 
 static void format_counter_name(const struct conf_override *override, char *out) {
@@ -66,7 +66,7 @@ static void format_counter_name(const struct conf_override *override, char *out)
 /* A single host has no stamps, so its entries differ by their content. */
 json_t *audit_override_entry(const struct daemon *daemon, const struct conf_override *override) {
     const bool throttle = override->counter[0] != '\0';
-    const bool reply = conf_is_back_off(override);
+    const bool reply = conf_override_is_back_off(override);
     const uint64_t version = override->last.version;
     const char *node = version == 0 || (throttle && override->over) ? daemon->conf->node
                        : throttle                                   ? override->lowered.node
@@ -86,7 +86,7 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
     if (!override->over) {
         set_json_field(entry, "to", json_integer(override->limit));
         set_json_field(entry, "until", json_integer((json_int_t) override->until));
-        set_json_field(entry, "reply", reply ? text_json(override->lowered.reply) : NULL);
+        set_json_field(entry, "reply", reply ? text_to_json_string(override->lowered.reply) : NULL);
     }
     return entry;
 }
@@ -108,7 +108,8 @@ static void send_audit_log(struct daemon *daemon) {
     if (text != NULL) {
         const struct wire_changes changes = {
             .text = "", .sum = conf_changes_checksum(&daemon->changes.now), .journal = text};
-        daemon_send(daemon, &(struct wire_message){.kind = WIRE_CHANGES, .changes = changes});
+        daemon_broadcast_to_members(
+            daemon, &(struct wire_message){.kind = WIRE_CHANGES, .changes = changes});
     }
     free(text);
 }
@@ -119,7 +120,8 @@ static bool store_audit_file(struct daemon *daemon, enum state_file file, const 
     char error[1024] = "out of memory";
     const bool stored = text != NULL && state_store(daemon->state, file, 1, 1, text, size, error,
                                                     sizeof error) == 0;
-    if (!stored && log_rate_ok(&daemon->auditor->store_rate, daemon->now, COMPLAIN_MS)) {
+    if (!stored &&
+        log_rate_limit_allows_event(&daemon->auditor->store_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "state_not_written", "reason", error, "note",
                   "'slotshare changes' may lack entries after a restart", NULL);
     }
@@ -156,8 +158,8 @@ static void append_audit_entry(struct daemon *daemon, json_t *entry) {
 }
 
 /* Add an entry that has no stamp to make its id unique. */
-static void add_unstamped_entry(struct daemon *daemon, const char *kind, const char *of,
-                                json_t *fields) {
+static void append_entry_with_generated_id(struct daemon *daemon, const char *kind, const char *of,
+                                           json_t *fields) {
     const uint64_t now = (uint64_t)next_entry_timestamp_ms(&daemon->auditor->audit_log);
     json_t *entry = make_audit_entry(kind, of, daemon->conf->node, now);
     (void)json_object_update_missing(entry, fields);
@@ -220,9 +222,10 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
     }
     for (uint32_t i = 0; i < new->nodes; i++) {
         const struct conf_node *node = &new->node[i];
-        append_audit_entry(daemon, audit_node_entry(daemon, node,
-                                                    classify_node_change(
-                                                        node, conf_node_find(before, node->name))));
+        append_audit_entry(
+            daemon, audit_node_entry(
+                        daemon, node,
+                        classify_node_change(node, conf_find_node_change(before, node->name))));
     }
 }
 
@@ -234,11 +237,11 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
     if (daemon->auditor == NULL) {
         return;
     }
-    json_t *fields = json_pack("{s:o, s:o, s:I}", "counter", text_json(quota->counter), "what",
-                               json_sprintf("%s stated as %d used", quota->counter, used), "until",
-                               (json_int_t)time(NULL) + quota->seconds);
+    json_t *fields = json_pack("{s:o, s:o, s:I}", "counter", text_to_json_string(quota->counter),
+                               "what", json_sprintf("%s stated as %d used", quota->counter, used),
+                               "until", (json_int_t)time(NULL) + quota->seconds);
     set_author_and_reason(fields, note);
-    add_unstamped_entry(daemon, "quota", quota->counter, fields);
+    append_entry_with_generated_id(daemon, "quota", quota->counter, fields);
 }
 
 /* ---- throttles ---- */
@@ -272,7 +275,7 @@ static void audit_operator_throttles(struct daemon *daemon, const struct attribu
         if (!found.received) {
             daemon_audit_throttle(daemon, &found.override);
         }
-        if (whole.over && !conf_is_back_off(&whole) && !found.received &&
+        if (whole.over && !conf_override_is_back_off(&whole) && !found.received &&
             whole.last.version + SIGNED_S >= (uint64_t)time(NULL) &&
             find_author_of_change(attribution, "clear", conf_override_format_target(&whole, of)) !=
                 NULL) {
@@ -310,7 +313,8 @@ static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
     if (conf_is_per_node(limit->option)) {
         (void)json_object_del(fields, "epoch");
     }
-    add_unstamped_entry(daemon, "file", conf_format_section_and_option(limit, of), fields);
+    append_entry_with_generated_id(daemon, "file", conf_format_section_and_option(limit, of),
+                                   fields);
     return true;
 }
 
@@ -370,14 +374,14 @@ static void record_config_difference(struct daemon *daemon, json_t *fields, stru
     apply_member_changes(daemon, new);
     audit_changed_limits(daemon, &loaded, old, new);
     if (conf_describe_differences(old, new, rest, sizeof rest) > 0) {
-        set_json_field(fields, "what", text_json(rest));
-        add_unstamped_entry(daemon, "file", "", json_incref(fields));
+        set_json_field(fields, "what", text_to_json_string(rest));
+        append_entry_with_generated_id(daemon, "file", "", json_incref(fields));
     }
 }
 
 /* Compare a file with the one that was recorded last, and store it for the next time. */
-static void record_file_changes(struct daemon *daemon, const struct config_version *file,
-                                json_t *fields) {
+static void audit_config_file_changes(struct daemon *daemon, const struct config_version *file,
+                                      json_t *fields) {
     const struct config_version *committed = &daemon->configs.committed;
     struct state_saved saved;
     struct config_version old = {0};
@@ -399,7 +403,8 @@ static void record_file_changes(struct daemon *daemon, const struct config_versi
     free(saved.whole);
 }
 
-void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, const char *how) {
+void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_note *note,
+                                      const char *how) {
     const struct configs *configs = &daemon->configs;
     struct config_version file = {0};
     if (daemon->auditor == NULL) {
@@ -409,21 +414,21 @@ void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, cons
     set_author_and_reason(fields, note);
     if (configs->queued.conf != NULL) { /* after the commit of another one */
         set_json_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
-        record_file_changes(daemon, &configs->queued, fields);
+        audit_config_file_changes(daemon, &configs->queued, fields);
     } else if (daemon->conf->clustered) {
         set_json_field(fields, "epoch",
                        configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1)
                                                      : NULL);
-        record_file_changes(daemon, daemon_latest_config(daemon), fields);
+        audit_config_file_changes(daemon, daemon_latest_config(daemon), fields);
     } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
-        record_file_changes(daemon, &file, fields);
+        audit_config_file_changes(daemon, &file, fields);
     }
     config_version_free(&file);
     json_decref(fields);
 }
 
-void daemon_audit_pushed(struct daemon *daemon) {
+void daemon_audit_note_pushed_config(struct daemon *daemon) {
     const struct config_version *later = &daemon->configs.queued;
     const struct config_version *file = later->conf != NULL ? later : daemon_latest_config(daemon);
     if (daemon->auditor != NULL) {
@@ -440,7 +445,7 @@ static uid_t login_user_of(uint32_t pid) {
                : (uid_t)-1;
 }
 
-struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal) {
+struct conf_note audit_user_who_sent_signal(const struct signalfd_siginfo *signal) {
     const uid_t login = login_user_of(signal->ssi_pid);
     const uid_t user = login != (uid_t)-1 ? login : signal->ssi_uid;
     struct conf_note note = {.user = ""};
@@ -457,7 +462,8 @@ struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal) {
            found->pw_uid != user) {
         ;
     }
-    conf_set_user_and_reason(&note, found != NULL ? found->pw_name : log_uint(user).text, "");
+    conf_set_user_and_reason(&note, found != NULL ? found->pw_name : log_format_uint(user).text,
+                             "");
     if (users != NULL) {
         (void)fclose(users);
     }
@@ -497,7 +503,7 @@ static void record_override_cleared(struct daemon *daemon, const struct conf_ove
                                text_json_if_nonempty(counter));
     set_author_and_reason(
         fields, find_author_of_change(attribution, "clear", conf_override_format_target(old, of)));
-    add_unstamped_entry(daemon, "clear", of, fields);
+    append_entry_with_generated_id(daemon, "clear", of, fields);
 }
 
 /* Return whether the newest entry about this host's drain says that it is drained. */
@@ -516,7 +522,7 @@ static void record_segment_changes(struct daemon *daemon, const struct attributi
                                    const char *how) {
     struct auditor *auditor = daemon->auditor;
     struct conf_changes now;
-    daemon_audit_file(daemon, find_author_of_change(attribution, "file", ""), how);
+    daemon_audit_config_file_changes(daemon, find_author_of_change(attribution, "file", ""), how);
     if (!read_changes_from_segment(daemon, &now)) {
         return;
     }
@@ -537,7 +543,8 @@ static void record_segment_changes(struct daemon *daemon, const struct attributi
         json_t *fields = json_object();
         set_author_and_reason(fields, drained ? &now.node[0].note
                                               : find_author_of_change(attribution, "resume", ""));
-        add_unstamped_entry(daemon, drained ? "drain" : "resume", daemon->conf->node, fields);
+        append_entry_with_generated_id(daemon, drained ? "drain" : "resume", daemon->conf->node,
+                                       fields);
     }
     conf_changes_free(&auditor->seen);
     auditor->seen = now;
@@ -559,7 +566,8 @@ static void audit_segment_changes_once_stable(struct daemon *daemon) {
     auditor->rules = stat.rules;
 }
 
-void daemon_audit_attribute(struct daemon *daemon, const struct attribution *attribution) {
+void daemon_audit_record_change_author(struct daemon *daemon,
+                                       const struct attribution *attribution) {
     if (daemon->auditor != NULL) {
         audit_operator_throttles(daemon, attribution);
         if (!daemon->conf->clustered) {
@@ -589,9 +597,9 @@ static void load_audit_log(struct daemon *daemon) {
     }
     free(saved.whole);
     if (daemon->push.used) {
-        daemon_audit_pushed(daemon);
+        daemon_audit_note_pushed_config(daemon);
     } else if (daemon->conf->clustered) {
-        daemon_audit_file(daemon, NULL, "start");
+        daemon_audit_config_file_changes(daemon, NULL, "start");
     }
 }
 

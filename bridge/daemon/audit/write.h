@@ -59,16 +59,18 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
 /** Record how the file that was just loaded differs from the last one.
  * @param note  NULL: no user is known
  * @param how   why it was loaded, if not by a command; or "" */
-void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, const char *how);
+void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_note *note,
+                                      const char *how);
 
 /** Note that a member's file is loaded. That member has recorded the changes, with their user. */
-void daemon_audit_pushed(struct daemon *daemon);
+void daemon_audit_note_pushed_config(struct daemon *daemon);
 
 /** Return the user that has sent a signal, as far as that is known. */
-struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal);
+struct conf_note audit_user_who_sent_signal(const struct signalfd_siginfo *signal);
 
 /** Record what an operator's command has just changed directly in the segment. */
-void daemon_audit_attribute(struct daemon *daemon, const struct attribution *attribution);
+void daemon_audit_record_change_author(struct daemon *daemon,
+                                       const struct attribution *attribution);
 
 /** Add the entries that a member has sent. */
 void daemon_audit_receive(struct daemon *daemon, const char *text);

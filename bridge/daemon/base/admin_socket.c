@@ -60,7 +60,7 @@ int admin_open(struct admin **out, const char *segment_path, char *error, size_t
     struct admin *admin = calloc(1, sizeof *admin);
     *out = admin;
     if (admin == NULL) {
-        return text_error(error, error_size, "out of memory");
+        return text_format_error(error, error_size, "out of memory");
     }
     for (int i = 0; i < ADMIN_CLIENTS_MAX; i++) {
         admin->client[i].fd = -1;
@@ -188,7 +188,7 @@ bool admin_receive(struct admin *admin, json_t **request, const char **command) 
     return *request != NULL;
 }
 
-bool admin_is_privileged(const struct admin *admin) {
+bool admin_client_is_privileged(const struct admin *admin) {
     struct ucred peer = {0};
     socklen_t size = sizeof peer;
     return getsockopt(admin->answering->fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 &&
@@ -212,7 +212,7 @@ void admin_reply(struct admin *admin, json_t *reply) {
     write_reply(client);
 }
 
-void admin_refuse(json_t *reply, const char *format, ...) {
+void admin_add_error_to_reply(json_t *reply, const char *format, ...) {
     char why[4096];
     va_list args;
     va_start(args, format);
@@ -221,5 +221,5 @@ void admin_refuse(json_t *reply, const char *format, ...) {
     if (json_object_get(reply, "errors") == NULL) {
         (void)json_object_set_new(reply, "errors", json_array());
     }
-    (void)json_array_append_new(json_object_get(reply, "errors"), text_json(why));
+    (void)json_array_append_new(json_object_get(reply, "errors"), text_to_json_string(why));
 }

@@ -43,10 +43,11 @@ bool admin_receive(struct admin *admin, json_t **request, const char **command);
 json_t *admin_parse_request(const char *line, size_t size, const char **command, const char **why);
 
 /** Return whether the last request is from root, or from the user of the bridge. */
-bool admin_is_privileged(const struct admin *admin);
+bool admin_client_is_privileged(const struct admin *admin);
 
 /** Answer the last request. Takes ownership of the reply, an object. */
 void admin_reply(struct admin *admin, json_t *reply);
 
 /** Refuse a command: add a message to the errors of its reply. */
-void admin_refuse(json_t *reply, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void admin_add_error_to_reply(json_t *reply, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));

@@ -57,7 +57,7 @@ static void log_config_mismatch(struct daemon *daemon, struct member *member,
         daemon->log, twice ? LOG_LEVEL_ERROR : LOG_LEVEL_WARNING,
         twice ? "founded_twice" : "files_differ", "member", member->name, "digest_there",
         text_hex(member->differs.digest).text, "epoch_there",
-        epoch != 0 ? log_uint(epoch).text : NULL, "difference", difference, "reason",
+        epoch != 0 ? log_format_uint(epoch).text : NULL, "difference", difference, "reason",
         explain_config_mismatch(twice, was_committed_without_us(daemon, member), difference, same),
         NULL);
     member->differs.until = 0;
@@ -167,7 +167,7 @@ static void request_member_config_files(struct daemon *daemon) {
     }
     if (count > 0) {
         message.file = (struct wire_file){.wanted = count, .wanted_of = wanted, .text = ""};
-        daemon_send(daemon, &message);
+        daemon_broadcast_to_members(daemon, &message);
     }
 }
 
@@ -188,7 +188,7 @@ void daemon_send_config_file(struct daemon *daemon, uint64_t load) {
         return;
     }
     message.file = (struct wire_file){.digest = config_version->digest, .text = text, .load = load};
-    daemon_send(daemon, &message);
+    daemon_broadcast_to_members(daemon, &message);
     free(text);
 }
 

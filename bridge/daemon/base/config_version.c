@@ -40,14 +40,14 @@ static int parse_file(struct config_version *out, const char *path, struct conf_
 int config_version_read(struct config_version *out, const char *path, struct conf_errors *errors) {
     *out = (struct config_version){0};
     /* Check the same bytes that are kept, because the file may change in between. */
-    if (conf_read(path, &out->text, &out->size, errors) != 0) {
+    if (conf_read_with_drop_ins(path, &out->text, &out->size, errors) != 0) {
         config_version_free(out);
         return -1;
     }
     if (parse_file(out, path, errors) != 0) {
         return -1;
     }
-    if (conf_loses_cluster(out->conf)) {
+    if (conf_lost_cluster_section(out->conf)) {
         config_error_add(errors, path, "%s", CONF_LOSES_CLUSTER);
         config_version_free(out);
         return -1;
@@ -58,7 +58,8 @@ int config_version_read(struct config_version *out, const char *path, struct con
 uint64_t config_version_hash_file(const char *path) {
     char *text = NULL;
     size_t size = 0;
-    const uint64_t hash = conf_read(path, &text, &size, NULL) == 0 ? name_hash(text, size) : 0;
+    const uint64_t hash =
+        conf_read_with_drop_ins(path, &text, &size, NULL) == 0 ? name_hash(text, size) : 0;
     free(text);
     return hash;
 }
@@ -110,7 +111,7 @@ static int parse_with_changes(struct config_version *out, const struct config_ve
 
 int config_version_with_changes(struct config_version *out, const struct config_version *from,
                                 const struct conf_changes *changes) {
-    char *text = conf_changes_text(changes, true);
+    char *text = conf_changes_serialize(changes, true);
     *out = (struct config_version){0};
     const int result = text != NULL ? parse_with_changes(out, from, text, strlen(text)) : -1;
     free(text);
@@ -204,9 +205,10 @@ void config_version_membership(const struct config_version *config_version, uint
                                     .members = conf->members,
                                     .quarantined = conf->quarantined_count};
     for (uint32_t i = 0; i < conf->members; i++) {
-        out->member[i] = (struct core_member){.hash = name_hash_text(conf->member[i].name),
-                                              .witness = !conf_holds_shares(&conf->member[i]),
-                                              .absent = conf->member[i].absent};
+        out->member[i] =
+            (struct core_member){.hash = name_hash_text(conf->member[i].name),
+                                 .witness = !conf_member_holds_shares(&conf->member[i]),
+                                 .absent = conf->member[i].absent};
     }
     for (uint32_t i = 0; i < conf->quarantined_count; i++) {
         out->quarantined_hash[i] = name_hash_text(conf->quarantined[i]);

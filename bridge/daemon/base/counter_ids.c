@@ -212,7 +212,7 @@ static void end_counter_if_limit_removed(struct counter_ids *keys, uint64_t now,
     }
 }
 
-void counter_ids_end_those_without_limit(struct counter_ids *keys, uint64_t now) {
+void counter_ids_remove_if_limit_gone(struct counter_ids *keys, uint64_t now) {
     for (uint32_t key = 0; keys->control != NULL && key < keys->fresh; key++) {
         end_counter_if_limit_removed(keys, now, key);
     }

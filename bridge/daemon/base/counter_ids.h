@@ -54,4 +54,4 @@ void counter_ids_free_unused(struct counter_ids *keys, uint64_t now);
 
 /** After a commit, tell the core which counters no rule counts any more. Then perform its actions.
  */
-void counter_ids_end_those_without_limit(struct counter_ids *keys, uint64_t now);
+void counter_ids_remove_if_limit_gone(struct counter_ids *keys, uint64_t now);

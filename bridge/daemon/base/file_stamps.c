@@ -52,7 +52,7 @@ void file_stamps_read(struct file_stamps *stamps, const char *path) {
     (void)closedir(directory);
 }
 
-bool file_stamps_shrunk(const struct file_stamps *before, const char *path) {
+bool file_stamps_show_truncation(const struct file_stamps *before, const char *path) {
     struct file_stamps now = {0};
     file_stamps_read(&now, path);
     bool shrunk = !before->known || !now.known;

@@ -17,4 +17,4 @@ struct file_stamps {
 void file_stamps_read(struct file_stamps *stamps, const char *path);
 
 /** Return whether one of these files was shortened in place since, or the stamps are unknown. */
-bool file_stamps_shrunk(const struct file_stamps *before, const char *path);
+bool file_stamps_show_truncation(const struct file_stamps *before, const char *path);

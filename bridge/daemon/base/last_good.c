@@ -84,12 +84,12 @@ static bool parse_stored_text(const struct state *state, enum state_file which, 
 
 /* Parse only the lines of [node] that say which node this is, and where its state is. Without
  * access to the file, the defaults apply. */
-static int read_node_location(const char *path, struct config_version *out) {
+static int read_node_name_and_state_dir(const char *path, struct config_version *out) {
     char place[4 * CONF_PATH_MAX] = "[node]\n";
     char *text = NULL;
     size_t size = 0;
     bool inside = false;
-    (void)conf_read(path, &text, &size, NULL);
+    (void)conf_read_with_drop_ins(path, &text, &size, NULL);
     char *copy = text != NULL ? strndup(text, size) : NULL;
     for (char *rest = copy, *line; (line = strsep(&rest, "\n")) != NULL;) {
         char word[16] = "";
@@ -113,7 +113,8 @@ bool daemon_restore_last_good_config(const struct daemon_options *options,
     struct state *state = NULL;
     /* A path that does not exist is a mistake in the command. */
     const bool good =
-        access(options->config, F_OK) == 0 && read_node_location(options->config, &place) == 0 &&
+        access(options->config, F_OK) == 0 &&
+        read_node_name_and_state_dir(options->config, &place) == 0 &&
         access(place.conf->state, F_OK) == 0 &&
         state_open(&state, place.conf->state,
                    options->name != NULL ? options->name : place.conf->segment, "", "", NULL,
@@ -175,7 +176,7 @@ static bool looks_truncated(const struct daemon *daemon, const struct config_ver
         left == 0 || (left >= skip + mark && memcmp(rest + skip, FILES_MARK, mark) == 0);
     return file->size % BLOCK == 0 || (has_line_end(last) && !has_line_end(file)) ||
            ((is_prefix || !has_line_end(file)) &&
-            file_stamps_shrunk(&daemon->last_good.stamps, daemon->config_path));
+            file_stamps_show_truncation(&daemon->last_good.stamps, daemon->config_path));
 }
 
 bool daemon_file_is_in_force(const struct daemon *daemon) {

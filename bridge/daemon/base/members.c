@@ -24,7 +24,7 @@ const char *daemon_member_name(const struct daemon *daemon, uint64_t hash) {
 uint64_t daemon_coordinator(const struct daemon *daemon) {
     return core_is_coordinator(daemon->core, daemon->now)
                ? daemon->self
-               : core_coordinator(daemon->core, daemon->now);
+               : core_coordinator_name_hash(daemon->core, daemon->now);
 }
 
 const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member) {
@@ -66,7 +66,8 @@ void daemon_repeat_dead_declarations(struct daemon *daemon) {
     }
 }
 
-bool daemon_member_digest(const struct daemon *daemon, const struct member *member, uint64_t *out) {
+bool daemon_member_config_digest(const struct daemon *daemon, const struct member *member,
+                                 uint64_t *out) {
     struct core_member_state state = {0};
     if (member == NULL) {
         return false;
@@ -91,7 +92,7 @@ static void remove_member(struct daemon *daemon, struct member *member) {
     }
     wire_decoder_destroy(member->decoder);
     json_decref(member->report);
-    usage_forget(daemon->totals, member->place);
+    usage_forget_member(daemon->totals, member->place);
     *member = (struct member){0};
 }
 
@@ -106,15 +107,15 @@ static int add_member(struct daemon *daemon, const struct conf_member *entry, ch
         i++;
     }
     if (i == CORE_MEMBERS_MAX) {
-        return text_error(error, error_size, "member %s: more than %d members at once", entry->name,
-                          CORE_MEMBERS_MAX);
+        return text_format_error(error, error_size, "member %s: more than %d members at once",
+                                 entry->name, CORE_MEMBERS_MAX);
     }
     struct member new = {
         .hash = hash, .self = hash == daemon->self, .place = i, .added = daemon->now};
     if (!new.self) {
         new.decoder = wire_decoder_create(daemon->conf->cluster, entry->name, daemon->self);
         if (new.decoder == NULL) {
-            return text_error(error, error_size, "out of memory");
+            return text_format_error(error, error_size, "out of memory");
         }
         if (net_add_member(daemon->net, entry, &new.net, error, error_size) != 0) {
             wire_decoder_destroy(new.decoder);
@@ -136,7 +137,7 @@ static int add_members(struct daemon *daemon, const struct conf *conf, char *err
     return result;
 }
 
-int daemon_members_update(struct daemon *daemon, char *error, size_t error_size) {
+int daemon_sync_member_connections(struct daemon *daemon, char *error, size_t error_size) {
     const struct conf *committed = daemon->configs.committed.conf;
     daemon_each_member(daemon, member) {
         const struct conf_member *entry = find_member_config(daemon, member->name);
@@ -158,13 +159,13 @@ static int publish_encoded_message(void *context, const uint8_t *bytes, size_t s
     return net_publish(context, bytes, size);
 }
 
-void daemon_send(struct daemon *daemon, const struct wire_message *message) {
+void daemon_broadcast_to_members(struct daemon *daemon, const struct wire_message *message) {
     if (wire_encode(&daemon->encoder, message, &daemon->names, publish_encoded_message,
                     daemon->net) != 0 &&
-        log_rate_ok(&daemon->send_rate, daemon->now, COMPLAIN_MS)) {
+        log_rate_limit_allows_event(&daemon->send_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "message_not_sent", "kind",
-                  log_int(message->kind).text, "reason",
+                  log_format_int(message->kind).text, "reason",
                   "too large for one message, or out of memory", "suppressed",
-                  log_uint(daemon->send_rate.before).text, NULL);
+                  log_format_uint(daemon->send_rate.before).text, NULL);
     }
 }

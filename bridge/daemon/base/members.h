@@ -5,7 +5,7 @@
 
 /** Connect to new members and changed addresses, disconnect removed members. @return 0; -1: error
  * names a member that could not be added, and the reason. */
-int daemon_members_update(struct daemon *daemon, char *error, size_t error_size);
+int daemon_sync_member_connections(struct daemon *daemon, char *error, size_t error_size);
 /** @return NULL: no such member. */
 struct member *daemon_member(const struct daemon *daemon, uint64_t hash);
 /** @return name_hash() of the coordinator's name, which may be this node; 0: none is known. */
@@ -17,7 +17,8 @@ bool daemon_member_state(const struct daemon *daemon, const char *name,
                          struct core_member_state *out);
 /** Get the digest of a member's latest configuration.
  * @return false: it is NULL, or not in contact */
-bool daemon_member_digest(const struct daemon *daemon, const struct member *member, uint64_t *out);
+bool daemon_member_config_digest(const struct daemon *daemon, const struct member *member,
+                                 uint64_t *out);
 /** Return why the version of a member can explain its other configuration; "": it cannot. */
 const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member);
 /** Pass an operator's declaration to the core. @return as core_declare_dead() */
@@ -26,4 +27,4 @@ bool daemon_declare_dead(struct daemon *daemon, uint64_t hash);
  * member commit before the removal. So repeat a recent one when the removal is proposed. */
 void daemon_repeat_dead_declarations(struct daemon *daemon);
 /** Send a message to all members. Failures are logged; the protocol tolerates lost messages. */
-void daemon_send(struct daemon *daemon, const struct wire_message *message);
+void daemon_broadcast_to_members(struct daemon *daemon, const struct wire_message *message);

@@ -35,7 +35,7 @@ struct usage_table_range {
 struct usage_table *usage_table_create(void);
 
 /** Return how many counters it has. */
-uint32_t usage_table_rows(const struct usage_table *totals);
+uint32_t usage_table_row_count(const struct usage_table *totals);
 
 /* ---- usage of the other members ---- */
 
@@ -53,7 +53,7 @@ struct usage_member_state {
 struct usage_member_state usage_member_state(const struct usage_table *totals, uint32_t member);
 
 /** Drop the member's usage, because its number may be given to another member. */
-void usage_forget(struct usage_table *totals, uint32_t member);
+void usage_forget_member(struct usage_table *totals, uint32_t member);
 
 /** Drop outdated usage entries and unused names. Call it for all names about once a second. */
 void usage_expire(struct usage_table *totals, struct usage_table_range part, uint64_t now);
@@ -74,7 +74,7 @@ void usage_request_full_resend(struct usage_table *totals);
  */
 void usage_send_begin(struct usage_table *totals, uint32_t self, uint32_t connections, uint64_t now,
                       usage_sender send, void *arg);
-void usage_send(struct usage_table *totals, const struct wire_total *total);
+void usage_send_counter_if_due(struct usage_table *totals, const struct wire_total *total);
 /** Send zeros for the counters that are no longer in use. The last range ends the round. */
 void usage_send_end(struct usage_table *totals, struct usage_table_range part);
 

@@ -10,8 +10,8 @@
 
 enum { POLL_MS = 5000 };
 
-/* A member does this in daemon_apply_ceiling(). On a single host, the next load of a file ends the
- * ceiling, whichever process makes it. */
+/* A member does this in daemon_enforce_queued_lower_limits(). On a single host, the next load of a
+ * file ends the ceiling, whichever process makes it. */
 static void apply_single_host_ceiling(struct daemon *daemon) {
     char error[1024];
     daemon->due.ceiling = control_set_ceiling_rules(daemon->control, daemon->last_good.partial.conf,
@@ -22,7 +22,7 @@ static void apply_single_host_ceiling(struct daemon *daemon) {
 }
 
 /* Writing a file takes time, so wait until two polls find the same text. */
-void daemon_follow_tick(struct daemon *daemon) {
+void daemon_reload_if_file_changed(struct daemon *daemon) {
     struct last_good *own = &daemon->last_good;
     struct follow *follow = &daemon->follow;
     const bool refused = own->refused[0] != '\0';

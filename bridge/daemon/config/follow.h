@@ -4,4 +4,4 @@
 #include "bridge/daemon/internal.h"
 
 /** Load the file if it has changed, and says `follow = yes`. */
-void daemon_follow_tick(struct daemon *daemon);
+void daemon_reload_if_file_changed(struct daemon *daemon);

@@ -29,7 +29,7 @@ struct reload_outcome {
 void daemon_validate_config_change(const struct daemon *daemon, const struct config_version *file,
                                    bool no_limits, struct conf_errors *errors);
 /** Log the settings of a file that are valid, but probably a mistake. */
-void daemon_log_warnings(const struct daemon *daemon, const struct conf *conf);
+void daemon_log_config_warnings(const struct daemon *daemon, const struct conf *conf);
 /** How to load the file. */
 struct reload_request {
     bool asked;     /**< an operator has asked for the reload */
@@ -54,9 +54,9 @@ enum reload_result daemon_propose_config(struct daemon *daemon,
                                          struct conf_errors *errors);
 /** Enforce the lower limits of the queued configuration on this host, if it has changed
  * (due.ceiling). */
-void daemon_apply_ceiling(struct daemon *daemon);
+void daemon_enforce_queued_lower_limits(struct daemon *daemon);
 /** Close all hours in a segment that was just created, until the members agree on the time. */
-void daemon_close_all_limits_with_hours(struct daemon *daemon);
+void daemon_close_scheduled_limits(struct daemon *daemon);
 /** Load the file that a member has sent. After a commit, connect to its members, and load the file
  * that has waited for it. */
 void daemon_configs_reconcile(struct daemon *daemon);

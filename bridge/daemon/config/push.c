@@ -93,10 +93,10 @@ static int store_pushed_file(struct daemon *daemon, const struct config_version 
     const struct conf_changes none = {0};
     struct config_version plain;
     if (config_version_with_changes(&plain, theirs, &none) != 0) {
-        return text_error(error, size, "out of memory");
+        return text_format_error(error, size, "out of memory");
     }
     const char *own = daemon->last_good.text;
-    if (own != NULL) { /* without it, only the check of daemon_describe_changes_file_would_undo() is
+    if (own != NULL) { /* without it, only the check of daemon_describe_reverted_changes() is
                           lost */
         (void)state_store(daemon->state, STATE_REPLACED, 1, 1, own, strlen(own), NULL, 0);
     }
@@ -120,7 +120,7 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
     if (!again) {
         store_push_command(daemon, file->load, 0);
     }
-    if (!again || log_rate_ok(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
+    if (!again || log_rate_limit_allows_event(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, stored ? LOG_LEVEL_NOTICE : LOG_LEVEL_ERROR,
                   stored ? "file_adopted" : "file_not_adopted", "member", member->name,
                   stored ? "note" : "reason",
@@ -178,7 +178,7 @@ static bool parse_with_member_changes(const struct daemon *daemon,
     return config_version_with_changes(out, file, &members) == 0;
 }
 
-bool daemon_describe_changes_file_would_undo(struct daemon *daemon, char *out, size_t size) {
+bool daemon_describe_reverted_changes(struct daemon *daemon, char *out, size_t size) {
     const char *path = daemon->config_path;
     const struct config_version *sent =
         daemon->push.used ? daemon_latest_config(daemon) : &daemon->configs.committed;

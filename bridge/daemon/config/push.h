@@ -27,7 +27,7 @@ bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_vers
 void daemon_push_forget_if_edited(struct daemon *daemon);
 
 /** Describe the changes of other members that this node's file would undo. @return false: none */
-bool daemon_describe_changes_file_would_undo(struct daemon *daemon, char *out, size_t size);
+bool daemon_describe_reverted_changes(struct daemon *daemon, char *out, size_t size);
 
 /** Return whether the committed configuration is this node's own file, as it was last loaded. */
 bool daemon_own_file_is_committed(const struct daemon *daemon);

@@ -4,8 +4,8 @@
 #include "bridge/daemon/internal.h"
 
 /** Log an event of a configuration. text: NULL or "": none */
-void daemon_log_config(struct daemon *daemon, enum log_level level, const char *event,
-                       uint64_t epoch, uint64_t digest, const char *key, const char *text);
+void daemon_log_config_event(struct daemon *daemon, enum log_level level, const char *event,
+                             uint64_t epoch, uint64_t digest, const char *key, const char *text);
 /** Store or remove a state file. Failures are logged. @return true: it is on the disk */
 bool daemon_store_state(struct daemon *daemon, enum state_file file, uint64_t epoch,
                         uint64_t digest, const char *text, size_t size);
@@ -17,5 +17,5 @@ void daemon_rewrite_committed_config(struct daemon *daemon, const struct config_
 void daemon_promise_config(struct daemon *daemon, uint64_t epoch, uint64_t digest);
 void daemon_commit_config(struct daemon *daemon, uint64_t epoch, uint64_t digest, bool member);
 /** Perform CORE_FOREIGN_CONFIG. */
-void daemon_on_foreign_config(struct daemon *daemon, uint64_t member, uint64_t epoch,
-                              uint64_t digest);
+void daemon_on_commit_of_unknown_config(struct daemon *daemon, uint64_t member, uint64_t epoch,
+                                        uint64_t digest);

@@ -15,7 +15,8 @@
 
 /* ---- what the core is told of a quota that an operator has stated: see statement_tick() ---- */
 
-static int32_t count_for_core(const struct daemon *daemon, uint32_t key, int32_t count) {
+static int32_t subtract_usage_hidden_from_core(const struct daemon *daemon, uint32_t key,
+                                               int32_t count) {
     const struct statement *statement = &daemon->stated.statement;
     const int32_t hidden = statement->key == key ? statement->hidden : 0;
     return count > hidden ? count - hidden : 0;
@@ -33,12 +34,12 @@ static void pass_throttle_to_core(struct daemon *daemon, uint32_t key, int32_t l
 /* ---- actions: the segment ---- */
 
 static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t result) {
-    if (log_rate_ok(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
+    if (log_rate_limit_allows_event(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "share_not_set", "counter",
                   counter_ids_name(daemon->keys, key), "reason",
                   result == 0 ? "the table of counters is full, or no limit has this counter"
                               : slotshare_strerror(result),
-                  "suppressed", log_uint(daemon->share_rate.before).text, NULL);
+                  "suppressed", log_format_uint(daemon->share_rate.before).text, NULL);
     }
 }
 
@@ -61,21 +62,22 @@ static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t 
         return;
     }
     log_event(daemon->log, LOG_LEVEL_DEBUG, "share_set", "counter",
-              counter_ids_name(daemon->keys, key), "share", log_int(share).text, "in_use",
-              log_int(in_use).text, "grant", log_uint(grant).text, NULL);
+              counter_ids_name(daemon->keys, key), "share", log_format_int(share).text, "in_use",
+              log_format_int(in_use).text, "grant", log_format_uint(grant).text, NULL);
     /* Without the throttle, the core would hide what an observed counter has above its share. */
-    pass_throttle_to_core(daemon, key, control_counter_throttle(daemon->control, index));
-    core_share_applied(daemon->core, daemon->now, key, grant, count_for_core(daemon, key, in_use));
+    pass_throttle_to_core(daemon, key, control_counter_throttled_limit(daemon->control, index));
+    core_share_applied(daemon->core, daemon->now, key, grant,
+                       subtract_usage_hidden_from_core(daemon, key, in_use));
 }
 
 static void pass_counter_usage_to_core(struct daemon *daemon, uint32_t key,
                                        const struct control_counter *counter) {
     pass_throttle_to_core(daemon, key, counter->lowered);
     core_counter_set_priority_demand(daemon->core, key,
-                                     count_for_core(daemon, key, counter->first));
+                                     subtract_usage_hidden_from_core(daemon, key, counter->first));
     core_counter_update(daemon->core, daemon->now, key,
-                        count_for_core(daemon, key, counter->in_use),
-                        count_for_core(daemon, key, counter->wants));
+                        subtract_usage_hidden_from_core(daemon, key, counter->in_use),
+                        subtract_usage_hidden_from_core(daemon, key, counter->wants));
 }
 
 bool daemon_read_counter(struct daemon *daemon, uint32_t key) {
@@ -99,7 +101,7 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint3
     struct ruleset_match match;
     char where[500] = "not set";
     char option[600];
-    if (!log_rate_ok(&daemon->warn_rate, daemon->now, 1000)) {
+    if (!log_rate_limit_allows_event(&daemon->warn_rate, daemon->now, 1000)) {
         return;
     }
     const bool known =
@@ -110,10 +112,10 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint3
     (void)snprintf(option, sizeof option, "cluster_max_outbound_connections, %s", where);
     log_event(daemon->log, LOG_LEVEL_WARNING, "limits_differ", "member",
               daemon_member_name(daemon, member), "counter", name, "option_here",
-              known ? option : NULL, "limit_here", known ? log_int(match.limit).text : NULL,
-              "limit_there", log_int(limit).text, "reason",
+              known ? option : NULL, "limit_here", known ? log_format_int(match.limit).text : NULL,
+              "limit_there", log_format_int(limit).text, "reason",
               "the files of the members differ; the lowest limit of all counts", "suppressed",
-              log_uint(daemon->warn_rate.before).text, NULL);
+              log_format_uint(daemon->warn_rate.before).text, NULL);
 }
 
 static void log_refusal(struct daemon *daemon) {
@@ -121,7 +123,7 @@ static void log_refusal(struct daemon *daemon) {
     if (refusal.what != NULL && daemon->log->level == LOG_LEVEL_DEBUG) {
         log_event(daemon->log, LOG_LEVEL_DEBUG, "refused", "what", refusal.what, "member",
                   daemon_member_name(daemon, refusal.member), "reason", refusal.reason, "rule",
-                  log_int(refusal.rule).text, NULL);
+                  log_format_int(refusal.rule).text, NULL);
     }
 }
 
@@ -129,7 +131,7 @@ static void log_refusal(struct daemon *daemon) {
 static void log_refused_slot(struct daemon *daemon, const struct control_counter *counter) {
     struct slotshare_explanation why;
     if (daemon->log->level == LOG_LEVEL_DEBUG && counter->wants > counter->in_use &&
-        log_rate_ok(&daemon->slot_rate, daemon->now, 1000) &&
+        log_rate_limit_allows_event(&daemon->slot_rate, daemon->now, 1000) &&
         slotshare_explain_counter(daemon->own.handle, counter->name, &why) == SLOTSHARE_OK &&
         !why.would_admit) {
         log_event(daemon->log, LOG_LEVEL_DEBUG, "refused", "what", "slot", "counter", counter->name,
@@ -145,7 +147,7 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
     case CORE_STORE_PERSISTENT:
         daemon->persistent = action->persistent;
         if (daemon->serving) {
-            control_persistent_store(daemon->control, &daemon->persistent);
+            control_store_protocol_state(daemon->control, &daemon->persistent);
         }
         break;
     case CORE_STORE_NOTES:
@@ -179,27 +181,30 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
                              action->commit.member);
         break;
     case CORE_FOREIGN_CONFIG:
-        daemon_on_foreign_config(daemon, action->config.member, action->config.epoch,
-                                 action->config.digest);
+        daemon_on_commit_of_unknown_config(daemon, action->config.member, action->config.epoch,
+                                           action->config.digest);
         break;
     case CORE_WARN_FILE:
         daemon_on_config_mismatch(daemon, action->config.member, action->config.epoch,
                                   action->config.digest);
         break;
     case CORE_SEND_HEARTBEAT:
-        daemon_send(daemon, &(struct wire_message){.kind = WIRE_HEARTBEAT,
-                                                   .heartbeat = *action->heartbeat});
+        daemon_broadcast_to_members(
+            daemon,
+            &(struct wire_message){.kind = WIRE_HEARTBEAT, .heartbeat = *action->heartbeat});
         break;
     case CORE_SEND_ALLOCATION:
-        daemon_send(daemon,
-                    &(struct wire_message){.kind = WIRE_DEAL, .allocation = *action->allocation});
+        daemon_broadcast_to_members(
+            daemon, &(struct wire_message){.kind = WIRE_DEAL, .allocation = *action->allocation});
         break;
     case CORE_SEND_VOTE_REQUEST:
-        daemon_send(daemon, &(struct wire_message){.kind = WIRE_VOTE_REQUEST,
-                                                   .vote_request = action->vote_request});
+        daemon_broadcast_to_members(daemon,
+                                    &(struct wire_message){.kind = WIRE_VOTE_REQUEST,
+                                                           .vote_request = action->vote_request});
         break;
     case CORE_SEND_VOTE:
-        daemon_send(daemon, &(struct wire_message){.kind = WIRE_VOTE, .vote = action->vote});
+        daemon_broadcast_to_members(
+            daemon, &(struct wire_message){.kind = WIRE_VOTE, .vote = action->vote});
         break;
     case CORE_WARN_LIMIT:
         warn_of_limit_mismatch(daemon, action->warn.member, action->warn.key, action->warn.limit);
@@ -218,11 +223,11 @@ static void perform_core_actions(struct daemon *daemon) {
 
 static void log_counter_table_full(struct daemon *daemon, const char *name) {
     daemon->keys_full_at = daemon->now;
-    if (log_rate_ok(&daemon->keys_rate, daemon->now, COMPLAIN_MS)) {
+    if (log_rate_limit_allows_event(&daemon->keys_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "counter_not_followed", "counter", name, "reason",
                   "more contended counters than the bridge has room for", "room",
-                  log_uint(daemon->keys_max).text, "suppressed",
-                  log_uint(daemon->keys_rate.before).text, NULL);
+                  log_format_uint(daemon->keys_max).text, "suppressed",
+                  log_format_uint(daemon->keys_rate.before).text, NULL);
     }
 }
 
@@ -255,7 +260,7 @@ static int pass_scanned_counter(const struct control_counter *counter, void *arg
     return 0;
 }
 
-void daemon_continue_scan(struct daemon *daemon) {
+void daemon_continue_counter_scan(struct daemon *daemon) {
     daemon->scan_next =
         daemon->serving ? control_each_rate_limit_over_reserve(daemon->control, daemon->scan_next,
                                                                pass_scanned_counter, daemon)
@@ -281,7 +286,7 @@ static void scan_counters_above_reserve(struct daemon *daemon) {
     if (daemon->serving) {
         control_each_counter_over_reserve(daemon->control, pass_scanned_counter, daemon);
     }
-    daemon_continue_scan(daemon);
+    daemon_continue_counter_scan(daemon);
 }
 
 void daemon_perform_actions(struct daemon *daemon) {

@@ -6,7 +6,7 @@
 /** Perform the core's actions until none is left. Call it after every event. */
 void daemon_perform_actions(struct daemon *daemon);
 /** Continue the scan that the core has requested (due.scanning). */
-void daemon_continue_scan(struct daemon *daemon);
+void daemon_continue_counter_scan(struct daemon *daemon);
 /** Pass the counter's current use and demand to the core. @return false: it cannot be read. */
 bool daemon_read_counter(struct daemon *daemon, uint32_t key);
 /** Pass a counter that was just read to the core. @return false: no key is free for it */

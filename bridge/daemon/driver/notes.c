@@ -70,7 +70,7 @@ static void store_offline_note_confirmation(struct daemon *daemon, const struct 
     if ((notes->offline_id == 0 ||
          state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text,
                      (size_t)size, NULL, 0) != 0) &&
-        state_drop(daemon->state, STATE_OFFLINE, error, sizeof error) != 0) {
+        state_remove_file(daemon->state, STATE_OFFLINE, error, sizeof error) != 0) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "state_not_written", "reason", error, NULL);
         daemon->broken = true;
     }
@@ -101,7 +101,7 @@ void daemon_notes_store(struct daemon *daemon) {
     }
 }
 
-uint64_t daemon_notes_settle_time(struct daemon *daemon) {
+uint64_t daemon_when_offline_note_is_stored(struct daemon *daemon) {
     enum { SETTLE_MS = 2000 }; /* for the note, a heartbeat that confirms it, and its numbers */
     struct core_member_state state;
     uint64_t time = 0;
@@ -138,7 +138,7 @@ void daemon_notes_load(struct daemon *daemon) {
         notes->offline_id = saved.digest;
         notes->offline_members = strtoull(saved.text, NULL, 10);
     } else {
-        (void)state_drop(daemon->state, STATE_OFFLINE, NULL, 0);
+        (void)state_remove_file(daemon->state, STATE_OFFLINE, NULL, 0);
     }
     free(saved.whole);
 }

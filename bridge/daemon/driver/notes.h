@@ -11,4 +11,4 @@ void daemon_notes_restore_bounds(struct daemon *daemon);
 
 /** Return the time by which the members have stored an offline note about one that has just shut
  * down. A bridge that stopped earlier could take the majority away before that. */
-uint64_t daemon_notes_settle_time(struct daemon *daemon);
+uint64_t daemon_when_offline_note_is_stored(struct daemon *daemon);

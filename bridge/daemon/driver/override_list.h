@@ -4,14 +4,14 @@
 #include "bridge/daemon/internal.h"
 
 /** Start with the changes of the stored configurations. */
-void daemon_changes_start(struct daemon *daemon);
+void daemon_load_stored_changes(struct daemon *daemon);
 /** Copy the changes for sending, with the time left of each override. Free with
  * conf_changes_free(). @return 0; -1: out of memory. */
 int daemon_changes_snapshot(const struct daemon *daemon, struct conf_changes *out);
 /** Convert the time left of each override to its end on control_now()'s clock. */
 void daemon_set_override_end_times(const struct daemon *daemon, struct conf_changes *changes);
 /** Update the runtime changes after a commit. */
-void daemon_changes_committed(struct daemon *daemon);
+void daemon_update_changes_on_commit(struct daemon *daemon);
 /** Return the minute as of which this node proposes the hours of a file. */
 uint32_t daemon_time_for_proposed_opening_hours(const struct daemon *daemon,
                                                 const struct conf *conf);

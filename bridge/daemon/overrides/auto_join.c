@@ -34,7 +34,7 @@ static bool node_may_auto_join(const struct conf *conf, const char *name, char *
 
 static struct conf_node make_membership_change(const struct daemon *daemon, const char *name,
                                                enum conf_listed listed, const char *url) {
-    struct conf_node entry = {.listed = listed, .last = daemon_changes_stamp(daemon)};
+    struct conf_node entry = {.listed = listed, .last = daemon_new_change_version_stamp(daemon)};
     (void)snprintf(entry.name, sizeof entry.name, "%s", name);
     (void)snprintf(entry.url, sizeof entry.url, "%s", url);
     return entry;
@@ -45,7 +45,7 @@ static bool change_member_list(struct daemon *daemon, const char *name, enum con
                                const char *url, const char *why) {
     const struct conf_changes new = {.nodes = 1,
                                      .node = {make_membership_change(daemon, name, listed, url)}};
-    return daemon_changes_set(daemon, &new, why);
+    return daemon_apply_and_gossip_changes(daemon, &new, why);
 }
 
 /* Versions are seconds of the wall clock, which may have been ahead then. */
@@ -80,13 +80,13 @@ void daemon_auto_join_start(struct daemon *daemon, const struct conf *file) {
     const struct conf_node entry =
         make_membership_change(daemon, file->node, CONF_LISTED_MEMBER, url);
     now->version = entry.last.version;
-    (void)conf_node_put(now, &entry);
+    (void)conf_put_node_change(now, &entry);
 }
 
 /* The others may have in their lists that this node has left, or could not join. A new node must
  * not propose that. */
 static void request_own_membership_again(struct daemon *daemon) {
-    const struct conf_node *entry = conf_node_find(&daemon->changes.now, daemon->conf->node);
+    const struct conf_node *entry = conf_find_node_change(&daemon->changes.now, daemon->conf->node);
     const bool in_file = daemon->conf->self != CONF_SELF_NONE;
     char url[CONF_URL_MAX + 1];
     if (entry != NULL &&
@@ -121,7 +121,7 @@ static bool remove_overdue_joiners(struct daemon *daemon) {
 
 /* Return whether to add this node. One that an operator has removed stays away. */
 static bool should_add_node(struct daemon *daemon, const char *name) {
-    const struct conf_node *entry = conf_node_find(&daemon->changes.now, name);
+    const struct conf_node *entry = conf_find_node_change(&daemon->changes.now, name);
     if (is_member(daemon->configs.committed.conf, name) ||
         is_member(daemon->configs.pending.conf, name)) {
         return false;

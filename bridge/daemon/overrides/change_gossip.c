@@ -51,7 +51,7 @@ static struct conf_note find_author_if_only_one_new_change(const struct conf_cha
         }
     }
     for (uint32_t i = 0; i < now->nodes; i++) {
-        const struct conf_node *old = conf_node_find(was, now->node[i].name);
+        const struct conf_node *old = conf_find_node_change(was, now->node[i].name);
         if (old == NULL || conf_stamp_compare(&old->last, &now->node[i].last) != 0) {
             only = track_change_stamp(&stamp, &now->node[i].last) && only;
             note = now->node[i].note;
@@ -78,8 +78,8 @@ static void propose_config_with_changes(struct daemon *daemon, struct reload_out
     config_version_free(&whole);
 }
 
-static void log_changes(const struct daemon *daemon, const struct reload_outcome *outcome,
-                        const char *why) {
+static void log_outcome_of_runtime_changes(const struct daemon *daemon,
+                                           const struct reload_outcome *outcome, const char *why) {
     const struct conf_note *note = &outcome->note;
     const bool refused = outcome->result == RELOAD_REFUSED;
     const char *reason = note->reason[0] != '\0' ? note->reason : NULL;
@@ -88,20 +88,20 @@ static void log_changes(const struct daemon *daemon, const struct reload_outcome
     }
     log_event(daemon->log, refused ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE,
               refused ? "changes_not_loaded" : "changes_loaded", "version",
-              log_uint(daemon->changes.now.version).text, "why", why, "result",
+              log_format_uint(daemon->changes.now.version).text, "why", why, "result",
               daemon_reload_result_name(outcome->result), "changes", outcome->difference, "user",
               !refused && note->user[0] != '\0' ? note->user : NULL, "reason",
               outcome->errors.count > 0 ? outcome->errors.line[0] : reason, NULL);
 }
 
-static void try_load_changes(struct daemon *daemon, const char *why) {
+static void try_to_propose_runtime_changes(struct daemon *daemon, const char *why) {
     struct reload_outcome outcome = {.result = RELOAD_REFUSED};
     propose_config_with_changes(daemon, &outcome);
     daemon->due.changes = outcome.result == RELOAD_LATER || outcome.result == RELOAD_REFUSED;
     daemon->changes.load_next = daemon->now + AGAIN_MS;
     if (outcome.result != RELOAD_REFUSED ||
-        log_rate_ok(&daemon->changes.bad_rate, daemon->now, COMPLAIN_MS)) {
-        log_changes(daemon, &outcome, why);
+        log_rate_limit_allows_event(&daemon->changes.bad_rate, daemon->now, COMPLAIN_MS)) {
+        log_outcome_of_runtime_changes(daemon, &outcome, why);
     }
     conf_errors_free(&outcome.errors);
 }
@@ -134,8 +134,9 @@ static void record_superseded_change(struct daemon *daemon, const struct conf_st
         return;
     }
     json_t *lost = daemon->changes.lost;
-    (void)json_array_append_new(
-        lost, json_pack("{s:I, s:o}", "version", (json_int_t)change->version, "by", text_json(by)));
+    (void)json_array_append_new(lost,
+                                json_pack("{s:I, s:o}", "version", (json_int_t)change->version,
+                                          "by", text_to_json_string(by)));
     if (json_array_size(lost) > LOST_MAX) {
         (void)json_array_remove(lost, 0);
     }
@@ -143,7 +144,7 @@ static void record_superseded_change(struct daemon *daemon, const struct conf_st
         return;
     }
     log_event(daemon->log, LOG_LEVEL_WARNING, "changes_lost", "version",
-              log_uint(change->version).text, "of", of, "to", by, "reason",
+              log_format_uint(change->version).text, "of", of, "to", by, "reason",
               "another operator changed the same at the same time", NULL);
 }
 
@@ -157,14 +158,14 @@ static void log_results_of_merge(struct daemon *daemon, struct conf_changes *bef
         const bool same = after != NULL && conf_stamp_compare(&old->last, &after->last) == 0;
         if (same && after->over && !old->over) {
             daemon_log_override_ended(daemon, after); /* earlier than on this node */
-        } else if (after != NULL && !same && !conf_is_back_off(old)) {
+        } else if (after != NULL && !same && !conf_override_is_back_off(old)) {
             record_superseded_change(daemon, &old->last, conf_override_format_target(old, section),
                                      after->last.author);
         }
     }
     for (uint32_t i = 0; i < before->nodes; i++) {
         const struct conf_node *old = &before->node[i];
-        const struct conf_node *after = conf_node_find(now, old->name);
+        const struct conf_node *after = conf_find_node_change(now, old->name);
         if (after != NULL && (after->drained != old->drained || after->listed != old->listed ||
                               strcmp(after->url, old->url) != 0)) {
             record_superseded_change(daemon, &old->last, old->name, after->last.author);
@@ -175,7 +176,7 @@ static void log_results_of_merge(struct daemon *daemon, struct conf_changes *bef
 
 /* ---- changes from this node ---- */
 
-struct conf_stamp daemon_changes_stamp(const struct daemon *daemon) {
+struct conf_stamp daemon_new_change_version_stamp(const struct daemon *daemon) {
     const uint64_t clock = (uint64_t)time(NULL);
     const uint64_t next = daemon->changes.now.version + 1;
     struct conf_stamp stamp = {.version = clock > next ? clock : next};
@@ -193,7 +194,7 @@ static int32_t apply_local_changes(struct daemon *daemon, const struct conf_chan
         new->overrides > 0 ? daemon_committed_limit(daemon, new->override) : LIMIT_UNKNOWN;
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
     if (merge_into_runtime_changes(changes, new, &before) < 0 ||
-        (new->nodes > 0 && conf_node_find(&changes->now, new->node[0].name) == NULL)) {
+        (new->nodes > 0 && conf_find_node_change(&changes->now, new->node[0].name) == NULL)) {
         config_error_add(&outcome->errors, daemon->config_path,
                          "out of memory, or too many overrides or changed hosts");
     } else {
@@ -205,15 +206,16 @@ static int32_t apply_local_changes(struct daemon *daemon, const struct conf_chan
         daemon_audit_changes(daemon, new, &before, from);
         log_results_of_merge(daemon, &before);
         daemon->due.changes = outcome->result == RELOAD_LATER;
-        daemon_apply_ceiling(daemon);
+        daemon_enforce_queued_lower_limits(daemon);
         daemon->due.list = true;
         changes->send_next = daemon->now;
     }
-    log_changes(daemon, outcome, why);
+    log_outcome_of_runtime_changes(daemon, outcome, why);
     return from;
 }
 
-bool daemon_changes_set(struct daemon *daemon, const struct conf_changes *new, const char *why) {
+bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_changes *new,
+                                     const char *why) {
     struct reload_outcome outcome;
     (void)apply_local_changes(daemon, new, why, &outcome);
     conf_errors_free(&outcome.errors);
@@ -223,11 +225,11 @@ bool daemon_changes_set(struct daemon *daemon, const struct conf_changes *new, c
 /* ---- changes from members ---- */
 
 /* Return whether a node is left that takes slots. but: a node that is to be drained; "": none */
-static bool leaves_a_sending_node(const struct conf *conf, const struct conf_changes *changes,
-                                  const char *but) {
+static bool another_sending_node_remains(const struct conf *conf,
+                                         const struct conf_changes *changes, const char *but) {
     for (uint32_t i = 0; i < conf->members; i++) {
         const struct conf_member *member = &conf->member[i];
-        if (!member->witness && !conf_is_drained(changes, member->name) &&
+        if (!member->witness && !conf_node_is_drained(changes, member->name) &&
             strcmp(member->name, but) != 0) {
             return true;
         }
@@ -241,11 +243,11 @@ static void undrain_last_node(struct daemon *daemon) {
     const struct conf *conf = daemon->configs.committed.conf;
     struct conf_changes *now = &daemon->changes.now;
     struct conf_node *last = NULL;
-    if (conf == NULL || leaves_a_sending_node(conf, now, "")) {
+    if (conf == NULL || another_sending_node_remains(conf, now, "")) {
         return;
     }
     for (uint32_t i = 0; i < conf->members; i++) {
-        struct conf_node *node = conf_node_find(now, conf->member[i].name);
+        struct conf_node *node = conf_find_node_change(now, conf->member[i].name);
         if (!conf->member[i].witness && node != NULL &&
             (last == NULL || conf_stamp_compare(&node->last, &last->last) > 0)) {
             last = node;
@@ -297,7 +299,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
     daemon_audit_receive(daemon, message->journal);
     if (problem == NULL) {
         daemon->due.list = daemon->due.list || message->sum != conf_changes_checksum(&changes->now);
-    } else if (log_rate_ok(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
+    } else if (log_rate_limit_allows_event(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "changes_refused", "member", member->name,
                   "reason", problem, NULL);
     }
@@ -327,9 +329,9 @@ static bool end_quarantines(struct daemon *daemon) {
     const struct conf_windows windows = conf_longest_rate_windows(committed);
     const uint64_t unstored = conf_padded_window_ms(windows.unstored);
     const uint64_t wait = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
-    const uint64_t parts =
-        core_ended_quarantines(daemon->core, daemon->now, conf_padded_window_ms(windows.longest),
-                               unstored > wait ? unstored : wait);
+    const uint64_t parts = core_quarantines_ready_to_end(daemon->core, daemon->now,
+                                                         conf_padded_window_ms(windows.longest),
+                                                         unstored > wait ? unstored : wait);
     conf_record_members_sharing_rates(&changes->now, committed, daemon->configs.epoch, parts);
     return parts != 0;
 }
@@ -343,12 +345,12 @@ static void gossip_runtime_changes(struct daemon *daemon) {
     char *text = NULL;
     changes->send_next = daemon->now + ANNOUNCE_MS;
     if (daemon->due.list && daemon_changes_snapshot(daemon, &now) == 0) {
-        text = conf_changes_text(&now, true);
+        text = conf_changes_serialize(&now, true);
     }
     daemon->due.list = daemon->due.list && text == NULL;
     message.changes = (struct wire_changes){.text = text != NULL ? text : "",
                                             .sum = conf_changes_checksum(&changes->now)};
-    daemon_send(daemon, &message);
+    daemon_broadcast_to_members(daemon, &message);
     conf_changes_free(&now);
     free(text);
 }
@@ -382,9 +384,9 @@ static void advance_warm_up_day(struct daemon *daemon) {
     /* The last coordinator's time may be a little ahead. More than a day was a mistake. */
     if ((today > day || today + 1 < day) &&
         conf_warm_up_differs_between(daemon->configs.committed.conf, day, today)) {
-        const struct conf_changes new = {.day = today,
-                                         .day_version = daemon_changes_stamp(daemon).version};
-        (void)daemon_changes_set(daemon, &new, "a new day for warm_up");
+        const struct conf_changes new = {
+            .day = today, .day_version = daemon_new_change_version_stamp(daemon).version};
+        (void)daemon_apply_and_gossip_changes(daemon, &new, "a new day for warm_up");
     }
 }
 
@@ -398,7 +400,7 @@ static bool advance_clock_for_opening_hours(struct daemon *daemon) {
         (minute > changes->now.minute || minute + 2 * WALL_SAME_S / 60 < changes->now.minute)) {
         changes->now.minute = minute;
     }
-    if (conf == NULL || daemon->now < changes->hours_next || !hours_are_used(conf)) {
+    if (conf == NULL || daemon->now < changes->hours_next || !hours_any_limit_has_schedule(conf)) {
         return false;
     }
     changes->hours_next = daemon->now + AGAIN_MS;
@@ -423,7 +425,7 @@ void daemon_changes_tick(struct daemon *daemon) {
         changes->now.version += changes->now.version == 0 ? 1 : 0;
         daemon->due.list = daemon->due.ceiling = true;
         changes->send_next = daemon->now;
-        try_load_changes(daemon, "hours begin or end");
+        try_to_propose_runtime_changes(daemon, "hours begin or end");
     }
     if (changes->now.version == 0 && !daemon->due.list) {
         return;
@@ -439,7 +441,7 @@ void daemon_changes_tick(struct daemon *daemon) {
         why = "received from a member";
     }
     if (why != NULL) {
-        try_load_changes(daemon, why);
+        try_to_propose_runtime_changes(daemon, why);
     }
     if (daemon->now >= changes->send_next) {
         gossip_runtime_changes(daemon);
@@ -452,7 +454,7 @@ static const char *validate_override_request(const struct daemon *daemon,
                                              const struct conf_override *new) {
     const struct conf_override *found = conf_override_find(&daemon->changes.now, new);
     if (!new->over) {
-        return conf_check_override(daemon->configs.committed.conf, new);
+        return conf_why_override_is_ineffective(daemon->configs.committed.conf, new);
     }
     return found == NULL || found->over
                ? "there is no override of this section; 'slotshare override list' shows them"
@@ -468,7 +470,7 @@ static const char *validate_drain_request(const struct daemon *daemon, const str
     }
     return member == NULL    ? "there is no such member"
            : member->witness ? "a witness holds no slots"
-           : !leaves_a_sending_node(conf, &daemon->changes.now, new->name)
+           : !another_sending_node_remains(conf, &daemon->changes.now, new->name)
                ? "it is the last host that takes slots, so no mail would be sent. Stop its workers "
                  "instead"
                : NULL;
@@ -485,7 +487,7 @@ static const char *validate_member_removal(const struct daemon *daemon, const ch
  * removes it. @return NULL; or why it is refused */
 static const char *fill_in_drain_or_member_change(const struct daemon *daemon,
                                                   struct conf_node *node) {
-    const struct conf_node *found = conf_node_find(&daemon->changes.now, node->name);
+    const struct conf_node *found = conf_find_node_change(&daemon->changes.now, node->name);
     const struct conf_node before = found != NULL ? *found : (struct conf_node){0};
     if (node->listed == CONF_LISTED_IN_FILE) {
         node->listed = before.listed;
@@ -519,7 +521,7 @@ static void expand_clear_all_request(const struct daemon *daemon, struct conf_ch
 /* Check new entries, and complete them. @return false: refused */
 static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
                                                 struct conf_changes *new, json_t *reply) {
-    const struct conf_stamp stamp = daemon_changes_stamp(daemon);
+    const struct conf_stamp stamp = daemon_new_change_version_stamp(daemon);
     const char *problem = NULL;
     const char *node = "";
     daemon_set_override_end_times(daemon, new);
@@ -536,26 +538,26 @@ static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
         node = new->node[i].name;
     }
     if (problem != NULL) {
-        admin_refuse(reply, "%s%s%s", node, *node != '\0' ? ": " : "", problem);
+        admin_add_error_to_reply(reply, "%s%s%s", node, *node != '\0' ? ": " : "", problem);
     }
     return problem == NULL;
 }
 
-bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *reply,
-                         struct reload_outcome *outcome) {
+bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request, json_t *reply,
+                                   struct reload_outcome *outcome) {
     const char *text = json_string_value(json_object_get(request, "changes"));
     struct conf_changes new = {.version = 0};
     if (text == NULL || conf_changes_parse(text, strlen(text), &new) != 0) {
-        admin_refuse(reply, "not a change");
+        admin_add_error_to_reply(reply, "not a change");
         return false;
     }
     /* Removing dead members can bring the majority back. */
     const bool lists = new.nodes > 0 && new.node[0].listed != CONF_LISTED_IN_FILE;
     bool good = lists ? daemon->configs.epoch != 0 : daemon_may_make_runtime_changes(daemon);
     if (!good) {
-        admin_refuse(reply,
-                     "there is no coordinator with a majority: nothing can be committed. Try "
-                     "again, or on another host; 'slotshare status' says more");
+        admin_add_error_to_reply(
+            reply, "there is no coordinator with a majority: nothing can be committed. Try "
+                   "again, or on another host; 'slotshare status' says more");
     }
     const bool all = field_is_true(request, "all") && new.overrides == 1;
     const bool clears = all || (new.overrides == 1 && new.override->over);
@@ -566,7 +568,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
                        control_end_throttles(daemon->control, all ? NULL : new.override);
     if (ended) {
         char of[CONF_SECTION_TEXT];
-        daemon_audit_attribute(
+        daemon_audit_record_change_author(
             daemon,
             &(struct attribution){"clear", all ? "" : conf_override_format_target(new.override, of),
                                   new.override->note});

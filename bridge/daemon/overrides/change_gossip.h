@@ -11,7 +11,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
 void daemon_changes_tick(struct daemon *daemon);
 /** Return the stamp of a change that this node makes now. The version is the wall clock's time, so
  * that the later of two changes wins even if the nodes are not connected. */
-struct conf_stamp daemon_changes_stamp(const struct daemon *daemon);
+struct conf_stamp daemon_new_change_version_stamp(const struct daemon *daemon);
 enum {
     CHANGES_REMEMBER_MS = 3600000
 }; /* `keep` is so long after the end of an override: more than
@@ -19,9 +19,10 @@ enum {
 /** Make changes as if a member had sent them, and send them to the members.
  * @param new  what changes, with stamps and the times of control_now()'s clock. Version 0
  * @return false: refused; nothing has changed */
-bool daemon_changes_set(struct daemon *daemon, const struct conf_changes *new, const char *why);
-/** Make the changes that an operator requests: "changes", as conf_changes_text() writes them, with
- * the time that is left. With "all", clear all overrides instead of the only one.
+bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_changes *new,
+                                     const char *why);
+/** Make the changes that an operator requests: "changes", as conf_changes_serialize() writes them,
+ * with the time that is left. With "all", clear all overrides instead of the only one.
  * @return false: refused; true: *outcome is as of daemon_reload() */
-bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *reply,
-                         struct reload_outcome *outcome);
+bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request, json_t *reply,
+                                   struct reload_outcome *outcome);

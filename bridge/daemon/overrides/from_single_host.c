@@ -31,28 +31,30 @@ void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_ch
         if (override.over || override.ms <= daemon->now) {
             continue;
         }
-        override.last = daemon_changes_stamp(daemon);
+        override.last = daemon_new_change_version_stamp(daemon);
         override.keep = override.ms + CHANGES_REMEMBER_MS;
         if (override_lowers_limit(daemon, &override) &&
-            conf_check_override(conf, &override) == NULL) {
+            conf_why_override_is_ineffective(conf, &override) == NULL) {
             kept = conf_override_put(&new, &override) != NULL && kept;
         } else {
             daemon_log_override_ended(daemon, &override);
         }
     }
     if (single->nodes > 0 && single->node[0].drained) {
-        const struct conf_node *known = conf_node_find(&daemon->changes.now, daemon->conf->node);
+        const struct conf_node *known =
+            conf_find_node_change(&daemon->changes.now, daemon->conf->node);
         struct conf_node *node = &new.node[0];
         *node = known != NULL ? *known : (struct conf_node){.listed = CONF_LISTED_IN_FILE};
         memcpy(node->name, daemon->conf->node, sizeof node->name);
         node->drained = true;
         node->note = single->node[0].note;
-        node->last = daemon_changes_stamp(daemon);
+        node->last = daemon_new_change_version_stamp(daemon);
         new.nodes = conf_has_other_sending_member(conf, node->name) ? 1 : 0;
         kept = new.nodes == 1 && kept;
     }
     if (new.overrides > 0 || new.nodes > 0) {
-        kept = daemon_changes_set(daemon, &new, "made when this was a single host") && kept;
+        kept = daemon_apply_and_gossip_changes(daemon, &new, "made when this was a single host") &&
+               kept;
     }
     if (!kept) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "changes_not_loaded", "reason",

@@ -31,7 +31,7 @@ void daemon_throttles_store(struct daemon *daemon) {
         found.override.ms = daemon_ms_until(daemon, found.override.ms);
         whole = whole && conf_override_put(&list, &found.override) != NULL;
     }
-    char *text = whole ? conf_changes_text(&list, true) : NULL;
+    char *text = whole ? conf_changes_serialize(&list, true) : NULL;
     state->unstored =
         text == NULL ||
         state_store(daemon->state, STATE_THROTTLES, (uint64_t)time(NULL),

@@ -53,7 +53,7 @@ static bool had_quota_before(const struct daemon *daemon) {
 
 /* Let the workers of a single host wait for the bridge. known: as in
  * control_note_checkpoint_written() */
-static void note_usage_known(struct daemon *daemon, uint64_t known) {
+static void make_workers_wait_for_bridge(struct daemon *daemon, uint64_t known) {
     control_note_checkpoint_written(daemon->control, control_now() + UINT64_C(1000) * GONE_S,
                                     known);
 }
@@ -85,7 +85,7 @@ static int64_t time_ms_ago(uint64_t ms) {
     return (int64_t)control_now() - (int64_t)(ms < UINT32_MAX ? ms : UINT32_MAX);
 }
 
-bool checkpoint_read_crash(const char *line, uint64_t ms, struct control_assumed *out) {
+bool checkpoint_parse_crash_record(const char *line, uint64_t ms, struct control_assumed *out) {
     uint64_t number[2];
     if (!match_header_line(line, "assume-unlisted", number)) {
         return false;
@@ -120,7 +120,8 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
             const uint64_t now = reading->same ? control_now() : reading->clock;
             reading->ms = now > number[0] ? now - number[0] : 0;
         }
-    } else if (!reading->last || checkpoint_read_crash(line, reading->ms, &checkpoint->assumed)) {
+    } else if (!reading->last ||
+               checkpoint_parse_crash_record(line, reading->ms, &checkpoint->assumed)) {
         return;
     } else if (match_header_line(line, "time", number)) {
         /* An earlier bridge of this segment may have aged the usage already. */
@@ -144,8 +145,8 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
         checkpoint_assume_base_shares(&checkpoint->assumed, time_ms_ago(number[0] + reading->ms),
                                       number[1] < UINT32_MAX ? (uint32_t)number[1] : 0);
     } else if (match_header_line(line, "stated", number)) {
-        control_record_statement(&checkpoint->assumed, number[1],
-                                 time_ms_ago(number[0] + reading->ms));
+        control_record_stated_usage(&checkpoint->assumed, number[1],
+                                    time_ms_ago(number[0] + reading->ms));
     } else if (match_header_line(line, "holder", number) && holders->count < CONF_MEMBERS_MAX) {
         holders->hash[holders->count] = number[0];
         holders->quarantined[holders->count++] = number[1] != 0;
@@ -158,7 +159,8 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
     }
 }
 
-static void read_usage(struct daemon *daemon, struct usage_line *line, struct reading *reading) {
+static void restore_usage_line(struct daemon *daemon, struct usage_line *line,
+                               struct reading *reading) {
     struct control_usage *usage = &line->usage;
     if (reading->same) { /* the segment has the usage, but does not know what of it is assumed */
         usage->count = usage->ages = 0;
@@ -172,8 +174,8 @@ static void read_usage(struct daemon *daemon, struct usage_line *line, struct re
     for (uint32_t i = 0; i < usage->assumptions; i++) {
         usage->assumed[i].ms += reading->ms;
     }
-    if (!control_rate_restore(daemon->control, usage,
-                              line->later || reading->same ? 0 : reading->age)) {
+    if (!control_rate_restore_usage(daemon->control, usage,
+                                    line->later || reading->same ? 0 : reading->age)) {
         reading->dropped++;
     }
 }
@@ -182,7 +184,7 @@ static void read_record(struct daemon *daemon, char *text, struct reading *readi
     struct usage_line usage;
     for (char *line = NULL; (line = strsep(&text, "\n")) != NULL;) {
         if (usage_line_parse(line, &usage)) {
-            read_usage(daemon, &usage, reading);
+            restore_usage_line(daemon, &usage, reading);
         } else {
             read_header_line(daemon, line, reading);
         }
@@ -226,25 +228,25 @@ static void read_records(struct daemon *daemon, const struct state_records *file
 
 /* Return whether a member must have had a file: a bridge writes one as soon as it has a quota.
  * Versions before 0.3.0 wrote it only for mail, and had no notes. */
-static bool member_misses_file(const struct daemon *daemon) {
+static bool checkpoint_file_should_exist(const struct daemon *daemon) {
     return daemon->configs.loaded_committed && conf_has_quota(daemon->configs.committed.conf) &&
            access(state_path(daemon->state, STATE_NOTES), F_OK) == 0;
 }
 
 /* Return whether an earlier bridge has loaded the file into this segment. */
-static bool segment_has_usage(const struct daemon *daemon) {
+static bool checkpoint_is_already_loaded(const struct daemon *daemon) {
     return daemon->conf->clustered ? daemon->persistent.session_end != 0
-                                   : control_unknown_window(daemon->control) == 0;
+                                   : control_unknown_usage_window_s(daemon->control) == 0;
 }
 
 /* Load the file. One that is damaged, or that a member misses, is a lost state, and no empty one.
  * A single host knows nothing without a file anyway. @return as state_load_records() */
 static int load_file(struct daemon *daemon, struct state_records *file, char *error, size_t size) {
     const int result = state_load_records(daemon->state, STATE_CHECKPOINT, file, error, size);
-    if (result != STATE_DAMAGED && (result != 0 || !member_misses_file(daemon))) {
+    if (result != STATE_DAMAGED && (result != 0 || !checkpoint_file_should_exist(daemon))) {
         return result;
     }
-    if (segment_has_usage(daemon)) {
+    if (checkpoint_is_already_loaded(daemon)) {
         return result;
     }
     log_event(daemon->log, LOG_LEVEL_WARNING, "state_lost", "file",
@@ -280,7 +282,7 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
                          (last != NULL && last->digest == checkpoint_segment_id(daemon));
     if (nothing && !daemon->conf->clustered &&
         (found || (result == 0 && !had_quota_before(daemon)))) {
-        note_usage_known(daemon, 1);
+        make_workers_wait_for_bridge(daemon, 1);
     }
     if (last == NULL) {
         return result == STATE_DAMAGED ? 0 : result;
@@ -290,11 +292,11 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
     /* Without this line, workers have waited only for a window. */
     const uint64_t waited = strncmp(last->text, "boot ", 5) == 0 ? GONE_S : 0;
     if (alone) {
-        note_usage_known(daemon, 0); /* or none is remembered */
+        make_workers_wait_for_bridge(daemon, 0); /* or none is remembered */
     }
     read_records(daemon, &file, found);
     if (alone) {
-        note_usage_known(daemon, age + SLACK_S > waited ? age + SLACK_S - waited : 1);
+        make_workers_wait_for_bridge(daemon, age + SLACK_S > waited ? age + SLACK_S - waited : 1);
     }
     state_records_free(&file);
     return 0;

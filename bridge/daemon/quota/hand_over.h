@@ -49,11 +49,11 @@ struct member;
 struct wire_hand_over;
 
 /** Tell a new core what was inherited. */
-void hand_over_start(struct daemon *daemon);
+void hand_over_restore_into_core(struct daemon *daemon);
 /** Do the periodic work of a hand-over: send, inherit or forget usage. Call it before checking
  * whether the pending configuration fits. */
 void hand_over_tick(struct daemon *daemon);
 /** The bridge ends: forget the rest of what was handed over, and store the notes. */
-void hand_over_end(struct daemon *daemon);
+void hand_over_finish_at_exit(struct daemon *daemon);
 void hand_over_receive(struct daemon *daemon, const struct member *from,
                        const struct wire_hand_over *message);

@@ -50,7 +50,8 @@ uint64_t stated_usage_released_at(const struct daemon *daemon, const char *count
 }
 
 /* Name the counter of a quota. @return false: it has one for each of many names */
-static bool name_only_counter(const struct conf_limit *limit, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+static bool name_sole_counter_of_quota(const struct conf_limit *limit,
+                                       char out[SLOTSHARE_COUNTER_MAX + 1]) {
     const int names = (limit->scope != SLOTSHARE_SCOPE_LIMIT && limit->binding[0] != '\0') +
                       (limit->name[0] != '\0');
     counter_name_of_section(limit->scope, limit->binding, limit->name, limit->option, out);
@@ -67,8 +68,8 @@ bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, 
             (released && conf_is_per_node(limit->option))) {
             continue;
         }
-        if (!name_only_counter(limit, counter) ||
-            !control_is_stated_since(&daemon->checkpoint.assumed, counter, since) ||
+        if (!name_sole_counter_of_quota(limit, counter) ||
+            !control_usage_was_stated_since(&daemon->checkpoint.assumed, counter, since) ||
             (released && stated_usage_released_at(daemon, counter) == 0)) {
             return false;
         }
@@ -78,15 +79,18 @@ bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, 
 
 /* ---- the count of this host ---- */
 
-/* Do as control_rate_recount(), and have the result stored. @return the count before; -1: failed */
-static int32_t recount(struct daemon *daemon, const char *counter, int32_t less, int32_t least) {
+/* Do as control_rate_correct_usage(), and have the result stored. @return the count before; -1:
+ * failed */
+static int32_t set_quota_count_and_checkpoint(struct daemon *daemon, const char *counter,
+                                              int32_t less, int32_t least) {
     uint32_t index;
-    const int32_t before = control_rate_recount(daemon->control, counter, less, least, &index);
+    const int32_t before =
+        control_rate_correct_usage(daemon->control, counter, less, least, &index);
     if (before < 0) {
         return -1;
     }
-    control_record_statement(&daemon->checkpoint.assumed, name_hash_text(counter),
-                             (int64_t)control_now());
+    control_record_stated_usage(&daemon->checkpoint.assumed, name_hash_text(counter),
+                                (int64_t)control_now());
     control_set_assumed_usage(daemon->control, &daemon->checkpoint.assumed);
     if (!checkpoint_mark_dirty(&daemon->checkpoint, index)) {
         daemon->checkpoint.stale = true;
@@ -94,34 +98,34 @@ static int32_t recount(struct daemon *daemon, const char *counter, int32_t less,
     return before;
 }
 
-static void log_statement(const struct daemon *daemon, int32_t before) {
+static void log_stated_usage(const struct daemon *daemon, int32_t before) {
     log_event(daemon->log, LOG_LEVEL_NOTICE, "quota_stated", "counter", daemon->stated.counter,
-              "used", log_int(daemon->stated.statement.used).text, "counted_here",
-              log_int(before).text, NULL);
+              "used", log_format_int(daemon->stated.statement.used).text, "counted_here",
+              log_format_int(before).text, NULL);
 }
 
 /* ---- a quota of this host alone ---- */
 
-static bool begin_alone(struct daemon *daemon, const struct ruleset_match *quota, uint64_t id,
-                        int32_t used) {
+static bool set_usage_on_single_host(struct daemon *daemon, const struct ruleset_match *quota,
+                                     uint64_t id, int32_t used) {
     struct stated_usage *stated = &daemon->stated;
     checkpoint_assume_unknown_usage(daemon, quota->seconds);
-    const int32_t before = recount(daemon, quota->counter, INT32_MAX, used);
+    const int32_t before = set_quota_count_and_checkpoint(daemon, quota->counter, INT32_MAX, used);
     if (before < 0) {
         return false;
     }
     memcpy(stated->counter, quota->counter, sizeof stated->counter);
     stated->statement = (struct statement){.stage = STATEMENT_STORING, .id = id, .used = used};
     stated->awaited = 0;
-    log_statement(daemon, before);
+    log_stated_usage(daemon, before);
     return true;
 }
 
-static bool is_alone(const struct statement *statement) {
+static bool is_single_host_statement(const struct statement *statement) {
     return statement->takers == 0;
 }
 
-static void continue_alone(struct daemon *daemon) {
+static void finish_once_checkpoint_is_stored(struct daemon *daemon) {
     if (!daemon->checkpoint.dirty) {
         daemon->stated.statement.stage = STATEMENT_DONE;
     } else if (daemon->checkpoint.failed_since != 0) {
@@ -131,21 +135,21 @@ static void continue_alone(struct daemon *daemon) {
 
 /* ---- a quota of the cluster ---- */
 
-static bool take_part(struct daemon *daemon, const struct ruleset_match *quota,
-                      const struct statement_message *message) {
+static bool join_usage_statement(struct daemon *daemon, const struct ruleset_match *quota,
+                                 const struct statement_message *message) {
     struct stated_usage *stated = &daemon->stated;
     uint32_t key;
     if (!counter_ids_find(daemon->keys, daemon->now, quota->counter, quota->limit, &key)) {
         return false;
     }
-    const int32_t before = recount(daemon, quota->counter, 0, message->used);
+    const int32_t before = set_quota_count_and_checkpoint(daemon, quota->counter, 0, message->used);
     if (before < 0) {
         return false;
     }
     memcpy(stated->counter, quota->counter, sizeof stated->counter);
     statement_begin(&stated->statement, daemon->core, daemon->now, key, message, before);
     remember_counter(daemon, quota->seconds);
-    log_statement(daemon, before);
+    log_stated_usage(daemon, before);
     (void)daemon_read_counter(daemon, key);
     daemon_perform_actions(daemon);
     return true;
@@ -155,25 +159,25 @@ void stated_usage_receive(struct daemon *daemon, const struct member *from,
                           const struct statement_message *message) {
     struct statement *statement = &daemon->stated.statement;
     struct ruleset_match quota;
-    if (statement_refusal(statement, daemon->core, daemon->now, message) == NULL &&
+    if (statement_refusal_reason(statement, daemon->core, daemon->now, message) == NULL &&
         find_quota(daemon, message->counter, &quota)) {
-        (void)take_part(daemon, &quota, message);
+        (void)join_usage_statement(daemon, &quota, message);
     }
     statement_receive(statement, from->hash, message);
 }
 
-static void continue_in_cluster(struct daemon *daemon) {
+static void advance_cluster_usage_statement(struct daemon *daemon) {
     struct stated_usage *stated = &daemon->stated;
     struct statement *statement = &stated->statement;
     uint32_t key; /* asking for it keeps it assigned */
     (void)counter_ids_find(daemon->keys, daemon->now, stated->counter, -1, &key);
     if (!daemon->checkpoint.dirty) {
-        statement_stored(statement, daemon->core);
+        statement_on_count_stored(statement, daemon->core);
     }
     stated->awaited = statement_awaited_member(statement);
     const int32_t less = statement_tick(statement, daemon->core, daemon->now);
     if (statement->stage == STATEMENT_DONE) {
-        (void)recount(daemon, stated->counter, less, statement->part);
+        (void)set_quota_count_and_checkpoint(daemon, stated->counter, less, statement->part);
         stated->recent[0].released = statement->set_aside == 0;
         stated->send_next = 0;
     } else if (statement->stage == STATEMENT_FAILED) {
@@ -189,21 +193,21 @@ static void continue_in_cluster(struct daemon *daemon) {
 void stated_usage_tick(struct daemon *daemon) {
     struct stated_usage *stated = &daemon->stated;
     const struct statement *statement = &stated->statement;
-    if (is_alone(statement)) {
-        if (statement_runs(statement)) {
-            continue_alone(daemon);
+    if (is_single_host_statement(statement)) {
+        if (statement_is_in_progress(statement)) {
+            finish_once_checkpoint_is_stored(daemon);
         }
         return;
     }
-    if (statement_runs(statement)) {
-        continue_in_cluster(daemon);
+    if (statement_is_in_progress(statement)) {
+        advance_cluster_usage_statement(daemon);
     }
     if (daemon->now >= stated->send_next &&
-        statement_is_announced(statement, daemon->core, daemon->now)) {
+        statement_needs_resending(statement, daemon->core, daemon->now)) {
         struct wire_message message = {.kind = WIRE_STATEMENT,
                                        .statement = statement_message(statement)};
         message.statement.counter = stated->counter;
-        daemon_send(daemon, &message);
+        daemon_broadcast_to_members(daemon, &message);
         stated->send_next = daemon->now + SEND_MS;
     }
 }
@@ -211,53 +215,56 @@ void stated_usage_tick(struct daemon *daemon) {
 /* ---- the operator's requests ---- */
 
 /* @return false: refused */
-static bool check_cluster_can_take(const struct daemon *daemon,
-                                   const struct statement_message *message, json_t *reply) {
+static bool check_cluster_accepts_statement(const struct daemon *daemon,
+                                            const struct statement_message *message,
+                                            json_t *reply) {
     if (daemon_coordinator(daemon) == 0) {
-        admin_refuse(
+        admin_add_error_to_reply(
             reply, "there is no coordinator, so nothing is changed. Start the members that are "
                    "down, or remove one that will not return: slotshare member remove NAME --dead");
         return false;
     }
     daemon_each_member(daemon, member) {
-        if (member_is_before_release(member, 4000)) {
-            admin_refuse(reply, "%s has a version before 0.4.0: upgrade it first", member->name);
+        if (member_version_is_below(member, 4000)) {
+            admin_add_error_to_reply(reply, "%s has a version before 0.4.0: upgrade it first",
+                                     member->name);
             return false;
         }
     }
     const char *why =
-        statement_refusal(&daemon->stated.statement, daemon->core, daemon->now, message);
+        statement_refusal_reason(&daemon->stated.statement, daemon->core, daemon->now, message);
     if (why != NULL) {
-        admin_refuse(reply, "%s, so nothing is changed. See 'slotshare status', and try again",
-                     why);
+        admin_add_error_to_reply(
+            reply, "%s, so nothing is changed. See 'slotshare status', and try again", why);
     }
     return why == NULL;
 }
 
 /* @return false: refused */
-static bool begin_statement(struct daemon *daemon, const struct ruleset_match *quota, uint64_t id,
-                            int32_t used, json_t *reply) {
+static bool begin_usage_statement(struct daemon *daemon, const struct ruleset_match *quota,
+                                  uint64_t id, int32_t used, json_t *reply) {
     uint64_t taker[CORE_MEMBERS_MAX];
     struct statement_message message;
     bool begun = false;
-    if (statement_runs(&daemon->stated.statement)) {
-        admin_refuse(reply, "another such command is under way: try again in some seconds");
+    if (statement_is_in_progress(&daemon->stated.statement)) {
+        admin_add_error_to_reply(reply,
+                                 "another such command is under way: try again in some seconds");
         return false;
     }
     if (!daemon->conf->clustered || conf_is_per_node(quota->option)) {
-        begun = begin_alone(daemon, quota, id, used);
+        begun = set_usage_on_single_host(daemon, quota, id, used);
     } else {
         statement_draft(daemon->core, daemon->now, taker, &message);
         message.id = id;
         message.used = used;
-        if (!check_cluster_can_take(daemon, &message, reply)) {
+        if (!check_cluster_accepts_statement(daemon, &message, reply)) {
             return false;
         }
-        begun = take_part(daemon, quota, &message);
+        begun = join_usage_statement(daemon, quota, &message);
     }
     if (!begun) {
-        admin_refuse(reply, "%s: there is no room for this counter. See 'slotshare status'",
-                     quota->counter);
+        admin_add_error_to_reply(
+            reply, "%s: there is no room for this counter. See 'slotshare status'", quota->counter);
     }
     return begun;
 }
@@ -279,7 +286,7 @@ void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, jso
     struct ruleset_match quota;
     struct conf_note note;
     if (!find_quota(daemon, counter, &quota)) {
-        admin_refuse(
+        admin_add_error_to_reply(
             reply,
             "%.400s: no quota has this counter. A quota is a rate limit with a window above "
             "60 s, and 'slotshare explain' names its counter",
@@ -287,12 +294,12 @@ void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, jso
         return;
     }
     if (!json_is_integer(json_object_get(request, "used")) || used < 0 || used > CONF_LIMIT_MAX) {
-        admin_refuse(reply, "the number must be from 0 to %d", CONF_LIMIT_MAX);
+        admin_add_error_to_reply(reply, "the number must be from 0 to %d", CONF_LIMIT_MAX);
         return;
     }
     checkpoint_tick(daemon); /* a quota that is new has no stored usage before that */
     const uint64_t id = (control_incarnation(daemon->control) ^ daemon->now << 1) | 1;
-    if (!begin_statement(daemon, &quota, id, (int32_t)used, reply)) {
+    if (!begin_usage_statement(daemon, &quota, id, (int32_t)used, reply)) {
         return;
     }
     conf_set_user_and_reason(&note, field_text(request, "user"), field_text(request, "reason"));
@@ -308,20 +315,22 @@ void stated_usage_answer_result(struct daemon *daemon, const json_t *request, js
     uint64_t awaited = stated->awaited;
     if (!field_equals(request, "id", text_hex(statement->id).text)) {
         awaited = 0; /* of an earlier bridge, or replaced */
-    } else if (statement_runs(statement)) {
+    } else if (statement_is_in_progress(statement)) {
         state = "running";
     } else if (statement->stage == STATEMENT_DONE) {
         awaited = statement_awaited_member(statement);
         if (awaited == 0) {
-            state = is_alone(statement) || daemon->now > statement->ended + SHOWN_MS ? "done"
-                                                                                     : "running";
-        } else if (statement_is_announced(statement, daemon->core, daemon->now)) {
+            state = is_single_host_statement(statement) || daemon->now > statement->ended + SHOWN_MS
+                        ? "done"
+                        : "running";
+        } else if (statement_needs_resending(statement, daemon->core, daemon->now)) {
             state = "running";
         }
     }
     (void)json_object_set_new(reply, "state", json_string(state));
     (void)json_object_set_new(reply, "set_aside", json_integer(statement->set_aside));
     if (awaited != 0) {
-        (void)json_object_set_new(reply, "awaited", text_json(daemon_member_name(daemon, awaited)));
+        (void)json_object_set_new(reply, "awaited",
+                                  text_to_json_string(daemon_member_name(daemon, awaited)));
     }
 }

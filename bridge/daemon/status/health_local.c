@@ -22,7 +22,7 @@ enum { NO_SESSION_MS = 5000 /* an election takes less */ };
 /* Return the digest of the configuration of a member; 0: it is not in contact. */
 static uint64_t config_digest_of_member(const struct daemon *daemon, const struct member *member) {
     uint64_t digest = 0;
-    return daemon_member_digest(daemon, member, &digest) ? digest : 0;
+    return daemon_member_config_digest(daemon, member, &digest) ? digest : 0;
 }
 
 /* Return whether it is this member that has another file, and not this node. The file of more
@@ -122,7 +122,7 @@ static void add_ineffective_override_problems(const struct status *status,
 
 /* ---- this bridge ---- */
 
-void daemon_state_error(const struct daemon *daemon, char *out, size_t size) {
+void daemon_describe_state_write_error(const struct daemon *daemon, char *out, size_t size) {
     (void)snprintf(out, size, "%s", daemon->not_stored);
     if (state_is_removed(daemon->state)) {
         (void)snprintf(
@@ -150,7 +150,7 @@ static void add_duplicate_member_problem(struct daemon *daemon, struct problem_l
     (void)snprintf(cost, sizeof cost, "two machines are member %s, at %s and %s", twin.name,
                    twin.address[0], twin.address[1]);
     problem_add(out, &facts, "%s", cost);
-    if (log_rate_ok(&daemon->twin_rate, daemon->now, COMPLAIN_MS)) {
+    if (log_rate_limit_allows_event(&daemon->twin_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "member_twice", "member", twin.name, "reason", cost,
                   "note", "limits can be exceeded: stop the mail server and the bridge of one",
                   NULL);
@@ -204,12 +204,12 @@ static void add_membership_problems(struct daemon *daemon, struct problem_list *
     char error[1024];
     const struct problem_facts state = {.kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
     const bool none = daemon->serving && !daemon_in_session(daemon) && !node_is_witness(daemon) &&
-                      !conf_is_drained(&daemon->changes.now, daemon->conf->node);
+                      !conf_node_is_drained(&daemon->changes.now, daemon->conf->node);
     add_problem_if_node_was_removed(daemon, out);
     if (daemon_condition_has_lasted(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
         problem_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));
     }
-    daemon_state_error(daemon, error, sizeof error);
+    daemon_describe_state_write_error(daemon, error, sizeof error);
     if (*error != '\0') {
         problem_add(out, &state, "its state cannot be stored");
     }
@@ -218,7 +218,7 @@ static void add_membership_problems(struct daemon *daemon, struct problem_list *
     add_ineffective_override_problems(&daemon->status, out);
     add_duplicate_member_problem(daemon, out);
     add_problem_if_ca_host_is_silent(daemon, out);
-    problem_add_certificates(out, net_certificates_expiry(daemon->net));
+    problem_add_if_certificates_expire(out, net_certificates_expiry(daemon->net));
 }
 
 void health_check_local(struct daemon *daemon, struct problem_list *out) {
@@ -232,12 +232,12 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
     problem_write_reload_command(daemon->config_path, command);
     problem_list_init(out, daemon->conf->clustered ? daemon->conf->node : "");
     sampler_get_problems(daemon->sampler, out);
-    daemon_health_add_quotas(daemon, out);
+    daemon_health_add_quota_problems(daemon, out);
     if (daemon->last_good.refused[0] != '\0') {
         problem_add(out, &refused, "the file is not loaded");
     }
     if (daemon->conf->clustered) {
         add_membership_problems(daemon, out);
     }
-    health_check_tables(daemon, out);
+    health_check_table_capacity(daemon, out);
 }

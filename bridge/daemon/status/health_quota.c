@@ -120,7 +120,8 @@ static void add_assumed_usage_problems(struct daemon *daemon, int64_t window,
 }
 
 /* Rules 38 and 42: after a boot, only a coordinator knows how much of the reserve was lent. */
-static void add_forgotten_loan_problem(const struct daemon *daemon, struct problem_list *out) {
+static void add_lent_reserve_unknown_problem(const struct daemon *daemon,
+                                             struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
     const uint64_t created = control_creation_time(daemon->control);
     const uint64_t end = created + core_reserve_recovery_ms(&daemon->timers) +
@@ -135,7 +136,7 @@ static void add_forgotten_loan_problem(const struct daemon *daemon, struct probl
                   "used: slotshare quota set-used COUNTER NUMBER"};
     if (daemon->persistent.session_end != 0 || !conf_has_quota(committed) ||
         committed->self == CONF_SELF_NONE ||
-        !conf_holds_shares(&committed->member[committed->self]) ||
+        !conf_member_holds_shares(&committed->member[committed->self]) ||
         daemon->now < created + 2 * (uint64_t)daemon->timers.session || daemon->now >= end) {
         return;
     }
@@ -165,7 +166,7 @@ static void add_volatile_state_problem(struct daemon *daemon, struct problem_lis
     }
 }
 
-void daemon_health_add_quotas(struct daemon *daemon, struct problem_list *out) {
+void daemon_health_add_quota_problems(struct daemon *daemon, struct problem_list *out) {
     const struct checkpoint *checkpoint = &daemon->checkpoint;
     if (!daemon->serving || checkpoint->window == 0) {
         return;
@@ -183,7 +184,7 @@ void daemon_health_add_quotas(struct daemon *daemon, struct problem_list *out) {
     add_volatile_state_problem(daemon, out);
     add_assumed_usage_problems(daemon, conf_padded_window_ms(ruleset_longest_window(&rules)), out);
     if (daemon->conf->clustered) {
-        add_forgotten_loan_problem(daemon, out);
+        add_lent_reserve_unknown_problem(daemon, out);
     }
     if (daemon->conf->clustered && !stated_usage_covers_all_quotas(daemon, INT64_MIN, true)) {
         add_quarantined_quota_problems(daemon, out);

@@ -17,7 +17,8 @@ enum {
 
 /* ---- reading a report ---- */
 
-struct silence health_reported_silence(const struct member *listener, const struct member *member) {
+struct silence health_reported_silence_duration(const struct member *listener,
+                                                const struct member *member) {
     const json_t *found =
         json_object_get(json_object_get(listener->report, "unheard"), member->name);
     return (struct silence){.lasts = found != NULL,
@@ -117,8 +118,9 @@ void health_reports_update(struct daemon *daemon, struct member *self) {
     store_member_health_report(self, build_own_health_report(daemon), daemon->now);
     daemon_each_member(daemon, member) {
         /* If a silent member still runs, others relay its report each second. */
-        const uint64_t most =
-            health_reported_silence(self, member).lasts ? REPORTS_DELAY_MS - SILENT_MS : STALE_MS;
+        const uint64_t most = health_reported_silence_duration(self, member).lasts
+                                  ? REPORTS_DELAY_MS - SILENT_MS
+                                  : STALE_MS;
         if (member->report != NULL && daemon->now > member->reported + most) {
             store_member_health_report(member, NULL, 0);
         }
@@ -133,10 +135,10 @@ static bool report_needs_relay(const struct daemon *daemon, const struct member 
                                const struct member *member) {
     bool missed = false;
     daemon_each_member(daemon, other) {
-        missed = missed || (health_reported_silence(other, member).lasts &&
-                            !health_reported_silence(other, self).lasts);
+        missed = missed || (health_reported_silence_duration(other, member).lasts &&
+                            !health_reported_silence_duration(other, self).lasts);
     }
-    return missed && !health_reported_silence(self, member).lasts;
+    return missed && !health_reported_silence_duration(self, member).lasts;
 }
 
 char *health_reports_serialize(const struct daemon *daemon) {
@@ -171,7 +173,7 @@ void health_reports_receive(struct daemon *daemon, const struct member *from, co
         json_t *report = json_object_get(all, member->name);
         if (all != NULL && json_is_object(json_object_get(report, "unheard")) &&
             json_array_size(json_object_get(report, "trouble")) <= PROBLEMS_MAX &&
-            (member == from || health_reported_silence(self, member).lasts)) {
+            (member == from || health_reported_silence_duration(self, member).lasts)) {
             store_member_health_report(member, json_incref(report), daemon->now);
         }
     }

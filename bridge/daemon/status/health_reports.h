@@ -22,7 +22,8 @@ char *health_reports_serialize(const struct daemon *daemon);
 void health_reports_receive(struct daemon *daemon, const struct member *from, const char *text);
 
 /** Return for how long `listener` has reported that it receives nothing from `member`. */
-struct silence health_reported_silence(const struct member *listener, const struct member *member);
+struct silence health_reported_silence_duration(const struct member *listener,
+                                                const struct member *member);
 
 struct reported_usage {
     bool session;

@@ -24,7 +24,7 @@ static const struct problem_table changes = {
 
 static void add_full_table_problems(const struct daemon *daemon, struct problem_list *out) {
     if (daemon->conf->clustered) {
-        problem_add_if_table_is_full(out, &usage, usage_table_rows(daemon->totals),
+        problem_add_if_table_is_full(out, &usage, usage_table_row_count(daemon->totals),
                                      USAGE_COUNTERS_MAX);
     }
     if (daemon->conf->clustered && daemon->control != NULL) {
@@ -59,7 +59,7 @@ static bool is_due_for_log(const char *table, uint64_t now, uint64_t every_ms) {
         at++;
     }
     logged[at].hash = hash;
-    return log_rate_ok(&logged[at].rate, now, every_ms);
+    return log_rate_limit_allows_event(&logged[at].rate, now, every_ms);
 }
 
 static void log_full_tables(struct daemon *daemon, const struct problem_list *problems,
@@ -74,7 +74,7 @@ static void log_full_tables(struct daemon *daemon, const struct problem_list *pr
     }
 }
 
-void health_check_tables(struct daemon *daemon, struct problem_list *out) {
+void health_check_table_capacity(struct daemon *daemon, struct problem_list *out) {
     add_full_table_problems(daemon, out);
     log_full_tables(daemon, out, PROBLEM_TABLE, COMPLAIN_MS);
     log_full_tables(daemon, out, PROBLEM_RECORD, HOUR_MS);

@@ -4,4 +4,4 @@
 
 /** Add the tables of the bridge that are nearly full. Then log all such tables in the list, which
  * also has those of the segment. */
-void health_check_tables(struct daemon *daemon, struct problem_list *out);
+void health_check_table_capacity(struct daemon *daemon, struct problem_list *out);

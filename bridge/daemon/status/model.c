@@ -38,7 +38,7 @@ static bool any_node_receives_from_member(const struct status *status,
     bool reachable = member->self;
     status_each_member(status, other) {
         reachable = reachable || (other->member != member && other->member->report != NULL &&
-                                  !health_reported_silence(other->member, member).lasts);
+                                  !health_reported_silence_duration(other->member, member).lasts);
     }
     return reachable;
 }
@@ -49,7 +49,8 @@ static struct silence shortest_reported_silence(const struct status *status,
                                                 const struct member *member) {
     struct silence best = {.url = ""};
     for (size_t i = 0; i < status->listed_count; i++) {
-        const struct silence one = health_reported_silence(status->listed[i]->member, member);
+        const struct silence one =
+            health_reported_silence_duration(status->listed[i]->member, member);
         const bool later = one.since > best.since;
         if (one.lasts &&
             (!best.lasts || (one.never != best.never ? !one.never : later != one.never))) {
@@ -69,9 +70,9 @@ static void classify_member_health(const struct daemon *daemon, struct member_st
         return;
     }
     reported_usage_of(member, &usage);
-    out->condition = conf_is_drained(&daemon->changes.now, member->name) ? CONDITION_DRAINED
-                     : usage.session || out->witness                     ? CONDITION_WORKS
-                                                                         : CONDITION_NO_SESSION;
+    out->condition = conf_node_is_drained(&daemon->changes.now, member->name) ? CONDITION_DRAINED
+                     : usage.session || out->witness                          ? CONDITION_WORKS
+                                                     : CONDITION_NO_SESSION;
     out->silence = (struct silence){.url = ""};
     out->connections = usage.connections;
     out->wants = usage.wants;
@@ -120,7 +121,7 @@ static void list_overrides(struct daemon *daemon) {
                 .throttle = throttle,
                 .author = throttle ? override->lowered.node : override->last.author,
                 .without_effect = committed != NULL && !throttle
-                                      ? conf_check_override(committed, override)
+                                      ? conf_why_override_is_ineffective(committed, override)
                                       : NULL};
         }
     }

@@ -20,14 +20,15 @@ static json_t *member_json(const struct status *status, const struct member_stat
     json_t *unheard = json_array();
     for (size_t i = 0; node->condition != CONDITION_DOWN && i < status->listed_count; i++) {
         const struct member *other = status->listed[i]->member;
-        if (health_reported_silence(node->member, other).lasts) {
-            (void)json_array_append_new(unheard, text_json(other->name));
+        if (health_reported_silence_duration(node->member, other).lasts) {
+            (void)json_array_append_new(unheard, text_to_json_string(other->name));
         }
     }
-    return json_pack("{s:o, s:s, s:I, s:s, s:I, s:I, s:o}", "name", text_json(node->member->name),
-                     "state", states[node->condition], "since", (json_int_t)node->silence.since,
-                     "role", node->role, "connections", (json_int_t)node->connections, "wants",
-                     (json_int_t)node->wants, "unheard", unheard);
+    return json_pack("{s:o, s:s, s:I, s:s, s:I, s:I, s:o}", "name",
+                     text_to_json_string(node->member->name), "state", states[node->condition],
+                     "since", (json_int_t)node->silence.since, "role", node->role, "connections",
+                     (json_int_t)node->connections, "wants", (json_int_t)node->wants, "unheard",
+                     unheard);
 }
 
 /* Replace the file if its contents have changed. */
@@ -41,8 +42,8 @@ static void write_status_file(struct daemon *daemon) {
         json_pack("{s:o, s:o*, s:o*}", "trouble", problems_to_json_array(&status->problems, false),
                   "cluster", nodes, "mail", health_reports_mail_table(status));
     if (!json_equal(file, daemon->published)) {
-        const bool written =
-            status_file_publish(control_path(daemon->control), file, &daemon->status_file_fd) == 0;
+        const bool written = status_file_publish(control_segment_path(daemon->control), file,
+                                                 &daemon->status_file_fd) == 0;
         json_decref(daemon->published);
         daemon->published = written ? json_incref(file) : NULL;
     }
@@ -68,7 +69,7 @@ void status_publish(struct daemon *daemon) {
     status_refresh(daemon);
     health_check_local(daemon, &found);
     set_problem_start_times(&found, &status->local);
-    problem_copy(&status->local, &found);
+    problem_list_copy(&status->local, &found);
     if (self != NULL && daemon->conf->clustered && daemon->serving) {
         health_reports_update(daemon, self);
         status_classify_members(daemon);
@@ -76,7 +77,7 @@ void status_publish(struct daemon *daemon) {
     if (status->listed_count > 0) {
         health_check_cluster(daemon, &status->problems);
     } else {
-        problem_copy(&status->problems, &status->local);
+        problem_list_copy(&status->problems, &status->local);
     }
     sampler_set_cluster_problems(daemon->sampler, &status->problems);
     write_status_file(daemon);

@@ -41,7 +41,7 @@ static int scan_segment(struct sampler *sampler, struct history *history) {
     choice.visit = add_to_history;
     choice.arg = history;
     (void)pthread_mutex_lock(&sampler->lock);
-    problem_copy(&sampler->found, &sampler->cluster);
+    problem_list_copy(&sampler->found, &sampler->cluster);
     (void)pthread_mutex_unlock(&sampler->lock);
     history_lock_and_begin_sample(history, &sampler->found);
     const int result = snapshot_read(&sampler->source, &choice, &sampler->snapshot);
@@ -67,7 +67,7 @@ static void take_sample(void *arg) {
         problem_list_init(&sampler->found, "");
     }
     (void)pthread_mutex_lock(&sampler->lock);
-    problem_copy(&sampler->latest, &sampler->found);
+    problem_list_copy(&sampler->latest, &sampler->found);
     json_decref(sampler->mail);
     sampler->mail = mail;
     (void)pthread_mutex_unlock(&sampler->lock);
@@ -95,7 +95,7 @@ struct sampler *sampler_start(const struct sampler_options *options) {
 void sampler_get_problems(struct sampler *sampler, struct problem_list *out) {
     if (sampler != NULL) {
         (void)pthread_mutex_lock(&sampler->lock);
-        problem_copy(out, &sampler->latest);
+        problem_list_copy(out, &sampler->latest);
         (void)pthread_mutex_unlock(&sampler->lock);
     }
 }
@@ -113,7 +113,7 @@ json_t *sampler_get_mail_reports(struct sampler *sampler) {
 void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems) {
     if (sampler != NULL) {
         (void)pthread_mutex_lock(&sampler->lock);
-        problem_copy(&sampler->cluster, problems);
+        problem_list_copy(&sampler->cluster, problems);
         (void)pthread_mutex_unlock(&sampler->lock);
     }
 }

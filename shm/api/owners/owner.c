@@ -334,7 +334,8 @@ static int register_thread_or_reap_dead(slotshare *handle, struct thread **out) 
         result = register_thread_under_mutex(handle, out);
         if (result == SLOTSHARE_EOWNERS && others) {
             (void)nanosleep(&pause, NULL);
-        } else if (result == SLOTSHARE_EOWNERS && !capacity_add_owners(&handle->segment, count)) {
+        } else if (result == SLOTSHARE_EOWNERS &&
+                   !capacity_grow_owner_table(&handle->segment, count)) {
             break;
         }
     }
@@ -397,8 +398,8 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
     }
     /* The claim excludes another successor until this one has its lock. A probe through `kept` does
      * not see the lock of `kept` itself, so it finds a predecessor that still runs. */
-    if (!liveness_try_lock(segment, segment_liveness_probe_fd(segment), &owner->reaper,
-                           handle->leader)) {
+    if (!liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
+                                          &owner->reaper, handle->leader)) {
         errno = EBUSY;
         return SLOTSHARE_ESYSTEM;
     }
@@ -406,7 +407,7 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
     const bool has_lock = !is_busy &&
                           lock_try_shared(fd, liveness_lock_offset(segment, leader)) == 0 &&
                           lock_hold_via_mmap(fd, &liveness_lock) == 0;
-    liveness_unlock(&owner->reaper);
+    liveness_unlock_singleton_task(&owner->reaper);
     if (!has_lock) {
         errno = is_busy ? EBUSY : errno;
         return SLOTSHARE_ESYSTEM;

@@ -97,7 +97,7 @@ static bool reap_if_dead(slotshare *handle, struct reaping_pass *pass, uint32_t 
     if (liveness_is_alive(segment, pass->fd, index)) {
         return false;
     }
-    if (!liveness_try_lock(segment, pass->fd, &owner->reaper, handle->leader)) {
+    if (!liveness_try_lock_singleton_task(segment, pass->fd, &owner->reaper, handle->leader)) {
         pass->others = true;
         return false;
     }
@@ -110,7 +110,7 @@ static bool reap_if_dead(slotshare *handle, struct reaping_pass *pass, uint32_t 
         atomic_fetch_add_explicit(&segment->header->slots_reaped, held, memory_order_relaxed);
         pass->released += held;
     }
-    liveness_unlock(&owner->reaper);
+    liveness_unlock_singleton_task(&owner->reaper);
     return dead;
 }
 

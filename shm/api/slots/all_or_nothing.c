@@ -198,8 +198,9 @@ static int acquire_from_one_counter(const struct segment *segment, struct thread
     return result;
 }
 
-int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                         struct waiter *waiter, slotshare_slot *out) {
+int acquire_slot_of_each_counter(slotshare *handle, struct thread *self,
+                                 const slotshare_counters *counters, struct waiter *waiter,
+                                 slotshare_slot *out) {
     const struct segment *segment = &handle->segment;
     struct acquired_slots *acquired = &waiter->acquired;
     struct rate_event start[SLOTSHARE_LIMITS_MAX];
@@ -261,8 +262,9 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
         result == SLOTSHARE_FULL) { /* try_acquire_all() undoes the rest */
         release_acquired_slots(handle, self, acquired, good < waiter->keeps ? good : waiter->keeps);
     }
-    return result == SLOTSHARE_OK ? acquire_all_counters(handle, self, counters, waiter, out)
-                                  : result;
+    return result == SLOTSHARE_OK
+               ? acquire_slot_of_each_counter(handle, self, counters, waiter, out)
+               : result;
 }
 
 int result_code_for_stale_counters(const slotshare *handle, const slotshare_counters *counters) {
@@ -282,7 +284,7 @@ COLD int undo_stale_acquire(slotshare *handle, slotshare_slot slot) {
     return result == SLOTSHARE_OK ? SLOTSHARE_ESTALE : result;
 }
 
-bool ensure_slot_records(slotshare *handle, struct thread *self, uint32_t count) {
+bool ensure_free_slot_records(slotshare *handle, struct thread *self, uint32_t count) {
     for (bool reaped = false; self->stashed < count;) {
         const uint32_t chunks = chunk_count(&handle->segment);
         const uint32_t slot = handle_alloc_slot_record_slow(handle, self);
@@ -292,7 +294,7 @@ bool ensure_slot_records(slotshare *handle, struct thread *self, uint32_t count)
             capacity_errno = 0;
             (void)handle_reap_dead_processes(handle, 0);
             reaped = true;
-        } else if (!capacity_add_slot_chunks(&handle->segment, chunks)) {
+        } else if (!capacity_grow_slot_table(&handle->segment, chunks)) {
             return false;
         }
     }

@@ -126,14 +126,15 @@ bool counter_may_admit(const slotshare *handle, const struct counter *counter);
 
 /** Are there this many free slot records on the stash? Otherwise get more. If processes have all,
  * reclaim those of dead ones. If that is not enough, let the table grow. */
-bool ensure_slot_records(slotshare *handle, struct thread *self, uint32_t count);
+bool ensure_free_slot_records(slotshare *handle, struct thread *self, uint32_t count);
 
 /** Acquire one slot of each counter, in an order that is the same for all processes. After a
  * refusal, hold nothing but what a waiter keeps. So callers do not wait for each other: if several
  * are refused at once, the one that came farthest was refused because of a slot that is really in
  * use, or by a caller that succeeds. */
-int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                         struct waiter *waiter, slotshare_slot *out);
+int acquire_slot_of_each_counter(slotshare *handle, struct thread *self,
+                                 const slotshare_counters *counters, struct waiter *waiter,
+                                 slotshare_slot *out);
 
 /** Return why the limits are not current. */
 int result_code_for_stale_counters(const slotshare *handle, const slotshare_counters *counters);

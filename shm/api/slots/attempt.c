@@ -104,13 +104,13 @@ static int try_acquire_under_current_limits(slotshare *handle, struct thread *se
             return SLOTSHARE_FULL;
         }
     }
-    if (!ensure_slot_records(handle, self,
-                             count_connection_limits(counters) - waiter->acquired.count)) {
+    if (!ensure_free_slot_records(handle, self,
+                                  count_connection_limits(counters) - waiter->acquired.count)) {
         return SLOTSHARE_ESLOTS;
     }
-    result = acquire_all_counters(handle, self, counters, waiter, out);
+    result = acquire_slot_of_each_counter(handle, self, counters, waiter, out);
     return result == SLOTSHARE_FULL && reap_dead_if_due(handle)
-               ? acquire_all_counters(handle, self, counters, waiter, out)
+               ? acquire_slot_of_each_counter(handle, self, counters, waiter, out)
                : result;
 }
 
@@ -259,14 +259,14 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
         if (weight > 1) {
             throttle_raise_to_fit_message(&handle->segment, counters->counter[i].index, weight);
         }
-        (void)throttle_observe_use(&handle->segment, counters->counter[i].index);
+        (void)throttle_note_open_connections(&handle->segment, counters->counter[i].index);
         caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }
     if (counters->count > 1) {
         waiter->refused = find_blocking_counter(handle, self, counters, waiter);
     }
     track_refused_large_message(handle, self, counters, waiter);
-    record_demand(handle, counters, waiter);
+    record_waiting_message_size(handle, counters, waiter);
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     if (listed ? !is_blocked_by_other_limit(handle, self, counters, waiter)
                : priority_load_state(counter_entry_at(handle, counters, waiter->refused)) != 0) {

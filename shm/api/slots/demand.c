@@ -70,8 +70,8 @@ void request_needed_shares(const slotshare *handle, const slotshare_counters *co
     }
 }
 
-void record_demand(const slotshare *handle, const slotshare_counters *counters,
-                   const struct waiter *waiter) {
+void record_waiting_message_size(const slotshare *handle, const slotshare_counters *counters,
+                                 const struct waiter *waiter) {
     for (uint32_t i = count_connection_limits(counters); i <= waiter->refused; i++) {
         const uint32_t weight = rate_cost_of_message(handle, counters, i, waiter->recipients);
         struct counter *entry = counter_entry_at(handle, counters, i);

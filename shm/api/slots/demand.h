@@ -33,5 +33,5 @@ void request_needed_shares(const slotshare *handle, const slotshare_counters *co
 
 /** Let the bridge know how many events a message needs at once, from each rate limit up to the one
  * that has refused it. */
-void record_demand(const slotshare *handle, const slotshare_counters *counters,
-                   const struct waiter *waiter);
+void record_waiting_message_size(const slotshare *handle, const slotshare_counters *counters,
+                                 const struct waiter *waiter);

@@ -255,7 +255,7 @@ static int add_request_to_wait_group(slotshare_queue *queue, struct request *req
         result == SLOTSHARE_OK ? find_or_create_group(queue, &counters, request->recipients) : NULL;
     if (group != NULL && group != request->group) {
         remove_request_from_group(request);
-        request->turn = waiter_hash_turn(queue->handle, request->binding);
+        request->turn = waiter_round_robin_hash(queue->handle, request->binding);
         request->first = find_priority_counters(queue->handle, &counters);
         group =
             tsearch(request, &group->requests, compare_round_robin_order) != NULL ? group : NULL;
@@ -287,7 +287,7 @@ static bool request_has_priority(const struct group *group, const struct request
 }
 
 /* Return the oldest request with these `first` bits, of the binding whose turn follows `last`. */
-static struct request *find_request_of_next_binding(const struct group *group, uint32_t first,
+static struct request *next_bindings_oldest_request(const struct group *group, uint32_t first,
                                                     uint32_t last) {
     struct request key = {.first = first, .turn = last + 1};
     struct request *found =
@@ -308,7 +308,7 @@ static struct request *find_next_request(slotshare_queue *queue, const struct th
          key.first = kind->first + 1) {
         const bool listed = request_has_priority(group, kind);
         const uint32_t last = group->last_turn[listed];
-        struct request *request = find_request_of_next_binding(group, kind->first, last);
+        struct request *request = next_bindings_oldest_request(group, kind->first, last);
         if (best[listed] == NULL || round_robin_distance(last, request->turn) <
                                         round_robin_distance(last, best[listed]->turn)) {
             best[listed] = request;

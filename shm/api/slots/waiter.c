@@ -142,7 +142,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     int result;
     waiter->at = waiter->refused;
     self->pass.owner = owner;
-    const uint32_t binding = waiter_hash_turn(handle, packed_binding_name(counters));
+    const uint32_t binding = waiter_round_robin_hash(handle, packed_binding_name(counters));
     /* relaxed: for the bridge, which counts waiters, for monitoring, and for a reaper */
     const uint64_t since = clock_boot();
     atomic_store_explicit(&owner->waits_since, since, memory_order_relaxed);
@@ -182,7 +182,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     return result;
 }
 
-uint32_t waiter_hash_turn(slotshare *handle, const char *identity) {
+uint32_t waiter_round_robin_hash(slotshare *handle, const char *identity) {
     if (strchr(identity, ',') != NULL && slotshare_uses_senders(handle) == 0) {
         return fairness_hash_binding(identity_split(identity).binding);
     }

@@ -47,4 +47,4 @@ int waiter_wait(slotshare *handle, struct thread *self, const slotshare_counters
 
 /** Return the hash under which a caller takes turns (fairness.h). That is its binding's, and where
  * the limits depend on senders, each sender has its own. */
-uint32_t waiter_hash_turn(slotshare *handle, const char *identity);
+uint32_t waiter_round_robin_hash(slotshare *handle, const char *identity);

@@ -142,7 +142,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     describe_closed_until(setup.opens_at, setup.utc_offset_min, decisive->closed);
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];
-        cap = readonly_cap(view, counter, match->counter, &setup);
+        cap = readonly_counter_cap(view, counter, match->counter, &setup);
         if (counter_is_rate(segment, counter)) {
             uint32_t in_use;
             out->retry_ms = rate_preview_wait_ms(segment, index, cap, match->seconds,
@@ -186,7 +186,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
 }
 
 /* Does this counter count one MX host, and not several? */
-static bool counts_single_mx_host(const struct ruleset_match *match) {
+static bool counter_is_for_one_mx_host(const struct ruleset_match *match) {
     return (match->parts & CONF_PART_HOST) && strstr(match->counter, "host:*.") == NULL;
 }
 
@@ -228,7 +228,7 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
             "slotshare-bridge has not yet stored a checkpoint that allows more (%d of %d "
             "used on this host within %u s)%s",
             limit->in_use, limit->share, limit->seconds,
-            readonly_bridge_runs(segment) ? "" : ": start slotshare-bridge if it has ended");
+            readonly_bridge_is_running(segment) ? "" : ": start slotshare-bridge if it has ended");
     } else if (*next != '\0') {
         (void)snprintf(text, size,
                        "this host has just started, and does not know what it sent before%s", next);
@@ -331,7 +331,8 @@ static int add_limit_to_explanation(struct question *question, const struct rule
         *decisive = found;
     }
     out->would_admit = out->would_admit && limit->would_admit;
-    out->another_host = out->another_host && (limit->would_admit || counts_single_mx_host(match));
+    out->another_host =
+        out->another_host && (limit->would_admit || counter_is_for_one_mx_host(match));
     out->count++;
     return SLOTSHARE_OK;
 }
@@ -424,7 +425,7 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
         begin_explanation(&question.view, out);
         result = add_limit_to_explanation(&question, &match, out);
         finish_explanation(&question.view, &question.decisive, out);
-        out->another_host = counts_single_mx_host(&match);
+        out->another_host = counter_is_for_one_mx_host(&match);
     }
     readonly_close(&question.view);
     return result;

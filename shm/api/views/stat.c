@@ -92,7 +92,7 @@ static uint32_t count_owners(const struct segment *segment) {
 static void fill_cluster_stat(const struct segment *segment, const struct ruleset *rules,
                               struct slotshare_segment_stat *out) {
     copy_text(out->node, sizeof out->node, ruleset_summary(rules).node);
-    out->bridge_alive = readonly_bridge_runs(segment);
+    out->bridge_alive = readonly_bridge_is_running(segment);
     uint64_t end = READ(segment->header->session_end);
     out->session = !out->clustered || segment_in_session(segment);
     if (out->clustered && end != UINT64_MAX && end != 0) {
@@ -153,7 +153,7 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     struct counter_setup setup;
     struct ruleset_match match;
     (void)caps_get_setup_and_rule(segment, out->name, &match, &setup);
-    uint64_t cap = readonly_cap(view, counter, out->name, &setup);
+    uint64_t cap = readonly_counter_cap(view, counter, out->name, &setup);
     out->scope = setup.scope;
     out->lowered = setup.reply[0] != '\0';
     readonly_get_limit_details(segment, &match, &setup, detail);
@@ -171,9 +171,9 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     out->observed = (cap & CAP_OBSERVE) != 0;
     out->would_refuse = READ(counter->would_refuse);
     out->seconds = (uint32_t)rate_packed_window_length(segment, index);
-    out->excess =
-        (int)excess_above_cap(cap, readonly_ceiling(&setup),
-                              readonly_share_before_ceiling(view, cap), (uint32_t)out->in_use);
+    out->excess = (int)excess_count_above_cap(cap, readonly_ceiling(&setup),
+                                              readonly_share_before_ceiling(view, cap),
+                                              (uint32_t)out->in_use);
     uint64_t deadline = out->excess ? excess_release_deadline(segment, counter) : UINT64_MAX;
     out->excess_left_ms = deadline == UINT64_MAX ? 0 : (int64_t)(deadline - clock_boot());
     return true;

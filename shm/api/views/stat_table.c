@@ -88,7 +88,7 @@ int slotshare_stat_table(slotshare *handle, enum slotshare_table table, uint32_t
     case SLOTSHARE_TABLE_THROTTLES:
         return set_used_and_max(used, max, count_throttles(segment), THROTTLES_MAX);
     case SLOTSHARE_TABLE_REPLIES:
-        return set_used_and_max(used, max, back_off_count_live_reports(segment), REPORTS);
+        return set_used_and_max(used, max, back_off_count_unexpired_replies(segment), REPORTS);
     }
     return SLOTSHARE_EINVAL;
 }

@@ -141,7 +141,7 @@ static bool count_slots_of_all_segments(struct bypass_detector *detector, struct
             *dot = '\0';
             good = count_slots_of_segment(detector, file->d_name, directory, owners);
         } else if (dot != NULL && strcmp(dot, PORT_FILE_ENDING) == 0) {
-            (void)ports_add(&detector->further, strtoul(file->d_name, NULL, 10));
+            (void)smtp_ports_add(&detector->further, strtoul(file->d_name, NULL, 10));
         }
     }
     (void)closedir(files);
@@ -156,14 +156,16 @@ static bool count_slots_of_all_segments(struct bypass_detector *detector, struct
  *                   ones that have ended meanwhile, which on a slow machine can be all */
 static bool compare_socket_and_slot_totals(struct bypass_detector *detector, struct holders *owners,
                                            size_t *with_slot) {
-    if (!connections_read(&detector->connections, detector->reason, sizeof detector->reason) ||
+    if (!connections_list_from_kernel(&detector->connections, detector->reason,
+                                      sizeof detector->reason) ||
         !count_slots_of_all_segments(detector, owners)) {
         return false;
     }
     const size_t all = detector->connections.count;
     *with_slot = all < detector->slots ? all : detector->slots;
     if (all > (owners != NULL ? 0 : detector->slots)) {
-        if (!connections_read(&detector->later, detector->reason, sizeof detector->reason)) {
+        if (!connections_list_from_kernel(&detector->later, detector->reason,
+                                          sizeof detector->reason)) {
             return false;
         }
         connections_intersect(&detector->connections, &detector->later);
@@ -172,7 +174,7 @@ static bool compare_socket_and_slot_totals(struct bypass_detector *detector, str
 }
 
 /* Return the highest number that FOUND of the last polls have reached. */
-static uint32_t bypass_count_seen_in_most_samples(const struct bypass_detector *detector) {
+static uint32_t sustained_bypass_count(const struct bypass_detector *detector) {
     uint32_t found[SAMPLES];
     memcpy(found, detector->found, sizeof found);
     qsort(found, SAMPLES, sizeof *found, array_compare_numbers);
@@ -216,12 +218,12 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
     struct holders owners = {.old_ms = detector->old_now};
     const bool each =
         detector->samples % EACH == 0 || (detector->found[(detector->samples - 1) % SAMPLES] > 0 &&
-                                          bypass_count_seen_in_most_samples(detector) == 0);
+                                          sustained_bypass_count(detector) == 0);
     size_t with_slot = 0;
     if (!compare_socket_and_slot_totals(detector, each ? &owners : NULL, &with_slot)) {
         free(owners.row);
         memset(detector->found, 0, sizeof detector->found);
-        return json_pack("{s:o}", "unknown", text_json(detector->reason));
+        return json_pack("{s:o}", "unknown", text_to_json_string(detector->reason));
     }
     const size_t connections = detector->connections.count;
     const uint32_t slots = detector->slots;
@@ -230,7 +232,7 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
         each ? compare_sockets_with_slots_per_process(detector, &owners) : 0;
     free(owners.row);
     detector->found[detector->samples++ % SAMPLES] = by_process > by_sums ? by_process : by_sums;
-    const uint32_t count = bypass_count_seen_in_most_samples(detector);
+    const uint32_t count = sustained_bypass_count(detector);
     if (count == 0 && by_process == 0) {
         json_decref(detector->holders);
         detector->holders = json_array();

@@ -38,7 +38,7 @@ static bool is_local_address(const struct ifaddrs *own, const struct in6_addr *a
 
 static bool address_is_ignored(const struct ignored *ignored, const struct in6_addr *address) {
     for (uint32_t i = 0; i < ignored->count; i++) {
-        if (conf_in_network(&ignored->network[i], address->s6_addr)) {
+        if (conf_address_is_in_network(&ignored->network[i], address->s6_addr)) {
             return true;
         }
     }
@@ -119,7 +119,7 @@ static const char *advice_for_errno(int error) {
                : "";
 }
 
-bool connections_read(struct connections *connections, char *error, size_t size) {
+bool connections_list_from_kernel(struct connections *connections, char *error, size_t size) {
     struct ifaddrs *own = NULL;
     connections->count = connections->local = connections->omitted = 0;
     const bool good = getifaddrs(&own) == 0 && read_sockets_of_family(connections, AF_INET) &&

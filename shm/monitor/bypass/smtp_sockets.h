@@ -43,7 +43,7 @@ struct connections {
 
 /** Refresh the list from the kernel. With 1,000 SMTP connections this takes about 1 ms.
  * @return false: error says why the kernel cannot be asked, and what to do */
-bool connections_read(struct connections *connections, char *error, size_t size);
+bool connections_list_from_kernel(struct connections *connections, char *error, size_t size);
 
 /** Remove the rows that are not in `other`. */
 void connections_intersect(struct connections *connections, const struct connections *other);

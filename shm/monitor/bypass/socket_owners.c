@@ -207,7 +207,7 @@ static json_t *destinations_json(const struct holder *holder) {
     json_t *known = json_object();
     char address[INET6_ADDRSTRLEN];
     for (int64_t i = 0; i < holder->count && json_array_size(list) < PLACES_MAX; i++) {
-        ip_write(AF_INET6, &holder->row[i].to, address);
+        ip_format_address(AF_INET6, &holder->row[i].to, address);
         if (json_object_get(known, address) == NULL) {
             (void)json_object_set_new(known, address, json_true());
             (void)json_array_append_new(list, json_string(address));
@@ -226,14 +226,15 @@ static json_t *holder_json(const struct holder *holder) {
     }
     print_user(holder->row->user, user);
     return json_pack(
-        "{s:i, s:o, s:o, s:I, s:I, s:o}", "pid", (int)pid, "program", text_json(program), "user",
-        text_json(user), "connections", (json_int_t)holder->count, "slots",
+        "{s:i, s:o, s:o, s:I, s:I, s:o}", "pid", (int)pid, "program", text_to_json_string(program),
+        "user", text_to_json_string(user), "connections", (json_int_t)holder->count, "slots",
         (json_int_t)(holder->count - holder->without_slot), "to", destinations_json(holder));
 }
 
 /* Add the old slots that are left. A connection is taken to have the oldest slot that can be its
  * own. */
-static void find_idle_slots(const struct holders *holders, struct holders_found *out) {
+static void find_slots_without_connection(const struct holders *holders,
+                                          struct holders_found *out) {
     for (size_t i = 0; i < holders->count; i++) {
         const struct owner_slots *owner = &holders->row[i];
         const int64_t old = owner->records > 0 ? owner->old * owner->held / owner->records : 0;
@@ -252,8 +253,8 @@ static void find_idle_slots(const struct holders *holders, struct holders_found 
             (void)json_array_append_new(
                 out->idlers,
                 json_pack("{s:i, s:o, s:o, s:I}", "pid", owner->vague ? 0 : (int)owner->pid,
-                          "program", text_json(owner->vague ? "" : owner->program), "user",
-                          text_json(user), "slots", (json_int_t)idle));
+                          "program", text_to_json_string(owner->vague ? "" : owner->program),
+                          "user", text_to_json_string(user), "slots", (json_int_t)idle));
         }
     }
 }
@@ -293,6 +294,6 @@ struct holders_found match_connections_to_slot_holders(struct holders *holders,
         }
     }
     free(holder);
-    find_idle_slots(holders, &out);
+    find_slots_without_connection(holders, &out);
     return out;
 }

@@ -234,7 +234,7 @@ static const struct view views[] = {
                       0},
 };
 
-const struct view *view_get(enum view_name name) {
+const struct view *view_table_definition(enum view_name name) {
     return &views[name];
 }
 

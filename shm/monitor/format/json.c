@@ -11,7 +11,7 @@
 
 static json_t *cell_json(const struct view_column *column, const void *row) {
     if (view_column_is_text(column)) {
-        return text_json(view_cell_text(column, row));
+        return text_to_json_string(view_cell_text(column, row));
     }
     int64_t number = view_cell_number(column, row);
     if (column->type == VIEW_UINT64 && number == INT64_MAX) {
@@ -37,7 +37,7 @@ static json_t *row_json(const struct view *view, const void *row) {
 }
 
 json_t *snapshot_rows_json(const struct snapshot *snapshot, enum view_name name) {
-    const struct view *view = view_get(name);
+    const struct view *view = view_table_definition(name);
     size_t count = 0;
     const char *rows = view_rows(snapshot, name, &count);
     json_t *out = json_array();
@@ -60,14 +60,14 @@ json_t *snapshot_json(const struct snapshot *snapshot) {
                              (int)snapshot->damaged, "answered", (int)snapshot->answered, "idle",
                              (json_int_t)snapshot->idle, "trouble", problems_json(&problems),
                              "blocked", snapshot_rows_json(snapshot, VIEW_BLOCKED), "segment",
-                             row_json(view_get(VIEW_SEGMENT), &snapshot->segment));
+                             row_json(view_table_definition(VIEW_SEGMENT), &snapshot->segment));
     json_t *cluster = json_object_get(snapshot->status_file, "cluster");
     (void)json_object_set_new(root, "cluster",
                               cluster != NULL ? json_incref(cluster) : json_array());
     (void)json_object_set(root, "mail", snapshot->mail);
     for (enum view_name name = 0; name < VIEWS && root != NULL; name++) {
-        if (json_object_set_new(root, view_get(name)->name, snapshot_rows_json(snapshot, name)) !=
-            0) {
+        if (json_object_set_new(root, view_table_definition(name)->name,
+                                snapshot_rows_json(snapshot, name)) != 0) {
             json_decref(root);
             root = NULL;
         }
@@ -84,7 +84,7 @@ bool snapshot_print_json(FILE *out, const struct snapshot *snapshot) {
 }
 
 static void print_view_help(FILE *out, enum view_name name) {
-    const struct view *view = view_get(name);
+    const struct view *view = view_table_definition(name);
 
     fprintf(out, "  %s: %s\n", view->name, view->help);
     for (size_t i = 0; i < view->columns; i++) {

@@ -23,7 +23,7 @@ static bool has_number(const json_t *row, const char *key) {
 }
 
 /* Write "4,210". */
-static struct short_text grouped(int64_t number) {
+static struct short_text format_with_thousands_commas(int64_t number) {
     struct short_text out = {""};
     char digits[24];
     const int length = snprintf(digits, sizeof digits, "%" PRId64, number);
@@ -37,7 +37,7 @@ static struct short_text grouped(int64_t number) {
 }
 
 /* Write a time with one unit, because the estimate is not more exact. */
-static struct short_text rounded_duration(int64_t ms) {
+static struct short_text format_rounded_duration(int64_t ms) {
     static const struct {
         int64_t from_s, seconds;
         const char *name;
@@ -59,7 +59,7 @@ static void set_cell(char cell[CELL_BYTES], const json_t *row, const char *key,
                    has_number(row, key) ? format(field_number(row, key)).text : absent);
 }
 
-static void set_forecast(char cell[CELL_BYTES], const json_t *row) {
+static void format_drain_time_cell(char cell[CELL_BYTES], const json_t *row) {
     if (field_equals(row, "state", MAIL_EMPTY)) {
         (void)snprintf(cell, CELL_BYTES, "-");
     } else if (field_equals(row, "state", MAIL_STUCK)) {
@@ -70,7 +70,7 @@ static void set_forecast(char cell[CELL_BYTES], const json_t *row) {
     } else if (field_equals(row, "state", MAIL_CLOSED)) {
         (void)snprintf(cell, CELL_BYTES, "closed");
     } else {
-        set_cell(cell, row, "empty_in_ms", rounded_duration);
+        set_cell(cell, row, "empty_in_ms", format_rounded_duration);
     }
 }
 
@@ -81,7 +81,7 @@ static void mark_as_least(char cell[CELL_BYTES]) {
     }
 }
 
-static struct line line_of(const json_t *row, bool tried_only) {
+static struct line format_table_line(const json_t *row, bool tried_only) {
     static const char prefix[] = "limit:";
     struct line line = {.cell = {"-"}};
     const char *name = field_text(row, "name");
@@ -90,13 +90,13 @@ static struct line line_of(const json_t *row, bool tried_only) {
     (void)text_make_printable(line.name);
     if (has_number(row, "connections") && has_number(row, "connection_limit")) {
         (void)snprintf(line.cell[0], CELL_BYTES, "%s of %s",
-                       grouped(field_number(row, "connections")).text,
-                       grouped(field_number(row, "connection_limit")).text);
+                       format_with_thousands_commas(field_number(row, "connections")).text,
+                       format_with_thousands_commas(field_number(row, "connection_limit")).text);
     }
-    set_cell(line.cell[1], row, "queued", grouped);
-    set_cell(line.cell[2], row, "sent_per_minute", grouped);
-    set_cell(line.cell[3], row, "oldest_ms", rounded_duration);
-    set_forecast(line.cell[4], row);
+    set_cell(line.cell[1], row, "queued", format_with_thousands_commas);
+    set_cell(line.cell[2], row, "sent_per_minute", format_with_thousands_commas);
+    set_cell(line.cell[3], row, "oldest_ms", format_rounded_duration);
+    format_drain_time_cell(line.cell[4], row);
     if (tried_only) {
         mark_as_least(line.cell[1]);
         mark_as_least(line.cell[4]);
@@ -128,12 +128,12 @@ static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
     json_t *row;
     widen_columns(&titles, width);
     json_array_foreach(rows, i, row) {
-        const struct line line = line_of(row, tried_only);
+        const struct line line = format_table_line(row, tried_only);
         widen_columns(&line, width);
     }
     print_aligned(out, &titles, width);
     json_array_foreach(rows, i, row) {
-        const struct line line = line_of(row, tried_only);
+        const struct line line = format_table_line(row, tried_only);
         print_aligned(out, &line, width);
     }
 }
@@ -157,7 +157,7 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
     text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, 0, 0);
 }
 
-bool mail_table_has_figures(const json_t *table) {
+bool mail_table_has_reported_rows(const json_t *table) {
     return has_number(json_array_get(json_object_get(table, "limits"), 0), "queued");
 }
 
@@ -179,7 +179,7 @@ void mail_table_print(FILE *out, const json_t *table) {
     }
     if (untried > 0) {
         fprintf(out, "Not tried yet, so under no known limit: %s message%s.\n",
-                grouped(untried).text, untried == 1 ? "" : "s");
+                format_with_thousands_commas(untried).text, untried == 1 ? "" : "s");
     }
     print_uncounted_hosts(out, uncounted);
 }
@@ -214,7 +214,7 @@ void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_
             if (has_number(row, metric->field) &&
                 !(anonymous && counter_is_of_sender(field_text(row, "name")))) {
                 fprintf(out, "slotshare_%s{limit=", metric->name);
-                metrics_write_label(out, field_text(row, "name"));
+                metrics_write_quoted_label_value(out, field_text(row, "name"));
                 fprintf(out, "} %" PRId64 "\n", field_number(row, metric->field) / metric->divisor);
             }
         }

@@ -65,7 +65,7 @@ static const char *write_metric_help(const struct metric *metric, char out[128])
     return out;
 }
 
-void metrics_write_label(FILE *out, const char *text) {
+void metrics_write_quoted_label_value(FILE *out, const char *text) {
     char clean[TEXT_ESCAPED(1024)];
     text_escape(clean, sizeof clean, text);
     fputc('"', out);
@@ -107,7 +107,8 @@ static void write_metric_sample(FILE *out, const struct metric *metric,
     fprintf(out, "slotshare_%s", metric->name);
     if (labels[metric->view] != NULL) {
         fprintf(out, "{%s=", labels[metric->view]);
-        metrics_write_label(out, view_cell_text(view_get(metric->view)->column, row));
+        metrics_write_quoted_label_value(
+            out, view_cell_text(view_table_definition(metric->view)->column, row));
         if (metric->view == VIEW_COUNTERS) {
             fprintf(out, ",scope=\"%s\"", ((const struct counter_row *)row)->scope);
         }
@@ -131,11 +132,11 @@ static void write_segment_info_metric(FILE *out, enum metrics_format format,
                                    "# HELP slotshare_segment_info ",
           out);
     fputs("The segment, and this host.\nslotshare_segment_info{name=", out);
-    metrics_write_label(out, segment->name);
+    metrics_write_quoted_label_value(out, segment->name);
     fputs(",node=", out);
-    metrics_write_label(out, segment->node);
+    metrics_write_quoted_label_value(out, segment->node);
     fprintf(out, ",layout=\"%" PRIu32 "\",version=", segment->layout);
-    metrics_write_label(out, slotshare_version());
+    metrics_write_quoted_label_value(out, slotshare_version());
     fputs("} 1\n", out);
 }
 
@@ -160,7 +161,7 @@ static void write_all_problem_metrics(FILE *out, enum metrics_format format,
         const int64_t age = row->since != 0 ? time(NULL) - row->since : 0;
         for (size_t i = 0; i < sizeof label / sizeof *label; i++) {
             fprintf(out, "%s%s=", i == 0 ? "slotshare_trouble_seconds{" : ",", label[i][0]);
-            metrics_write_label(out, label[i][1]);
+            metrics_write_quoted_label_value(out, label[i][1]);
         }
         fprintf(out, "} %" PRId64 "\n", age > 0 ? age : 0);
     }
@@ -175,7 +176,8 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
         const char *rows = view_rows(snapshot, metric->view, &count);
         metrics_write_head(out, format, metric->name, write_metric_help(metric, help));
         for (size_t i = 0; i < count; i++) {
-            write_metric_sample(out, metric, column, rows + i * view_get(metric->view)->row_size);
+            write_metric_sample(out, metric, column,
+                                rows + i * view_table_definition(metric->view)->row_size);
         }
     }
     mail_table_write_metrics(out, format, snapshot->mail, snapshot->anonymous);
@@ -195,7 +197,7 @@ enum metrics_format metrics_format_from_accept_header(const char *accept) {
     return open != NULL && (text == NULL || open < text) ? METRICS_OPEN : METRICS_TEXT;
 }
 
-void metrics_describe(FILE *out) {
+void metrics_print_descriptions(FILE *out) {
     char help[128];
     for (size_t i = 0; i < METRICS; i++) {
         fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name,

@@ -31,7 +31,7 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
 void metrics_write_head(FILE *out, enum metrics_format format, const char *name, const char *help);
 
 /** Print the name and meaning of each metric. */
-void metrics_describe(FILE *out);
+void metrics_print_descriptions(FILE *out);
 
 /** Write the value of a label, in quotes. */
-void metrics_write_label(FILE *out, const char *text);
+void metrics_write_quoted_label_value(FILE *out, const char *text);

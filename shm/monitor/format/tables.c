@@ -26,7 +26,7 @@ static void print_table(FILE *out, const struct view *view, const void **list, s
 }
 
 static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum view_name name) {
-    const struct view *view = view_get(name);
+    const struct view *view = view_table_definition(name);
     size_t count = 0;
     const void **list = view_list_rows(snapshot, name, &count);
 
@@ -40,7 +40,7 @@ static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum
     return true;
 }
 
-static void print_cluster_waits(FILE *out, const struct snapshot *snapshot) {
+static void print_cluster_wait_reasons(FILE *out, const struct snapshot *snapshot) {
     char text[CELL_MAX * 2];
 
     for (size_t i = 0; i < snapshot->waits; i++) {
@@ -67,7 +67,7 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
     }
 }
 
-void tables_show_problem(FILE *out, const struct problem_list *problems) {
+void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
     static const char *const labels[] = {"note", "WARNING", "CRITICAL"};
     const int columns = terminal_width(out);
     char text[PROBLEM_TEXT_MAX];
@@ -100,7 +100,7 @@ bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned view
                     snapshot->idle == 1 ? "it" : "them");
         }
         if (name == VIEW_NODES) {
-            print_cluster_waits(out, snapshot);
+            print_cluster_wait_reasons(out, snapshot);
         }
     }
     return good;
@@ -111,7 +111,7 @@ bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, con
     struct problem_list problems;
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-    tables_show_problem(out, &problems);
+    tables_print_problem_list(out, &problems);
     view_summary_fields(snapshot, &facts);
     for (size_t i = 0; i < facts.count; i++) {
         fprintf(out, "%-12s %s\n", facts.fact[i].label, facts.fact[i].text);

@@ -24,4 +24,4 @@ bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned view
                        const char *problem);
 
 /** Print one line for each problem. */
-void tables_show_problem(FILE *out, const struct problem_list *problems);
+void tables_print_problem_list(FILE *out, const struct problem_list *problems);

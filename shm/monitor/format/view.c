@@ -127,7 +127,7 @@ const void **view_list_rows(const struct snapshot *snapshot, enum view_name name
     const void **list = calloc(*count + 1, sizeof *list);
 
     for (size_t i = 0; list != NULL && i < *count; i++) {
-        list[i] = rows + i * view_get(name)->row_size;
+        list[i] = rows + i * view_table_definition(name)->row_size;
     }
     return list;
 }
@@ -169,7 +169,7 @@ static int compare_rows(const void *a, const void *b, void *arg) {
 void view_sort(const struct view *view, const void **list, size_t count, size_t column,
                bool reverse) {
     struct sorting sorting = {&view->column[column], &view->column[0], reverse,
-                              view == view_get(VIEW_COUNTERS) && column == view->sort};
+                              view == view_table_definition(VIEW_COUNTERS) && column == view->sort};
 
     qsort_r(list, count, sizeof *list, compare_rows, &sorting);
 }

@@ -72,7 +72,7 @@ struct view {
 };
 
 /** Return the description of a table. */
-const struct view *view_get(enum view_name name);
+const struct view *view_table_definition(enum view_name name);
 
 /** Return the column with this field; NULL: there is none. */
 const struct view_column *view_column(enum view_name name, const char *field);

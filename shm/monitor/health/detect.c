@@ -66,7 +66,8 @@ void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused) {
 }
 
 /* Slots that are on their way between hosts are of no interest then. */
-static bool is_simply_full(const struct snapshot *snapshot, const struct counter_row *row) {
+static bool is_full_only_from_normal_load(const struct snapshot *snapshot,
+                                          const struct counter_row *row) {
     const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
     return row->stat.seconds == 0 && row->stat.limit > 0 &&
            2 * row->stat.cluster_in_use > row->stat.limit && !row->overridden && !row->closed &&
@@ -79,7 +80,7 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
                               const struct counter_row *row) {
     const struct slotshare_counter_stat *stat = &row->stat;
     char kept[PROBLEM_PART_MAX];
-    if (stat->cluster_in_use < stat->limit && is_simply_full(snapshot, row)) {
+    if (stat->cluster_in_use < stat->limit && is_full_only_from_normal_load(snapshot, row)) {
         fputs("full", out);
         return;
     }
@@ -117,7 +118,8 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
     }
 }
 
-void problem_add_overridden(struct problem_list *out, const char *counter, const char *cost) {
+void problem_add_counter_override_note(struct problem_list *out, const char *counter,
+                                       const char *cost) {
     const struct problem_facts facts = {.kind = PROBLEM_OVERRIDE,
                                         .node = "",
                                         .about = counter,
@@ -139,7 +141,7 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
         (void)fclose(text);
     }
     if (row->held_since == 0) {
-        problem_add_overridden(out, name, cost);
+        problem_add_counter_override_note(out, name, cost);
         return;
     }
     text = fmemopen(command, sizeof command - 1, "w");
@@ -170,7 +172,7 @@ void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]) 
     }
 }
 
-void problem_add_certificates(struct problem_list *out, int64_t end) {
+void problem_add_if_certificates_expire(struct problem_list *out, int64_t end) {
     const int64_t left = end - time(NULL);
     struct problem_facts facts = {.kind = "certificate",
                                   .level = left <= 0 ? PROBLEM_CRITICAL : PROBLEM_WARNING,
@@ -367,8 +369,8 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
     add_blocking_receiver_problems(snapshot, out);
     add_bypass_problem(snapshot->without_slot, out);
     add_idle_slots_problem(snapshot->without_slot, out);
-    problem_add_gate(&snapshot->gate, out);
-    problem_add_mail_reports(snapshot->reports, out);
+    problems_detect_in_gate(&snapshot->gate, out);
+    problems_detect_in_mail_reports(snapshot->reports, out);
     add_segment_table_problems(snapshot, out);
 }
 
@@ -401,8 +403,8 @@ static void add_silent_member_problems(const struct snapshot *snapshot, struct p
 }
 
 /* Add the list of the bridge. The segment knows better whether this node has a session. */
-static void add_published_problems(const struct snapshot *snapshot, int64_t wait_ms,
-                                   struct problem_list *out) {
+static void add_problems_from_status_file(const struct snapshot *snapshot, int64_t wait_ms,
+                                          struct problem_list *out) {
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(snapshot->status_file, "trouble"), i, entry) {
@@ -419,7 +421,7 @@ static void add_published_problems(const struct snapshot *snapshot, int64_t wait
     }
 }
 
-static void add_unserved_quota_problem(const char *counter, struct problem_list *out) {
+static void add_quota_needs_bridge_problem(const char *counter, struct problem_list *out) {
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {.kind = "bridge-dead",
                                         .level = PROBLEM_CRITICAL,
@@ -446,9 +448,9 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
      * bridge. */
     add_bypass_problem(snapshot->without_slot, out);
     add_idle_slots_problem(snapshot->without_slot, out);
-    add_published_problems(snapshot, wait_ms, out);
-    problem_add_gate(&snapshot->gate, out);
-    problem_add_mail_reports(snapshot->reports, out);
+    add_problems_from_status_file(snapshot, wait_ms, out);
+    problems_detect_in_gate(&snapshot->gate, out);
+    problems_detect_in_mail_reports(snapshot->reports, out);
     add_segment_table_problems(snapshot, out);
     const bool starts = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
     if (snapshot->status_file == NULL || snapshot->only != NULL || starts) {
@@ -463,7 +465,7 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
         add_drained_node_note("", out);
     }
     if (snapshot->unserved_quota[0] != '\0' && !starts) {
-        add_unserved_quota_problem(snapshot->unserved_quota, out);
+        add_quota_needs_bridge_problem(snapshot->unserved_quota, out);
     }
     if (!stat->clustered || starts) {
         return;

@@ -5,4 +5,4 @@
 #include "shm/monitor/health/list.h"
 
 /** Add the problems of slotshare-gate. Call this after connections without a slot were added. */
-void problem_add_gate(const struct gate_report *gate, struct problem_list *out);
+void problems_detect_in_gate(const struct gate_report *gate, struct problem_list *out);

@@ -71,7 +71,7 @@ struct problem_list {
 void problem_list_init(struct problem_list *out, const char *node);
 
 /** Replace the entries of a list by those of another one. Its node and segment stay. */
-void problem_copy(struct problem_list *out, const struct problem_list *from);
+void problem_list_copy(struct problem_list *out, const struct problem_list *from);
 
 /**
  * Add an entry in its place. If the list has it already, its texts stay, and it gets the worse
@@ -121,11 +121,13 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
                                 struct problem_list *out);
 
 /** Add the note that a counter has another limit than in the file. */
-void problem_add_overridden(struct problem_list *out, const char *counter, const char *cost);
+void problem_add_counter_override_note(struct problem_list *out, const char *counter,
+                                       const char *cost);
 
 struct conf_override;
 /** Add the note for an override of a section, unless the list has one from its counter. */
-void problem_add_override(struct problem_list *out, const struct conf_override *override);
+void problem_add_section_override_note(struct problem_list *out,
+                                       const struct conf_override *override);
 
 /** A table with a fixed bound. */
 struct problem_table {
@@ -142,7 +144,7 @@ void problem_add_no_session(struct problem_list *out, int64_t since);
 
 /** Add a problem if the certificates have expired, or will within PROBLEM_RENEW_S. end: in seconds
  * since 1970; 0: there are none */
-void problem_add_certificates(struct problem_list *out, int64_t end);
+void problem_add_if_certificates_expire(struct problem_list *out, int64_t end);
 
 /** Write how much of a limit is kept for nodes that are down, as "; 1 is kept for mta5, which is
  * down"; "" if nothing is.

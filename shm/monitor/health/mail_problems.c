@@ -31,7 +31,7 @@ static void add_stuck_mail_problem(const char *limit, int64_t queued, int64_t st
     }
 }
 
-static void add_silent_holder_problem(const json_t *report, struct problem_list *out) {
+static void add_hung_slot_holder_problem(const json_t *report, struct problem_list *out) {
     const int64_t since = field_number(report, "time");
     const struct problem_facts facts = {
         .kind = "holder",
@@ -59,23 +59,25 @@ static void add_report_problems(const json_t *report, struct problem_list *out) 
     json_array_foreach(json_object_get(report, "limits"), i, entry) {
         const bool is_minor =
             mail_row_is_minor(field_number(entry, "rank"), field_number(entry, "queued"));
-        if (mail_report_number(entry, "stuck_s") > 0 && stuck++ < (is_minor ? 1 : STUCK_MAX)) {
-            add_stuck_mail_problem(field_text(entry, "name"), mail_report_number(entry, "queued"),
-                                   mail_report_number(entry, "stuck_s"), out);
+        if (mail_report_get_number_field(entry, "stuck_s") > 0 &&
+            stuck++ < (is_minor ? 1 : STUCK_MAX)) {
+            add_stuck_mail_problem(field_text(entry, "name"),
+                                   mail_report_get_number_field(entry, "queued"),
+                                   mail_report_get_number_field(entry, "stuck_s"), out);
         }
     }
-    if (mail_report_number(report, "untried_stuck_s") > 0) {
-        add_stuck_mail_problem(NULL, mail_report_number(report, "untried"),
-                               mail_report_number(report, "untried_stuck_s"), out);
+    if (mail_report_get_number_field(report, "untried_stuck_s") > 0) {
+        add_stuck_mail_problem(NULL, mail_report_get_number_field(report, "untried"),
+                               mail_report_get_number_field(report, "untried_stuck_s"), out);
     }
 }
 
-void problem_add_mail_reports(const json_t *reports, struct problem_list *out) {
+void problems_detect_in_mail_reports(const json_t *reports, struct problem_list *out) {
     size_t i;
     json_t *report;
     json_array_foreach(reports, i, report) {
         if (field_is_true(report, "silent")) {
-            add_silent_holder_problem(report, out);
+            add_hung_slot_holder_problem(report, out);
         } else {
             add_report_problems(report, out);
         }

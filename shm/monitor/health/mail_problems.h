@@ -5,4 +5,4 @@
 #include "shm/monitor/health/list.h"
 
 /** Add the problems in the reports of this host (shm/monitor/mail/reports.h). */
-void problem_add_mail_reports(const json_t *reports, struct problem_list *out);
+void problems_detect_in_mail_reports(const json_t *reports, struct problem_list *out);

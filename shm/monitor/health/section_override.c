@@ -10,7 +10,8 @@
 #include "shm/monitor/health/list.h"
 #include "shm/util/text.h"
 
-void problem_add_override(struct problem_list *out, const struct conf_override *override) {
+void problem_add_section_override_note(struct problem_list *out,
+                                       const struct conf_override *override) {
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     char number[16] = "lifted";
     char cost[PROBLEM_PART_MAX];
@@ -22,5 +23,5 @@ void problem_add_override(struct problem_list *out, const struct conf_override *
     (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", number,
                    text_day_and_time((int64_t) override->until).text,
                    override->note.reason[0] != '\0' ? ": " : "", override->note.reason);
-    problem_add_overridden(out, counter, cost);
+    problem_add_counter_override_note(out, counter, cost);
 }

@@ -79,7 +79,7 @@ json_t *mail_reports_read(const char *segment) {
     return out;
 }
 
-int64_t mail_report_number(const json_t *object, const char *key) {
+int64_t mail_report_get_number_field(const json_t *object, const char *key) {
     const int64_t number = field_number(object, key);
     return number > 0 && number <= INT32_MAX ? number : 0;
 }
@@ -98,7 +98,7 @@ const json_t *mail_report_find_row(const json_t *report, const char *counter) {
     return find_entry_by_name(json_object_get(report, "limits"), name);
 }
 
-bool mail_reports_deny_backlog(const json_t *reports, const char *counter) {
+bool mail_reports_show_no_backlog(const json_t *reports, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     size_t i;
     json_t *report;
@@ -106,7 +106,7 @@ bool mail_reports_deny_backlog(const json_t *reports, const char *counter) {
     json_array_foreach(reports, i, report) {
         const json_t *row = find_entry_by_name(json_object_get(report, "limits"), name);
         if (!field_is_true(report, "listed") || field_is_true(report, "silent") ||
-            field_is_true(report, "left_out") || mail_report_number(row, "queued") > 0) {
+            field_is_true(report, "left_out") || mail_report_get_number_field(row, "queued") > 0) {
             return false;
         }
     }

@@ -71,7 +71,7 @@ json_t *mail_report_parse(const char *text, size_t size);
 json_t *mail_reports_read(const char *segment);
 
 /** Get a number of a report, which sums and products of two cannot overflow. Invalid ones are 0. */
-int64_t mail_report_number(const json_t *object, const char *key);
+int64_t mail_report_get_number_field(const json_t *object, const char *key);
 
 /** Write the name of the row to which a counter belongs: "limit:google" for
  * "limit:google,messages". */
@@ -82,4 +82,4 @@ const json_t *mail_report_find_row(const json_t *report, const char *counter);
 
 /** Return whether the reports have the whole queue of this host, and nothing in it for a counter.
  */
-bool mail_reports_deny_backlog(const json_t *reports, const char *counter);
+bool mail_reports_show_no_backlog(const json_t *reports, const char *counter);

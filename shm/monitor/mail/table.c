@@ -46,16 +46,17 @@ static struct row *find_row(struct rows *rows, const char *name) {
     return NULL;
 }
 
-static bool has_figures(const json_t *report) {
+static bool report_has_queue_statistics(const json_t *report) {
     return field_is_true(report, "listed") && !field_is_true(report, "silent");
 }
 
 /* ---- sums ---- */
 
 /* Each host sees the use of the whole cluster, unless the limit is one for each host. */
-static void add_connections(struct row *row, const json_t *host, const json_t *connections) {
-    const int64_t used = mail_report_number(connections, "used");
-    const int64_t limit = mail_report_number(connections, "limit");
+static void merge_connection_usage_into_row(struct row *row, const json_t *host,
+                                            const json_t *connections) {
+    const int64_t used = mail_report_get_number_field(connections, "used");
+    const int64_t limit = mail_report_get_number_field(connections, "limit");
     row->limits_connections = true;
     if (!field_is_true(connections, "per_node")) {
         row->used = larger(row->used, used);
@@ -67,7 +68,8 @@ static void add_connections(struct row *row, const json_t *host, const json_t *c
     }
 }
 
-static void add_entry(struct rows *rows, const json_t *host, const json_t *entry) {
+static void merge_report_entry_into_row(struct rows *rows, const json_t *host,
+                                        const json_t *entry) {
     struct row *row = find_row(rows, field_text(entry, "name"));
     if (row == NULL && rows->count == ROWS_MAX) {
         rows->left_out = true;
@@ -78,57 +80,59 @@ static void add_entry(struct rows *rows, const json_t *host, const json_t *entry
         row->name = field_text(entry, "name");
         row->rank = MAIL_RANK_NONE;
     }
-    const int64_t rank = larger(mail_report_number(entry, "rank"),
-                                mail_report_number(entry, "queued") > 0 ? 0 : MAIL_RANK_SENDS);
+    const int64_t rank =
+        larger(mail_report_get_number_field(entry, "rank"),
+               mail_report_get_number_field(entry, "queued") > 0 ? 0 : MAIL_RANK_SENDS);
     row->rank = rank < row->rank ? rank : row->rank;
-    const int64_t idle_s = mail_report_number(entry, "idle_s");
+    const int64_t idle_s = mail_report_get_number_field(entry, "idle_s");
     const int64_t opens_at = field_number(entry, "opens_at");
-    row->queued += mail_report_number(entry, "queued");
-    row->recipients += mail_report_number(entry, "recipients");
-    row->sent += mail_report_number(entry, "sent");
-    row->pace += mail_report_number(entry, "pace");
-    row->oldest_s = larger(row->oldest_s, mail_report_number(entry, "oldest_s"));
+    row->queued += mail_report_get_number_field(entry, "queued");
+    row->recipients += mail_report_get_number_field(entry, "recipients");
+    row->sent += mail_report_get_number_field(entry, "sent");
+    row->pace += mail_report_get_number_field(entry, "pace");
+    row->oldest_s = larger(row->oldest_s, mail_report_get_number_field(entry, "oldest_s"));
     row->opens_at = larger(row->opens_at, opens_at < UINT32_MAX ? opens_at : 0);
-    row->is_stuck |= mail_report_number(entry, "stuck_s") > 0;
+    row->is_stuck |= mail_report_get_number_field(entry, "stuck_s") > 0;
     row->is_open_ended |= field_is_true(entry, "open_ended");
-    row->closed += mail_report_number(entry, "closed");
+    row->closed += mail_report_get_number_field(entry, "closed");
     if (idle_s > 0 && (row->idle_s == 0 || idle_s < row->idle_s)) {
         row->idle_s = idle_s;
     }
     if (json_object_get(entry, "connections") != NULL) {
-        add_connections(row, host, json_object_get(entry, "connections"));
+        merge_connection_usage_into_row(row, host, json_object_get(entry, "connections"));
     }
 }
 
 /* ---- the estimate ---- */
 
-static bool is_used_up(const json_t *rate) {
-    return mail_report_number(rate, "retry_s") > 0 &&
-           10 * mail_report_number(rate, "used") >= 9 * mail_report_number(rate, "limit");
+static bool rate_limit_is_exhausted(const json_t *rate) {
+    return mail_report_get_number_field(rate, "retry_s") > 0 &&
+           10 * mail_report_get_number_field(rate, "used") >=
+               9 * mail_report_get_number_field(rate, "limit");
 }
 
 /* A sliding window admits new events as the old ones leave it, so the last window repeats itself.
  * Its events are taken to lie evenly between the oldest one and the last message. */
-static double seconds_to_admit(const json_t *rate, int64_t demand, int64_t idle_s) {
-    const int64_t limit = mail_report_number(rate, "limit");
-    const double window = (double)mail_report_number(rate, "window_s");
-    const int64_t rest = demand - larger(0, limit - mail_report_number(rate, "used"));
+static double seconds_until_backlog_admitted(const json_t *rate, int64_t demand, int64_t idle_s) {
+    const int64_t limit = mail_report_get_number_field(rate, "limit");
+    const double window = (double)mail_report_get_number_field(rate, "window_s");
+    const int64_t rest = demand - larger(0, limit - mail_report_get_number_field(rate, "used"));
     if (limit == 0 || rest <= 0) {
         return 0;
     }
     const int64_t whole_windows = (rest - 1) / limit;
-    if (!is_used_up(rate)) {
+    if (!rate_limit_is_exhausted(rate)) {
         return (double)(whole_windows + 1) * window;
     }
-    const double first = (double)mail_report_number(rate, "retry_s");
+    const double first = (double)mail_report_get_number_field(rate, "retry_s");
     const double spread = fmax(0, window - first - (double)idle_s);
     return first + (double)whole_windows * window +
            spread * (double)(rest - whole_windows * limit) / (double)limit;
 }
 
 /* Mail leaves in the order of arrival, so it waits for the whole queue of each of its limits. */
-static void apply_rate(struct rows *rows, struct row *row, const json_t *report,
-                       const json_t *rate) {
+static void estimate_drain_time_by_rate(struct rows *rows, struct row *row, const json_t *report,
+                                        const json_t *rate) {
     const struct row *of = find_row(rows, field_text(rate, "of"));
     const bool is_of_recipients = field_is_true(rate, "recipients");
     if (of == NULL) {
@@ -137,24 +141,25 @@ static void apply_rate(struct rows *rows, struct row *row, const json_t *report,
     int64_t demand = is_of_recipients ? of->recipients : of->queued;
     if (field_is_true(rate, "per_node")) {
         const json_t *own = find_entry_by_name(json_object_get(report, "limits"), of->name);
-        demand = mail_report_number(own, is_of_recipients ? "recipients" : "queued");
+        demand = mail_report_get_number_field(own, is_of_recipients ? "recipients" : "queued");
     }
-    const double seconds = seconds_to_admit(rate, demand, of->idle_s);
+    const double seconds = seconds_until_backlog_admitted(rate, demand, of->idle_s);
     row->needs_s = fmax(row->needs_s, seconds);
     const bool is_small_part = row->pace > 0 && 2 * of->queued < row->queued; /* as one sender's */
-    row->is_paused |= seconds > 0 && is_used_up(rate) && !is_small_part &&
-                      mail_report_number(rate, "window_s") >= MINUTE_S;
+    row->is_paused |= seconds > 0 && rate_limit_is_exhausted(rate) && !is_small_part &&
+                      mail_report_get_number_field(rate, "window_s") >= MINUTE_S;
 }
 
-static void apply_rates(struct rows *rows, const json_t *report, const json_t *entry) {
+static void estimate_drain_time_of_row(struct rows *rows, const json_t *report,
+                                       const json_t *entry) {
     struct row *row = find_row(rows, field_text(entry, "name"));
     size_t i;
     json_t *rate;
-    if (row == NULL || mail_report_number(entry, "queued") == 0) {
+    if (row == NULL || mail_report_get_number_field(entry, "queued") == 0) {
         return;
     }
     json_array_foreach(json_object_get(entry, "rates"), i, rate) {
-        apply_rate(rows, row, report, rate);
+        estimate_drain_time_by_rate(rows, row, report, rate);
     }
 }
 
@@ -246,7 +251,7 @@ static void add_up_addresses(struct rows *rows) {
 
 /* ---- the table ---- */
 
-static const char *state_of(const struct row *row) {
+static const char *queue_state_name(const struct row *row) {
     if (row->queued == 0) {
         return MAIL_EMPTY;
     }
@@ -256,21 +261,22 @@ static const char *state_of(const struct row *row) {
     return row->closed >= row->queued ? MAIL_CLOSED : MAIL_QUEUED;
 }
 
-static json_t *number_if(bool is_known, int64_t number) {
+static json_t *json_number_if_known(bool is_known, int64_t number) {
     return is_known ? json_integer(number) : json_null();
 }
 
 static json_t *row_json(const struct row *row, bool is_reported) {
-    return json_pack("{s:o, s:s, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "name",
-                     text_json(row->shown_as), "state", is_reported ? state_of(row) : MAIL_UNKNOWN,
-                     "connections", number_if(row->limits_connections, row->used),
-                     "connection_limit", number_if(row->limits_connections, row->limit), "queued",
-                     number_if(is_reported, row->queued), "sent_per_minute",
-                     number_if(is_reported, row->sent), "oldest_ms",
-                     number_if(row->queued > 0, 1000 * row->oldest_s), "empty_in_ms",
-                     is_reported ? empty_in_ms_json(row) : json_null(), "opens_at",
-                     number_if(row->queued > 0 && row->closed >= row->queued && row->opens_at > 0,
-                               row->opens_at));
+    return json_pack(
+        "{s:o, s:s, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "name", text_to_json_string(row->shown_as),
+        "state", is_reported ? queue_state_name(row) : MAIL_UNKNOWN, "connections",
+        json_number_if_known(row->limits_connections, row->used), "connection_limit",
+        json_number_if_known(row->limits_connections, row->limit), "queued",
+        json_number_if_known(is_reported, row->queued), "sent_per_minute",
+        json_number_if_known(is_reported, row->sent), "oldest_ms",
+        json_number_if_known(row->queued > 0, 1000 * row->oldest_s), "empty_in_ms",
+        is_reported ? empty_in_ms_json(row) : json_null(), "opens_at",
+        json_number_if_known(row->queued > 0 && row->closed >= row->queued && row->opens_at > 0,
+                             row->opens_at));
 }
 
 static int compare_by_backlog(const void *one, const void *other) {
@@ -291,32 +297,33 @@ static int compare_by_backlog(const void *one, const void *other) {
 }
 
 /* @return false: the host has no report, or one that lacks the queue */
-static bool add_host(struct rows *rows, const json_t *host) {
+static bool merge_reports_of_host(struct rows *rows, const json_t *host) {
     bool is_complete = json_array_size(host) > 0;
     size_t i, j;
     json_t *report, *entry;
     json_array_foreach(host, i, report) {
-        if (!has_figures(report)) {
+        if (!report_has_queue_statistics(report)) {
             is_complete = false;
             continue;
         }
-        rows->untried += mail_report_number(report, "untried");
+        rows->untried += mail_report_get_number_field(report, "untried");
         rows->left_out |= field_is_true(report, "left_out");
         rows->tried_only |= field_is_true(report, "tried_only");
         json_array_foreach(json_object_get(report, "limits"), j, entry) {
-            add_entry(rows, host, entry);
+            merge_report_entry_into_row(rows, host, entry);
         }
     }
     return is_complete;
 }
 
-static void estimate_host(struct rows *rows, const json_t *host) {
+static void estimate_drain_times_for_host(struct rows *rows, const json_t *host) {
     size_t i, j;
     json_t *report, *entry;
     json_array_foreach(host, i, report) {
-        json_array_foreach(has_figures(report) ? json_object_get(report, "limits") : NULL, j,
-                           entry) {
-            apply_rates(rows, report, entry);
+        json_array_foreach(report_has_queue_statistics(report) ? json_object_get(report, "limits")
+                                                               : NULL,
+                           j, entry) {
+            estimate_drain_time_of_row(rows, report, entry);
         }
     }
 }
@@ -331,12 +338,12 @@ json_t *mail_table_merge(const json_t *hosts) {
     const char *name;
     json_t *host;
     json_object_foreach((json_t *)hosts, name, host) {
-        if (!add_host(rows, host)) {
-            (void)json_array_append_new(uncounted, text_json(name));
+        if (!merge_reports_of_host(rows, host)) {
+            (void)json_array_append_new(uncounted, text_to_json_string(name));
         }
     }
     json_object_foreach((json_t *)hosts, name, host) {
-        estimate_host(rows, host);
+        estimate_drain_times_for_host(rows, host);
     }
     for (size_t i = 0; i < rows->count; i++) {
         apply_pace(&rows->row[i]);
@@ -371,7 +378,7 @@ const json_t *mail_table_find_row(const json_t *table, const char *counter) {
     return row != NULL ? row : find_entry_by_name(json_object_get(table, "limits"), receiver);
 }
 
-void mail_table_add_unreported(json_t *table, slotshare *handle, const char *counter) {
+void mail_table_add_row_if_missing(json_t *table, slotshare *handle, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct slotshare_explanation why;
     struct row row = {.name = name};

@@ -26,4 +26,4 @@ json_t *mail_table_merge(const json_t *hosts);
 const json_t *mail_table_find_row(const json_t *table, const char *counter);
 
 /** Add a row for a counter that delays mail, unless the reports cover it or the table is full. */
-void mail_table_add_unreported(json_t *table, slotshare *handle, const char *counter);
+void mail_table_add_row_if_missing(json_t *table, slotshare *handle, const char *counter);

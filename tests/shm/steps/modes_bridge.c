@@ -75,7 +75,7 @@ static void check_caps(struct world *world) {
 static void settle(struct world *world, int ending) {
     next_bridge(world, ending == 2);
     if (world->control != NULL && ending == 0 && world->segment->header->pending) {
-        control_commit(world->control);
+        control_commit_pending_config(world->control);
     } else if (world->control != NULL && ending == 1) {
         control_withdraw_pending_config(world->control);
         control_restore_caps(world->control);

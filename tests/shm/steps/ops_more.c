@@ -43,18 +43,18 @@ static void run_reload(struct world *world, struct actor_report *report) {
 
 static void prepare_pending(struct world *world, struct actor_report *report) {
     prepare_warm(world, report);
-    if (control_reload(world->control, world->next_conf, NULL, 0) != SLOTSHARE_OK) {
+    if (control_publish_pending_config(world->control, world->next_conf, NULL, 0) != SLOTSHARE_OK) {
         failed(report);
     }
 }
 
 static void run_publish(struct world *world, struct actor_report *report) {
-    report->result = control_reload(world->control, world->next_conf, NULL, 0);
+    report->result = control_publish_pending_config(world->control, world->next_conf, NULL, 0);
 }
 
 static void run_commit(struct world *world, struct actor_report *report) {
     (void)report;
-    control_commit(world->control);
+    control_commit_pending_config(world->control);
 }
 
 static void run_withdraw(struct world *world, struct actor_report *report) {
@@ -141,7 +141,7 @@ typedef void (*begin)(void);
 const struct op more_ops[] = {
     {.name = "take-stale", prepare_warm, run_take_stale},
     {.name = "take-late", prepare_late, run_take_late},
-    {.name = "grow", prepare_warm, run_insert_new, .begin = (begin)capacity_add_counters},
+    {.name = "grow", prepare_warm, run_insert_new, .begin = (begin)capacity_grow_counter_table},
     /* Start at caps_publish_pending(). Compiling the limits before it changes nothing, and needs
      * more steps than a track has. */
     {.name = "reload", prepare_warm, run_reload, .begin = (begin)caps_publish_pending},

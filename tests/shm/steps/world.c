@@ -71,9 +71,9 @@ const char *world_config(const struct world *world, struct limits limits) {
 /* A session that does not end while the harness runs. */
 static void open_session(struct control *control) {
     struct core_persistent memory;
-    control_persistent_load(control, &memory);
+    control_load_protocol_state(control, &memory);
     memory.session_end = control_now() + UINT64_C(24) * 3600 * 1000;
-    control_persistent_store(control, &memory);
+    control_store_protocol_state(control, &memory);
 }
 
 static bool find(struct world *world, const char *which, slotshare_counters *counter, int share) {

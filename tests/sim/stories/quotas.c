@@ -86,7 +86,8 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
             const struct core *core = sim->node[i].core;
             const uint32_t last = sim->config[sim->committed].membership.quarantined - 1;
             if (core != NULL &&
-                core_ended_quarantines(core, sim_local(sim, i), sim_lingers(sim, 0), 0) >> last !=
+                core_quarantines_ready_to_end(core, sim_local(sim, i), sim_lingers(sim, 0), 0) >>
+                        last !=
                     0) {
                 quota_story(sim, LOAD, which);
             }

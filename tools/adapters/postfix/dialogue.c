@@ -72,7 +72,7 @@ void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
     }
 }
 
-unsigned dialogue_recipients(const struct dialogue *dialogue) {
+unsigned dialogue_recipients_to_count(const struct dialogue *dialogue) {
     return dialogue->recipients > 0 ? dialogue->recipients : dialogue->has_mail;
 }
 

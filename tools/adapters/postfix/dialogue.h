@@ -33,7 +33,7 @@ void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
                       void (*report)(const char *reply));
 
 /** Return the recipients to count: MAIL FROM already counts for the first one. */
-unsigned dialogue_recipients(const struct dialogue *dialogue);
+unsigned dialogue_recipients_to_count(const struct dialogue *dialogue);
 
 /** Does the receiver wait for a transaction? Postfix also caches a connection on which it has begun
  * none, for example because its message was too large. */

@@ -62,7 +62,7 @@ static bool build_turn_request(const struct sockaddr *address, struct turn *turn
 bool next_hop_learn_dns_answer(const unsigned char *answer, int length, struct turn *turn) {
     ns_msg message;
     ns_rr record;
-    dns_cache_learn(&facts, answer, length);
+    dns_cache_store_answer(&facts, answer, length);
     if (ns_initparse(answer, length, &message) != 0) {
         return false;
     }
@@ -106,22 +106,22 @@ bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, str
     const uint16_t port = ip_port(list->ai_addr);
     if (port != 0) {
         if (!is_lookup_table_port(port)) {
-            (void)ports_add(&table_ports, port);
+            (void)smtp_ports_add(&table_ports, port);
         }
         return false;
     }
     for (const struct addrinfo *at = list; at != NULL; at = at->ai_next) {
-        dns_cache_learn_address(&facts, node, at->ai_family, ip_bytes(at->ai_addr));
+        dns_cache_store_host_address(&facts, node, at->ai_family, ip_bytes(at->ai_addr));
     }
     return build_turn_request(list->ai_addr, turn);
 }
 
-bool next_hop_find(const struct sockaddr *to, struct names *names) {
+bool next_hop_find_names_of_address(const struct sockaddr *to, struct names *names) {
     const bool is_known = dns_cache_find(&facts, to, names, 1) > 0;
     return port_is_for_mail(ip_port(to)) || (is_known && !is_lookup_table_port(ip_port(to)));
 }
 
-void next_hop_append_equal_hosts(const struct names *names, char request[PACKET_BYTES]) {
+void next_hop_append_same_preference_mx(const struct names *names, char request[PACKET_BYTES]) {
     for (size_t i = 0; i < mx_count; i++) {
         const struct exchanger *host = &mx_hosts[i];
         const size_t length = strlen(request);

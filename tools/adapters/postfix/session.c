@@ -37,9 +37,9 @@ static void report_socket_endpoints(int fd, const struct sockaddr *to) {
     char local[INET6_ADDRSTRLEN];
     char remote[INET6_ADDRSTRLEN];
     (void)getsockname(fd, from, &(socklen_t){sizeof storage});
-    ip_write(to->sa_family, ip_bytes(from), local);
-    ip_write(to->sa_family, ip_bytes(to), remote);
-    (void)watcher_tell(-1, "tie %s %u %s %u", local, ip_port(from), remote, ip_port(to));
+    ip_format_address(to->sa_family, ip_bytes(from), local);
+    ip_format_address(to->sa_family, ip_bytes(to), remote);
+    (void)watcher_send_request(-1, "tie %s %u %s %u", local, ip_port(from), remote, ip_port(to));
 }
 
 int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
@@ -71,7 +71,7 @@ static void detect_session_on_new_fd(int fd, const char *data, size_t size) {
         const enum verdict verdict = session.may_continue ? session.verdict : VERDICT_UNCOUNTED;
         session = (struct session){.fd = fd, .verdict = verdict};
         if (session_is_limited()) {
-            (void)watcher_tell(-1, "alias %llu", socket_cookie(fd));
+            (void)watcher_send_request(-1, "alias %llu", socket_cookie(fd));
         }
     } else if (session.fd < 0 &&
                (starts_with(data, size, "RSET\r\n") || starts_with(data, size, "MAIL FROM:"))) {
@@ -101,7 +101,7 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
     if (is_tracked_plaintext(fd, layer) && !session.dialogue.in_data) {
         struct dialogue after = session.dialogue;
         dialogue_on_write(&after, data, size);
-        const unsigned recipients = dialogue_recipients(&after);
+        const unsigned recipients = dialogue_recipients_to_count(&after);
         if (recipients > session.allowed) { /* a write can be repeated */
             /* Without PIPELINING they come one by one, and a limit could run out in between. */
             const unsigned all = delivery_uncounted_recipients();
@@ -168,11 +168,11 @@ bool session_before_close(int fd) {
         getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0);
     session.may_continue &= ending == ENDING_OTHER && !session.dialogue.has_mail;
     if (may_be_passed_to_proxy()) {
-        (void)watcher_tell(fd, "alias 0");
+        (void)watcher_send_request(fd, "alias 0");
     }
     const bool is_orderly = ending == ENDING_QUIT || ending == ENDING_IDLE;
     if (session.verdict != VERDICT_UNCOUNTED) {
-        (void)watcher_tell(is_orderly ? fd : -1, "left %s", session_ending_name(ending));
+        (void)watcher_send_request(is_orderly ? fd : -1, "left %s", session_ending_name(ending));
     }
     session.fd = -1;
     return is_orderly && session_is_limited();

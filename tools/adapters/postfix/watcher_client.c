@@ -41,7 +41,7 @@ static int connect_to_watcher(int type, const char *path) {
     return fd;
 }
 
-static bool connect_or_start(void) {
+static bool connect_to_or_start_watcher(void) {
     disconnect_from_watcher();
     watcher = connect_to_watcher(SOCK_SEQPACKET, WATCHER_SOCKET);
     if (watcher >= 0 || access(WATCHER_OFF, F_OK) == 0) {
@@ -63,18 +63,18 @@ static bool connect_or_start(void) {
 }
 
 bool watcher_reconnect(void) {
-    if (!connect_or_start()) {
+    if (!connect_to_or_start_watcher()) {
         return false;
     }
     const int log = connect_to_watcher(SOCK_DGRAM, "public/postlog");
     if (log >= 0) {
-        (void)watcher_tell(log, "log");
+        (void)watcher_send_request(log, "log");
         (void)NEXT(close)(log);
     }
     return true;
 }
 
-bool watcher_tell(int fd, const char *format, ...) {
+bool watcher_send_request(int fd, const char *format, ...) {
     char text[PACKET_BYTES];
     va_list arguments;
     va_start(arguments, format);
@@ -117,6 +117,6 @@ enum verdict watcher_await_answer(char reason[REASON_BYTES]) {
 }
 
 enum verdict watcher_ask(const char *request, char reason[REASON_BYTES]) {
-    (void)watcher_tell(-1, "%s", request);
+    (void)watcher_send_request(-1, "%s", request);
     return watcher_await_answer(reason);
 }

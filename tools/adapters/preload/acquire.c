@@ -179,7 +179,7 @@ static void warn_if_host_has_no_name(const struct connection *connection) {
     }
 }
 
-bool segment_acquire(struct connection *connection, bool known, char why[REASON_BYTES]) {
+bool segment_acquire_slot(struct connection *connection, bool known, char why[REASON_BYTES]) {
     struct call call = {.connection = connection_names(connection)};
     int result;
     if (known || !atomic_load(&is_confined)) {
@@ -224,7 +224,7 @@ void segment_publish_limited_port(uint16_t port) {
     (void)call_outside_chroot(&call, call_publish_limited_port);
 }
 
-void segment_release(const struct connection *connection) {
+void segment_release_slot(const struct connection *connection) {
     struct call call = {.held = connection->held};
     (void)call_outside_chroot(&call, call_release);
     (void)close(call.held.keep);
@@ -232,7 +232,7 @@ void segment_release(const struct connection *connection) {
 
 void segment_report_smtp_reply(const struct connection *connection, const char *reply) {
     struct call call = {.held = connection->held, .reply = reply};
-    (void)call_outside_chroot(&call, call_report);
+    (void)call_outside_chroot(&call, call_report_smtp_reply);
 }
 
 bool connection_is_limited(const struct connection *connection) {

@@ -49,7 +49,7 @@ static long long smtp_process_age(long pid) {
 }
 
 /* Has master(8) an smtp process from before this library was installed? */
-static bool earlier_smtp_runs(void) {
+static bool pre_upgrade_smtp_is_running(void) {
     enum { ROUNDING_S = 2 };
     char text[64];
     Dl_info library;
@@ -75,7 +75,7 @@ static bool earlier_smtp_runs(void) {
 /* An earlier process takes a connection from the cache without telling the watcher, which would
  * take it for idle, and end it in the middle of a message. So processes that start beside one
  * neither fill nor use the cache. */
-static void execute_again(char **argv) {
+static void reexec_with_shim(char **argv) {
     static char *const no_cache[] = {"-o", "smtp_connection_cache_on_demand=no", "-o",
                                      "smtp_connection_cache_destinations=", NULL};
     size_t count = 0;
@@ -87,7 +87,7 @@ static void execute_again(char **argv) {
         return;
     }
     memcpy(arguments, argv, count * sizeof *argv);
-    if (earlier_smtp_runs()) {
+    if (pre_upgrade_smtp_is_running()) {
         memcpy(arguments + count, no_cache, sizeof no_cache);
     }
     /* NOLINTNEXTLINE(performance-no-int-to-ptr): the kernel passes the path so */
@@ -112,7 +112,7 @@ void postfix_load_shim(char **argv) {
     if (path_beside_library(SHIM, path)) {
         (void)snprintf(libraries, sizeof libraries, "%s:%s", path, loaded != NULL ? loaded : "");
         if (setenv("LD_PRELOAD", libraries, 1) == 0) {
-            execute_again(argv);
+            reexec_with_shim(argv);
         }
     }
     log_line("smtp cannot load " SHIM ", so mail is deferred: install slotshare again");

@@ -28,7 +28,7 @@ static ino_t inode_of(int fd) {
     return fstat(fd, &status) == 0 ? status.st_ino : 0;
 }
 
-struct connection *connection_at(int fd) {
+struct connection *connection_of_fd(int fd) {
     return fd >= 0 && fd < DESCRIPTORS ? table[fd] : NULL;
 }
 
@@ -65,7 +65,7 @@ struct connection *connection_add(int fd, const struct names *names) {
 }
 
 bool connection_is_known(int fd) {
-    const struct connection *connection = connection_at(fd);
+    const struct connection *connection = connection_of_fd(fd);
     if (connection != NULL && connection->inode != inode_of(fd)) {
         connection_end(connection_remove(fd));
         connection = NULL;
@@ -78,7 +78,7 @@ bool connection_has_slot(const struct connection *connection) {
 }
 
 void connection_after_read(int fd, const char *data, size_t size) {
-    struct connection *connection = connection_at(fd);
+    struct connection *connection = connection_of_fd(fd);
     if (connection == NULL || !connection_has_slot(connection)) {
         return;
     }
@@ -127,7 +127,7 @@ int count_connections_with_slots(bool *stalled) {
 }
 
 struct connection *connection_remove(int fd) {
-    if (connection_at(fd) == NULL) {
+    if (connection_of_fd(fd) == NULL) {
         return NULL; /* no lock is needed, because the descriptor belongs to the caller */
     }
     (void)pthread_mutex_lock(&mutex);
@@ -147,7 +147,7 @@ void connection_end(struct connection *connection) {
     }
     /* A slot without a descriptor stays if another process may have the connection. */
     if (connection_has_slot(connection) || connection->held.keep >= 0) {
-        segment_release(connection);
+        segment_release_slot(connection);
     }
     (void)close(connection->refusal);
     free(connection);
@@ -168,7 +168,7 @@ void connection_after_dup(int from, int to) {
         return;
     }
     connection_end(connection_remove(to));
-    if (connection_at(from) != NULL && to >= 0 && to < DESCRIPTORS) {
+    if (connection_of_fd(from) != NULL && to >= 0 && to < DESCRIPTORS) {
         track_descriptor(to, table[from]);
         keep_slot_across_exec(to);
     }

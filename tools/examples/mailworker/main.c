@@ -321,11 +321,11 @@ int main(int argc, char **argv) {
     stdio_guard_open();
     const int first = command_parse_or_exit(&command, argc, argv, &options);
     if (options.session.binding == NULL || first == argc) {
-        return command_usage(&command, "--binding and a destination are needed");
+        return command_print_usage_error(&command, "--binding and a destination are needed");
     }
     for (int i = first; i < argc; i++) {
         if (!read_destination(argv[i])) {
-            return command_usage(
+            return command_print_usage_error(
                 &command, "a destination is DOMAIN,MXHOST,ADDRESS:PORT[,WEIGHT]; at most 64");
         }
     }

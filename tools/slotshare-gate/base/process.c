@@ -47,7 +47,7 @@ void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BIN
     for (size_t i = 0; i < settings.binding_count; i++) {
         name = strcmp(settings.binding[i].address, own) == 0 ? settings.binding[i].name : name;
     }
-    identity_with_address(out, name, name != own ? own : "");
+    identity_join_binding_address(out, name, name != own ? own : "");
 }
 
 void gate_file_path(const char *ending, char out[PATH_MAX]) {
@@ -57,7 +57,7 @@ void gate_file_path(const char *ending, char out[PATH_MAX]) {
 int gate_open_file(const char *ending) {
     char path[PATH_MAX];
     gate_file_path(ending, path);
-    const int fd = open_own_file(path, S_IRUSR | S_IWUSR);
+    const int fd = open_or_recreate_owned_file(path, S_IRUSR | S_IWUSR);
     if (fd < 0) {
         service_log("%s: %s; the gate needs to write to the directory of the segment", path,
                     strerror(errno));

@@ -18,7 +18,7 @@ static int64_t noted_at[GATE_UNCOUNTED_MAX], untracked_at;
 
 static bool write_gate_status_file(void) {
     char text[GATE_REPORT_BYTES];
-    const size_t size = gate_report_print(&report, settings.holds, text);
+    const size_t size = gate_report_serialize(&report, settings.holds, text);
     return report_write(file, text, size);
 }
 

@@ -31,7 +31,8 @@ static bool is_self_test_packet(const struct packet *packet) {
 
 static void answer_self_test_packet(struct queued *queued) {
     const struct tuple *tuple = &queued->packet.tuple;
-    const struct flow flow = flow_on_path(&(struct path){.tuple = *tuple, .outer = tuple->from});
+    const struct flow flow =
+        flow_init_for_network_path(&(struct path){.tuple = *tuple, .outer = tuple->from});
     packet_drop(&queued->ticket);
     probe.is_queued = true;
     probe.error = refuse_syn(&flow, queued->packet.seq, "this address is for the gate's self-test")
@@ -57,7 +58,7 @@ static void warn_of_untracked_packet(const struct packet *packet) {
     status_note_untracked_syn();
     if (clock_ms() >= quiet_until) {
         quiet_until = clock_ms() + QUIET_MS;
-        ip_write(packet->tuple.to.any.sa_family, ip_bytes(&packet->tuple.to.any), address);
+        ip_format_address(packet->tuple.to.any.sa_family, ip_bytes(&packet->tuple.to.any), address);
         service_log("a connection to %s is dropped, because conntrack does not follow it; remove "
                     "the firewall's `notrack` rule for it, or name it in --except-to",
                     address);
@@ -76,7 +77,7 @@ static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
         syn_note_conntrack_zone(&packet, (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
     } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
         probe.is_logged = probe.is_logged || is_self_test_packet(&packet);
-        syn_note_before_nat(&packet);
+        syn_record_source_before_nat(&packet);
     } else {
         struct flow *flow = find_flow(&packet, &is_reply);
         if (flow != NULL) {
@@ -147,7 +148,7 @@ static void read_queued_packets(struct watcher *self, uint32_t events) {
 
 static void check_flow(struct flow *flow, int64_t now) {
     if (flow->stage == FLOW_WAITING) {
-        syn_check_if_due(flow, now);
+        syn_check_waiting_flow_if_due(flow, now);
     } else {
         check_admitted_flow_if_due(flow, now);
     }
@@ -156,7 +157,7 @@ static void check_flow(struct flow *flow, int64_t now) {
     }
 }
 
-static void cut_flow(struct flow *flow, const char *reason) {
+static void abort_flow(struct flow *flow, const char *reason) {
     if (flow->stage != FLOW_CONNECTING) { /* that yields a slot of a full limit by itself */
         flow_reset(flow, reason, false);
     }
@@ -184,7 +185,7 @@ static void restore_flow(struct flow *flow) {
     }
 }
 
-static bool had_slot(const struct flow *flow) {
+static bool restored_flow_had_slot(const struct flow *flow) {
     return flow->claim == CLAIM_MISSING && flow->slot.tag != 0;
 }
 
@@ -197,7 +198,7 @@ static bool take_over_previous_gate_flows(int kept) {
         return false;
     }
     cds_list_for_each_entry(flow, &flows, place) {
-        if (had_slot(flow)) {
+        if (restored_flow_had_slot(flow)) {
             slots[count++] = flow->slot;
         }
     }
@@ -209,10 +210,10 @@ static bool take_over_previous_gate_flows(int kept) {
     }
     count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (had_slot(flow) && result >= 0 && slots[count++].tag != 0) {
+        if (restored_flow_had_slot(flow) && result >= 0 && slots[count++].tag != 0) {
             flow->claim = CLAIM_HELD;
             gate_segment.uses++;
-            counting_pay_in_advance(flow);
+            counting_precount_after_restart(flow);
         }
     }
     free(slots);
@@ -222,16 +223,16 @@ static bool take_over_previous_gate_flows(int kept) {
 /* A connection that is not in the store has passed while no gate ran, with --if-ended pass. */
 static void adopt_unknown_connection(const struct tracked *entry) {
     struct local_socket socket;
-    if (!conntrack_is_open(entry) || flow_find(&entry->tuple) != NULL) {
+    if (!conntrack_entry_is_open(entry) || flow_find(&entry->tuple) != NULL) {
         return;
     }
     struct path path = {
         .tuple = entry->tuple, .outer = entry->outer, .zone = entry->zone, .is_local = true};
     path.is_local = flow_query_local_socket(&path, &socket) && socket.state != 0;
-    struct flow initial = flow_on_path(&path);
+    struct flow initial = flow_init_for_network_path(&path);
     initial.stage = FLOW_OPEN;
     initial.slot_owner = slot_owner_find(&path);
-    (void)wire_add(&initial);
+    (void)wire_add_flow(&initial);
 }
 
 /* ---- start and stop ---- */
@@ -333,13 +334,13 @@ const struct mode direct_mode = {.start = start_direct_mode,
                                  .stop = stop_direct_mode,
                                  .part_size = sizeof(struct wire),
                                  .named = pair_happy_eyeballs_attempts,
-                                 .standing = standing_of_attempt,
+                                 .standing = classify_happy_eyeballs_attempt,
                                  .still_waits = syn_sender_still_waits,
                                  .admitted = syn_pass_admitted_flow,
                                  .refuse = refuse_unless_other_attempt_runs,
                                  .save = flow_store_write,
                                  .check = check_flow,
-                                 .phase = watched_phase,
+                                 .phase = observed_smtp_phase_of_flow,
                                  .close_idle = flow_half_close,
-                                 .cut = cut_flow,
-                                 .ended = wire_remove};
+                                 .cut = abort_flow,
+                                 .ended = wire_remove_flow};

@@ -18,7 +18,7 @@
 #include "shm/system/clock.h"
 #include "tools/slotshare-gate/direct/wire.h"
 
-static void send_to_receiver(const struct flow *flow, struct tcp_fields fields) {
+static void inject_packet_to_server(const struct flow *flow, struct tcp_fields fields) {
     if (!packet_send(&flow->path.tuple, flow->path.zone, flow->path.route, &fields)) {
         service_warn("cannot end a connection to %s: %s; the firewall must accept the output of "
                      "established connections",
@@ -28,7 +28,7 @@ static void send_to_receiver(const struct flow *flow, struct tcp_fields fields) 
 
 /* The packet has the receiver's view of the addresses, so that conntrack knows it and undoes NAT.
  */
-static void send_to_program(const struct flow *flow, struct tcp_fields fields) {
+static void inject_packet_to_client(const struct flow *flow, struct tcp_fields fields) {
     const struct tuple reply = {flow->path.tuple.to, flow->path.outer};
     struct tracked entry;
     const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
@@ -36,8 +36,8 @@ static void send_to_program(const struct flow *flow, struct tcp_fields fields) {
 }
 
 /* If the kernel does not take an edited packet, forge others that carry the same. */
-void flow_pass_edited(const struct flow *flow, struct ticket *ticket, const struct packet *edited,
-                      bool is_reply) {
+void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
+                               const struct packet *edited, bool is_reply) {
     if (packet_queue_can_edit()) {
         packet_accept(ticket, edited);
         return;
@@ -50,7 +50,7 @@ void flow_pass_edited(const struct flow *flow, struct ticket *ticket, const stru
         const struct tcp_fields part = {size == left ? edited->flags : (uint8_t)FLAG_ACK,
                                         edited->seq + at, edited->ack,
                                         edited->bytes + edited->data_at + at, size};
-        (is_reply ? send_to_program : send_to_receiver)(flow, part);
+        (is_reply ? inject_packet_to_client : inject_packet_to_server)(flow, part);
         at += size;
     } while (at < edited->data_size);
 }
@@ -69,7 +69,7 @@ bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason) {
            packet_send(&reply, flow->path.zone, (struct route){0}, &refusal);
 }
 
-void refuse_syn_aloud(const struct flow *flow, uint32_t isn, const char *reason) {
+void refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reason) {
     flow_log_end(flow, reason);
     if (!refuse_syn(flow, isn, reason)) {
         service_log("cannot send a 421 for %s, so the program waits in connect(): %s",
@@ -80,8 +80,8 @@ void refuse_syn_aloud(const struct flow *flow, uint32_t isn, const char *reason)
 /* ---- leaving ---- */
 
 static void send_fin(const struct flow *flow) {
-    send_to_receiver(flow, (struct tcp_fields){FLAG_FIN | FLAG_ACK, flow->wire->acked,
-                                               flow->wire->received, NULL, 0});
+    inject_packet_to_server(flow, (struct tcp_fields){FLAG_FIN | FLAG_ACK, flow->wire->acked,
+                                                      flow->wire->received, NULL, 0});
 }
 
 /* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
@@ -128,7 +128,7 @@ static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queu
                                     uint32_t seq, uint32_t ack) {
     if (packet_is_editable(&queued->packet)) {
         packet_set_seq_and_ack(&queued->packet, seq, ack);
-        flow_pass_edited(flow, &queued->ticket, &queued->packet, is_reply);
+        flow_accept_edited_packet(flow, &queued->ticket, &queued->packet, is_reply);
     } else {
         packet_accept(&queued->ticket, NULL);
     }
@@ -141,7 +141,7 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
     const bool has_fin = (packet.flags & FLAG_FIN) != 0;
     const uint32_t next = packet.seq + packet.data_size + has_fin;
     if (packet.ack != wire->acked + 1) {
-        /* It was sent before the FIN arrived, or is from flow_pass_edited(). */
+        /* It was sent before the FIN arrived, or is from flow_accept_edited_packet(). */
         if (!seq_after(packet.ack, wire->acked) && (!has_fin || packet.is_forged)) {
             packet_accept(&queued->ticket, NULL);
             return true;
@@ -179,8 +179,8 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
     if (packet.data_size > 0 || (packet.flags & FLAG_FIN) != 0) {
         packet_drop(&queued->ticket);
         if (wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
-            send_to_receiver(flow,
-                             (struct tcp_fields){FLAG_ACK, wire->acked + 1, packet.ack, NULL, 0});
+            inject_packet_to_server(
+                flow, (struct tcp_fields){FLAG_ACK, wire->acked + 1, packet.ack, NULL, 0});
         }
     } else {
         accept_with_new_seq_ack(flow, queued, false,
@@ -212,11 +212,11 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
     flow_set_conntrack_labels(flow);
     /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
      * for too old, and does not apply NAT to it. */
-    send_to_receiver(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL, 0});
-    send_to_program(flow, with_reply
-                              ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, wire->received,
-                                                    written, text, strlen(text)}
-                              : (struct tcp_fields){FLAG_RST, wire->received, 0, NULL, 0});
+    inject_packet_to_server(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL, 0});
+    inject_packet_to_client(
+        flow, with_reply ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, wire->received,
+                                               written, text, strlen(text)}
+                         : (struct tcp_fields){FLAG_RST, wire->received, 0, NULL, 0});
 }
 
 /* A reset needs the exact sequence number, which the gate may not know during a transfer. But each
@@ -227,13 +227,13 @@ static void inspect_reset_flow(const struct flow *flow, struct queued *queued, b
         const bool is_forged = queued->packet.is_forged;
         packet_accept(&queued->ticket, NULL); /* it may be the reply to a message */
         if (!is_forged) {
-            send_to_receiver(flow, reset);
+            inject_packet_to_server(flow, reset);
         }
     } else {
         packet_drop(&queued->ticket);
         if (queued->packet.data_size > 0 &&
             flow->wire->forged != FORGED_421) { /* a reset would overtake that */
-            send_to_program(flow, reset);
+            inject_packet_to_client(flow, reset);
         }
     }
 }

@@ -41,7 +41,7 @@ static struct silence *find_silent_address_entry(const union address *address) {
     return &silences[XXH3_64bits(address, address_size(address)) % SILENT_ADDRESSES];
 }
 
-static bool address_was_silent_within(const struct flow *flow, int64_t ms) {
+static bool address_ignored_syn_within(const struct flow *flow, int64_t ms) {
     const union address *to = &flow->path.tuple.to;
     const struct silence *known = find_silent_address_entry(to);
     return known->noted_at != 0 && clock_ms() - known->noted_at < ms &&
@@ -49,7 +49,7 @@ static bool address_was_silent_within(const struct flow *flow, int64_t ms) {
 }
 
 static bool address_drops_syns(const struct flow *flow) {
-    return address_was_silent_within(flow, SILENT_MS);
+    return address_ignored_syn_within(flow, SILENT_MS);
 }
 
 void note_unanswered_syn(const struct flow *flow) {
@@ -61,7 +61,7 @@ void note_unanswered_syn(const struct flow *flow) {
 }
 
 void note_answered_syn(const struct flow *flow) {
-    if (address_was_silent_within(flow, SUSPECT_MS)) {
+    if (address_ignored_syn_within(flow, SUSPECT_MS)) {
         find_silent_address_entry(&flow->path.tuple.to)->noted_at = 0;
     }
 }
@@ -168,7 +168,7 @@ static bool is_about_to_be_refused(const struct flow *first) {
                (half_ms < LAST_RESORT_MS ? half_ms : LAST_RESORT_MS);
 }
 
-enum standing standing_of_attempt(const struct flow *flow) {
+enum standing classify_happy_eyeballs_attempt(const struct flow *flow) {
     const struct flow *first = find_first_attempt(flow);
     if (first != NULL && flow->claim == CLAIM_MISSING && first_attempt_needs_head_start(first) &&
         !is_about_to_be_refused(first)) {
@@ -189,11 +189,11 @@ static bool flow_awaits_syn_ack(const struct flow *flow) {
 void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason) {
     struct flow *earlier[SIBLINGS_MAX];
     const struct flow *first = find_first_attempt(flow);
-    if (address_was_silent_within(flow, SUSPECT_MS)) {
+    if (address_ignored_syn_within(flow, SUSPECT_MS)) {
         flow_end(flow); /* its next SYN asks again */
     } else if ((first == NULL || first->stage != FLOW_WAITING) &&
                find_earlier_attempts(flow, flow_awaits_syn_ack, earlier) == 0) {
         flow_end(flow);
-        refuse_syn_aloud(flow, flow->wire->isn, reason);
+        refuse_syn_and_log(flow, flow->wire->isn, reason);
     }
 }

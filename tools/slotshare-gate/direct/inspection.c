@@ -32,7 +32,7 @@ static void begin_inspection(struct flow *flow, bool is_new) {
         inspection->smtp.only_counts = true;
 
     } else {
-        smtp_tracker_join(&inspection->smtp);
+        smtp_tracker_begin_mid_session(&inspection->smtp);
     }
 }
 
@@ -51,14 +51,14 @@ void start_or_stop_message_counting(struct flow *flow, bool is_new) {
         wire->inspection = NULL;
     }
     if (wire->inspection == NULL) { /* nobody will see whether a message begins */
-        counting_assume_message(flow);
+        counting_count_unseen_message(flow);
     }
 }
 
-static int count_missed_steps(struct flow *flow) {
+static int count_missed_smtp_commands(struct flow *flow) {
     struct smtp_tracker *smtp = &flow->wire->inspection->smtp;
     for (enum smtp_step step; (step = smtp_tracker_missed_step(smtp)) != STEP_NONE;) {
-        const int result = counting_admit_step(flow, smtp, step);
+        const int result = counting_admit_smtp_command(flow, smtp, step);
         if (result != SLOTSHARE_OK) {
             return result;
         }
@@ -68,7 +68,7 @@ static int count_missed_steps(struct flow *flow) {
 }
 
 /* Let as much of the held packet pass as the limits admit. */
-static void pass_admitted_commands(struct flow *flow) {
+static void forward_admitted_smtp_commands(struct flow *flow) {
     struct wire *wire = flow->wire;
     struct inspection *inspection = wire->inspection;
     struct packet *packet = &wire->held.packet;
@@ -76,9 +76,9 @@ static void pass_admitted_commands(struct flow *flow) {
     const size_t size = packet->size - packet->data_at, old = inspection->followed - packet->seq;
     const uint32_t messages = inspection->smtp.messages;
     size_t at = old;
-    int result = count_missed_steps(flow);
+    int result = count_missed_smtp_commands(flow);
     while (at < size && result == SLOTSHARE_OK) {
-        result = counting_admit_step(
+        result = counting_admit_smtp_command(
             flow, &inspection->smtp,
             smtp_tracker_classify_command(&inspection->smtp, data + at, size - at));
         at += result == SLOTSHARE_OK
@@ -89,29 +89,29 @@ static void pass_admitted_commands(struct flow *flow) {
     if (at > 0 || result == SLOTSHARE_OK) {
         const bool is_shortened = result != SLOTSHARE_OK && packet_is_editable(packet);
         if (is_shortened) {
-            packet_shorten(packet, (uint32_t)at);
+            packet_truncate_payload(packet, (uint32_t)at);
         }
         inspection->followed = wire->sent = packet->seq + packet->data_size;
         if (at > old) {
             flow->paused_at = 0;
             flow->reports = 0;
-            wire_set_in_message(wire, smtp_tracker_is_in_seen_message(&inspection->smtp));
+            wire_set_smtp_busy_guess(wire, smtp_tracker_is_in_transaction(&inspection->smtp));
             wire->is_answered = false; /* also if a reply has come while this was held */
             flow->active_at = clock_ms();
         }
         if (inspection->smtp.messages != messages) { /* a MAIL that came in pieces was no step */
-            counting_assume_message(flow);
+            counting_count_unseen_message(flow);
         }
         if (flow->payment != PAYMENT_NONE) { /* the next gate needs `sent` */
             flow_store_write(flow);
         }
         if (is_shortened) {
-            flow_pass_edited(flow, &wire->held.ticket, packet, false);
+            flow_accept_edited_packet(flow, &wire->held.ticket, packet, false);
         }
         flow_accept_held_packet(flow, false);
         return;
     }
-    const char *reason = counting_pause(flow, &inspection->smtp, result);
+    const char *reason = counting_delay_smtp_command(flow, &inspection->smtp, result);
     if (reason != NULL) {
         flow_reset(flow, reason, true);
     }
@@ -145,7 +145,7 @@ static void stop_inspecting_if_encrypted(struct flow *flow) {
         flow->is_dirty = true;
         start_or_stop_message_counting(flow, false);
         flow_set_conntrack_labels(flow);
-        counting_lose_sight(flow);
+        counting_note_stream_is_opaque(flow);
     }
 }
 
@@ -153,14 +153,14 @@ static void stop_inspecting_if_encrypted(struct flow *flow) {
 static void skip_unseen_data(struct flow *flow, uint32_t next) {
     struct inspection *inspection = flow->wire->inspection;
     if (next - inspection->followed > 1) { /* more than the program's FIN */
-        counting_assume_message(flow);
-        smtp_tracker_join(&inspection->smtp);
+        counting_count_unseen_message(flow);
+        smtp_tracker_begin_mid_session(&inspection->smtp);
     }
     inspection->followed = next;
     flow_drop_held_packet(flow);
 }
 
-static void follow_sequence_of_program(struct flow *flow, const struct packet *packet) {
+static void track_client_tcp_sequence(struct flow *flow, const struct packet *packet) {
     struct inspection *inspection = flow->wire->inspection;
     const uint32_t next = packet->seq + packet->data_size;
     if (!inspection->is_in_step) {
@@ -184,7 +184,7 @@ void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool 
     struct inspection *inspection = flow->wire->inspection;
     const struct packet *packet = &queued->packet;
     if (!is_reply) {
-        follow_sequence_of_program(flow, packet);
+        track_client_tcp_sequence(flow, packet);
     }
     if (is_reply) {
         if (inspection->is_in_step && seq_after(packet->ack, inspection->followed)) {
@@ -200,7 +200,7 @@ void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool 
     } else {
         flow_hold_packet(flow, queued);
         if (flow->wire->held.packet.bytes != NULL) {
-            pass_admitted_commands(flow);
+            forward_admitted_smtp_commands(flow);
         }
     }
     stop_inspecting_if_encrypted(flow);
@@ -212,7 +212,7 @@ void continue_inspection(struct flow *flow) {
         flow_set_conntrack_labels(flow);
     }
     if (flow->wire->inspection != NULL && flow->wire->held.packet.bytes != NULL) {
-        pass_admitted_commands(flow);
+        forward_admitted_smtp_commands(flow);
         stop_inspecting_if_encrypted(flow);
     }
 }

@@ -55,7 +55,7 @@ static bool stored_flow_is_valid(const struct stored_flow *state) {
            state->domain[NAME_BYTES - 1] == '\0' && state->host[NAME_BYTES - 1] == '\0';
 }
 
-static struct stored_flow row_of_flow(const struct flow *flow) {
+static struct stored_flow flow_to_stored_row(const struct flow *flow) {
     const struct wire *wire = flow->wire;
     struct stored_flow state = {.tuple = flow->path.tuple,
                                 .outer = flow->path.outer,
@@ -85,16 +85,17 @@ static struct stored_flow row_of_flow(const struct flow *flow) {
     return state;
 }
 
-static struct path path_of_row(const struct stored_flow *state) {
+static struct path network_path_of_stored_flow(const struct stored_flow *state) {
     return (struct path){state->tuple, state->outer, state->route, state->zone,
                          state->is_local != 0};
 }
 
 /* @return NULL: another row has the same connection, or there is no memory */
-static struct flow *add_flow_of_row(const struct stored_flow *state, uint32_t row) {
+static struct flow *restore_flow_from_row(const struct stored_flow *state, uint32_t row) {
     struct flow *flow =
         flow_find(&state->tuple) == NULL
-            ? wire_add(&(struct flow){.stage = state->stage, .path = path_of_row(state)})
+            ? wire_add_flow(
+                  &(struct flow){.stage = state->stage, .path = network_path_of_stored_flow(state)})
             : NULL;
     if (flow == NULL) {
         return NULL;
@@ -109,7 +110,7 @@ static struct flow *add_flow_of_row(const struct stored_flow *state, uint32_t ro
                           .is_answered = state->is_answered != 0,
                           .talk = state->is_opaque ? SMTP_UNKNOWN : SMTP_IDLE,
                           .forged = state->is_fin_acked ? FORGED_FIN_ACKED : FORGED_FIN};
-    wire_set_in_message(wire, state->in_message != 0);
+    wire_set_smtp_busy_guess(wire, state->in_message != 0);
     flow->claim = state->claim;
     flow->payment = state->owes_message ? PAYMENT_OWED
                     : state->is_paid    ? PAYMENT_PAID
@@ -152,7 +153,7 @@ bool flow_store_open(void (*take)(struct flow *flow)) {
         return false;
     }
     for (uint32_t row = 0; (row = read_next_row(file, row, &state)) != 0;) {
-        struct flow *flow = add_flow_of_row(&state, row);
+        struct flow *flow = restore_flow_from_row(&state, row);
         is_used[row - 1] = true;
         if (flow != NULL) {
             take(flow);
@@ -163,14 +164,14 @@ bool flow_store_open(void (*take)(struct flow *flow)) {
     return file >= 0;
 }
 
-void flow_store_read_holders(void (*take)(const struct path *path)) {
+void flow_store_each_flow_with_slot(void (*take)(const struct path *path)) {
     char name[PATH_MAX];
     struct stored_flow state;
     gate_file_path("flows", name);
     const int fd = open(name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     const bool is_current = has_current_header(fd);
     for (uint32_t row = 0; is_current && (row = read_next_row(fd, row, &state)) != 0;) {
-        const struct path path = path_of_row(&state);
+        const struct path path = network_path_of_stored_flow(&state);
         if (state.claim == CLAIM_HELD) {
             take(&path);
         }
@@ -180,7 +181,7 @@ void flow_store_read_holders(void (*take)(const struct path *path)) {
 
 void flow_store_write(struct flow *flow) {
     static bool has_failed;
-    const struct stored_flow state = row_of_flow(flow);
+    const struct stored_flow state = flow_to_stored_row(flow);
     if (flow->wire->row == 0) { /* there are at most FLOWS_MAX flows, so a row is free */
         while (is_used[first_free]) {
             first_free++;

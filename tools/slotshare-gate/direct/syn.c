@@ -77,7 +77,7 @@ static struct logged_syn {
 } logged_syns[LOGGED_SYNS]; /* a ring */
 static size_t logged_count;
 
-void syn_note_before_nat(const struct packet *packet) {
+void syn_record_source_before_nat(const struct packet *packet) {
     logged_syns[logged_count++ % LOGGED_SYNS] =
         (struct logged_syn){.seq = packet->seq, .tuple = packet->tuple};
 }
@@ -109,11 +109,11 @@ static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
     enum { BEFORE_FIRST_TIMEOUT_MS = 700 };
     const struct path path = {logged->tuple, queued->packet.tuple.from, queued->route, logged->zone,
                               queued->is_local};
-    const struct flow initial = flow_on_path(&path);
-    struct flow *flow = wire_add(&initial);
+    const struct flow initial = flow_init_for_network_path(&path);
+    struct flow *flow = wire_add_flow(&initial);
     if (flow == NULL) {
         packet_drop(&queued->ticket);
-        refuse_syn_aloud(&initial, queued->packet.seq, TOO_MANY_FLOWS);
+        refuse_syn_and_log(&initial, queued->packet.seq, TOO_MANY_FLOWS);
         return;
     }
     flow->wire->isn = queued->packet.seq;
@@ -141,14 +141,14 @@ static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *s
 }
 
 /* SNAT picks an address for each repeated SYN until one passes, and some hosts rotate them. */
-static bool has_other_source(const struct flow *flow, const struct packet *syn) {
+static bool syn_has_different_nat_source(const struct flow *flow, const struct packet *syn) {
     return memcmp(ip_bytes(&flow->path.outer.any), ip_bytes(&syn->tuple.from.any),
                   ip_size(syn->tuple.from.any.sa_family)) != 0;
 }
 
 /* A guest can repeat its SYN just before the held one passes. SNAT has then given it an address and
  * a port of its own, but the connection has those of the SYN that conntrack has recorded. */
-static bool is_overtaken_by_passed_syn(const struct flow *flow, const struct packet *syn) {
+static bool is_duplicate_of_accepted_syn(const struct flow *flow, const struct packet *syn) {
     struct tracked entry;
     return flow->stage == FLOW_CONNECTING && flow->wire->isn == syn->seq &&
            memcmp(&flow->path.outer.any, &syn->tuple.from.any, address_size(&flow->path.outer)) !=
@@ -159,7 +159,7 @@ static bool is_overtaken_by_passed_syn(const struct flow *flow, const struct pac
 /* The slot must be for the address from which the SYN leaves. */
 static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
     struct wire *wire = flow->wire;
-    const bool has_moved = has_other_source(flow, &queued->packet);
+    const bool has_moved = syn_has_different_nat_source(flow, &queued->packet);
     const int64_t now = clock_ms(), gap_ms = now - wire->syn_at;
     measure_tcp_timestamp_rate(flow, &queued->packet);
     wire->syn_gap_ms = gap_ms > wire->syn_gap_ms ? gap_ms : wire->syn_gap_ms;
@@ -192,13 +192,13 @@ void syn_handle(struct queued *queued) {
         packet_drop(&queued->ticket);
         return;
     }
-    if (flow != NULL && is_overtaken_by_passed_syn(flow, &queued->packet)) {
+    if (flow != NULL && is_duplicate_of_accepted_syn(flow, &queued->packet)) {
         packet_drop(&queued->ticket);
         return;
     }
     if (flow != NULL &&
         (flow->wire->isn != queued->packet.seq ||
-         (flow->stage == FLOW_CONNECTING && has_other_source(flow, &queued->packet)))) {
+         (flow->stage == FLOW_CONNECTING && syn_has_different_nat_source(flow, &queued->packet)))) {
         flow_end(flow); /* its port is in use again, or its slot is for another address */
         flow = NULL;
     }
@@ -223,7 +223,7 @@ static bool syn_retries_have_stopped(const struct flow *flow, int64_t now) {
 }
 
 /* Forget a program that has given up, and drop a local one's first SYN at the right moment. */
-void syn_check_if_due(struct flow *flow, int64_t now) {
+void syn_check_waiting_flow_if_due(struct flow *flow, int64_t now) {
     enum { DROP_AHEAD_MS = 200 };
     struct wire *wire = flow->wire;
     struct local_socket socket;

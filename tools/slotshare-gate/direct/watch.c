@@ -47,7 +47,8 @@ static bool is_limit_full(const struct flow *flow) {
 static void revoke_admission(struct flow *flow) {
     struct tracked entry;
     conntrack_set_labels(&flow->path.tuple, flow->path.zone, IS_CHOSEN);
-    if (conntrack_find(&flow->path.tuple, flow->path.zone, &entry) && conntrack_is_open(&entry)) {
+    if (conntrack_find(&flow->path.tuple, flow->path.zone, &entry) &&
+        conntrack_entry_is_open(&entry)) {
         flow_set_stage(flow, FLOW_OPEN);
         flow_set_conntrack_labels(flow);
     } else {
@@ -62,7 +63,7 @@ static void check_connecting_flow(struct flow *flow, const struct tracked *entry
     struct local_socket socket;
     const bool is_known = flow_query_local_socket(&flow->path, &socket);
     const int64_t waited_ms = now - flow->since;
-    if ((entry != NULL && conntrack_is_open(entry)) || socket.state == TCP_ESTABLISHED) {
+    if ((entry != NULL && conntrack_entry_is_open(entry)) || socket.state == TCP_ESTABLISHED) {
         flow_set_stage(flow, FLOW_OPEN);
         note_answered_syn(flow);
     } else if (is_reset || (entry != NULL && entry->state != TCP_CONNTRACK_SYN_SENT) ||
@@ -187,7 +188,7 @@ void check_admitted_flow_if_due(struct flow *flow, int64_t now) {
 
 /* ---- the conversation ---- */
 
-enum smtp_phase watched_phase(const struct flow *flow) {
+enum smtp_phase observed_smtp_phase_of_flow(const struct flow *flow) {
     const struct wire *wire = flow->wire;
     const bool can_half_close = wire->is_answered && wire->has_numbers && !is_half_closed(flow) &&
                                 flow->ends_at == 0 && wire->untracked_at == 0 &&
@@ -233,13 +234,13 @@ static void track_smtp_text(struct flow *flow, const struct packet *packet, bool
         flow->wire->talk = SMTP_UNKNOWN;
     } else if (is_reply) {
         if (starts_with(text, size, "3") || reply_is_unfinished(text, size)) {
-            wire_set_in_message(flow->wire, true);
+            wire_set_smtp_busy_guess(flow->wire, true);
         }
         report_reply_lines(flow, text, size);
     } else {
-        wire_set_in_message(flow->wire, starts_with(text, size, "MAIL") ||
-                                            starts_with(text, size, "RCPT") ||
-                                            starts_with(text, size, "BDAT"));
+        wire_set_smtp_busy_guess(flow->wire, starts_with(text, size, "MAIL") ||
+                                                 starts_with(text, size, "RCPT") ||
+                                                 starts_with(text, size, "BDAT"));
     }
 }
 
@@ -247,7 +248,7 @@ static void track_payload_packet(struct flow *flow, const struct packet *packet,
     if (flow->wire->talk != SMTP_UNKNOWN) {
         track_smtp_text(flow, packet, is_reply);
     } else if (is_reply && !flow->wire->is_answered) {
-        counting_note_unseen_turn(flow);
+        counting_note_opaque_reply(flow);
     }
     flow->reports = is_reply ? flow->reports : 0;
     if (!is_reply && flow->payment == PAYMENT_PAID) { /* inspected commands do not come here */

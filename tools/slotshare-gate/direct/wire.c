@@ -29,7 +29,7 @@ struct flow *flow_find(const struct tuple *tuple) {
     return *find_hash_chain_link(tuple);
 }
 
-struct flow *wire_add(const struct flow *initial) {
+struct flow *wire_add_flow(const struct flow *initial) {
     struct flow *flow = flow_add(initial);
     if (flow != NULL) {
         flow->wire->talk = SMTP_IDLE;
@@ -38,7 +38,7 @@ struct flow *wire_add(const struct flow *initial) {
     return flow;
 }
 
-void wire_remove(struct flow *flow) {
+void wire_remove_flow(struct flow *flow) {
     struct wire *wire = flow->wire;
     flow_drop_held_packet(flow);
     flow_store_erase(wire->row);
@@ -101,5 +101,5 @@ bool flow_is_alive(const struct path *path) {
                socket.state == TCP_FIN_WAIT1 || socket.state == TCP_FIN_WAIT2;
     }
     return conntrack_find(&path->tuple, path->zone, &entry) &&
-           (entry.state == TCP_CONNTRACK_SYN_SENT || conntrack_is_open(&entry));
+           (entry.state == TCP_CONNTRACK_SYN_SENT || conntrack_entry_is_open(&entry));
 }

@@ -73,7 +73,7 @@ struct wire {
 };
 
 /** Note a guess whether a conversation that is not opaque is within a message, AUTH or a reply. */
-static inline void wire_set_in_message(struct wire *wire, bool in_message) {
+static inline void wire_set_smtp_busy_guess(struct wire *wire, bool in_message) {
     if (wire->talk != SMTP_UNKNOWN) {
         wire->talk = in_message ? SMTP_IN_MAIL : SMTP_IDLE;
     }
@@ -85,7 +85,7 @@ static inline void wire_set_in_message(struct wire *wire, bool in_message) {
 bool flow_store_open(void (*take)(struct flow *flow));
 
 /** Only read it, and call take() for each flow with a slot. Another gate may have it open. */
-void flow_store_read_holders(void (*take)(const struct path *path));
+void flow_store_each_flow_with_slot(void (*take)(const struct path *path));
 
 void flow_store_write(struct flow *flow);
 
@@ -98,8 +98,8 @@ void flow_store_erase(uint32_t row);
 struct flow *flow_find(const struct tuple *tuple);
 
 /** As flow_add(), for a flow that flow_find() does not know yet. */
-struct flow *wire_add(const struct flow *initial);
-void wire_remove(struct flow *flow);
+struct flow *wire_add_flow(const struct flow *initial);
+void wire_remove_flow(struct flow *flow);
 
 /** Keep a packet in the queue, instead of the one that the flow has. */
 void flow_hold_packet(struct flow *flow, const struct queued *queued);
@@ -124,11 +124,11 @@ bool flow_is_alive(const struct path *path);
 bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason);
 
 /** The same, but log the reason, and a failure. */
-void refuse_syn_aloud(const struct flow *flow, uint32_t isn, const char *reason);
+void refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reason);
 
 /** Let an edited copy of a queued packet of an open connection pass in its place. */
-void flow_pass_edited(const struct flow *flow, struct ticket *ticket, const struct packet *edited,
-                      bool is_reply);
+void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
+                               const struct packet *edited, bool is_reply);
 
 /** Close an idle connection so that a reply which the receiver still owes reaches the program.
  * @return false: its socket has more to send */
@@ -162,7 +162,7 @@ void continue_inspection(struct flow *flow);
 void pair_happy_eyeballs_attempts(struct flow *flow);
 
 /** The operation `standing` of struct mode. */
-enum standing standing_of_attempt(const struct flow *flow);
+enum standing classify_happy_eyeballs_attempt(const struct flow *flow);
 
 /** Call these when a connecting flow ends without an answer to its SYN, or gets one. */
 void note_unanswered_syn(const struct flow *flow);
@@ -175,7 +175,7 @@ void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason);
 /* ---- syn.c ---- */
 
 /** Remember the source of a SYN before NAT. */
-void syn_note_before_nat(const struct packet *packet);
+void syn_record_source_before_nat(const struct packet *packet);
 
 /** Remember that the conntrack zone of that SYN has these bits. */
 void syn_note_conntrack_zone(const struct packet *packet, uint16_t bits);
@@ -184,7 +184,7 @@ void syn_note_conntrack_zone(const struct packet *packet, uint16_t bits);
 void syn_handle(struct queued *queued);
 
 /** Call this at each sweep of a waiting flow. */
-void syn_check_if_due(struct flow *flow, int64_t now);
+void syn_check_waiting_flow_if_due(struct flow *flow, int64_t now);
 
 /* The operations `admitted` and `still_waits` of struct mode. */
 void syn_pass_admitted_flow(struct flow *flow, bool is_new);
@@ -199,4 +199,4 @@ void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packe
 void check_admitted_flow_if_due(struct flow *flow, int64_t now);
 
 /** The operation `phase` of struct mode. */
-enum smtp_phase watched_phase(const struct flow *flow);
+enum smtp_phase observed_smtp_phase_of_flow(const struct flow *flow);

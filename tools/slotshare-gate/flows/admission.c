@@ -23,7 +23,7 @@ static void admit_flow(struct flow *flow, enum flow_claim claim) {
 }
 
 static bool use_slot_held_by_program(struct flow *flow) {
-    const enum loan loan = borrowing_find_slot(flow, &flow->borrowed_counter);
+    const enum loan loan = borrowing_find_programs_free_slot(flow, &flow->borrowed_counter);
     if (loan == LOAN_POSSIBLE) {
         flow_release_slot(flow, CLAIM_MISSING);
         admit_flow(flow, CLAIM_BORROWED);
@@ -51,7 +51,7 @@ static bool flow_is_exempt(const struct flow *flow, const struct slotshare_expla
             return false;
         }
     }
-    return host_network_has(flow->path.route.device, &flow->path.tuple.to);
+    return host_network_contains_address(flow->path.route.device, &flow->path.tuple.to);
 }
 
 /* Acquire a slot for a message that another flow has counted and not sent. */
@@ -89,7 +89,7 @@ static bool acquire_and_reserve_message(struct flow *flow, const struct limits_v
     if (!limits->can_count_later) {
         return false;
     }
-    if (booking_find_shortage(NULL, limits, 1) != NULL) {
+    if (booking_find_exhausted_limit(NULL, limits, 1) != NULL) {
         flow->result = SLOTSHARE_FULL; /* the next sweep tries again */
         return true;
     }
@@ -111,7 +111,7 @@ static bool reserve_message_after_wait(struct flow *flow) {
         return true;
     }
     const struct limits_view *limits = &flow_look_up_limits(flow)->view;
-    if (!limits->can_count_later || booking_find_shortage(NULL, limits, 1) != NULL) {
+    if (!limits->can_count_later || booking_find_exhausted_limit(NULL, limits, 1) != NULL) {
         return false;
     }
     booking_reserve(&flow->booking, limits, 1);
@@ -120,7 +120,7 @@ static bool reserve_message_after_wait(struct flow *flow) {
 }
 
 /* If the request has counted a message, note that before the SYN passes. */
-static void apply_acquire_of_slot_and_message(struct flow *flow, int result) {
+static void apply_slot_and_message_result(struct flow *flow, int result) {
     if (result == SLOTSHARE_OK && flow->payment == PAYMENT_WITH_SLOT) {
         flow->payment = PAYMENT_PAID;
         flow->paid_at = clock_ms();
@@ -145,7 +145,7 @@ static bool any_limit_has_waiters(const struct limits_view *limits) {
 static void ask_library_for_slot(struct flow *flow, bool may_queue) {
     const struct slotshare_connection to = flow_connection_names(flow);
     const bool with_message = flow->payment == PAYMENT_WITH_SLOT;
-    apply_acquire_of_slot_and_message(
+    apply_slot_and_message_result(
         flow, with_message ? slotshare_acquire_for(gate_segment.handle, &to, 1, &flow->slot, 0, -1)
                            : slotshare_acquire(gate_segment.handle, &to, &flow->slot));
     if (flow->result != SLOTSHARE_FULL || !may_queue) {
@@ -174,7 +174,7 @@ static void acquire_for_flow(struct flow *flow) {
         settings.mode->refuse(flow, no_slot);
         return;
     }
-    const bool stands_back = flow_standing(flow) == STANDING_HOPELESS;
+    const bool stands_back = flow_admission_readiness(flow) == STANDING_HOPELESS;
     if (stands_back && any_limit_has_waiters(limits)) {
         return;
     }
@@ -206,7 +206,8 @@ void admission_request_slot(struct flow *flow) {
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         admit_flow(flow, CLAIM_NEEDLESS); /* there are no limits */
     } else if (gate_segment.result == SLOTSHARE_OK && choose_domain_and_host(flow) &&
-               flow_standing(flow) != STANDING_SECOND && !use_slot_held_by_program(flow)) {
+               flow_admission_readiness(flow) != STANDING_SECOND &&
+               !use_slot_held_by_program(flow)) {
         acquire_for_flow(flow);
     }
 }
@@ -219,7 +220,7 @@ void admission_handle_granted_slots(struct watcher *self, uint32_t events) {
         struct flow *flow = ready.cookie;
         flow->slot = ready.slot;
         gate_segment.uses--;
-        apply_acquire_of_slot_and_message(flow, ready.result);
+        apply_slot_and_message_result(flow, ready.result);
     }
 }
 
@@ -239,8 +240,8 @@ void admission_begin_sweep(void) {
 
 void admission_check_flow(struct flow *flow, int64_t now) {
 
-    if (flow->claim == CLAIM_QUEUED &&
-        (gate_segment.result != SLOTSHARE_OK || flow_standing(flow) == STANDING_HOPELESS)) {
+    if (flow->claim == CLAIM_QUEUED && (gate_segment.result != SLOTSHARE_OK ||
+                                        flow_admission_readiness(flow) == STANDING_HOPELESS)) {
         flow_release_slot(flow, CLAIM_MISSING);
     }
     if (flow->claim == CLAIM_QUEUED && flow->payment == PAYMENT_WITH_SLOT) {
@@ -253,9 +254,9 @@ void admission_check_flow(struct flow *flow, int64_t now) {
     } else if (flow->claim == CLAIM_QUEUED && flow->slot_owner != exhausted_asker) {
         (void)use_slot_held_by_program(flow);
     } else if (flow->claim == CLAIM_BORROWED) {
-        borrowing_check_loan(flow, now);
+        borrowing_recheck_borrowed_slot(flow, now);
     }
-    if (flow_standing(flow) == STANDING_SECOND) {
+    if (flow_admission_readiness(flow) == STANDING_SECOND) {
         flow->since = now; /* it is not in the queue yet, so its --wait has not begun */
     }
     const int64_t left_ms = flow->since + settings.slot_wait_ms - now;

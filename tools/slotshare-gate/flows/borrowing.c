@@ -73,7 +73,7 @@ static int64_t count_unused_slots(pid_t slot_owner) {
 }
 
 /* A slot for one destination does not cover a connection to another one that has its own limit. */
-enum loan borrowing_find_slot(const struct flow *flow, uint64_t *counter) {
+enum loan borrowing_find_programs_free_slot(const struct flow *flow, uint64_t *counter) {
     struct lender lender = {.pid = flow->slot_owner};
     bool has_own_limit = false;
     if (lender.pid == 0 || count_unused_slots(lender.pid) <= 0) {
@@ -94,7 +94,7 @@ enum loan borrowing_find_slot(const struct flow *flow, uint64_t *counter) {
 
 /* If the program has released the slot or has ended, its connection needs one of the gate. Look
  * twice, because the gate may not know yet that another connection has ended. */
-void borrowing_check_loan(struct flow *flow, int64_t now) {
+void borrowing_recheck_borrowed_slot(struct flow *flow, int64_t now) {
     if (now >= flow->look_at && gate_segment.result == SLOTSHARE_OK && flow->ends_at == 0) {
         flow->look_at = now + CHECK_MS;
         flow->doubts = count_unused_slots(flow->slot_owner) < 0 ? flow->doubts + 1 : 0;

@@ -22,7 +22,8 @@ bool counting_refresh_limits(struct flow *flow) {
     return true;
 }
 
-int counting_admit_step(struct flow *flow, const struct smtp_tracker *smtp, enum smtp_step step) {
+int counting_admit_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
+                                enum smtp_step step) {
     const bool by_recipients = flow->counts == COUNTS_RECIPIENTS;
     const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
     int result = SLOTSHARE_OK;
@@ -42,7 +43,8 @@ int counting_admit_step(struct flow *flow, const struct smtp_tracker *smtp, enum
     return result;
 }
 
-const char *counting_pause(struct flow *flow, const struct smtp_tracker *smtp, int result) {
+const char *counting_delay_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
+                                        int result) {
     static char reason[256];
     const int64_t now = clock_ms();
     flow->paused_at = flow->paused_at != 0 ? flow->paused_at : now;
@@ -60,14 +62,14 @@ const char *counting_pause(struct flow *flow, const struct smtp_tracker *smtp, i
                            : NULL;
 }
 
-void counting_assume_message(struct flow *flow) {
+void counting_count_unseen_message(struct flow *flow) {
     if (flow->payment == PAYMENT_OWED && flow->claim == CLAIM_HELD) {
         (void)slotshare_message(gate_segment.handle, flow->slot, NULL);
     }
     mark_first_message_counted(flow, PAYMENT_NONE);
 }
 
-void counting_pay_in_advance(struct flow *flow) {
+void counting_precount_after_restart(struct flow *flow) {
     if (flow->payment == PAYMENT_OWED) {
         const int result = slotshare_message(gate_segment.handle, flow->slot, NULL);
         mark_first_message_counted(flow, result == SLOTSHARE_OK ? PAYMENT_PAID : PAYMENT_NONE);
@@ -89,12 +91,12 @@ static void report_uncountable_messages(const struct flow *flow, bool is_likely_
     }
 }
 
-void counting_lose_sight(struct flow *flow) {
-    counting_assume_message(flow);
+void counting_note_stream_is_opaque(struct flow *flow) {
+    counting_count_unseen_message(flow);
     report_uncountable_messages(flow, false);
 }
 
-void counting_note_unseen_turn(struct flow *flow) {
+void counting_note_opaque_reply(struct flow *flow) {
     enum { TURNS_OF_ONE_MESSAGE = 20 }; /* with the handshake, AUTH and a few recipients */
     if (++flow->turns == TURNS_OF_ONE_MESSAGE) {
         report_uncountable_messages(flow, true);

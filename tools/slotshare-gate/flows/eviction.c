@@ -35,7 +35,7 @@ static int64_t wait_before_eviction_ms(void) {
                                              : wait_ms / 2;
 }
 
-static enum smtp_phase phase_of(const struct flow *flow, int64_t now) {
+static enum smtp_phase smtp_phase_of_flow(const struct flow *flow, int64_t now) {
     return flow->stage == FLOW_OPEN && now >= flow->spared_until ? settings.mode->phase(flow)
                                                                  : SMTP_BUSY;
 }
@@ -43,14 +43,14 @@ static enum smtp_phase phase_of(const struct flow *flow, int64_t now) {
 /* The less the gate knows, the longer it waits, because the program may be preparing a message. */
 bool flow_is_idle(const struct flow *flow, int64_t now) {
     static const int times[] = {[SMTP_IDLE] = 1, [SMTP_UNKNOWN] = 5, [SMTP_IN_MAIL] = 30};
-    const enum smtp_phase phase = phase_of(flow, now);
+    const enum smtp_phase phase = smtp_phase_of_flow(flow, now);
     return phase != SMTP_BUSY && now - flow->active_at >= times[phase] * settings.idle_ms;
 }
 
 static bool flow_is_silent_too_long(const struct flow *flow, int64_t now) {
     return (flow->stage == FLOW_OPEN || flow->stage == FLOW_LEAVING) &&
            now - flow->active_at >= REPLY_PATIENCE_MS && now - flow->since >= AHEAD_MS &&
-           (flow->spared_until != 0 || phase_of(flow, now) == SMTP_BUSY);
+           (flow->spared_until != 0 || smtp_phase_of_flow(flow, now) == SMTP_BUSY);
 }
 
 static bool evict_idle_flow(struct flow *flow) {
@@ -77,7 +77,8 @@ static void close_if_share_was_lost(struct flow *flow, int64_t now) {
     const int64_t left_ms = ms_until_forced_close(flow, now);
     const bool is_wanted =
         flow->excess_at != 0 && now - flow->excess_at >= wait_before_eviction_ms();
-    const bool is_quiet = phase_of(flow, now) != SMTP_BUSY && now - flow->active_at >= CHECK_MS;
+    const bool is_quiet =
+        smtp_phase_of_flow(flow, now) != SMTP_BUSY && now - flow->active_at >= CHECK_MS;
     if (left_ms <= 0) {
         settings.mode->cut(flow, "the slot of this connection has ended, try again later");
     } else if ((left_ms <= CLOSE_MS && is_quiet) ||
@@ -138,7 +139,7 @@ static int add_other_programs_waiters(const struct slotshare_counter_stat *count
  * unlikely to succeed. */
 static bool waiter_justifies_eviction(const struct flow *flow, int64_t now) {
     return flow->stage == FLOW_WAITING && now - flow->since >= wait_before_eviction_ms() &&
-           flow_standing(flow) == STANDING_READY &&
+           flow_admission_readiness(flow) == STANDING_READY &&
            (settings.mode->still_waits == NULL || settings.mode->still_waits(flow, now));
 }
 
@@ -172,7 +173,7 @@ static bool count_waiters_per_limit(int64_t now) {
 }
 
 /* @return whether a connection was ended */
-static bool evict_for_waiters(int64_t now) {
+static bool evict_idle_flows_for_waiters(int64_t now) {
     const int32_t before = total_demand;
     struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
@@ -206,11 +207,12 @@ void eviction_sweep(int64_t now) {
     if (has_candidate && now >= pass_at) {
         /* A waiter needs a moment to get the free slot, and must not end a second connection. */
         pass_at =
-            now + (count_waiters_per_limit(now) && evict_for_waiters(now) ? CHECK_MS : PASS_MS);
+            now + (count_waiters_per_limit(now) && evict_idle_flows_for_waiters(now) ? CHECK_MS
+                                                                                     : PASS_MS);
     }
 }
 
-bool eviction_takes_slot(struct flow *flow, int64_t turn_ms) {
+bool eviction_should_yield_slot(struct flow *flow, int64_t turn_ms) {
     static int64_t count_at;
     const int64_t now = clock_ms();
     if (flow->claim != CLAIM_HELD || flow->excess_at != 0) {

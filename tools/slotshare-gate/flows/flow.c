@@ -15,11 +15,11 @@ static size_t flow_count, waiting_count;
 
 /* ---- the list ---- */
 
-struct flow flow_on_path(const struct path *path) {
+struct flow flow_init_for_network_path(const struct path *path) {
     const union address *to = &path->tuple.to;
     struct flow flow = {.path = *path, .active_at = clock_ms()};
     gate_binding_of_address(&path->outer, flow.binding);
-    ip_write(to->any.sa_family, ip_bytes(&to->any), flow.names.host);
+    ip_format_address(to->any.sa_family, ip_bytes(&to->any), flow.names.host);
     memcpy(flow.names.domain, flow.names.host, NAME_BYTES);
     return flow;
 }

@@ -144,7 +144,7 @@ extern struct cds_list_head flows; /**< the oldest first */
 extern size_t flows_most;          /**< how many there can be; at most FLOWS_MAX */
 
 /** Return a waiting flow, with its binding. It is not in the list, and has no part for its mode. */
-struct flow flow_on_path(const struct path *path);
+struct flow flow_init_for_network_path(const struct path *path);
 
 /** Add a copy, whose part for the mode is zero. @return NULL: too many flows, or no memory */
 struct flow *flow_add(const struct flow *initial);
@@ -197,7 +197,7 @@ void flow_report_reply(struct flow *flow, const char *line);
 
 #define TOO_MANY_FLOWS "too many connections wait at the gate, try again later"
 
-static inline enum standing flow_standing(const struct flow *flow) {
+static inline enum standing flow_admission_readiness(const struct flow *flow) {
     return flow->stage == FLOW_WAITING && settings.mode->standing != NULL
                ? settings.mode->standing(flow)
                : STANDING_READY;
@@ -219,10 +219,10 @@ enum loan { LOAN_POSSIBLE, LOAN_NO_SLOT, LOAN_OTHER_RECEIVER };
 
 /** Has its program a slot that no other flow uses, and that covers this one?
  * @param counter  set to the value for `borrowed_counter` */
-enum loan borrowing_find_slot(const struct flow *flow, uint64_t *counter);
+enum loan borrowing_find_programs_free_slot(const struct flow *flow, uint64_t *counter);
 
 /** Call this at each sweep of a flow with a borrowed slot. */
-void borrowing_check_loan(struct flow *flow, int64_t now);
+void borrowing_recheck_borrowed_slot(struct flow *flow, int64_t now);
 
 /* ---- booking.c ---- */
 
@@ -249,23 +249,25 @@ bool counting_refresh_limits(struct flow *flow);
 
 /** Count the message that begins with this step, if a limit counts it there. TLS counts as one.
  * @return as slotshare_message_for(); unless it is SLOTSHARE_OK, the step must not pass */
-int counting_admit_step(struct flow *flow, const struct smtp_tracker *smtp, enum smtp_step step);
+int counting_admit_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
+                                enum smtp_step step);
 
 /** A step waits, after this result. @return why the flow must end; NULL: try again later */
-const char *counting_pause(struct flow *flow, const struct smtp_tracker *smtp, int result);
+const char *counting_delay_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
+                                        int result);
 
 /** A message may have passed unseen, or nobody will see it. Count it if it is owed. */
-void counting_assume_message(struct flow *flow);
+void counting_count_unseen_message(struct flow *flow);
 
 /** Count an owed message after a restart, which has lost its reservation. It may still come. */
-void counting_pay_in_advance(struct flow *flow);
+void counting_precount_after_restart(struct flow *flow);
 
 /** Its commands cannot be seen any more, after TLS or BDAT. This and the next call tell `status`.
  */
-void counting_lose_sight(struct flow *flow);
+void counting_note_stream_is_opaque(struct flow *flow);
 
 /** The receiver of such a flow has answered the program. */
-void counting_note_unseen_turn(struct flow *flow);
+void counting_note_opaque_reply(struct flow *flow);
 
 /* ---- eviction.c ---- */
 
@@ -277,7 +279,7 @@ bool flow_is_idle(const struct flow *flow, int64_t now);
 
 /** Ask whether a busy flow that can give way at no cost should. If so, it must.
  * @param turn_ms  for so long it keeps a slot that only waiters of this host want */
-bool eviction_takes_slot(struct flow *flow, int64_t turn_ms);
+bool eviction_should_yield_slot(struct flow *flow, int64_t turn_ms);
 
 /* ---- local_socket.c ---- */
 

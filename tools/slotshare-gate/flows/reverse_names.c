@@ -44,7 +44,8 @@ static void look_up_host(const char *host) {
     struct addrinfo *all = NULL;
     if (getaddrinfo(host, NULL, &hints, &all) == 0) {
         for (const struct addrinfo *at = all; at != NULL; at = at->ai_next) {
-            dns_cache_learn_address(&known->of_limits, host, at->ai_family, ip_bytes(at->ai_addr));
+            dns_cache_store_host_address(&known->of_limits, host, at->ai_family,
+                                         ip_bytes(at->ai_addr));
         }
         freeaddrinfo(all);
     }
@@ -60,7 +61,7 @@ static void look_up_domain(const char *domain) {
         look_up_host(domain);
         return;
     }
-    dns_cache_learn(&known->of_limits, answer, length);
+    dns_cache_store_answer(&known->of_limits, answer, length);
     for (int i = 0; ns_parserr(&message, ns_s_an, i, &record) == 0; i++) {
         if (ns_rr_type(record) == ns_t_mx && ns_rr_rdlen(record) > NS_INT16SZ &&
             dn_expand(answer, answer + length, ns_rr_rdata(record) + NS_INT16SZ, host,
@@ -79,7 +80,7 @@ static void look_up_name(const char *name, bool is_host, size_t *count) {
     }
 }
 
-static void *look_up_all(void *arg) {
+static void *resolve_all_configured_names(void *arg) {
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
     size_t count = 0;
@@ -118,7 +119,7 @@ void reverse_names_refresh(slotshare *handle) {
     followed = stat.incarnation + stat.rules;
     (void)slotshare_file(handle, path, sizeof path);
     atomic_store(&looks, true);
-    if (path[0] == '\0' || pthread_create(&thread, NULL, look_up_all, NULL) != 0) {
+    if (path[0] == '\0' || pthread_create(&thread, NULL, resolve_all_configured_names, NULL) != 0) {
         atomic_store(&looks, false);
     }
 }
@@ -130,7 +131,7 @@ static void cache_dns_packet(uint8_t *bytes, size_t size, const char *prefix) {
     const unsigned char *answer = payload != NULL ? dns_find_answer(payload, &size) : NULL;
     (void)prefix;
     if (answer != NULL) {
-        dns_cache_learn_from_any_program(&known->received, answer, (int)size);
+        dns_cache_store_sniffed_answer(&known->received, answer, (int)size);
     }
 }
 

@@ -52,14 +52,14 @@ static int next_socket_of_process(DIR *files, uint32_t *inode) {
     return -1;
 }
 
-static DIR *open_files(pid_t pid) {
+static DIR *open_proc_fd_directory(pid_t pid) {
     char path[PATH_BYTES];
     (void)snprintf(path, sizeof path, "/proc/%d/fd", (int)pid);
     return opendir(path);
 }
 
 static bool process_has_socket(pid_t pid, uint32_t wanted) {
-    DIR *files = open_files(pid);
+    DIR *files = open_proc_fd_directory(pid);
     uint32_t inode = 0;
     while (inode != wanted && next_socket_of_process(files, &inode) >= 0) {
     }
@@ -81,7 +81,7 @@ static bool pid_is_not_in_list(const pid_t *all, size_t count, pid_t pid) {
 static size_t list_socket_service_clients(const struct question *question, pid_t *all,
                                           size_t room) {
     const int service = (int)syscall(SYS_pidfd_open, question->pid, 0);
-    DIR *files = open_files(question->pid);
+    DIR *files = open_proc_fd_directory(question->pid);
     uint32_t inode;
     size_t count = 0;
     for (int fd; count < room && (fd = next_socket_of_process(files, &inode)) >= 0;) {
@@ -101,7 +101,7 @@ static size_t list_socket_service_clients(const struct question *question, pid_t
     return count;
 }
 
-static bool is_in_family(const struct question *question) {
+static bool process_tree_has_socket(const struct question *question) {
     enum { FAMILY = 256 };
     pid_t family[FAMILY] = {question->pid};
     size_t count = question->serves ? list_socket_service_clients(question, family, FAMILY) : 1;
@@ -120,9 +120,9 @@ struct sibling_search {
 };
 
 /* @return whether this process has the socket */
-static bool search_process(pid_t pid, const struct question *question,
-                           struct sibling_search *search) {
-    DIR *files = open_files(pid);
+static bool search_process_for_socket(pid_t pid, const struct question *question,
+                                      struct sibling_search *search) {
+    DIR *files = open_proc_fd_directory(pid);
     struct stat process;
     uint32_t inode;
     bool found = false;
@@ -148,10 +148,10 @@ static int find_socket_of_same_process(const struct question *question) {
     static pid_t last;
     struct sibling_search search = {.sockets_left = SOCKETS};
     struct dirent **names = NULL;
-    bool found = search_process(last, question, &search);
+    bool found = search_process_for_socket(last, question, &search);
     for (int i = found ? 0 : scandir("/proc", &names, NULL, versionsort); i-- > 0;) {
         const pid_t pid = (pid_t)strtol(names[i]->d_name, NULL, 10);
-        if (!found && pid > 0 && search_process(pid, question, &search)) {
+        if (!found && pid > 0 && search_process_for_socket(pid, question, &search)) {
             found = true;
             last = pid;
         }
@@ -172,8 +172,8 @@ static bool start_helper(int gate) {
     redirect_stdio_to_null();
     close_other_descriptors(&gate, 1);
     while (read(gate, &question, sizeof question) == sizeof question) {
-        const int answer =
-            question.pid != 0 ? is_in_family(&question) : find_socket_of_same_process(&question);
+        const int answer = question.pid != 0 ? process_tree_has_socket(&question)
+                                             : find_socket_of_same_process(&question);
         (void)send(gate, &answer, sizeof answer, MSG_NOSIGNAL);
     }
     _exit(0);

@@ -26,7 +26,7 @@ void smtp_tracker_begin(struct smtp_tracker *smtp) {
 }
 
 /* The connection may be within a message that was counted. */
-void smtp_tracker_join(struct smtp_tracker *smtp) {
+void smtp_tracker_begin_mid_session(struct smtp_tracker *smtp) {
     *smtp = (struct smtp_tracker){
         .messages = 1, .code = READY, .in_mail = true, .only_counts = true, .is_joining = true};
 }
@@ -48,7 +48,7 @@ static bool begins_with(const char *text, const char *word) {
 
 /* A text ends with a dot before the receiver replies, so only the lines after the last dot can be
  * commands. */
-static void track_doubtful_line(struct smtp_tracker *smtp) {
+static void track_possible_command_line(struct smtp_tracker *smtp) {
     const char *text = smtp->command.text;
     smtp->asks_tls = begins_with(text, "STARTTLS");
     if (begins_with(text, ".\r\n") || begins_with(text, ".\n")) {
@@ -67,7 +67,7 @@ static void track_doubtful_line(struct smtp_tracker *smtp) {
 }
 
 /* The answer to a challenge of AUTH is base64, which can begin like any command. */
-static bool answers_challenge(const struct smtp_tracker *smtp) {
+static bool line_answers_auth_challenge(const struct smtp_tracker *smtp) {
     return smtp->code == CHALLENGE && smtp->awaited == 0;
 }
 
@@ -77,7 +77,7 @@ static bool is_smtp_verb(const char *text, const char *verb) {
 
 static void track_command(struct smtp_tracker *smtp) {
     const struct line *line = &smtp->command;
-    const bool is_answer = answers_challenge(smtp);
+    const bool is_answer = line_answers_auth_challenge(smtp);
     smtp->awaited++;
     if (is_answer) {
         smtp->is_unique = true;
@@ -123,7 +123,7 @@ static bool is_tls_handshake_start(const struct smtp_tracker *smtp, const char *
 
 enum smtp_step smtp_tracker_classify_command(const struct smtp_tracker *smtp, const char *data,
                                              size_t size) {
-    if (smtp->is_lost || smtp->is_joining || smtp->in_data || answers_challenge(smtp) ||
+    if (smtp->is_lost || smtp->is_joining || smtp->in_data || line_answers_auth_challenge(smtp) ||
         smtp->command.length > 0 || size < VERB) {
         return STEP_NONE;
     }
@@ -159,7 +159,7 @@ size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size
             smtp->in_data && smtp->command.length == 0 ? skip_body_lines(data + at, size - at) : 0;
         at += add_to_line(&smtp->command, data + at, size - at, &is_whole);
         if (is_whole && smtp->is_joining) {
-            track_doubtful_line(smtp);
+            track_possible_command_line(smtp);
         } else if (is_whole && !smtp->in_data) {
             track_command(smtp);
         } else if (is_whole) {
@@ -223,7 +223,7 @@ enum smtp_phase smtp_phase(const struct smtp_tracker *smtp) {
     return smtp->in_mail || smtp->command.length > 0 ? SMTP_IN_MAIL : SMTP_IDLE;
 }
 
-bool smtp_tracker_is_in_seen_message(const struct smtp_tracker *smtp) {
+bool smtp_tracker_is_in_transaction(const struct smtp_tracker *smtp) {
     return smtp->in_mail && (smtp->has_seen_mail || smtp->recipients > 0);
 }
 

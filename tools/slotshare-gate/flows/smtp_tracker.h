@@ -33,7 +33,7 @@ struct smtp_tracker {
     uint32_t until_354;  /**< awaited replies up to that to DATA; 0: it has come */
     int code;            /**< the code of the last reply */
     bool in_mail;        /**< a message is under way: after MAIL, until it is sent or given up */
-    /** MAIL was seen; else `in_mail` is only what smtp_tracker_join() assumes. */
+    /** MAIL was seen; else `in_mail` is only what smtp_tracker_begin_mid_session() assumes. */
     bool has_seen_mail;
     bool in_data;        /**< the program sends the text of a message */
     bool asks_tls;       /**< the program has sent STARTTLS */
@@ -45,8 +45,8 @@ struct smtp_tracker {
     bool may_have_ended; /**< the last line of the text was a dot with a bare LF */
     bool only_counts;    /**< go on after an unexpected reply; then the phase is not reliable */
     bool text_has_ended; /**< the text has ended since the last DATA */
-    bool is_joining;     /**< no reply has come since smtp_tracker_join() */
-    /** The commands that have passed since smtp_tracker_join(). */
+    bool is_joining;     /**< no reply has come since smtp_tracker_begin_mid_session() */
+    /** The commands that have passed since smtp_tracker_begin_mid_session(). */
     struct doubtful_commands doubtful;
     struct line hello; /**< the last EHLO or HELO, with its line end */
     struct line command, reply;
@@ -65,7 +65,7 @@ void smtp_tracker_begin(struct smtp_tracker *smtp);
 
 /** Begin at an unknown point of a connection, only to count its messages. No step is reported until
  * a reply shows whether the program was sending commands or a text. */
-void smtp_tracker_join(struct smtp_tracker *smtp);
+void smtp_tracker_begin_mid_session(struct smtp_tracker *smtp);
 
 /** Return the first step that has turned out to have passed while joining. */
 enum smtp_step smtp_tracker_missed_step(const struct smtp_tracker *smtp);
@@ -86,7 +86,7 @@ void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t s
 enum smtp_phase smtp_phase(const struct smtp_tracker *smtp);
 
 /** Is the session within a message of which the tracker has seen a MAIL or RCPT command? */
-bool smtp_tracker_is_in_seen_message(const struct smtp_tracker *smtp);
+bool smtp_tracker_is_in_transaction(const struct smtp_tracker *smtp);
 
 /** Can the session continue on a new connection, after replaying `hello`? */
 bool smtp_tracker_can_reconnect(const struct smtp_tracker *smtp);

@@ -76,7 +76,7 @@ static struct nlmsghdr *begin_request(union netlink_request *room, int type, int
 /* @return 0; an errno */
 static int send_request(const struct nlmsghdr *request, const struct nlmsghdr **answer) {
     line = line < 0 ? netlink_open() : line;
-    return netlink_ask(line, request, request->nlmsg_len, answer);
+    return netlink_send_and_receive(line, request, request->nlmsg_len, answer);
 }
 
 bool conntrack_has_zones(void) {

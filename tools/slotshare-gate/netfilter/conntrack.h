@@ -39,7 +39,7 @@ struct tracked {
 };
 
 /** Is it past the SYN, and has at most one side closed it? */
-static inline bool conntrack_is_open(const struct tracked *entry) {
+static inline bool conntrack_entry_is_open(const struct tracked *entry) {
     return entry->state >= TCP_CONNTRACK_SYN_RECV && entry->state <= TCP_CONNTRACK_CLOSE_WAIT;
 }
 

@@ -151,7 +151,7 @@ void host_networks_read(void) {
     (void)close(fd);
 }
 
-bool host_network_has(uint32_t device, const union address *address) {
+bool host_network_contains_address(uint32_t device, const union address *address) {
     const uint8_t *bytes = ip_bytes(&address->any);
     bool found = false;
     (void)pthread_mutex_lock(&inner_lock);

@@ -34,7 +34,8 @@ void netlink_put32(struct nlmsghdr *message, uint16_t type, uint32_t value) {
 }
 
 /* The kernel answers before send() returns. */
-int netlink_ask(int fd, const void *requests, size_t size, const struct nlmsghdr **answer) {
+int netlink_send_and_receive(int fd, const void *requests, size_t size,
+                             const struct nlmsghdr **answer) {
     static union netlink_datagram in;
     int error = 0;
     if (send(fd, requests, size, 0) < 0) {
@@ -53,11 +54,11 @@ int netlink_ask(int fd, const void *requests, size_t size, const struct nlmsghdr
     return -error;
 }
 
-int netlink_ask_with_retry(int fd, const void *requests, size_t size) {
+int netlink_request_with_retry(int fd, const void *requests, size_t size) {
     enum { TRIES = 40, PAUSE_MS = 50 };
     int why = 0;
     for (int i = 0; i < TRIES; i++) {
-        why = netlink_ask(fd, requests, size, NULL);
+        why = netlink_send_and_receive(fd, requests, size, NULL);
         while (why != 0 && recv(fd, NULL, 0, MSG_DONTWAIT | MSG_TRUNC) > 0) {
             /* a batch can have several errors */
         }

@@ -34,11 +34,12 @@ void netlink_put32(struct nlmsghdr *message, uint16_t type, uint32_t value);
 /** Send requests that get one answer or acknowledgement.
  * @param answer  set to it, valid until the next call; can be NULL
  * @return 0; an errno */
-int netlink_ask(int fd, const void *requests, size_t size, const struct nlmsghdr **answer);
+int netlink_send_and_receive(int fd, const void *requests, size_t size,
+                             const struct nlmsghdr **answer);
 
-/** As netlink_ask(), for something that only one socket can have. A gate that was killed just now
- * may still have it, so try for a moment. */
-int netlink_ask_with_retry(int fd, const void *requests, size_t size);
+/** As netlink_send_and_receive(), for something that only one socket can have. A gate that was
+ * killed just now may still have it, so try for a moment. */
+int netlink_request_with_retry(int fd, const void *requests, size_t size);
 
 /** Send a request with NLM_F_DUMP, and call take() for each answer. @return false, and errno */
 bool netlink_dump(const struct nlmsghdr *request,

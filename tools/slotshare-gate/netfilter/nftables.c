@@ -178,7 +178,7 @@ static void write_exempt_users(FILE *out, const char *group_name) {
 
 /* Mail to this host itself needs no slot. Its mail server acquires one when it delivers the mail.
  */
-static void write_own_addresses(FILE *out) {
+static void write_local_address_exemptions(FILE *out) {
     struct ifaddrs *all = NULL;
     char text[INET6_ADDRSTRLEN];
     (void)getifaddrs(&all);
@@ -240,10 +240,10 @@ static bool write_match_chains(FILE *out) {
     write_exempt_users(out, "slotshare");
     write_exempt_users(out,
                        "slotshare-exempt"); /* such as Postfix, without access to the segment */
-    write_own_addresses(out);
+    write_local_address_exemptions(out);
     (void)fputs("ct status dnat accept; goto lead; }; chain ports { ", out);
     for (uint32_t i = 0; i < MAIL_PORTS + settings.further.count; i++) {
-        (void)fprintf(out, "tcp dport %u goto mail; ", ports_get(&settings.further, i));
+        (void)fprintf(out, "tcp dport %u goto mail; ", smtp_ports_get(&settings.further, i));
     }
     (void)fputs("}; ", out);
     return true;
@@ -269,7 +269,7 @@ enum { UNCLAIMED_BYTES = 120, DATAGRAM_BYTES = 28, BEFORE_ALL = -500 };
 
 /* Write what a copy of slotshare_hold needs to notice that it is one. Its chain `lead` must begin
  * with ACCEPT_IF_COPY. */
-static void write_claim_rules(FILE *out) {
+static void write_copy_detection_rules(FILE *out) {
     (void)fprintf(out,
                   "limit unclaimed { rate 1 bytes/week burst %d bytes; }; "
                   "set copied { type inet_proto; size 2; flags dynamic; }; "
@@ -283,7 +283,7 @@ static void write_claim_rules(FILE *out) {
     "limit name \"unclaimed\" add @copied { meta l4proto }; meta l4proto @copied accept; "
 
 /* Empty the bucket. A reload of the rules keeps it, and while the gate runs no SYN reaches it. */
-static void claim_hold_table(void) {
+static void mark_hold_table_as_original(void) {
     static bool has_failed;
     if (!settings.holds) {
         return;
@@ -314,7 +314,7 @@ static bool write_relay_mode_table(FILE *out) {
 static bool write_relay_hold_table(FILE *out) {
     (void)fputs("chain ends { type nat hook output priority 0; ct state invalid accept; }; ", out);
     if (settings.holds) {
-        write_claim_rules(out);
+        write_copy_detection_rules(out);
         (void)fputs("chain lead { " ACCEPT_IF_COPY "drop; }; ", out);
     }
     return !settings.holds || write_relay_match_rules(out, "filter", AFTER_GATE);
@@ -398,7 +398,7 @@ static bool write_direct_hold_table(FILE *out) {
     if (!settings.holds) {
         (void)fprintf(out, "chain lead { ct label set %d; }; ", LABEL_CHOSEN);
     } else {
-        write_claim_rules(out);
+        write_copy_detection_rules(out);
         (void)fprintf(out,
                       "chain lead { ct label %d accept; " ACCEPT_IF_COPY
                       "ct state invalid,untracked drop; ct label set %d; }; "
@@ -484,7 +484,7 @@ static bool load_tables(int tries) {
     if (!run_nft(loaded, tries)) {
         return false;
     }
-    claim_hold_table();
+    mark_hold_table_as_original();
     loaded_hash = hash_hold_rules(NULL);
     return true;
 }
@@ -502,7 +502,7 @@ bool firewall_update(void) {
     if (text == NULL || (line >= 0 && loaded != NULL && strcmp(text, loaded) == 0 &&
                          hash_hold_rules(NULL) == loaded_hash)) {
         free(text);
-        claim_hold_table();
+        mark_hold_table_as_original();
         return line >= 0; /* if a user is unknown now, the rules stay */
     }
     free(loaded);

@@ -193,7 +193,7 @@ void packet_set_note_in_urgent_pointer(struct packet *packet, uint16_t note) {
     write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
 }
 
-void packet_shorten(struct packet *packet, uint32_t data_size) {
+void packet_truncate_payload(struct packet *packet, uint32_t data_size) {
     if (data_size < packet->data_size) {
         packet->data_size = data_size;
         packet->size = packet->data_at + data_size;

@@ -71,7 +71,7 @@ void packet_set_seq_and_ack(struct packet *packet, uint32_t seq, uint32_t ack);
  * urgent pointer, in host order. 0: none */
 void packet_set_note_in_urgent_pointer(struct packet *packet, uint16_t note);
 /** Keep only the beginning of the data, and no FIN. TCP retransmits the rest. */
-void packet_shorten(struct packet *packet, uint32_t data_size);
+void packet_truncate_payload(struct packet *packet, uint32_t data_size);
 
 enum { FORGED_WINDOW = 4093 }; /**< of each packet of packet_build() */
 enum { PACKET_TEXT_MAX = 512, PACKET_BUILT_MAX = 60 + PACKET_TEXT_MAX };

@@ -20,7 +20,7 @@ int packet_log_open(int group, uint32_t bytes, uint32_t batch) {
         netlink_put32(request, NFULA_CFG_TIMEOUT, 1); /* in hundredths of a second */
     }
     const int fd = netlink_open();
-    const int why = fd < 0 ? errno : netlink_ask_with_retry(fd, request, request->nlmsg_len);
+    const int why = fd < 0 ? errno : netlink_request_with_retry(fd, request, request->nlmsg_len);
     if (why != 0) {
         (void)close(fd);
         errno = why;

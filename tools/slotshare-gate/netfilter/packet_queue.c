@@ -180,14 +180,14 @@ static void put_rule_queueing_syn(struct nlmsghdr *rule) {
     put_queue_verdict(rule, QUEUE_SYN);
 }
 
-static void put_rule_labelling_admitted(struct nlmsghdr *rule) {
+static void put_rule_to_set_admitted_label(struct nlmsghdr *rule) {
     put_label_and_flags_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
     put_set_conntrack_labels(rule, can_edit ? IS_ADMITTED : IS_ADMITTED | IS_INSPECTED);
 }
 
 /* The gate can label a connection only after its SYN has passed, when a command may have slipped
  * by. So a note in the SYN says that it is inspected. */
-static void put_rule_labelling_inspected(struct nlmsghdr *rule) {
+static void put_rule_to_set_inspected_label(struct nlmsghdr *rule) {
     put_label_and_flags_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK | FLAG_URG, FLAG_SYN);
     put_packet_note_match(rule);
     put_set_conntrack_labels(rule, IS_INSPECTED);
@@ -223,12 +223,13 @@ static const struct rule {
     {"inspect_in", NF_INET_LOCAL_IN, 2000000000, put_rule_queueing_inspected_packets, NULL},
     {"inspect_out", NF_INET_POST_ROUTING, -400, put_rule_queueing_inspected_packets, NULL},
     {"hold", NF_INET_POST_ROUTING, 2000000000, put_rule_queueing_syn, NULL},
-    {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_labelling_admitted, NULL},
-    {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_labelling_inspected,
+    {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_to_set_admitted_label, NULL},
+    {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_to_set_inspected_label,
      packet_queue_can_edit},
     {"forged", NF_INET_LOCAL_OUT, -401, put_rule_setting_conntrack_zone, conntrack_has_zones}};
 
-static struct nlmsghdr *next_in_batch(const struct nlmsghdr *last, int type, int family) {
+static struct nlmsghdr *begin_next_batch_message(const struct nlmsghdr *last, int type,
+                                                 int family) {
     return netlink_begin_request(mnl_nlmsg_get_payload_tail(last), NFNL_SUBSYS_NFTABLES, type,
                                  NLM_F_CREATE, family, 0);
 }
@@ -257,7 +258,7 @@ static int load_table(int owner, int family) {
     memset(batch, 0, sizeof batch);
     struct nlmsghdr *at =
         netlink_begin_request(batch, 0, NFNL_MSG_BATCH_BEGIN, 0, AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
-    at = next_in_batch(at, NFT_MSG_NEWTABLE, family);
+    at = begin_next_batch_message(at, NFT_MSG_NEWTABLE, family);
     mnl_attr_put_strz(at, NFTA_TABLE_NAME, table);
     netlink_put32(at, NFTA_TABLE_FLAGS, OWNED);
     for (size_t i = 0; i < RULES; i++) {
@@ -265,17 +266,17 @@ static int load_table(int owner, int family) {
             continue;
         }
         if (i == 0 || strcmp(rules[i].chain, rules[i - 1].chain) != 0) {
-            at = next_in_batch(at, NFT_MSG_NEWCHAIN, family);
+            at = begin_next_batch_message(at, NFT_MSG_NEWCHAIN, family);
             put_chain(at, &rules[i]);
         }
-        at = next_in_batch(at, NFT_MSG_NEWRULE, family);
+        at = begin_next_batch_message(at, NFT_MSG_NEWRULE, family);
         put_rule(at, &rules[i]);
     }
     at->nlmsg_flags |= NLM_F_ACK;
     at = netlink_begin_request(mnl_nlmsg_get_payload_tail(at), 0, NFNL_MSG_BATCH_END, 0, AF_UNSPEC,
                                NFNL_SUBSYS_NFTABLES);
-    return netlink_ask_with_retry(owner, batch,
-                                  (size_t)((char *)mnl_nlmsg_get_payload_tail(at) - (char *)batch));
+    return netlink_request_with_retry(
+        owner, batch, (size_t)((char *)mnl_nlmsg_get_payload_tail(at) - (char *)batch));
 }
 
 static int load_table_for_family(int owner, int family) {
@@ -299,7 +300,7 @@ static int bind_queue(enum queue queue) {
     netlink_put32(request, NFQA_CFG_QUEUE_MAXLEN, MOST);
     netlink_put32(request, NFQA_CFG_FLAGS, NFQA_CFG_F_UID_GID);
     netlink_put32(request, NFQA_CFG_MASK, NFQA_CFG_F_UID_GID);
-    return netlink_ask_with_retry(line, request, request->nlmsg_len);
+    return netlink_request_with_retry(line, request, request->nlmsg_len);
 }
 
 int packet_queue_open(int number) {

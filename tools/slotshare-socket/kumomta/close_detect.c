@@ -19,14 +19,16 @@ enum {
     PART = 10             /* of the time can be spent on reading connections */
 };
 
-static int by_cookie(const void *one, const void *other) {
+static int compare_by_socket_cookie(const void *one, const void *other) {
     const struct outgoing *a = one, *b = other;
     return a->cookie < b->cookie ? -1 : a->cookie > b->cookie;
 }
 
 static struct outgoing *find_by_cookie(const struct outgoing_table *all, uint64_t cookie) {
     const struct outgoing key = {.cookie = cookie};
-    return all->count > 0 ? bsearch(&key, all->row, all->count, sizeof key, by_cookie) : NULL;
+    return all->count > 0
+               ? bsearch(&key, all->row, all->count, sizeof key, compare_by_socket_cookie)
+               : NULL;
 }
 
 /* Does an open connection wait for the greeting, or for a reply? A sender often follows a reply
@@ -105,7 +107,7 @@ static bool read_outgoing_connections(struct outgoing_table *all, int64_t now, i
     fresh.next = (all->next > now ? all->next : now) +
                  PART * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
     if (fresh.count > 0) {
-        qsort(fresh.row, fresh.count, sizeof *fresh.row, by_cookie);
+        qsort(fresh.row, fresh.count, sizeof *fresh.row, compare_by_socket_cookie);
     }
     free(all->row);
     *all = fresh;

@@ -20,7 +20,7 @@ static char *cut_at_separator(char *text, const char *separator) {
 }
 
 /* A source can have any name, but a binding cannot. */
-const char *kumomta_read_source(char *text) {
+const char *kumomta_binding_of_source(char *text) {
     if (text == NULL) {
         return NULL;
     }
@@ -33,7 +33,7 @@ const char *kumomta_read_source(char *text) {
     return text;
 }
 
-const char *kumomta_read_domain(char *text) {
+const char *kumomta_domain_without_port(char *text) {
     if (text != NULL) {
         site_drop_port(text);
     }
@@ -85,8 +85,8 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, char *text) {
     if (is_non_smtp_queue(out)) {
         return NAME_OWN;
     }
-    out->to = (struct slotshare_connection){kumomta_read_source(value[BINDING]),
-                                            kumomta_read_domain(value[DOMAIN]),
+    out->to = (struct slotshare_connection){kumomta_binding_of_source(value[BINDING]),
+                                            kumomta_domain_without_port(value[DOMAIN]),
                                             value[MX] != NULL ? value[MX] : value[HOST]};
     /* A misspelt key must not pass as a part of a name, because then limits would not apply. */
     for (int i = 0; i < KEYS; i++) {
@@ -94,8 +94,8 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, char *text) {
             return NAME_INVALID;
         }
     }
-    if ((value[IDLE] != NULL && !number_read(value[IDLE], 1, 1e9, &idle_s)) ||
-        (value[READY] != NULL && !number_read(value[READY], 0, 1e15, &capacity)) ||
+    if ((value[IDLE] != NULL && !parse_number_in_range(value[IDLE], 1, 1e9, &idle_s)) ||
+        (value[READY] != NULL && !parse_number_in_range(value[READY], 0, 1e15, &capacity)) ||
         strcmp(text, first) != 0) {
         return NAME_INVALID;
     }
@@ -119,7 +119,8 @@ bool kumomta_parse_log_record(struct slotshare_connection *out, char *site, char
     domain = domain != NULL ? domain + 1 : queue;
     /* Leases have the routing domain, too. */
     *out = (struct slotshare_connection){
-        kumomta_read_source(site), kumomta_read_domain(routing != NULL ? routing : domain), hosts};
+        kumomta_binding_of_source(site),
+        kumomta_domain_without_port(routing != NULL ? routing : domain), hosts};
     return protocol != NULL && strcmp(protocol, "smtp_client") == 0;
 }
 

@@ -29,10 +29,10 @@ enum name_kind {
 enum name_kind kumomta_parse_lease_name(struct lease_name *out, char *text);
 
 /** Return the binding of a source. */
-const char *kumomta_read_source(char *text);
+const char *kumomta_binding_of_source(char *text);
 
 /** Return a domain without its port. */
-const char *kumomta_read_domain(char *text);
+const char *kumomta_domain_without_port(char *text);
 
 /**
  * Read the names of a log record.

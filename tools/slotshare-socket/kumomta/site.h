@@ -60,7 +60,8 @@ int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connectio
 
 /** Is each host of a site closed for this connection?
  * @param within_ms  a rate limit that stays exhausted for longer counts as closed; -1: none does */
-bool site_is_closed(slotshare *handle, const struct slotshare_connection *to, int64_t within_ms);
+bool site_all_hosts_are_closed(slotshare *handle, const struct slotshare_connection *to,
+                               int64_t within_ms);
 
 /**
  * Count a message by the limits for its sender, with that host of the site which has most of them.
@@ -68,8 +69,8 @@ bool site_is_closed(slotshare *handle, const struct slotshare_connection *to, in
  * @param window_ms   is set to the longest window of these limits; 0: there are none
  * @return as slotshare_count()
  */
-int site_count_sender(slotshare *handle, const struct slotshare_connection *to, bool is_counted,
-                      int64_t *window_ms);
+int site_count_message_for_sender(slotshare *handle, const struct slotshare_connection *to,
+                                  bool is_counted, int64_t *window_ms);
 
 /** Write the closed hosts of a site that are not in `skip`, separated by commas, as far as they
  * fit. */

@@ -41,7 +41,8 @@ const char *child_last_error(void) {
     return newline != NULL ? newline + 1 : tail;
 }
 
-/* The command gets the watcher's real group as its effective one: see become() in starter.c.
+/* The command gets the watcher's real group as its effective one: see switch_to_account() in
+ * starter.c.
  * @return 0, or the number of an error */
 static int spawn_command(pid_t *pid, const char *const *arguments, int output) {
     posix_spawn_file_actions_t actions;
@@ -82,7 +83,7 @@ pid_t child_start(const char *const *arguments, int *output) {
     return error == 0 ? pid : -1;
 }
 
-char *child_read(const char *const *arguments) {
+char *child_run_and_capture_output(const char *const *arguments) {
     char *text = NULL;
     size_t size = 0;
     int output;

@@ -43,7 +43,7 @@ static void release_connection(struct connection *connection) {
 
 /* Send the end of file that Postfix's close() would have sent. But if tlsproxy closed the last
  * descriptor of the TCP socket, the reply to QUIT would reset it, and hide the receiver's FIN. */
-static void shut_down_copy(const struct connection *connection) {
+static void shut_down_duplicated_socket(const struct connection *connection) {
     if (connection->alias == 0 || connection->tcp_copy >= 0) {
         (void)shutdown(connection->copy, SHUT_WR);
     }
@@ -51,7 +51,7 @@ static void shut_down_copy(const struct connection *connection) {
 
 /* Close the socket to tlsproxy, and go on with the TCP socket, as if there had been no proxy.
  * @return false: the watcher has no copy of that */
-static bool end_without_proxy(struct connection *connection) {
+static bool close_tlsproxy_socket_keep_tcp(struct connection *connection) {
     events_close(&connection->copy);
     if (connection->tcp_copy < 0 ||
         !events_add(connection->tcp_copy, EPOLLRDHUP, &connection->source)) {
@@ -61,18 +61,18 @@ static bool end_without_proxy(struct connection *connection) {
     connection->tcp_copy = -1;
     connection->alias = 0;
     connection->left_at = now;
-    shut_down_copy(connection);
+    shut_down_duplicated_socket(connection);
     return true;
 }
 
 /* The other end of the copy has closed. If that is tlsproxy, the receiver may not have yet. */
-static void on_socket_copy_closed(struct event_source *source) {
+static void on_duplicate_socket_hangup(struct event_source *source) {
     struct connection *connection = (struct connection *)source;
     if (connection->alias == 0) {
         release_connection(connection);
         return;
     }
-    if (!end_without_proxy(connection)) {
+    if (!close_tlsproxy_socket_keep_tcp(connection)) {
         connection->receiver_has_ended =
             connection->use == USE_ENDING; /* else tlsproxy may be killed */
     }
@@ -81,7 +81,7 @@ static void on_socket_copy_closed(struct event_source *source) {
     connection->poll_at = now;
 }
 
-struct path path_of_job(const struct job *job) {
+struct path network_path_of_job(const struct job *job) {
     struct path path;
     (void)snprintf(path.text, sizeof path.text, "%s %s %u", job->service, job->request.address,
                    job->request.port);
@@ -95,7 +95,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
         (void)slotshare_release(segment.handle, slot);
         return NULL;
     }
-    *connection = (struct connection){.source = {on_socket_copy_closed},
+    *connection = (struct connection){.source = {on_duplicate_socket_hangup},
                                       .route = *route,
                                       .slot = slot,
                                       .cookie = connect->cookie,
@@ -103,7 +103,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
                                       .copy = -1,
                                       .tcp_copy = -1,
                                       .opened_at = now};
-    connection->path = path_of_job(job);
+    connection->path = network_path_of_job(job);
     memcpy(connection->host, connect->host[0].name, sizeof connection->host);
     memcpy(connection->last_domain, connect->domain, sizeof connection->last_domain);
     TAILQ_INSERT_TAIL(&connections, connection, link);
@@ -138,7 +138,7 @@ void connection_set_endpoints(struct connection *connection, const struct connec
     }
 }
 
-void connection_keep_tcp_copy(struct connection *connection, int copy) {
+void connection_keep_duplicate_tcp_fd(struct connection *connection, int copy) {
     events_close(&connection->tcp_copy);
     connection->tcp_copy = copy;
 }
@@ -168,7 +168,7 @@ void connection_on_smtp_client_close(struct connection *connection, enum ending 
             connection->copy = copy;
             connection->use = ending == ENDING_IDLE ? USE_IDLE : USE_ENDING;
             if (connection->use == USE_ENDING) {
-                shut_down_copy(connection);
+                shut_down_duplicated_socket(connection);
             }
             return;
         }
@@ -186,7 +186,7 @@ void connection_send_quit(struct connection *connection) {
         return;
     }
     (void)send(connection->copy, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
-    shut_down_copy(connection);
+    shut_down_duplicated_socket(connection);
     connection->use = USE_ENDING;
     connection->promised_to = NULL;
     connection->left_at = now;
@@ -194,7 +194,7 @@ void connection_send_quit(struct connection *connection) {
 
 /* ---- polling ---- */
 
-enum address_state connections_state_of_path(const struct path *path) {
+enum address_state connections_address_reachability(const struct path *path) {
     enum { UNANSWERED_MS = 1000 };
     enum address_state state = ADDRESS_OPEN;
     const struct connection *connection;
@@ -257,7 +257,7 @@ static bool connection_has_ended(struct connection *connection) {
     }
     if (connection->copy >= 0) {
         if (connection->use == USE_ENDING && connection->alias != 0 && past >= PROXY_QUIT_MS) {
-            (void)end_without_proxy(connection);
+            (void)close_tlsproxy_socket_keep_tcp(connection);
             return false;
         }
         return connection->use == USE_ENDING && connection->alias == 0 && past >= CLOSE_MS;
@@ -279,7 +279,7 @@ static bool connection_has_ended(struct connection *connection) {
 
 /* The copy keeps the connection open, so it may last only while the watcher would notice that
  * tlsproxy closes. After a failed handshake, the job makes its next request, or ends. */
-static bool may_keep_tcp_copy(const struct connection *connection) {
+static bool may_keep_duplicate_tcp_fd(const struct connection *connection) {
     const bool is_in_handshake =
         connection->use == USE_LOOSE && connection->alias == 0 && connection->job != NULL &&
         connection->job->request.verb == VERB_NONE && now - connection->left_at < HANDSHAKE_MS;
@@ -292,7 +292,7 @@ bool connections_sweep(void) {
     for (struct connection *connection = TAILQ_FIRST(&connections), *next; connection != NULL;
          connection = next) {
         next = TAILQ_NEXT(connection, link);
-        if (!may_keep_tcp_copy(connection)) {
+        if (!may_keep_duplicate_tcp_fd(connection)) {
             events_close(&connection->tcp_copy);
         }
         if (connection_has_ended(connection)) {

@@ -32,7 +32,7 @@ static bool has_connection_in_state(enum connection_state state) {
 static void run_keeper(int slots) {
     enum { UNTIED_MS = 500, RESET_MS = 250 }; /* as RESET_GRACE_MS in connection.c */
     close_other_descriptors((const int[]){slots, keeper.lifeline}, 2);
-    (void)keeper_await_other_end(&keeper, -1);
+    (void)keeper_wait_for_lifeline_close(&keeper, -1);
     (void)poll(NULL, 0, UNTIED_MS); /* a connection that has just got its slot is in no row yet */
     while (has_connection_in_state(CONNECTION_OPEN)) {
         (void)poll(NULL, 0, POLL_MS);

@@ -37,7 +37,7 @@ static void write_to_postlog(enum problem problem) {
     }
 }
 
-void problems_log_to(int fd) {
+void problems_set_postlog_socket(int fd) {
     (void)close(postlog);
     postlog = fd;
     for (enum problem i = 0; i < PROBLEMS; i++) {
@@ -100,8 +100,9 @@ json_t *problems_to_json(void) {
     for (enum problem i = 0; i <= PROBLEM_RECIPIENTS; i++) {
         const bool is_over = kinds[i].is_event && now - problems[i].set_at > REPEAT_MS;
         if (problems[i].text[0] != '\0' && !is_over) {
-            (void)json_array_append_new(out, json_pack("{s:s, s:o}", "about", kinds[i].about,
-                                                       "text", text_json(problems[i].text)));
+            (void)json_array_append_new(out,
+                                        json_pack("{s:s, s:o}", "about", kinds[i].about, "text",
+                                                  text_to_json_string(problems[i].text)));
         }
     }
     return out;

@@ -229,7 +229,8 @@ static bool parse_listed_message(const json_t *line, struct listed_message *out)
     return is_queue_id(id) && copy_word(out->queue_id, sizeof out->queue_id, id, strlen(id));
 }
 
-void listing_parse(const char *line, size_t length, const struct listing_handlers *found) {
+void parse_postqueue_json_line(const char *line, size_t length,
+                               const struct listing_handlers *found) {
     enum { ROUTES_MAX = 16 }; /* the others leave with these, or are found afterwards */
     struct deferral routes[ROUTES_MAX];
     struct listed_message message;

@@ -88,4 +88,5 @@ struct listing_handlers {
 };
 
 /** Parse one line of the listing. */
-void listing_parse(const char *line, size_t length, const struct listing_handlers *found);
+void parse_postqueue_json_line(const char *line, size_t length,
+                               const struct listing_handlers *found);

@@ -11,7 +11,7 @@
 #include "shm/util/text.h"
 #include "tools/slotshare-watcher/watcher.h"
 
-struct slotshare_connection route_names(const struct route *route) {
+struct slotshare_connection route_connection_names(const struct route *route) {
     return (struct slotshare_connection){route->identity,
                                          route->omits_domain ? NULL : route->domain,
                                          route->omits_host ? NULL : route->host};
@@ -25,12 +25,13 @@ static int explain_route(struct route *route, unsigned recipients,
         return segment.result;
     }
     char binding[SERVICE_BYTES];
-    identity_with_address(binding, route->binding, settings_find_service(route->service)->address);
+    identity_join_binding_address(binding, route->binding,
+                                  settings_find_service(route->service)->address);
     if (slotshare_with_sender(route->identity, binding, route->sender) != SLOTSHARE_OK) {
         route->limits = (struct limits_view){0};
         return SLOTSHARE_ENAME;
     }
-    struct slotshare_connection names = route_names(route);
+    struct slotshare_connection names = route_connection_names(route);
     const int result = limits_read(segment.handle, &names, recipients, why, &route->limits);
     route->omits_domain = names.domain == NULL;
     route->omits_host = names.host == NULL;
@@ -71,8 +72,8 @@ static void choose_shared_binding(struct route *route, uint64_t sections, unsign
     }
 }
 
-void route_set(struct route *route, const char *service, const char *sender, const char *domain,
-               const char *host, unsigned recipients) {
+void route_init_and_read_limits(struct route *route, const char *service, const char *sender,
+                                const char *domain, const char *host, unsigned recipients) {
     *route = (struct route){.result = SLOTSHARE_OK};
     (void)snprintf(route->service, sizeof route->service, "%s", service);
     (void)snprintf(route->binding, sizeof route->binding, "%s",
@@ -92,20 +93,20 @@ void route_refresh_limits(struct route *route, unsigned recipients, int max_age_
     }
 }
 
-uint64_t route_line(const struct route *route, const struct bound *bound) {
+uint64_t route_wait_queue_id(const struct route *route, const struct bound *bound) {
     return bound->id + (bound->window_ms == 0 ? limits_hash_name(route->binding) : 0);
 }
 
-bool route_waits_in_line(const struct route *route, uint64_t line) {
+bool route_is_in_wait_queue(const struct route *route, uint64_t line) {
     for (unsigned i = 0; i < route->limits.count; i++) {
-        if (route_line(route, &route->limits.bound[i]) == line) {
+        if (route_wait_queue_id(route, &route->limits.bound[i]) == line) {
             return true;
         }
     }
     return false;
 }
 
-bool route_limits_messages(const struct route *route) {
+bool route_has_message_rate_limit(const struct route *route) {
     return route->limits.message_key != 0;
 }
 
@@ -163,6 +164,6 @@ void route_explain_refusal(const struct route *route, unsigned recipients, char 
 
 bool limit_is_slow_to_admit(const struct bound *bound, unsigned messages) {
     enum { SLOW_MS = 5 * 60 * 1000 };
-    return bound_is_futile(bound, SLOW_MS) ||
+    return bound_is_futile_to_wait_for(bound, SLOW_MS) ||
            (bound->limit > 0 && bound->window_ms * messages / bound->limit > SLOW_MS);
 }

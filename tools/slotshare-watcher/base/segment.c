@@ -56,7 +56,7 @@ const char *segment_directory(void) {
     return settings->place.directory != NULL ? settings->place.directory : "/run/slotshare";
 }
 
-void segment_check(void) {
+void segment_open_or_check_health(void) {
     if (supervisor_is_retiring(&segment) || !supervisor_open_or_check_segment(&segment, now)) {
         return;
     }
@@ -78,14 +78,14 @@ bool segment_is_absent(void) {
     return segment.result == SLOTSHARE_ENOSEGMENT && settings->hold == 0;
 }
 
-bool segment_uses_senders(void) {
+bool segment_limits_depend_on_sender(void) {
     return slotshare_uses_senders(segment.handle) != 0;
 }
 
 int segment_note_result(int result) {
     if (segment.result == SLOTSHARE_OK &&
         (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {
-        supervisor_retire_segment(&segment, result, now);
+        supervisor_stop_using_segment(&segment, result, now);
     }
     return result;
 }
@@ -97,6 +97,6 @@ int segment_note_message_result(int result, unsigned recipients) {
     return segment_note_result(result);
 }
 
-bool segment_may_have_own_claim(void) {
+bool segment_may_hold_our_rate_claim(void) {
     return now < claim_lapses_at;
 }

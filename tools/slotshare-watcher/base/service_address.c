@@ -36,8 +36,8 @@ static void read_parameter(const char *main_cf, const char *line, const char *na
 }
 
 /* Write the only address of this family in a list, if there is one. Names are not looked up. */
-static void find_only_address(char *list, int family, bool takes_loopback,
-                              char out[INET6_ADDRSTRLEN]) {
+static void find_sole_address_of_family(char *list, int family, bool takes_loopback,
+                                        char out[INET6_ADDRSTRLEN]) {
     char address[INET6_ADDRSTRLEN];
     char *rest = NULL;
     unsigned count = 0;
@@ -47,7 +47,7 @@ static void find_only_address(char *list, int family, bool takes_loopback,
         if (inet_pton(family, word, &bytes) != 1) {
             continue;
         }
-        ip_write(family, &bytes, address);
+        ip_format_address(family, &bytes, address);
         if (takes_loopback || !is_loopback(address)) {
             memcpy(out, address, sizeof address);
             count++;
@@ -75,7 +75,7 @@ void service_read_addresses(const char *main_cf, const char *line, struct servic
             read_parameter(main_cf, line, "inet_interfaces", value);
         }
         if (out->uses[i]) {
-            find_only_address(value, families[i].family, is_bound, out->local[i]);
+            find_sole_address_of_family(value, families[i].family, is_bound, out->local[i]);
         }
     }
 }
@@ -87,8 +87,8 @@ static bool has_address(const struct service *service, int family, const char *a
 
 /* Let all services that count like `other` count like `one`, or the reverse if `other` counts as
  * the host's default address. Other programs on the host count under that name, too. */
-static void merge_counts(struct settings *all, const struct service *one,
-                         const struct service *other) {
+static void merge_services_source_addresses(struct settings *all, const struct service *one,
+                                            const struct service *other) {
     char from[INET6_ADDRSTRLEN], to[INET6_ADDRSTRLEN];
     const bool reverses = *other->address == '\0';
     memcpy(from, reverses ? one->address : other->address, sizeof from);
@@ -101,7 +101,7 @@ static void merge_counts(struct settings *all, const struct service *one,
 }
 
 void services_choose_addresses(struct settings *all) {
-    const struct default_addresses found = find_default_addresses();
+    const struct default_addresses found = find_default_source_addresses();
     const char *const defaults[FAMILIES] = {found.ipv4, found.ipv6};
     struct service *const end = all->service + all->services;
     for (struct service *service = all->service; service < end; service++) {
@@ -121,7 +121,7 @@ void services_choose_addresses(struct settings *all) {
         for (const struct service *other = all->service; other < end; other++) {
             if (has_address(other, 0, service->local[0]) ||
                 has_address(other, 1, service->local[1])) {
-                merge_counts(all, service, other);
+                merge_services_source_addresses(all, service, other);
             }
             if (strcmp(other->local[0], service->local[0]) == 0 &&
                 strcmp(other->local[1], service->local[1]) == 0 &&

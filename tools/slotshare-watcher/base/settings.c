@@ -193,7 +193,7 @@ static int64_t rate_delay_ms(const char *lines, const char *transport, const cha
 
 /* Only the report needs these, so a failure is no reason to keep the old settings. */
 static void read_rate_delays(struct settings *out) {
-    char *lines = child_read((const char *const[]){"postconf", "-nx", NULL});
+    char *lines = child_run_and_capture_output((const char *const[]){"postconf", "-nx", NULL});
     for (size_t i = 0; lines != NULL && i < out->services; i++) {
         struct service *service = &out->service[i];
         service->rate_delay_ms = rate_delay_ms(lines, service->name, "destination") +
@@ -223,32 +223,33 @@ static bool load_settings(bool *has_moved) {
     enum { WAIT_MS = 20000 };
     const time_t began = time(NULL);
     struct settings *next = calloc(1, sizeof *next);
-    char *main_cf = child_read((const char *const[]){"postconf",
-                                                     "-x",
-                                                     "slotshare_environment",
-                                                     "import_environment",
-                                                     "config_directory",
-                                                     "daemon_timeout",
-                                                     "default_process_limit",
-                                                     "mail_owner",
-                                                     "setgid_group",
-                                                     "maillog_file",
-                                                     "minimal_backoff_time",
-                                                     "smtp_connection_cache_time_limit",
-                                                     "smtp_destination_recipient_limit",
-                                                     "smtp_tcp_port",
-                                                     "qmgr_message_active_limit",
-                                                     "maximal_queue_lifetime",
-                                                     "bounce_queue_lifetime",
-                                                     "defer_transports",
-                                                     "connection_cache_ttl_limit",
-                                                     "smtp_mx_address_limit",
-                                                     "smtp_bind_address",
-                                                     "smtp_bind_address6",
-                                                     "inet_interfaces",
-                                                     "inet_protocols",
-                                                     NULL});
-    char *master_cf = child_read((const char *const[]){"postconf", "-Mx", NULL});
+    char *main_cf =
+        child_run_and_capture_output((const char *const[]){"postconf",
+                                                           "-x",
+                                                           "slotshare_environment",
+                                                           "import_environment",
+                                                           "config_directory",
+                                                           "daemon_timeout",
+                                                           "default_process_limit",
+                                                           "mail_owner",
+                                                           "setgid_group",
+                                                           "maillog_file",
+                                                           "minimal_backoff_time",
+                                                           "smtp_connection_cache_time_limit",
+                                                           "smtp_destination_recipient_limit",
+                                                           "smtp_tcp_port",
+                                                           "qmgr_message_active_limit",
+                                                           "maximal_queue_lifetime",
+                                                           "bounce_queue_lifetime",
+                                                           "defer_transports",
+                                                           "connection_cache_ttl_limit",
+                                                           "smtp_mx_address_limit",
+                                                           "smtp_bind_address",
+                                                           "smtp_bind_address6",
+                                                           "inet_interfaces",
+                                                           "inet_protocols",
+                                                           NULL});
+    char *master_cf = child_run_and_capture_output((const char *const[]){"postconf", "-Mx", NULL});
     bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
     if (is_read) {
         next->wait_ms = WAIT_MS;

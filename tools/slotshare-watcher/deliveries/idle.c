@@ -31,7 +31,7 @@ static bool is_idle_and_unpromised(const struct connection *connection) {
     return connection->use == USE_IDLE && connection->promised_to == NULL;
 }
 
-static bool is_in_excess(const struct connection *connection) {
+static bool connection_exceeds_share(const struct connection *connection) {
     return slotshare_excess(segment.handle, connection->slot, NULL) != SLOTSHARE_OK;
 }
 
@@ -159,7 +159,7 @@ static bool other_nodes_may_want_slot(const struct connection *connection) {
 
 static bool must_give_up_idle_slot(struct connection *connection) {
     route_refresh_limits(&connection->route, 1, SNAPSHOT_MS);
-    if (is_in_excess(connection)) {
+    if (connection_exceeds_share(connection)) {
         return true;
     }
     const struct rivals rivals = find_competing_jobs(connection);
@@ -175,7 +175,7 @@ static bool must_give_up_idle_slot(struct connection *connection) {
                rivals.count + (has_outsider || (yields && rivals.count == 0));
 }
 
-static bool is_spare(const struct connection *connection) {
+static bool idle_connection_is_unneeded(const struct connection *connection) {
     return (connection->spare_at != 0 && now >= connection->spare_at) ||
            (now - connection->left_at >= OTHER_NODES_MS && other_nodes_may_want_slot(connection));
 }
@@ -221,7 +221,7 @@ void idle_close_unwanted_connections(void) {
         if (is_idle_and_unpromised(connection) && idle_ms >= NEXT_MESSAGE_MS &&
             (count_closing_connections(connection) <
                  find_competing_jobs(connection).count + other_program_waits_for_slot(connection) ||
-             is_spare(connection))) {
+             idle_connection_is_unneeded(connection))) {
             connection_send_quit(connection);
         }
     }
@@ -237,13 +237,14 @@ static bool job_may_reuse_connection(struct job *job, struct connection *connect
     route_refresh_limits(&connection->route, job->recipients, 0);
     *route = connection->route;
     if (job->hosts == 0 && strcmp(route->sender, job_sender(job)) != 0) {
-        route_set(route, job->service, job_sender(job), connection->route.domain,
-                  connection->route.host, job->recipients);
+        route_init_and_read_limits(route, job->service, job_sender(job), connection->route.domain,
+                                   connection->route.host, job->recipients);
     }
     for (unsigned i = 0; i < job->hosts && job->host[i].preference == job->host[0].preference;
          i++) {
-        route_set(route, job->service, job_sender(job), job->domain,
-                  knows_host ? connection->host : job->host[i].name, job->recipients);
+        route_init_and_read_limits(route, job->service, job_sender(job), job->domain,
+                                   knows_host ? connection->host : job->host[i].name,
+                                   job->recipients);
         if (route->limits.key != connection->route.limits.key &&
             route->limits.count + connection->route.limits.count > 0) {
             return false;
@@ -258,7 +259,7 @@ static bool job_may_reuse_connection(struct job *job, struct connection *connect
         }
     }
     return route->result == SLOTSHARE_OK && job->standing != STANDING_BEHIND &&
-           !is_in_excess(connection) && rates_reserve_for_message(job, route) == NULL;
+           !connection_exceeds_share(connection) && rates_reserve_for_message(job, route) == NULL;
 }
 
 /* Postfix may have given the job a connection that was promised to another. That one then gets
@@ -276,7 +277,7 @@ static void swap_promised_connections(struct job *job, const struct connection *
     job_release_slot(job);
 }
 
-void idle_try_reuse(struct job *job) {
+void idle_try_to_grant_reuse(struct job *job) {
     const struct request *request = &job->request;
     struct connection *connection = connection_by_cookie(request->cookie);
     struct route route;
@@ -293,11 +294,12 @@ void idle_try_reuse(struct job *job) {
         swap_promised_connections(job, connection);
         connection_assign_to_job(connection, job);
         memcpy(connection->last_domain, route.domain, sizeof connection->last_domain);
-        if (segment_uses_senders()) { /* the message counts by its own names */
+        if (segment_limits_depend_on_sender()) { /* the message counts by its own names */
             connection->route = route;
         }
         job->counted = 0;
-        job_send_verdict(job, route_limits_messages(&route) ? VERDICT_GO_RATED : VERDICT_GO, names);
+        job_send_verdict(job, route_has_message_rate_limit(&route) ? VERDICT_GO_RATED : VERDICT_GO,
+                         names);
         return;
     }
     connection_send_quit(connection);

@@ -15,7 +15,7 @@
 
 struct jobs jobs = TAILQ_HEAD_INITIALIZER(jobs);
 
-void job_unqueue(struct job *job) {
+void job_cancel_slot_requests(struct job *job) {
     for (unsigned i = 0; i < job->candidates; i++) {
         if (job->candidate[i].is_queued) {
             (void)slotshare_queue_cancel(segment.queue, &job->candidate[i]);
@@ -32,7 +32,7 @@ void job_release_slot(struct job *job) {
 }
 
 void job_hold_slot(struct job *job, slotshare_slot slot, const struct route *route) {
-    job_unqueue(job);
+    job_cancel_slot_requests(job);
     job_release_slot(job);
     job->has_slot = true;
     job->slot = slot;
@@ -58,18 +58,18 @@ void job_drop_promised_idle_connection(struct job *job) {
 }
 
 const char *job_sender(const struct job *job) {
-    return segment_uses_senders() ? job->sender : "";
+    return segment_limits_depend_on_sender() ? job->sender : "";
 }
 
 void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
     char packet[1024];
-    if (job->due_at != 0 && segment_uses_senders()) {
+    if (job->due_at != 0 && segment_limits_depend_on_sender()) {
         (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
     (void)snprintf(packet, sizeof packet, "%c%s", verdict, text);
     /* A client that does not read its answers only blocks itself. */
     (void)send(job->client, packet, strlen(packet), MSG_DONTWAIT | MSG_NOSIGNAL);
-    job_unqueue(job);
+    job_cancel_slot_requests(job);
     job->state = job->request.verb == VERB_TURN ? JOB_HAS_TURN : JOB_WORKING;
     job->turn_at = now;
     job->request.verb = VERB_NONE;
@@ -84,7 +84,8 @@ static void add_to_backlog(const struct job *job, const struct route *route, boo
             !recent_facts_contain(RECENT_DEAD, host) &&
             !recent_facts_contain(RECENT_PUT_OFF, host)) {
             struct route other;
-            route_set(&other, job->service, route->sender, job->domain, host, job->recipients);
+            route_init_and_read_limits(&other, job->service, route->sender, job->domain, host,
+                                       job->recipients);
             if (other.limits.key != route->limits.key) {
                 memcpy(equal.name[equal.count++], host, NAME_BYTES);
             }
@@ -113,7 +114,7 @@ void job_refuse(struct job *job, const struct route *route) {
 
 /* Return the first job that is the second one of its sender; NULL: there is none, or `sender` has a
  * job already. Senders with the same hash count as one. */
-static struct job *find_place_of_new_sender(const char *sender) {
+static struct job *find_fair_position_for_sender(const char *sender) {
     enum { HASHES = 16384 };
     bool is_seen[HASHES] = {false};
     struct job *job, *place = NULL;
@@ -131,8 +132,9 @@ static struct job *find_place_of_new_sender(const char *sender) {
 }
 
 /* The first job of a sender is served before the second one of any other. */
-static void insert_in_turn(struct job *job) {
-    struct job *next = segment_uses_senders() ? find_place_of_new_sender(job->sender) : NULL;
+static void insert_job_round_robin_by_sender(struct job *job) {
+    struct job *next =
+        segment_limits_depend_on_sender() ? find_fair_position_for_sender(job->sender) : NULL;
     if (next != NULL) {
         TAILQ_INSERT_BEFORE(next, job, link);
     } else {
@@ -141,7 +143,7 @@ static void insert_in_turn(struct job *job) {
 }
 
 static void check_sender_is_known(const struct request *request) {
-    if (segment_uses_senders() && (request->recipients == 0 || request->due_at == 0)) {
+    if (segment_limits_depend_on_sender() && (request->recipients == 0 || request->due_at == 0)) {
         problem_set(PROBLEM_SENDERS,
                     "limits for senders do not apply, because slotshare cannot read the sender of "
                     "a delivery: after an upgrade of slotshare, run 'postfix reload'; otherwise, "
@@ -168,7 +170,7 @@ struct job *job_begin(int client, const struct request *request) {
     job->born_at = request->born_at != 0 ? request->born_at : time(NULL);
     job->is_original = request->born_at != 0 && postfix_was_running_at(request->born_at);
     check_sender_is_known(request);
-    insert_in_turn(job);
+    insert_job_round_robin_by_sender(job);
     return job;
 }
 
@@ -188,7 +190,7 @@ void job_end(struct job *job) {
         add_to_backlog(job, &job->detour, false);
     }
     job_drop_promised_idle_connection(job);
-    job_unqueue(job);
+    job_cancel_slot_requests(job);
     job_release_slot(job);
     booking_cancel(&job->booking);
     backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
@@ -246,7 +248,7 @@ static void note_next_hop(struct job *job, const char *domain) {
     }
 }
 
-static void begin_request(struct job *job, const struct request *request) {
+static void begin_waiting_for_verdict(struct job *job, const struct request *request) {
     enum { SLOW_LOOKUPS_MS = 250 };
     if (job->state == JOB_HAS_TURN) {
         recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, now - job->turn_at >= SLOW_LOOKUPS_MS);
@@ -255,7 +257,7 @@ static void begin_request(struct job *job, const struct request *request) {
     if (request->verb == VERB_TURN || request->verb == VERB_CONNECT) {
         note_next_hop(job, request->domain);
     }
-    job_unqueue(job);
+    job_cancel_slot_requests(job);
     job->request = *request;
     job->asked_at = now;
     job->next_try = 0;
@@ -279,11 +281,11 @@ void job_handle_request(struct job *job, const struct request *request, int copy
     const bool is_busy = connection != NULL && connection->use == USE_BUSY;
     if (request->verb == VERB_TURN || request->verb == VERB_CONNECT ||
         request->verb == VERB_REUSE || request->verb == VERB_SEND) {
-        begin_request(job, request);
+        begin_waiting_for_verdict(job, request);
     } else if (request->verb == VERB_TIE && is_busy) {
         connection_set_endpoints(connection, &request->ends);
     } else if (request->verb == VERB_ALIAS && request->cookie == 0 && is_busy) {
-        connection_keep_tcp_copy(connection, copy);
+        connection_keep_duplicate_tcp_fd(connection, copy);
         return;
     } else if (request->verb == VERB_ALIAS && connection != NULL) {
         connection_assign_to_job(connection, job);

@@ -62,7 +62,7 @@ static const struct bound *find_exhausted_rate_limit(const struct route *route) 
 }
 
 const struct bound *rates_reserve_for_message(struct job *job, struct route *route) {
-    if (!route_limits_messages(route) ||
+    if (!route_has_message_rate_limit(route) ||
         (job->prepaid > 0 && job->prepaid_key == route->limits.key)) {
         return NULL;
     }
@@ -75,7 +75,7 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
     }
     const struct bound *lack = find_exhausted_rate_limit(route);
     if (lack == NULL) {
-        lack = booking_find_shortage(&job->booking, &route->limits, job->recipients);
+        lack = booking_find_exhausted_limit(&job->booking, &route->limits, job->recipients);
     }
     if (lack == NULL) {
         booking_reserve(&job->booking, &route->limits, job->recipients);
@@ -90,7 +90,7 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
 void rates_register_demand(struct job *job, const struct route *route, const struct bound *bound) {
     if (!bound->admits && !rate_limit_is_blocked(bound->id) && now >= job->next_try &&
         !job->has_slot) {
-        const struct slotshare_connection names = route_names(route);
+        const struct slotshare_connection names = route_connection_names(route);
         slotshare_slot slot;
         job->next_try = now + DEMAND_EVERY_MS;
         const int result =
@@ -106,7 +106,7 @@ void rates_register_demand(struct job *job, const struct route *route, const str
 
 /* ---- counting ---- */
 
-static void allow_send(struct job *job) {
+static void send_verdict_allowing_message(struct job *job) {
     job->announced = 0;
     job->counted = job->counted > job->request.recipients ? job->counted : job->request.recipients;
     if (job->counted >= job->recipients) {
@@ -146,7 +146,7 @@ static const struct bound *find_exhausted_limit(const struct job *job, const str
 
 static int count_message(struct job *job, const struct connection *connection) {
     const unsigned total = job->request.recipients;
-    const struct slotshare_connection names = route_names(&connection->route);
+    const struct slotshare_connection names = route_connection_names(&connection->route);
     return slotshare_count(segment.handle, &names, total - job->counted,
                            job->counted == 0 ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS,
                            NULL);
@@ -169,11 +169,11 @@ void rates_try_to_admit_message(struct job *job) {
         job->prepaid = 0;
     }
     if (total <= job->counted) {
-        allow_send(job);
+        send_verdict_allowing_message(job);
         return;
     }
     job->recipients = total > job->recipients ? total : job->recipients;
-    const bool was_rated = route_limits_messages(route);
+    const bool was_rated = route_has_message_rate_limit(route);
     route_refresh_limits(route, total - job->counted, 0);
     if (rates_refuse_oversized_message(job, route, total)) {
         return;
@@ -185,8 +185,9 @@ void rates_try_to_admit_message(struct job *job) {
     if (lack == NULL || shows_demand) {
         job->next_try = now + DEMAND_EVERY_MS;
         const int result = segment_note_message_result(count_message(job, connection), total);
-        if (result == SLOTSHARE_OK || (result < 0 && !was_rated && !route_limits_messages(route))) {
-            allow_send(job);
+        if (result == SLOTSHARE_OK ||
+            (result < 0 && !was_rated && !route_has_message_rate_limit(route))) {
+            send_verdict_allowing_message(job);
             return;
         }
     }
@@ -194,7 +195,7 @@ void rates_try_to_admit_message(struct job *job) {
         job->asked_at + (job->is_last_attempt ? LAST_SESSION_WAIT_MS : SESSION_WAIT_MS);
     const int64_t left = (job->deadline > least ? job->deadline : least) - now;
     if (left <= 0 || route->result != SLOTSHARE_OK ||
-        (lack != NULL && bound_is_futile(lack, left))) {
+        (lack != NULL && bound_is_futile_to_wait_for(lack, left))) {
         job_refuse(job, route);
     } else if (lack != NULL) {
         mark_rate_limit_blocked(lack);

@@ -20,9 +20,9 @@
  *
  * Where limits depend on senders, a deferral affects no other mail, and another rule replaces that
  * one. Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
- * there: see stands_in_the_way(). It must leave before another sender's mail comes, because each
- * deferral is a delivery, and that mail would wait for all of them. In the deferred queue, senders
- * take turns (backlog_retry.c).
+ * there: see job_would_block_other_senders(). It must leave before another sender's mail comes,
+ * because each deferral is a delivery, and that mail would wait for all of them. In the deferred
+ * queue, senders take turns (backlog_retry.c).
  *
  * None of that applies to mail that a deferral would bounce (expiry.c): see
  * must_wait_to_avoid_bounce(). */
@@ -43,8 +43,8 @@ enum {
 
 enum waiters { WAITERS_ALL, WAITERS_QUEUED, WAITERS_OF_SERVICE, WAITERS_OF_SENDER };
 
-static bool is_among_waiters(const struct job *job, const struct candidate *theirs,
-                             enum waiters which) {
+static bool candidate_matches_waiter_kind(const struct job *job, const struct candidate *theirs,
+                                          enum waiters which) {
     switch (which) {
     case WAITERS_QUEUED:
         return theirs->is_queued;
@@ -65,7 +65,7 @@ static bool has_other_waiters(const struct job *job, const struct route *route,
         for (unsigned i = 0; other != job && other->state == JOB_WAITING && i < other->candidates;
              i++) {
             const struct candidate *theirs = &other->candidate[i];
-            const bool counts = is_among_waiters(job, theirs, which);
+            const bool counts = candidate_matches_waiter_kind(job, theirs, which);
             for (unsigned k = 0; counts && k < theirs->route.limits.count; k++) {
                 const struct bound *bound = &theirs->route.limits.bound[k];
                 if ((theirs->route.limits.key == route->limits.key || !bound->admits) &&
@@ -105,14 +105,14 @@ static bool may_defer_early(const struct job *job) {
 }
 
 /* Has the watcher retried the message, perhaps for another next hop? */
-static bool follows_retry(const struct job *job) {
+static bool job_was_retried_by_watcher(const struct job *job) {
     return !may_defer_early(job) || recent_facts_contain(RECENT_RETRIED, job->queue_id);
 }
 
 /* A few deferrals of any mail make Postfix suspend the destination, and defer all its mail. */
 static bool deferral_could_bounce(const struct job *job) {
     const struct job *other;
-    if (segment_uses_senders()) {
+    if (segment_limits_depend_on_sender()) {
         return job->is_last_attempt;
     }
     TAILQ_FOREACH(other, &jobs, link) {
@@ -135,7 +135,7 @@ static bool route_has_slow_limit(const struct job *job, const struct route *rout
     return route->result != SLOTSHARE_OK;
 }
 
-static unsigned count_slow_waiters(const char *service) {
+static unsigned count_jobs_at_slow_limits(const char *service) {
     unsigned count = 0;
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
@@ -157,11 +157,11 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
         active_queue_pressure() == PRESSURE_ACUTE || route_sender_is_over_own_limit(route);
     return !route_has_slow_limit(job, route) ||
            (!is_clogged &&
-            (job->state == JOB_WAITING || count_slow_waiters(job->service) < processes / 2));
+            (job->state == JOB_WAITING || count_jobs_at_slow_limits(job->service) < processes / 2));
 }
 
 /* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
-static bool stands_in_the_way(const struct job *job, const struct route *route) {
+static bool job_would_block_other_senders(const struct job *job, const struct route *route) {
     enum { OVERDUE_S = 1 };
     if (service_is_in_defer_transports(job->service)) {
         return false; /* the operator has flushed it, and the watcher would not retry it */
@@ -172,12 +172,12 @@ static bool stands_in_the_way(const struct job *job, const struct route *route) 
 }
 
 static bool would_clog_active_queue(const struct job *job, const struct route *route) {
-    if (segment_uses_senders()) {
-        return stands_in_the_way(job, route);
+    if (segment_limits_depend_on_sender()) {
+        return job_would_block_other_senders(job, route);
     }
     return (active_queue_pressure() == PRESSURE_ACUTE &&
             has_other_waiters(job, route, WAITERS_OF_SERVICE)) ||
-           backlog_pressure_on_route(route) != PRESSURE_NONE;
+           backlog_is_waiting_for_route(route) != PRESSURE_NONE;
 }
 
 static bool job_may_keep_waiting(const struct job *job, const struct route *route) {
@@ -186,7 +186,7 @@ static bool job_may_keep_waiting(const struct job *job, const struct route *rout
 }
 
 static void try_acquire_without_waiting(struct job *job, const struct candidate *candidate) {
-    const struct slotshare_connection names = route_names(&candidate->route);
+    const struct slotshare_connection names = route_connection_names(&candidate->route);
     slotshare_slot slot;
     if (!candidate->is_queued && !has_other_waiters(job, &candidate->route, WAITERS_QUEUED) &&
         segment_note_result(slotshare_acquire(segment.handle, &names, &slot)) == SLOTSHARE_OK) {
@@ -211,12 +211,12 @@ static bool job_may_wait_for_route(const struct job *job, const struct route *ro
 /* Let the job wait for the rate limit that it lacks, or else for a slot. */
 static void queue_job_for_limit(struct job *job, struct candidate *candidate,
                                 const struct bound *lack) {
-    const struct slotshare_connection names = route_names(&candidate->route);
+    const struct slotshare_connection names = route_connection_names(&candidate->route);
     job->state = JOB_WAITING;
     job->standing = STANDING_WAITER;
     if (lack != NULL) {
         if (candidate->is_queued) {
-            job_unqueue(job);
+            job_cancel_slot_requests(job);
         }
         rates_register_demand(job, &candidate->route, lack);
     } else if (!candidate->is_queued && candidate->route.result == SLOTSHARE_OK) {
@@ -261,7 +261,8 @@ static void add_candidate_host(struct job *job, const char *domain, const char *
     struct candidate *candidate = &job->candidate[job->candidates];
     candidate->job = job;
     candidate->is_queued = false;
-    route_set(&candidate->route, job->service, job_sender(job), domain, host, job->recipients);
+    route_init_and_read_limits(&candidate->route, job->service, job_sender(job), domain, host,
+                               job->recipients);
     if (route_max_recipients(&candidate->route, job->recipients) < job->recipients) {
         job->recipients = route_max_recipients(&candidate->route, job->recipients);
         route_refresh_limits(&candidate->route, job->recipients, 0);
@@ -297,8 +298,8 @@ static void refresh_candidate_limits(struct job *job) {
             route_refresh_limits(route, job->recipients, SNAPSHOT_MS);
         } else if (segment.handle != NULL || route->result != segment.result) {
             const struct route names = *route;
-            route_set(route, names.service, job_sender(job), names.domain, names.host,
-                      job->recipients);
+            route_init_and_read_limits(route, names.service, job_sender(job), names.domain,
+                                       names.host, job->recipients);
         }
     }
 }
@@ -306,7 +307,7 @@ static void refresh_candidate_limits(struct job *job) {
 static bool must_defer_behind_backlog(const struct job *job) {
     bool must = may_defer_early(job) && !deferral_could_bounce(job);
     for (unsigned i = 0; must && i < job->candidates; i++) {
-        must = backlog_pressure_on_route(&job->candidate[i].route) == PRESSURE_ACUTE;
+        must = backlog_is_waiting_for_route(&job->candidate[i].route) == PRESSURE_ACUTE;
     }
     return must;
 }
@@ -396,7 +397,7 @@ static bool can_use_slot(const struct job *job, const struct route *route) {
     return job->has_slot && job->slot_route.limits.key == route->limits.key &&
            (route->limits.key != 0 || strcmp(job->slot_route.host, route->host) == 0) &&
            (now - job->slot_at < SLOT_FRESH_MS ||
-            !limits_enforce_unit(&route->limits, SLOTSHARE_UNIT_CONNECTIONS)) &&
+            !limits_any_enforced_with_unit(&route->limits, SLOTSHARE_UNIT_CONNECTIONS)) &&
            slotshare_excess(segment.handle, job->slot, NULL) == SLOTSHARE_OK;
 }
 
@@ -421,17 +422,19 @@ static void open_connection(struct job *job, const struct route *route) {
     job->has_slot = false;
     job->counted = 0;
     /* The slot can have been acquired for another sender's message. */
-    const struct route *names = segment_uses_senders() ? route : &job->slot_route;
+    const struct route *names = segment_limits_depend_on_sender() ? route : &job->slot_route;
     if (connection_open(names, job->slot, job, request) == NULL) {
         job_refuse(job, route);
     } else {
-        job_send_verdict(job, route_limits_messages(route) ? VERDICT_GO_RATED : VERDICT_GO, "");
+        job_send_verdict(job, route_has_message_rate_limit(route) ? VERDICT_GO_RATED : VERDICT_GO,
+                         "");
     }
 }
 
 static bool other_host_has_capacity(const struct job *job, const struct mx_host *host) {
     struct route route;
-    route_set(&route, job->service, job_sender(job), job->domain, host->name, job->recipients);
+    route_init_and_read_limits(&route, job->service, job_sender(job), job->domain, host->name,
+                               job->recipients);
     bool admits =
         route.limits.key != job->candidate[0].route.limits.key && route.result == SLOTSHARE_OK;
     if (admits && job->has_slot && job->slot_route.limits.key == route.limits.key) {
@@ -490,13 +493,13 @@ static void prepare_connect(struct job *job) {
  * pass the address while the next one waits.
  * @return true: the job must not connect now */
 static bool wait_for_address_to_answer(struct job *job, const struct route *route) {
-    const struct path path = path_of_job(job);
+    const struct path path = network_path_of_job(job);
     const enum address_state state =
-        route->limits.count > 0 ? connections_state_of_path(&path) : ADDRESS_OPEN;
+        route->limits.count > 0 ? connections_address_reachability(&path) : ADDRESS_OPEN;
     if (state != ADDRESS_SILENT) {
         return state == ADDRESS_CALLED;
     }
-    job_unqueue(job);
+    job_cancel_slot_requests(job);
     job_release_slot(job);
     booking_cancel(&job->booking);
     job->state = JOB_TRYING;
@@ -524,7 +527,8 @@ static void try_to_admit_connect(struct job *job) {
     if (job->announced > 1 && rates_refuse_oversized_message(job, route, job->announced)) {
         return;
     }
-    if (follows_retry(job) && next_hop_is_paused(job->next_hop) && !deferral_could_bounce(job)) {
+    if (job_was_retried_by_watcher(job) && next_hop_is_paused(job->next_hop) &&
+        !deferral_could_bounce(job)) {
         job_defer(job, route, "not tried: the last deliveries to this destination have failed");
         return;
     }
@@ -571,7 +575,7 @@ static void try_to_admit_connect(struct job *job) {
 
 /* ---- a pass ---- */
 
-static void report_endangered_last_attempts(void) {
+static void warn_of_mail_about_to_expire(void) {
     const struct job *job, *oldest = NULL;
     unsigned count = 0;
     TAILQ_FOREACH(job, &jobs, link) {
@@ -581,8 +585,8 @@ static void report_endangered_last_attempts(void) {
             count++;
         }
     }
-    expiry_report_last_attempts(count, oldest != NULL ? oldest->queue_id : "",
-                                oldest != NULL ? oldest->born_at : 0);
+    expiry_warn_of_last_attempts(count, oldest != NULL ? oldest->queue_id : "",
+                                 oldest != NULL ? oldest->born_at : 0);
 }
 
 bool scheduler_run(void) {
@@ -597,7 +601,7 @@ bool scheduler_run(void) {
         if (job->request.verb == VERB_SEND) {
             rates_try_to_admit_message(job);
         } else if (job->request.verb == VERB_REUSE) {
-            idle_try_reuse(job);
+            idle_try_to_grant_reuse(job);
         }
         reclaim_slot_of_stalled_job(job);
     }
@@ -614,6 +618,6 @@ bool scheduler_run(void) {
         remains = remains || job->request.verb != VERB_NONE;
     }
     idle_close_unwanted_connections();
-    report_endangered_last_attempts();
+    warn_of_mail_about_to_expire();
     return remains;
 }

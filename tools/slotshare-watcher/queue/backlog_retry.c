@@ -112,7 +112,7 @@ static struct {
 
 /* ---- entries ---- */
 
-static int by_route(const void *one, const void *other) {
+static int compare_by_route(const void *one, const void *other) {
     const struct route *a = one, *b = other;
     int order = strcmp(a->host, b->host);
     order = order != 0 ? order : strcmp(a->domain, b->domain);
@@ -120,7 +120,7 @@ static int by_route(const void *one, const void *other) {
     return order != 0 ? order : strcmp(a->service, b->service);
 }
 
-static struct turn *find_turn(const char *sender, uint64_t line) {
+static struct turn *find_senders_round_robin_entry(const char *sender, uint64_t line) {
     return &turns[(limits_hash_name(sender) ^ line) % TURNS];
 }
 
@@ -134,10 +134,10 @@ static struct destination *find_destination(const char *service, const char *sen
     (void)snprintf(wanted->route.domain, sizeof wanted->route.domain, "%s", domain);
     (void)snprintf(wanted->route.host, sizeof wanted->route.host, "%s", host);
     (void)snprintf(wanted->route.sender, sizeof wanted->route.sender, "%s", sender);
-    wanted->turn = find_turn(sender, 0);
+    wanted->turn = find_senders_round_robin_entry(sender, 0);
     const bool has_room = destination_count < DESTINATIONS_MAX || sender[0] == '\0';
-    struct destination **found =
-        has_room ? tsearch(wanted, &by_names, by_route) : tfind(wanted, &by_names, by_route);
+    struct destination **found = has_room ? tsearch(wanted, &by_names, compare_by_route)
+                                          : tfind(wanted, &by_names, compare_by_route);
     if (found != NULL && *found == wanted) {
         LIST_INSERT_HEAD(&destinations, wanted, link);
         destination_count++;
@@ -207,19 +207,19 @@ void backlog_expect_more_deferrals(void) {
 }
 
 enum pressure active_queue_pressure(void) {
-    if (segment_uses_senders()) {
+    if (segment_limits_depend_on_sender()) {
         return PRESSURE_NONE;
     }
     waited_at = now;
     return pressure;
 }
 
-enum pressure backlog_pressure_on_route(const struct route *route) {
-    if (pressure == PRESSURE_NONE || segment_uses_senders()) {
+enum pressure backlog_is_waiting_for_route(const struct route *route) {
+    if (pressure == PRESSURE_NONE || segment_limits_depend_on_sender()) {
         return PRESSURE_NONE;
     }
     for (unsigned i = 0; i < route->limits.count; i++) {
-        const uint64_t line = route_line(route, &route->limits.bound[i]);
+        const uint64_t line = route_wait_queue_id(route, &route->limits.bound[i]);
         const size_t row = line % (sizeof waited / sizeof *waited);
         if (waited[row].line == line && now - waited[row].at < WAITED_MS) {
             return pressure;
@@ -229,18 +229,19 @@ enum pressure backlog_pressure_on_route(const struct route *route) {
 }
 
 bool backlog_has_mail_for(const struct route *route) {
-    struct destination *const *found = tfind(route, &by_names, by_route);
+    struct destination *const *found = tfind(route, &by_names, compare_by_route);
     return found != NULL && (*found)->has_entries;
 }
 
 /* Return the turn of the route's sender at the first limit that refuses. */
-static struct turn *find_turn_at_full_limit(const struct route *route) {
+static struct turn *round_robin_entry_at_full_limit(const struct route *route) {
     for (unsigned i = 0; i < route->limits.count; i++) {
         if (!route->limits.bound[i].admits) {
-            return find_turn(route->sender, route_line(route, &route->limits.bound[i]));
+            return find_senders_round_robin_entry(
+                route->sender, route_wait_queue_id(route, &route->limits.bound[i]));
         }
     }
-    return find_turn(route->sender, 0);
+    return find_senders_round_robin_entry(route->sender, 0);
 }
 
 void backlog_add(const char *queue_id, const struct route *route, const struct equal_hosts *equal,
@@ -252,7 +253,7 @@ void backlog_add(const char *queue_id, const struct route *route, const struct e
         destination->refused_at = now;
         destination->aborted_at = is_aborted ? now : destination->aborted_at;
         destination->equal = *equal;
-        destination->turn = find_turn_at_full_limit(route);
+        destination->turn = round_robin_entry_at_full_limit(route);
     }
     if (queue_id[0] == '\0' || destination == NULL) {
         return;
@@ -333,7 +334,7 @@ static void add_deferral_from_listing(const struct deferral *deferral) {
     add_deferred_message(deferral->queue_id, entry);
 }
 
-static int by_arrival(const void *one, const void *other) {
+static int compare_by_arrival(const void *one, const void *other) {
     const struct parked *a = one, *b = other;
     return a->arrival != b->arrival ? (a->arrival > b->arrival) - (a->arrival < b->arrival)
                                     : b->is_listed - a->is_listed;
@@ -347,7 +348,7 @@ static void free_unused_destinations(void) {
         const bool is_expected = (destination->aborted_at != 0 || destination->equal.count > 0) &&
                                  now - destination->refused_at <= settings->backoff_ms;
         if (!destination->is_used && !is_expected) {
-            (void)tdelete(destination, &by_names, by_route);
+            (void)tdelete(destination, &by_names, compare_by_route);
             LIST_REMOVE(destination, link);
             destination_count--;
             free(destination);
@@ -364,17 +365,17 @@ static bool deferral_is_stale(const struct parked *entry) {
                entry->noted_at;
 }
 
-static int by_turn(const void *one, const void *other) {
+static int compare_by_round_robin_order(const void *one, const void *other) {
     const struct parked *a = one, *b = other;
     const int64_t first = a->destination->turn->served_at, second = b->destination->turn->served_at;
     if (a->round != b->round) {
         return a->round > b->round ? 1 : -1;
     }
-    return first != second ? (first > second) - (first < second) : by_arrival(a, b);
+    return first != second ? (first > second) - (first < second) : compare_by_arrival(a, b);
 }
 
 /* Drop the void entries. Put the first entry of each sender before the second one of any other. */
-static void sort_entries_by_turn(void) {
+static void sort_entries_round_robin(void) {
     struct destination *destination;
     size_t kept = 0;
     LIST_FOREACH(destination, &destinations, link) {
@@ -390,12 +391,12 @@ static void sort_entries_by_turn(void) {
     }
     entry_count = kept;
     if (kept > 0) {
-        qsort(entries, entry_count, sizeof *entries, by_turn);
+        qsort(entries, entry_count, sizeof *entries, compare_by_round_robin_order);
     }
     is_unsorted = false;
 }
 
-static int64_t nearly_full_active_queue(void) {
+static int64_t active_queue_high_water_mark(void) {
     return settings->active_limit - settings->active_limit / 4;
 }
 
@@ -415,10 +416,10 @@ static void apply_queue_listing(bool succeeded) {
     }
     entry_count = kept;
     if (kept > 0) {
-        qsort(entries, entry_count, sizeof *entries, by_arrival);
+        qsort(entries, entry_count, sizeof *entries, compare_by_arrival);
     }
-    if (segment_uses_senders()) {
-        sort_entries_by_turn();
+    if (segment_limits_depend_on_sender()) {
+        sort_entries_round_robin();
     }
     free_unused_destinations();
     json_object_clear(tried);
@@ -444,7 +445,7 @@ static void apply_queue_listing(bool succeeded) {
                     "others wait until those have left, or for Postfix's next retry",
                     entry_count);
     }
-    pressure = active >= nearly_full_active_queue()              ? PRESSURE_ACUTE
+    pressure = active >= active_queue_high_water_mark()          ? PRESSURE_ACUTE
                : active + deferred >= settings->active_limit / 2 ? PRESSURE_LATENT
                                                                  : PRESSURE_NONE;
     is_scanning = is_overflowing = false;
@@ -454,11 +455,11 @@ static void apply_queue_listing(bool succeeded) {
 /* Listings slow Postfix down, so there are fewer while its active queue is far from full. */
 static int64_t ms_until_active_queue_can_fill(void) {
     enum { MESSAGES_PER_MS = 5 }; /* assumed to be the most that the queue manager reads */
-    const int64_t ms = (nearly_full_active_queue() - active) / MESSAGES_PER_MS;
+    const int64_t ms = (active_queue_high_water_mark() - active) / MESSAGES_PER_MS;
     return pressure == PRESSURE_NONE && ms > SCAN_MIN_MS ? ms : SCAN_MIN_MS;
 }
 
-static void scan_if_due(void) {
+static void list_mail_queue_if_due(void) {
     static const struct listing_handlers handlers = {record_message_in_listing,
                                                      add_deferral_from_listing};
     const int64_t quiet = now - refused_at;
@@ -475,7 +476,7 @@ static void scan_if_due(void) {
     const int64_t rested = now - scan_ended_at;
     const bool is_needed = may_grow || may_clog || entry_count > 0;
     const bool is_due = is_needed && rested >= pause && rested >= duty * took;
-    if (is_scanning || (!is_due && rested < census_pause_ms(took))) {
+    if (is_scanning || (!is_due && rested < census_max_listing_interval_ms(took))) {
         return;
     }
     scan_began_at = now;
@@ -526,10 +527,10 @@ struct ahead {
     int weight, count, started_now;
 };
 
-static struct ahead count_running_retries_in_line(uint64_t line, const struct bound *bound) {
+static struct ahead count_running_retries_for_limit(uint64_t line, const struct bound *bound) {
     struct ahead ahead = {0};
     for (size_t i = 0; i < retry_count; i++) {
-        if (route_waits_in_line(&retries[i].route, line)) {
+        if (route_is_in_wait_queue(&retries[i].route, line)) {
             ahead.weight += bound_cost_of_message(bound, retries[i].recipients);
             ahead.count++;
             ahead.started_now += retries[i].expires_at == now + ARRIVAL_MS;
@@ -549,7 +550,7 @@ static int64_t retry_lead_ms(const struct bound *bound) {
 
 /* Could this limit only admit a retry in time if this node got a larger share? */
 static bool retry_needs_larger_share(const struct bound *bound) {
-    return !bound->admits && !bound_is_futile(bound, retry_lead_ms(bound)) &&
+    return !bound->admits && !bound_is_futile_to_wait_for(bound, retry_lead_ms(bound)) &&
            (bound->window_ms == 0 ? bound->share == 0 : bound->retry_ms > retry_lead_ms(bound));
 }
 
@@ -561,9 +562,9 @@ static bool retry_needs_larger_share(const struct bound *bound) {
  * which the share can have grown. */
 static void request_larger_share(const struct route *route, const struct bound *bound,
                                  unsigned recipients) {
-    const struct slotshare_connection names = route_names(route);
+    const struct slotshare_connection names = route_connection_names(route);
     slotshare_slot slot;
-    if (bound->unit == SLOTSHARE_UNIT_RECIPIENTS && segment_may_have_own_claim() &&
+    if (bound->unit == SLOTSHARE_UNIT_RECIPIENTS && segment_may_hold_our_rate_claim() &&
         bound->in_use + (int)recipients <= bound->share) {
         return;
     }
@@ -577,7 +578,8 @@ static void request_larger_share(const struct route *route, const struct bound *
  * one goes ahead shortly before it does. */
 static bool route_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
     enum { PER_SLOT = 3 };
-    if (bound_is_futile(bound, retry_lead_ms(bound)) || retry_needs_larger_share(bound) ||
+    if (bound_is_futile_to_wait_for(bound, retry_lead_ms(bound)) ||
+        retry_needs_larger_share(bound) ||
         (settings->wait_ms == 0 && !bound->admits && bound->share >= bound->limit)) {
         return false;
     }
@@ -605,7 +607,7 @@ static size_t full_count;
 
 static bool route_has_full_limit(const struct route *route) {
     for (size_t i = 0; i < full_count; i++) {
-        if (route_waits_in_line(route, full[i])) {
+        if (route_is_in_wait_queue(route, full[i])) {
             return true;
         }
     }
@@ -629,15 +631,16 @@ static bool may_retry(struct parked *entry) {
         destination->look_at = now + FULL_PAUSE_MS + destination_count;
         return false;
     }
-    route_set(route, names.service, names.sender, names.domain, names.host, entry->recipients);
+    route_init_and_read_limits(route, names.service, names.sender, names.domain, names.host,
+                               entry->recipients);
     if (route_max_recipients(route, entry->recipients) < entry->recipients) {
         entry->recipients = route_max_recipients(route, entry->recipients);
         route_refresh_limits(route, entry->recipients, 0);
     }
     for (unsigned i = 0; i < route->limits.count; i++) {
         const struct bound *bound = &route->limits.bound[i];
-        const uint64_t line = route_line(route, bound);
-        const struct ahead ahead = count_running_retries_in_line(line, bound);
+        const uint64_t line = route_wait_queue_id(route, bound);
+        const struct ahead ahead = count_running_retries_for_limit(line, bound);
         if (!route_admits_retry(bound, entry->recipients, ahead) ||
             !retry_fits_process_budget(bound, ahead, processes)) {
             if (ahead.count == 0 && retry_needs_larger_share(bound) &&
@@ -702,7 +705,7 @@ static void start_retry(struct parked *entry, pid_t *command) {
                                         again */
 }
 
-static void retry_admitted_mail(void) {
+static void retry_mail_that_limits_admit(void) {
     size_t snapshots = 0;
     pid_t *command = find_free_postqueue_process_entry();
     full_count = 0;
@@ -743,12 +746,12 @@ bool backlog_tick(void) {
                 retries[i] = retries[--retry_count];
             }
         }
-        if (is_unsorted && now >= next_sort && segment_uses_senders()) {
-            sort_entries_by_turn();
+        if (is_unsorted && now >= next_sort && segment_limits_depend_on_sender()) {
+            sort_entries_round_robin();
             next_sort = now + SORT_EVERY_MS + (int64_t)(entry_count / 25);
         }
-        retry_admitted_mail();
-        scan_if_due();
+        retry_mail_that_limits_admit();
+        list_mail_queue_if_due();
         next = now + FEED_EVERY_MS + (int64_t)(entry_count / 2000);
     }
     return entry_count > 0;

@@ -100,45 +100,46 @@ struct pair {
     char text[2 * NAME_BYTES];
 };
 
-static struct pair pair_of(const char *sender, const char *domain) {
+static struct pair make_sender_domain_key(const char *sender, const char *domain) {
     struct pair pair;
     (void)snprintf(pair.text, sizeof pair.text, "%.255s %.255s", sender, domain);
     return pair;
 }
 
-static void learn(const char *sender, const char *domain, const struct route *route) {
+static void remember_class_of_sender_domain(const char *sender, const char *domain,
+                                            const struct route *route) {
     learned = learned != NULL ? learned : json_object();
     if (json_object_size(learned) >= NAMES_MAX) {
         (void)json_object_clear(learned);
     }
     (void)census_class_of(route);
-    (void)json_object_set_new_nocheck(learned, pair_of(sender, domain).text,
+    (void)json_object_set_new_nocheck(learned, make_sender_domain_key(sender, domain).text,
                                       json_integer((json_int_t)class_key(route)));
 }
 
 /* A next hop that is not the domain of a recipient is a relay. Postfix tries each next hop soon, so
  * mail for a domain that stays unknown waits for a relay, too. */
-static void learn_from_current_message(const struct route *route) {
+static void learn_class_from_listed_message(const struct route *route) {
     for (size_t i = 0; i < current.domains; i++) {
         if (strcmp(current.domain[i], route->domain) == 0) {
-            learn(current.sender, route->domain, route);
-            learn(ANY, route->domain, route);
+            remember_class_of_sender_domain(current.sender, route->domain, route);
+            remember_class_of_sender_domain(ANY, route->domain, route);
             return;
         }
     }
     if (current.domains == 1) {
-        learn(current.sender, current.domain[0], route);
+        remember_class_of_sender_domain(current.sender, current.domain[0], route);
     }
-    learn(current.sender, ANY, route);
-    learn(ANY, ANY, route);
+    remember_class_of_sender_domain(current.sender, ANY, route);
+    remember_class_of_sender_domain(ANY, ANY, route);
 }
 
 /* @return the key of a class, as in `learned`; NULL: unknown */
-static const json_t *guess_class(const char *sender, const char *domain) {
+static const json_t *guess_mail_class_key(const char *sender, const char *domain) {
     const char *const order[][2] = {{sender, domain}, {ANY, domain}, {sender, ANY}, {ANY, ANY}};
     const json_t *key = NULL;
     for (size_t i = 0; i < sizeof order / sizeof *order && key == NULL; i++) {
-        key = json_object_get(learned, pair_of(order[i][0], order[i][1]).text);
+        key = json_object_get(learned, make_sender_domain_key(order[i][0], order[i][1]).text);
     }
     return key;
 }
@@ -152,7 +153,7 @@ void census_note_sent(const struct route *route) {
         return;
     }
     if (class->meter.sent_at == 0 || now / 1000 != class->meter.sent_at / 1000) {
-        learn(ANY, route->domain, route);
+        remember_class_of_sender_domain(ANY, route->domain, route);
     }
     sent_meter_count(&class->meter, now);
     class->explained_at = now;
@@ -164,19 +165,19 @@ void census_note_sent(const struct route *route) {
 
 /* ---- mail that waits ---- */
 
-static void note_arrival(struct tally *sum, int64_t arrival) {
+static void track_oldest_arrival_time(struct tally *sum, int64_t arrival) {
     if (sum->messages == 0 || arrival < sum->first_arrival) {
         sum->first_arrival = arrival;
     }
 }
 
-static void count_once(struct mail_class *class, struct tally mail) {
+static void count_message_once_per_class(struct mail_class *class, struct tally mail) {
     struct tally *sum = &class->being_listed;
     size_t at = 0;
     while (at < current.classes && current.counted[at] != class) {
         at++;
     }
-    note_arrival(sum, mail.first_arrival);
+    track_oldest_arrival_time(sum, mail.first_arrival);
     sum->recipients += mail.recipients;
     if (at == current.classes && at < DOMAINS_MAX) {
         current.counted[current.classes++] = class;
@@ -193,7 +194,7 @@ static void copy_domain(const char *address, char out[NAME_BYTES]) {
     }
 }
 
-static void read_domains(const json_t *line) {
+static void read_sender_and_rcpt_domains(const json_t *line) {
     size_t i;
     json_t *recipient;
     current.domains = current.classes = 0;
@@ -216,15 +217,15 @@ static void read_domains(const json_t *line) {
     }
 }
 
-static int64_t group_number(const json_t *group, size_t index) {
+static int64_t get_group_counter(const json_t *group, size_t index) {
     return json_integer_value(json_array_get(group, index));
 }
 
-static void add_to_group_number(json_t *group, size_t index, int64_t more) {
+static void add_to_group_counter(json_t *group, size_t index, int64_t more) {
     if (index == json_array_size(group)) {
         (void)json_array_append_new(group, json_integer(0));
     }
-    (void)json_integer_set(json_array_get(group, index), group_number(group, index) + more);
+    (void)json_integer_set(json_array_get(group, index), get_group_counter(group, index) + more);
 }
 
 static void add_current_message_to_group(int64_t arrival) {
@@ -239,12 +240,12 @@ static void add_current_message_to_group(int64_t arrival) {
         (void)json_object_set_new_nocheck(groups, name, json_pack("[iI]", 0, (json_int_t)arrival));
     }
     json_t *group = json_object_get(groups, name);
-    add_to_group_number(group, GROUP_MESSAGES, 1);
-    if (arrival < group_number(group, GROUP_ARRIVAL)) {
+    add_to_group_counter(group, GROUP_MESSAGES, 1);
+    if (arrival < get_group_counter(group, GROUP_ARRIVAL)) {
         (void)json_integer_set(json_array_get(group, GROUP_ARRIVAL), arrival);
     }
     for (size_t i = 0; i < current.domains; i++) {
-        add_to_group_number(group, GROUP_RECIPIENTS + i, current.recipients[i]);
+        add_to_group_counter(group, GROUP_RECIPIENTS + i, current.recipients[i]);
     }
 }
 
@@ -257,11 +258,11 @@ static const struct route *route_of_job(const struct job *job) {
     return job->candidates > 0 ? &job->candidate[0].route : NULL;
 }
 
-static void learn_from_jobs_of_message(const char *queue_id) {
+static void learn_class_from_running_jobs(const char *queue_id) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         if (strcmp(job->queue_id, queue_id) == 0 && route_of_job(job) != NULL) {
-            learn_from_current_message(route_of_job(job));
+            learn_class_from_listed_message(route_of_job(job));
         }
     }
 }
@@ -270,9 +271,9 @@ void census_note_message(const struct listed_message *message) {
     const bool has_deferrals = !message->is_active && message->has_route_tag;
     const bool is_deferred = field_equals(message->line, "queue_name", "deferred");
     messages_in_listing++;
-    read_domains(message->line);
+    read_sender_and_rcpt_domains(message->line);
     if (message->is_active) {
-        learn_from_jobs_of_message(message->queue_id);
+        learn_class_from_running_jobs(message->queue_id);
     }
     if (!message->is_held && !is_deferred && !has_deferrals) {
         add_current_message_to_group(message->arrival);
@@ -280,31 +281,32 @@ void census_note_message(const struct listed_message *message) {
 }
 
 /* A snapshot for each message would double the cost of a listing, so keep the last few. */
-static const struct route *route_with_limits(const struct route *names) {
+static const struct route *cached_route_with_limits(const struct route *names) {
     enum { KEPT = 64, MAX_AGE_MS = 1000 };
     static struct route kept[KEPT];
     struct route *route = &kept[limits_hash_name(names->domain) % KEPT];
     if (now - route->read_at >= MAX_AGE_MS || strcmp(route->host, names->host) != 0 ||
         strcmp(route->domain, names->domain) != 0 || strcmp(route->service, names->service) != 0 ||
         strcmp(route->sender, names->sender) != 0) {
-        route_set(route, names->service, names->sender, names->domain, names->host, 1);
+        route_init_and_read_limits(route, names->service, names->sender, names->domain, names->host,
+                                   1);
     }
     return route;
 }
 
 void census_note_deferral(const struct route *route, const struct deferral *deferral) {
-    route = route_with_limits(route);
+    route = cached_route_with_limits(route);
     struct mail_class *class = census_class_of(route);
     if (class == NULL) {
         return;
     }
     if (class->being_listed.messages == 0) {
-        learn_from_current_message(route);
+        learn_class_from_listed_message(route);
     }
-    count_once(class, (struct tally){1, deferral->recipients, deferral->arrival});
+    count_message_once_per_class(class, (struct tally){1, deferral->recipients, deferral->arrival});
 }
 
-static void place_group(const char *name, const json_t *group) {
+static void add_group_to_mail_classes(const char *name, const json_t *group) {
     char words[(DOMAINS_MAX + 1) * NAME_BYTES];
     (void)snprintf(words, sizeof words, "%s", name);
     char *rest = words;
@@ -312,28 +314,29 @@ static void place_group(const char *name, const json_t *group) {
     bool is_known = false;
     current.classes = 0;
     for (size_t i = GROUP_RECIPIENTS; rest != NULL; i++) {
-        const json_t *key = guess_class(sender, strsep(&rest, " "));
+        const json_t *key = guess_mail_class_key(sender, strsep(&rest, " "));
         struct mail_class *class = find_class((uint64_t)json_integer_value(key));
         is_known |= class != NULL || (key != NULL && json_integer_value(key) == 0);
         if (class != NULL) {
-            count_once(class,
-                       (struct tally){group_number(group, GROUP_MESSAGES), group_number(group, i),
-                                      group_number(group, GROUP_ARRIVAL)});
+            count_message_once_per_class(class,
+                                         (struct tally){get_group_counter(group, GROUP_MESSAGES),
+                                                        get_group_counter(group, i),
+                                                        get_group_counter(group, GROUP_ARRIVAL)});
         }
     }
     if (!is_known) {
-        note_arrival(&census.untried, group_number(group, GROUP_ARRIVAL));
-        census.untried.messages += group_number(group, GROUP_MESSAGES);
+        track_oldest_arrival_time(&census.untried, get_group_counter(group, GROUP_ARRIVAL));
+        census.untried.messages += get_group_counter(group, GROUP_MESSAGES);
     }
 }
 
 /* A job can have ended, or not begun, when its message was listed. */
-static void learn_from_next_hops(void) {
+static void learn_classes_from_next_hops(void) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         const struct route *route = route_of_job(job);
         if (route != NULL) {
-            learn(ANY, route->domain, route);
+            remember_class_of_sender_domain(ANY, route->domain, route);
         }
     }
 }
@@ -352,9 +355,9 @@ void census_end_listing(bool succeeded, int64_t began_at) {
          class = LIST_NEXT(class, link)) {
         class->deferred = class->being_listed;
     }
-    learn_from_next_hops();
+    learn_classes_from_next_hops();
     json_object_foreach(groups, name, group) {
-        place_group(name, group);
+        add_group_to_mail_classes(name, group);
     }
     json_decref(groups);
     groups = NULL;
@@ -381,7 +384,7 @@ void census_end_listing(bool succeeded, int64_t began_at) {
 }
 
 /* Three processes work on a listing at once, so its duration alone understates its cost. */
-int64_t census_pause_ms(int64_t took_ms) {
+int64_t census_max_listing_interval_ms(int64_t took_ms) {
     enum { PAUSE_MS = 10000, MS_PER_MESSAGE = 5, DUTY = 50 };
     const int64_t by_size_ms = messages_in_last_listing * MS_PER_MESSAGE;
     const int64_t pause_ms = by_size_ms > took_ms * DUTY ? by_size_ms : took_ms * DUTY;

@@ -47,7 +47,7 @@ void census_note_sent(const struct route *route);
 
 /** Return the longest pause between two listings that keeps the figures useful.
  * @param took_ms  the time of the last listing */
-int64_t census_pause_ms(int64_t took_ms);
+int64_t census_max_listing_interval_ms(int64_t took_ms);
 
 /** Note each message of a listing, after it each of its deferrals by the watcher, and the end.
  * @param route  needs no snapshot */

@@ -60,7 +60,7 @@ static struct command command_to_extend_lifetimes(int64_t age_s) {
 void expiry_note_queued_message(const struct listed_message *message) {
     enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
     const int64_t age = time(NULL) - message->arrival;
-    const int64_t lifetime = message->is_notice ? lifetime_of_notices_s() : lifetime_of_mail_s();
+    const int64_t lifetime = message->is_notice ? lifetime_of_bounces_s() : lifetime_of_mail_s();
     const int64_t expires_at = message->arrival + lifetime;
     if (message->has_route_tag && !message->is_held && age >= lifetime - lifetime / 4 &&
         (endangered.count++ == 0 || expires_at < endangered.expires_at)) {
@@ -68,7 +68,7 @@ void expiry_note_queued_message(const struct listed_message *message) {
         endangered.first_arrival = message->arrival;
         memcpy(endangered.queue_id, message->queue_id, sizeof endangered.queue_id);
     }
-    if (age + MARGIN_S + AHEAD_S >= lifetime_of_notices_s()) {
+    if (age + MARGIN_S + AHEAD_S >= lifetime_of_bounces_s()) {
         being_listed = being_listed != NULL ? being_listed : json_object();
         (void)json_object_set_new_nocheck(
             being_listed, message->queue_id,
@@ -105,13 +105,13 @@ bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_o
     const json_t *known = json_object_get(being_listed, queue_id);
     known = known != NULL ? known : json_object_get(listed, queue_id);
     if (known == NULL) {
-        return time(NULL) + MARGIN_S >= born_at + lifetime_of_notices_s();
+        return time(NULL) + MARGIN_S >= born_at + lifetime_of_bounces_s();
     }
     const int64_t began_at = is_original ? born_at : json_integer_value(json_array_get(known, 0));
     return time(NULL) + MARGIN_S >= began_at + json_integer_value(json_array_get(known, 1));
 }
 
-void expiry_report_last_attempts(unsigned count, const char *queue_id, int64_t born_at) {
+void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t born_at) {
     if (count == 0) {
         problem_clear(PROBLEM_LAST_ATTEMPT);
         return;

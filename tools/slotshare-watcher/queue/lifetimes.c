@@ -33,7 +33,7 @@ static pid_t find_queue_manager(pid_t master) {
     return 0;
 }
 
-void lifetimes_follow_queue_manager(pid_t master) {
+void lifetimes_detect_qmgr_restart(pid_t master) {
     enum { EVERY_MS = 1000 };
     static int64_t next;
     if (now < next) {
@@ -57,7 +57,7 @@ int64_t lifetime_of_mail_s(void) {
 }
 
 /* Postfix cuts it to that of other mail. */
-int64_t lifetime_of_notices_s(void) {
+int64_t lifetime_of_bounces_s(void) {
     const int64_t configured = shorter(settings->notice_lifetime_s, lifetime_of_mail_s());
     return manager.pid != 0 ? shorter(configured, manager.notice_lifetime_s) : configured;
 }

@@ -59,7 +59,7 @@ static void read_postqueue_output(struct event_source *source) {
     char *from = scan.text + scan.length;
     char *const end = from + got;
     for (char *newline; (newline = memchr(from, '\n', (size_t)(end - from))) != NULL; from = line) {
-        listing_parse(line, (size_t)(newline - line), scan.found);
+        parse_postqueue_json_line(line, (size_t)(newline - line), scan.found);
         line = newline + 1;
     }
     scan.length = (size_t)(end - line);

@@ -56,7 +56,7 @@ static int64_t stuck_s(const struct tally *mail, int64_t explained_at, int64_t r
 
 /* ---- rows ---- */
 
-static struct mail_figures figures_of(const struct mail_class *class) {
+static struct mail_figures queue_statistics_of_class(const struct mail_class *class) {
     const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
     struct mail_figures mail = mail_figures_of_meter(&class->meter, now);
     mail.queued = class->queued.messages;
@@ -66,8 +66,8 @@ static struct mail_figures figures_of(const struct mail_class *class) {
     return mail;
 }
 
-static void add_class(json_t *rows, json_t *senders, struct mail_class *class) {
-    struct slotshare_connection names = route_names(&class->route);
+static void add_mail_class_to_rows(json_t *rows, json_t *senders, struct mail_class *class) {
+    struct slotshare_connection names = route_connection_names(&class->route);
     struct mail_class_view view = {.handle = segment.handle, .binding = class->route.binding};
     const int64_t messages = class->queued.messages;
     const int64_t each = messages > 0 ? (class->queued.recipients + messages - 1) / messages : 1;
@@ -78,14 +78,14 @@ static void add_class(json_t *rows, json_t *senders, struct mail_class *class) {
     if (wait_is_explained(class, &view.limits)) {
         class->explained_at = now;
     }
-    view.mail = figures_of(class);
+    view.mail = queue_statistics_of_class(class);
     struct mail_figures own = view.mail; /* only deferred mail is known to be of one sender */
     own.queued = class->deferred.messages;
     own.recipients = class->deferred.recipients;
     own.oldest_s = oldest_s(&class->deferred);
     own.stuck_s = 0;
     mail_rows_add_sender(senders, &view, &own);
-    mail_rows_add(rows, &view);
+    mail_rows_add_mail_class(rows, &view);
 }
 
 /* ---- the file ---- */
@@ -96,7 +96,7 @@ static json_t *report_json(void) {
     note_open_connections();
     LIST_FOREACH(class, &census.classes, link) {
         if (class->queued.messages > 0 || now - class->used_at < MINUTE_MS) {
-            add_class(rows, senders, class);
+            add_mail_class_to_rows(rows, senders, class);
         }
     }
     json_t *report = mail_report_create("Postfix", problems_to_json(), census.listed_at != 0);

@@ -28,10 +28,11 @@ void report_change_author_to_bridge(const struct ask *ask, const char *kind,
     char section[CONF_SECTION_TEXT];
     /* A single host need not have a bridge. */
     json_decref(bridge_ask_quietly(
-        ask->path, json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
-                             text_json(of != NULL ? conf_override_format_target(of, section) : ""),
-                             "user", text_json(user_name()), "reason",
-                             text_json(ask->reason != NULL ? ask->reason : ""))));
+        ask->path,
+        json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
+                  text_to_json_string(of != NULL ? conf_override_format_target(of, section) : ""),
+                  "user", text_to_json_string(user_name()), "reason",
+                  text_to_json_string(ask->reason != NULL ? ask->reason : ""))));
 }
 
 /* Return when a day began in the local time zone. days: 0: today; -1: yesterday */
@@ -93,7 +94,7 @@ static int run_changes(const struct command *self, int argc, char **argv) {
     json_t *answer = NULL;
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first > 1) {
-        return command_usage(self, "takes one NAME");
+        return command_print_usage_error(self, "takes one NAME");
     }
     const int64_t since =
         settings.hours > 0 ? time(NULL) - settings.hours * HOUR_S : start_of_day(-1);
@@ -104,7 +105,7 @@ static int run_changes(const struct command *self, int argc, char **argv) {
     const int status =
         ask_bridge(&settings.ask,
                    json_pack("{s:s, s:I, s:o}", "command", "changes", "since", (json_int_t)since,
-                             "find", text_json(first < argc ? argv[first] : "")),
+                             "find", text_to_json_string(first < argc ? argv[first] : "")),
                    &answer);
     if (status != EX_OK) {
         return status;

@@ -130,8 +130,8 @@ static void warn_of_empty_or_missing_files(const struct conf *conf, const char *
 }
 
 /* Does the limit give each binding a count of its own at some receiver? */
-static bool splits_receiver_by_binding(const struct conf_limit *limit) {
-    return (limit->parts & ~section_name_kinds_of_scope(limit->scope) & CONF_PART_BINDING) != 0 &&
+static bool limit_counts_per_binding_at_mx(const struct conf_limit *limit) {
+    return (limit->parts & ~section_default_count_per(limit->scope) & CONF_PART_BINDING) != 0 &&
            ((limit->parts | limit->listed) & CONF_PART_RECEIVER) != 0 && limit->limit > 0;
 }
 
@@ -151,14 +151,14 @@ static bool has_bindings_for_other_purpose(const struct conf *conf) {
 
 /* Only the mail server knows the addresses of its bindings, so this is no warning of each reload.
  */
-static void warn_of_split_address(const struct conf *conf) {
+static void warn_if_bindings_multiply_limit(const struct conf *conf) {
     if (!has_bindings_for_other_purpose(conf)) {
         return;
     }
     unsigned count = 0;
     for (size_t i = 0; i < conf->limits; i++) {
         char header[CONF_SECTION_TEXT];
-        if (!splits_receiver_by_binding(&conf->limit[i])) {
+        if (!limit_counts_per_binding_at_mx(&conf->limit[i])) {
             continue;
         }
         if (count++ == 0) {
@@ -181,14 +181,15 @@ static int run_check(const struct command *self, int argc, char **argv) {
     struct conf *conf = NULL;
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first > 1) {
-        return command_usage(self, "name one configuration file");
+        return command_print_usage_error(self, "name one configuration file");
     }
-    const char *path = first < argc ? argv[first] : find_file_of_host();
+    const char *path = first < argc ? argv[first] : find_default_config_path();
     if (path == NULL) {
-        return command_usage(self, "there is no /etc/slotshare/slotshare.ini: name a file");
+        return command_print_usage_error(self,
+                                         "there is no /etc/slotshare/slotshare.ini: name a file");
     }
     int status = 1;
-    if (conf_load(path, &conf, &errors) == 0 && conf_loses_cluster(conf)) {
+    if (conf_load(path, &conf, &errors) == 0 && conf_lost_cluster_section(conf)) {
         print_line(stderr, "%s: %s", conf->file, CONF_LOSES_CLUSTER);
     } else if (conf != NULL) {
         print_conf_warnings(conf);
@@ -196,7 +197,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
         if (!settings.bridge) { /* the bridge reports these itself */
             warn_of_empty_or_missing_files(conf, path);
         }
-        warn_of_split_address(conf);
+        warn_if_bindings_multiply_limit(conf);
         if (terminal_width(stdout) > 0) {
             print_brief_summary(conf);
         } else {

@@ -59,7 +59,7 @@ static void complete_commands(const char *typed) {
 
 /* Offer what a description lists: words, and kinds of names in angle brackets. */
 static void complete_from_description(const struct ask *ask, const char *list, const char *typed) {
-    struct conf *conf = strchr(list, '<') != NULL ? load_file_in_force(ask) : NULL;
+    struct conf *conf = strchr(list, '<') != NULL ? load_active_config_file(ask) : NULL;
     char word[64];
     for (size_t length; *list != '\0'; list += length + (list[length] == ' ')) {
         length = strcspn(list, " ");

@@ -154,7 +154,7 @@ static int ask_bridge_for_history(const struct command *self, const struct ask *
             json_pack("{s:s, s:I, s:s++}", "command", "history", "hours", (json_int_t)hours,
                       "counter", scopes[i % SCOPES], counter, name_option[i / SCOPES].suffix);
         if (question == NULL) {
-            return command_usage(self, "COUNTER is not plain text (UTF-8)");
+            return command_print_usage_error(self, "COUNTER is not plain text (UTF-8)");
         }
         json_decref(*answer);
         *answer = NULL;
@@ -171,7 +171,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
     json_t *answer = NULL;
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first > 1) {
-        return command_usage(self, "takes one COUNTER");
+        return command_print_usage_error(self, "takes one COUNTER");
     }
     const char *counter = first < argc ? argv[first] : "";
     init_bridge_client(&settings.ask, self);

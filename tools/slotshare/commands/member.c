@@ -145,7 +145,7 @@ static int add_member_line(struct edit *edit, const struct command *self,
     const int length = snprintf(line, sizeof line, "%s %s = %s\n",
                                 settings->witness ? "witness" : "member", name, url);
     if (length >= (int)sizeof line || strcspn(line, "\r\n") + 1 != (size_t)length) {
-        return command_usage(self, "NAME or URL is too long, or contains a newline");
+        return command_print_usage_error(self, "NAME or URL is too long, or contains a newline");
     }
     return config_edit_replace_lines(edit, last + 1, last + 1, line);
 }
@@ -175,7 +175,7 @@ static void print_next_steps(const struct settings *settings, char **operand, bo
 
 /* After 'slotshare init' or 'join', say what the removal of the CA host needs. Only that host knows
  * that it is the one. */
-static void print_hint_of_ca_host(const struct edit *edit, const char *name) {
+static void print_ca_host_removal_hint(const struct edit *edit, const char *name) {
     char path[PATH_MAX];
     const char *slash = strrchr(edit->conf->ca, '/');
     const int length = slash != NULL ? (int)(slash - edit->conf->ca) : 0;
@@ -307,7 +307,7 @@ static int change_members(const struct command *self, const struct settings *set
         }
         print_next_steps(settings, operand, adding);
         if (!adding) {
-            print_hint_of_ca_host(&edit, operand[1]);
+            print_ca_host_removal_hint(&edit, operand[1]);
         }
     }
     config_edit_close(&edit);
@@ -322,16 +322,17 @@ static int run_member(const struct command *self, int argc, char **argv) {
     settings.moves = operands > 0 && strcmp(operand[0], "__move") == 0;
     bool adding = settings.moves || (operands > 0 && strcmp(operand[0], "add") == 0);
     if (operands == 0 || (!adding && strcmp(operand[0], "remove") != 0)) {
-        return command_usage(self, "say add or remove");
+        return command_print_usage_error(self, "say add or remove");
     }
     if (operands != (adding ? 3 : 2)) {
-        return command_usage(self, adding ? "add needs NAME and URL" : "remove needs NAME");
+        return command_print_usage_error(self,
+                                         adding ? "add needs NAME and URL" : "remove needs NAME");
     }
     if (adding ? settings.dead : settings.witness) {
-        return command_usage(self, "--witness is for add, --dead for remove");
+        return command_print_usage_error(self, "--witness is for add, --dead for remove");
     }
     if (settings.dead && settings.config != NULL) {
-        return command_usage(self, "--dead needs the bridge, so it excludes --config");
+        return command_print_usage_error(self, "--dead needs the bridge, so it excludes --config");
     }
     init_bridge_client(&settings.ask, self);
     return command_flush_stdout(self->program, change_members(self, &settings, operand, adding));

@@ -36,11 +36,11 @@ static const struct option_row option_rows[] = {
 static json_t *host_json(const struct mx_host *host, const struct slotshare_limit *why,
                          bool in_force) {
     return json_pack("{s:o, s:I, s:I, s:o, s:s, s:i, s:I, s:b, s:o, s:o, s:o, s:o}", "host",
-                     text_json(host->name), "preference", (json_int_t)host->preference, "ttl",
-                     (json_int_t)host->ttl, "counter", text_json(why->counter), "scope",
-                     slotshare_scope_name(why->scope), "limit", why->limit, "seconds",
+                     text_to_json_string(host->name), "preference", (json_int_t)host->preference,
+                     "ttl", (json_int_t)host->ttl, "counter", text_to_json_string(why->counter),
+                     "scope", slotshare_scope_name(why->scope), "limit", why->limit, "seconds",
                      (json_int_t)why->seconds, "observed", why->observed, "source",
-                     text_json(why->source), "share",
+                     text_to_json_string(why->source), "share",
                      in_force ? json_integer(why->share) : json_null(), "in_use",
                      in_force ? json_integer(why->in_use) : json_null(), "cluster_in_use",
                      in_force ? json_integer(why->cluster_in_use) : json_null());
@@ -48,7 +48,7 @@ static json_t *host_json(const struct mx_host *host, const struct slotshare_limi
 
 static struct short_text format_number_field(const json_t *host, const char *key) {
     return json_is_null(json_object_get(host, key)) ? (struct short_text){"-"}
-                                                    : text_limit(field_number(host, key));
+                                                    : text_format_limit(field_number(host, key));
 }
 
 static void print_mx_row(const json_t *host, int width) {
@@ -95,15 +95,16 @@ static int show_mx_hosts(const char *program, const struct settings *settings, c
         const int result = limits_explain(limits, &connection, "", &why);
         if (result != SLOTSHARE_OK) {
             json_decref(hosts);
-            return command_fail(program, result, "");
+            return command_print_library_error(program, result, "");
         }
         (void)json_array_append_new(hosts, host_json(&list->host[i], &why.counter[why.decisive],
                                                      limits->source.handle != NULL));
     }
     if (settings->json) {
-        return command_print_json(
-            program, json_pack("{s:i, s:o, s:b, s:o}", "format", FORMAT_VERSION, "domain",
-                               text_json(domain), "implicit", (int)list->implicit, "hosts", hosts));
+        return command_print_json(program,
+                                  json_pack("{s:i, s:o, s:b, s:o}", "format", FORMAT_VERSION,
+                                            "domain", text_to_json_string(domain), "implicit",
+                                            (int)list->implicit, "hosts", hosts));
     }
     print_mx_table(list, domain, hosts);
     json_decref(hosts);
@@ -116,7 +117,7 @@ static int run_mx(const struct command *self, int argc, char **argv) {
     struct mx_list list = {0};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first != 1) {
-        return command_usage(self, "takes one domain");
+        return command_print_usage_error(self, "takes one domain");
     }
     int status = limits_open(self, settings.config, &settings.ask, &limits);
     if (status == EX_OK) {
@@ -127,7 +128,7 @@ static int run_mx(const struct command *self, int argc, char **argv) {
         status = show_mx_hosts(self->program, &settings, argv[first], &list, &limits);
     }
     free(list.host);
-    limits_close(&limits);
+    limits_free(&limits);
     return status;
 }
 

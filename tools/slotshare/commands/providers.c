@@ -57,7 +57,7 @@ static int read_files(struct plan *plan, struct conf_errors *errors) {
     char *text = NULL;
     size_t size = 0;
     plan->has_file = access(plan->path, F_OK) == 0 || errno != ENOENT;
-    if (plan->has_file && conf_read(plan->path, &text, &size, errors) != 0) {
+    if (plan->has_file && conf_read_with_drop_ins(plan->path, &text, &size, errors) != 0) {
         free(text);
         return EX_CONFIG;
     }
@@ -76,8 +76,8 @@ static int read_files(struct plan *plan, struct conf_errors *errors) {
 }
 
 /* Load the operator's files with this drop-in. list: NULL: none @return NULL: there are errors */
-static struct conf *load_with(const struct plan *plan, const char *list,
-                              struct conf_errors *errors) {
+static struct conf *load_config_with_provider_list(const struct plan *plan, const char *list,
+                                                   struct conf_errors *errors) {
     struct conf *conf = NULL;
     char *text = NULL;
     const int size = asprintf(&text, "%s\n" FILES_MARK "%s\n%s", plan->own, plan->drop_in,
@@ -89,7 +89,7 @@ static struct conf *load_with(const struct plan *plan, const char *list,
     return conf;
 }
 
-static bool choose_entries(struct plan *plan, const struct conf *own) {
+static bool build_provider_list(struct plan *plan, const struct conf *own) {
     size_t size[2];
     FILE *list = open_memstream(&plan->list, &size[0]);
     FILE *omitted = open_memstream(&plan->omitted, &size[1]);
@@ -103,33 +103,33 @@ static bool choose_entries(struct plan *plan, const struct conf *own) {
     return good;
 }
 
-static int make_plan(struct plan *plan, bool on, struct conf_errors *errors) {
+static int plan_provider_list_change(struct plan *plan, bool on, struct conf_errors *errors) {
     const int status = read_files(plan, errors);
     if (status != EX_OK) {
         return status;
     }
-    plan->old = load_with(plan, plan->old_list, NULL);
-    plan->new = load_with(plan, NULL, errors);
+    plan->old = load_config_with_provider_list(plan, plan->old_list, NULL);
+    plan->new = load_config_with_provider_list(plan, NULL, errors);
     if (plan->new != NULL && on) {
-        if (!choose_entries(plan, plan->new)) {
+        if (!build_provider_list(plan, plan->new)) {
             return EX_OSERR;
         }
         conf_free(plan->new);
         conf_errors_free(errors);
-        plan->new = load_with(plan, plan->list, errors);
+        plan->new = load_config_with_provider_list(plan, plan->list, errors);
     }
     return plan->new != NULL ? EX_OK : EX_CONFIG;
 }
 
 /* Print the limits of the drop-in that `other` does not have in the same form. @return how many */
-static unsigned print_differing(const char *sign, const struct conf *conf,
-                                const struct conf *other) {
+static unsigned print_limits_missing_from_other(const char *sign, const struct conf *conf,
+                                                const struct conf *other) {
     unsigned count = 0;
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
         const struct conf_limit *same =
             other != NULL ? section_find(other, other->limits, limit) : NULL;
-        if (conf_line_is_of_providers(conf, limit->line) &&
+        if (conf_line_is_in_provider_list(conf, limit->line) &&
             (same == NULL || !conf_limits_are_equal(conf, limit, other, same))) {
             print_limit_in_words(sign, conf, limit);
             count++;
@@ -148,7 +148,7 @@ static bool write_public_file(const char *path, const char *text) {
 }
 
 /* @return the file that could not be written, with errno; NULL: done */
-static const char *change_files(const struct plan *plan, const char *copy) {
+static const char *write_or_remove_drop_in(const struct plan *plan, const char *copy) {
     (void)umask(022);
     if (!plan->has_file &&
         !write_public_file(plan->path, "; Your own limits go here: see slotshare.ini(5).\n")) {
@@ -163,11 +163,11 @@ static const char *change_files(const struct plan *plan, const char *copy) {
 }
 
 /* Become `slotshare reload`, if this file is in force. */
-static int reload_if_in_force(const struct command *self, const struct plan *plan) {
+static int exec_reload_if_config_is_active(const struct command *self, const struct plan *plan) {
     struct ask ask = {.name = plan->new->segment, .directory = plan->new->directory};
     char in_force[PATH_MAX], real[2][PATH_MAX];
     init_bridge_client(&ask, self);
-    find_file_in_force(&ask, in_force, sizeof in_force);
+    find_active_config_path(&ask, in_force, sizeof in_force);
     if (realpath(in_force, real[0]) == NULL || realpath(plan->path, real[1]) == NULL ||
         strcmp(real[0], real[1]) != 0) {
         print_line(stdout, "%s is not in force yet, so nothing is reloaded", plan->path);
@@ -183,12 +183,13 @@ static int reload_if_in_force(const struct command *self, const struct plan *pla
     return EX_OSERR;
 }
 
-static int show_and_apply(const struct command *self, const struct plan *plan, bool applies) {
+static int print_diff_and_apply_plan(const struct command *self, const struct plan *plan,
+                                     bool applies) {
     char copy[PATH_MAX + sizeof ".old"];
     const bool on = plan->list != NULL;
     const bool was_on = plan->old_list != NULL;
-    const unsigned removed = print_differing("- ", plan->old, plan->new);
-    const unsigned changes = removed + print_differing("+ ", plan->new, plan->old);
+    const unsigned removed = print_limits_missing_from_other("- ", plan->old, plan->new);
+    const unsigned changes = removed + print_limits_missing_from_other("+ ", plan->new, plan->old);
     for (char *lines = plan->omitted, *line;
          (line = strsep(&lines, "\n")) != NULL && *line != '\0';) {
         print_wrapped(4, "%s", line);
@@ -201,7 +202,7 @@ static int show_and_apply(const struct command *self, const struct plan *plan, b
         return EX_OK;
     }
     (void)snprintf(copy, sizeof copy, "%s.old", plan->drop_in);
-    const char *failed = is_same ? NULL : change_files(plan, copy);
+    const char *failed = is_same ? NULL : write_or_remove_drop_in(plan, copy);
     if (failed != NULL) {
         print_line(stderr, "%s: cannot write %s: %s%s", self->program, failed, strerror(errno),
                    errno == EACCES ? "; use sudo" : "");
@@ -212,7 +213,7 @@ static int show_and_apply(const struct command *self, const struct plan *plan, b
     if (was_on && !is_same) {
         print_line(stdout, "the former file is now %s", copy);
     }
-    return applies && (on || was_on) ? reload_if_in_force(self, plan) : EX_OK;
+    return applies && (on || was_on) ? exec_reload_if_config_is_active(self, plan) : EX_OK;
 }
 
 static int run_providers(const struct command *self, int argc, char **argv) {
@@ -222,19 +223,21 @@ static int run_providers(const struct command *self, int argc, char **argv) {
     const char *action = first < argc ? argv[first] : "on";
     const bool on = strcmp(action, "on") == 0;
     if (argc - first > 1 || (!on && strcmp(action, "off") != 0)) {
-        return command_usage(self, "the action is on or off; without one, it only shows");
+        return command_print_usage_error(self,
+                                         "the action is on or off; without one, it only shows");
     }
-    struct plan plan = {.path = settings.config != NULL ? settings.config : find_file_of_host()};
+    struct plan plan = {.path =
+                            settings.config != NULL ? settings.config : find_default_config_path()};
     plan.path = plan.path != NULL ? plan.path : conf_usual_file[0];
     char drop_in[PATH_MAX];
     plan.drop_in = drop_in;
     if (snprintf(drop_in, sizeof drop_in, "%s" PROVIDERS_FILE, plan.path) >= PATH_MAX) {
-        return command_usage(self, "the name of the file is too long");
+        return command_print_usage_error(self, "the name of the file is too long");
     }
-    int status = make_plan(&plan, on, &errors);
+    int status = plan_provider_list_change(&plan, on, &errors);
     print_conf_errors(&errors);
     if (status == EX_OK) {
-        status = show_and_apply(self, &plan, first < argc && !settings.dry_run);
+        status = print_diff_and_apply_plan(self, &plan, first < argc && !settings.dry_run);
     } else {
         print_line(stderr, "%s: nothing was changed%s", self->program,
                    status == EX_OSERR ? ": out of memory" : "");

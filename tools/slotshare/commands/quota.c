@@ -47,7 +47,7 @@ static int print_result(const struct ask *ask, const char *counter, int64_t used
                    ask->program, *awaited != '\0' ? ": no answer from " : "", awaited, used);
         return EX_TEMPFAIL;
     }
-    print_line(stdout, "%s: %" PRId64 " of %s used", counter, used, text_limit(limit).text);
+    print_line(stdout, "%s: %" PRId64 " of %s used", counter, used, text_format_limit(limit).text);
     if (set_aside > 0 && used < limit) {
         print_line(stderr,
                    "%s: up to %" PRId64
@@ -59,14 +59,14 @@ static int print_result(const struct ask *ask, const char *counter, int64_t used
     return EX_OK;
 }
 
-static int set_used(const struct ask *ask, const char *counter, int64_t used) {
+static int ask_bridge_to_set_quota_usage(const struct ask *ask, const char *counter, int64_t used) {
     json_t *begun = NULL;
     json_t *result = NULL;
     int status = ask_bridge(ask,
                             json_pack("{s:s, s:o, s:I, s:o, s:o}", "command", "set-used", "counter",
-                                      text_json(counter), "used", (json_int_t)used, "user",
-                                      text_json(user_name()), "reason",
-                                      text_json(ask->reason != NULL ? ask->reason : "")),
+                                      text_to_json_string(counter), "used", (json_int_t)used,
+                                      "user", text_to_json_string(user_name()), "reason",
+                                      text_to_json_string(ask->reason != NULL ? ask->reason : "")),
                             &begun);
     if (status == EX_OK) {
         status = await_result(ask, field_text(begun, "id"), &result);
@@ -84,15 +84,16 @@ static int run_quota(const struct command *self, int argc, char **argv) {
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     char **operand = argv + first;
     if (argc - first != 3 || strcmp(operand[0], "set-used") != 0) {
-        return command_usage(self, "say set-used COUNTER NUMBER");
+        return command_print_usage_error(self, "say set-used COUNTER NUMBER");
     }
     char *end = NULL;
     const int64_t used = strtoll(operand[2], &end, 10);
     if (operand[2][0] < '0' || operand[2][0] > '9' || *end != '\0') {
-        return command_usage(self, "NUMBER must have only digits");
+        return command_print_usage_error(self, "NUMBER must have only digits");
     }
     init_bridge_client(&settings.ask, self);
-    return command_flush_stdout(self->program, set_used(&settings.ask, operand[1], used));
+    return command_flush_stdout(self->program,
+                                ask_bridge_to_set_quota_usage(&settings.ask, operand[1], used));
 }
 
 const struct command command_quota = {

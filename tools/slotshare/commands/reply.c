@@ -102,7 +102,7 @@ static void read_lines(const struct reader *reader, FILE *log) {
 }
 
 /* gzip cannot read the log itself, because stdio has its beginning. */
-static int feed_gzip(const void *data) {
+static int pipe_log_into_gzip(const void *data) {
     FILE *log = *(FILE *const *)data;
     char block[BUFSIZ];
     int ends[2];
@@ -126,7 +126,7 @@ static int feed_gzip(const void *data) {
 /* @return false: gzip has failed */
 static bool read_compressed(struct reader reader, FILE *log) {
     pid_t child;
-    FILE *plain = subprocess_fork(feed_gzip, &log, &child);
+    FILE *plain = subprocess_fork(pipe_log_into_gzip, &log, &child);
     if (plain == NULL) {
         return false;
     }
@@ -179,7 +179,7 @@ static int print_summary(const char *program, json_t *counts) {
     const char *key;
     json_t *count;
     if (totals == NULL) {
-        return command_fail(program, SLOTSHARE_ESYSTEM, "out of memory");
+        return command_print_library_error(program, SLOTSHARE_ESYSTEM, "out of memory");
     }
     json_object_foreach(counts, key, count) {
         totals[size++] = (struct total){key, json_integer_value(count)};

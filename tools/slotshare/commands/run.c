@@ -162,7 +162,7 @@ static bool some_descendant_needs_slot(struct watch *watch) {
         return false; /* no process is left */
     }
     const int64_t now = clock_ms();
-    const enum descendants found = descendants_inspect(watch->inherited);
+    const enum descendants found = descendants_check_for_connections(watch->inherited);
     if (found == DESCENDANTS_CONNECTED ||
         (found == DESCENDANTS_ACTIVE && now - watch->began < STARTING_MS)) {
         watch->needed = now;
@@ -293,7 +293,7 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     const int keep = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
     const int status = result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS
                            ? report_refusal(self, handle, recipients > 1 ? NULL : late)
-                       : keep < 0 ? command_fail(self->program, keep, "")
+                       : keep < 0 ? command_print_library_error(self->program, keep, "")
                                   : start_command(self->program, command, handle, keep, &stays);
     if (!stays) {
         slotshare_close(handle); /* releases the slot */
@@ -309,7 +309,7 @@ static int run_command_with_slot(const struct command *self, int argc, char **ar
     char error[4096] = "";
     slotshare *handle = NULL;
     if (first >= argc) {
-        return command_usage(self, "name the command to run");
+        return command_print_usage_error(self, "name the command to run");
     }
     char identity[SLOTSHARE_BINDING_MAX + 1];
     const int status = sender_join_options(self, settings.to.binding, settings.sender, identity);
@@ -318,12 +318,12 @@ static int run_command_with_slot(const struct command *self, int argc, char **ar
     }
     settings.to.binding = identity;
     if (!connection_has_any_name(&settings.to)) {
-        return command_usage(self, "name the connection: --binding, --domain, --host");
+        return command_print_usage_error(self, "name the connection: --binding, --domain, --host");
     }
     settings.place.config = text_full_path(settings.place.config);
     const int result = open_segment_at(&settings.place, &handle, error, sizeof error);
     if (result != SLOTSHARE_OK) {
-        return command_fail(self->program, result, error);
+        return command_print_library_error(self->program, result, error);
     }
     return run_in_slot(self, handle, &settings, argv + first);
 }

@@ -56,7 +56,7 @@ static void print_uncommitted_config(const json_t *status) {
     print_what_change_waits_for(pending);
 }
 
-static void print_certificates(int64_t end) {
+static void print_certificate_expiry(int64_t end) {
     const int64_t days = (end - time(NULL)) / 86400;
     if (end != 0) { /* else, there is no TLS */
         printf("certificate  until %.10s, %" PRId64 " days left\n", text_utc_time(end).text, days);
@@ -137,7 +137,7 @@ static void print_node_summary(const json_t *status) {
                field_is_true(status, "minority") ? ", WITHOUT A MAJORITY (take_over_after)" : "");
     printf("session      %s\n",
            field_is_true(status, "session") ? "yes" : "none: this host keeps to its reserve");
-    print_certificates(field_number(status, "certificates_end"));
+    print_certificate_expiry(field_number(status, "certificates_end"));
     print_refused_connections(json_object_get(status, "refused"));
     print_bypass_status(status);
     quota_print_list(json_object_get(status, "quotas"));
@@ -189,7 +189,7 @@ static void find_bypassing_connections(const struct settings *settings, json_t *
     if (known != NULL && (!some || geteuid() != 0)) {
         return;
     }
-    struct conf *conf = load_file_in_force(&settings->ask);
+    struct conf *conf = load_active_config_file(&settings->ask);
     json_t *found = bypass_detect_once(settings->ask.name, settings->ask.directory, conf);
     conf_free(conf);
     if (known == NULL || bypass_connection_count(found) > 0 ||
@@ -206,7 +206,7 @@ static void warn_if_file_differs_from_segment(const struct settings *settings,
                                               struct problem_list *out) {
     char path[PATH_MAX];
     char changes[PROBLEM_PART_MAX] = "";
-    find_file_in_force(&settings->ask, path, sizeof path);
+    find_active_config_path(&settings->ask, path, sizeof path);
     struct conf *file = path[0] != '\0' ? load_file(path) : NULL;
     const bool clustered = file != NULL && file->clustered;
     conf_free(file);
@@ -240,7 +240,7 @@ static void add_override_notes(const struct segment_reader *source, struct probl
     for (size_t i = 0; known && i < changes.overrides && i < PROBLEMS_MAX; i++) {
         const struct conf_override *override = &changes.override[i];
         if (override->counter[0] == '\0' && (int64_t) override->until > time(NULL)) {
-            problem_add_override(out, override);
+            problem_add_section_override_note(out, override);
         }
     }
     conf_changes_free(&changes);
@@ -248,7 +248,7 @@ static void add_override_notes(const struct segment_reader *source, struct probl
 
 /* Members record only their own files, so the last one of another member is the one that it sent.
  */
-static void add_sender_of_file(const struct ask *ask, json_t *status) {
+static void add_node_that_pushed_config(const struct ask *ask, json_t *status) {
     json_t *answer = bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "changes"));
     size_t i;
     json_t *change;
@@ -295,8 +295,8 @@ static void print_status(const json_t *status, const json_t *mail,
     if (known && problem_worst_level(problems) == PROBLEM_NOTE) {
         puts("OK");
     }
-    tables_show_problem(stdout, problems);
-    if (mail_table_has_figures(mail)) {
+    tables_print_problem_list(stdout, problems);
+    if (mail_table_has_reported_rows(mail)) {
         putchar('\n');
         mail_table_print(stdout, mail);
         putchar('\n');
@@ -327,14 +327,14 @@ static int show_status(const struct settings *settings, const struct segment_rea
     json_t *status = NULL;
     int result = EX_OK;
     if (single) {
-        status =
-            json_pack("{s:b, s:o}", "segment", 1, "path", text_json(snapshot->segment.stat.path));
+        status = json_pack("{s:b, s:o}", "segment", 1, "path",
+                           text_to_json_string(snapshot->segment.stat.path));
     } else {
         result =
             ask_bridge(ask, json_pack("{s:s, s:b}", "command", "status", "reverts", 1), &status);
     }
     if (json_object_get(status, "reverts") != NULL) {
-        add_sender_of_file(ask, status);
+        add_node_that_pushed_config(ask, status);
     }
     if (result == EX_OK && known) {
         (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(ask));
@@ -347,7 +347,7 @@ static int show_status(const struct settings *settings, const struct segment_rea
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     postfix_health_add_problems(&problems);
     if (result != EX_OK) {
-        tables_show_problem(settings->check ? stdout : stderr, &problems);
+        tables_print_problem_list(settings->check ? stdout : stderr, &problems);
         if (result == EX_UNAVAILABLE && problems.count == 0 && lacks_segment(ask)) {
             print_line(stderr,
                        "%s: there is no segment yet, because slotshare does not run here. Write "

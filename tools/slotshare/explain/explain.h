@@ -32,7 +32,7 @@ struct found {
     json_t *status;           /* the bridge's status; NULL: it does not answer */
     /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
-    const json_t *held_sender; /* explain_find_held_sender() */
+    const json_t *held_sender; /* explain_find_sender_at_limit() */
     char problem[1024];        /* error of the request to the bridge; "": none */
 };
 
@@ -69,10 +69,10 @@ const json_t *explain_next_override_of_limit(const struct found *found,
 
 /** Return the row of the table of mail whose limit for senders is full, and counts mail to this
  * receiver. NULL: there is none, or the connection has a sender already. */
-const json_t *explain_find_held_sender(const struct found *found, slotshare *handle);
+const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle);
 
 /** Write a clause about found->held_sender, if there is one. */
-void explain_write_held_sender(FILE *line, const struct found *found);
+void explain_write_sender_at_limit(FILE *line, const struct found *found);
 
 /** Write why the decisive limit admits or refuses, with times as people say them. */
 void explain_format_reason(const struct found *found, char *out, size_t size);

@@ -12,7 +12,7 @@
 
 enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
 
-static bool counts_receiver(const struct found *found, const struct conf_limit *limit) {
+static bool limit_applies_to_receiver(const struct found *found, const struct conf_limit *limit) {
     const struct slotshare_connection *to = &found->connection;
     return section_matches_name(found->conf, limit, DOMAIN,
                                 *to->domain != '\0' ? to->domain : NULL) &&
@@ -20,8 +20,8 @@ static bool counts_receiver(const struct found *found, const struct conf_limit *
 }
 
 /* A sender's limit can be full on another host, which only its queued mail shows here. */
-static bool row_is_full_limit(const json_t *entry, const struct conf_limit *limit,
-                              slotshare *handle) {
+static bool row_shows_limit_is_full(const json_t *entry, const struct conf_limit *limit,
+                                    slotshare *handle) {
     const char *row = field_text(entry, "name");
     char counter[2 * SLOTSHARE_COUNTER_MAX];
     struct slotshare_explanation why;
@@ -56,7 +56,7 @@ static bool table_denies_mail_for_receiver(const struct found *found) {
            json_array_size(json_object_get(table, "uncounted_on")) == 0;
 }
 
-const json_t *explain_find_held_sender(const struct found *found, slotshare *handle) {
+const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle) {
     size_t i;
     const json_t *row;
     if (found->conf == NULL || found->target.counter[0] != '\0' ||
@@ -68,8 +68,8 @@ const json_t *explain_find_held_sender(const struct found *found, slotshare *han
         for (size_t k = 0; !field_equals(row, "state", MAIL_EMPTY) && k < found->conf->limits;
              k++) {
             const struct conf_limit *limit = &found->conf->limit[k];
-            if (conf_is_by_sender(limit) && counts_receiver(found, limit) &&
-                row_is_full_limit(row, limit, handle)) {
+            if (conf_is_by_sender(limit) && limit_applies_to_receiver(found, limit) &&
+                row_shows_limit_is_full(row, limit, handle)) {
                 return row;
             }
         }
@@ -77,7 +77,7 @@ const json_t *explain_find_held_sender(const struct found *found, slotshare *han
     return NULL;
 }
 
-void explain_write_held_sender(FILE *line, const struct found *found) {
+void explain_write_sender_at_limit(FILE *line, const struct found *found) {
     const json_t *row = found->held_sender;
     if (row == NULL) {
         return;

@@ -19,7 +19,7 @@ static json_t *scopes_json(const struct found *found) {
         const struct slotshare_step *step = &found->step[i];
         json_t *place = !step->set            ? json_null()
                         : found->file != NULL ? line_number_json(found->step_line[i])
-                                              : text_json(step->source);
+                                              : text_to_json_string(step->source);
         (void)json_array_append_new(
             list,
             json_pack("{s:s, s:b, s:b, s:o, s:b, s:o}", "scope", slotshare_scope_name(step->scope),
@@ -51,13 +51,14 @@ static json_t *rate_json(const struct found *found, const struct slotshare_limit
 static json_t *limit_json(const struct found *found, const struct slotshare_limit *limit) {
     const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
     const char *file = detail->file;
-    json_t *json = json_pack("{s:o, s:s, s:i, s:b, s:i, s:s, s:o, s:o, s:o, s:o}", "counter",
-                             text_json(limit->counter), "scope", slotshare_scope_name(limit->scope),
-                             "limit", limit->limit, "observed", limit->observed, "reserve",
-                             limit->reserve, "option", limit->option, "section",
-                             *limit->section != '\0' ? text_json(limit->section) : json_null(),
-                             "file", *file != '\0' ? text_json(file) : json_null(), "line",
-                             line_number_json(detail->line), "source", text_json(limit->source));
+    json_t *json =
+        json_pack("{s:o, s:s, s:i, s:b, s:i, s:s, s:o, s:o, s:o, s:o}", "counter",
+                  text_to_json_string(limit->counter), "scope", slotshare_scope_name(limit->scope),
+                  "limit", limit->limit, "observed", limit->observed, "reserve", limit->reserve,
+                  "option", limit->option, "section",
+                  *limit->section != '\0' ? text_to_json_string(limit->section) : json_null(),
+                  "file", *file != '\0' ? text_to_json_string(file) : json_null(), "line",
+                  line_number_json(detail->line), "source", text_to_json_string(limit->source));
 
     (void)json_object_update_new(
         json, json_pack("{s:s, s:I, s:i}", "cause", describe_cause_name(detail->cause), "until",
@@ -86,12 +87,12 @@ static json_t *details_json(const struct found *found) {
     json_t *waits = json_object_get(found->snapshot.answer, "waits");
 
     if (found->file != NULL) {
-        return json_pack("{s:s, s:o}", "from", "config", "file", text_json(found->file));
+        return json_pack("{s:s, s:o}", "from", "config", "file", text_to_json_string(found->file));
     }
     return json_pack(
         "{s:s, s:b, s:b, s:o, s:o, s:o, s:b, s:o, s:o}", "from", "segment", "session", why->session,
-        "would_admit", why->would_admit, "reason", text_json(why->reason), "decided_by",
-        text_json(explain_decisive_limit(found)->counter), "holders",
+        "would_admit", why->would_admit, "reason", text_to_json_string(why->reason), "decided_by",
+        text_to_json_string(explain_decisive_limit(found)->counter), "holders",
         snapshot_rows_json(&found->snapshot, VIEW_SLOTS), "answered", (int)found->snapshot.answered,
         "nodes", snapshot_rows_json(&found->snapshot, VIEW_NODES), "waits",
         waits != NULL ? json_incref(waits) : json_array());
@@ -103,12 +104,13 @@ json_t *explain_json(const struct found *found) {
     const struct slotshare_limit *winner = explain_limit_of_winning_scope(found);
     const struct identity from = identity_split(connection->binding);
     char *answer = explain_summary_line(found);
-    json_t *root = json_pack("{s:i, s:o, s:o, s:o, s:o, s:o, s:b, s:o, s:o}", "format",
-                             FORMAT_VERSION, "answer", text_json(answer != NULL ? answer : ""),
-                             "binding", text_json(from.binding), "sender", text_json(from.sender),
-                             "domain", text_json(connection->domain), "host",
-                             text_json(connection->host), "clustered", found->why.clustered,
-                             "scopes", scopes_json(found), "counters", limits_json(found));
+    json_t *root =
+        json_pack("{s:i, s:o, s:o, s:o, s:o, s:o, s:b, s:o, s:o}", "format", FORMAT_VERSION,
+                  "answer", text_to_json_string(answer != NULL ? answer : ""), "binding",
+                  text_to_json_string(from.binding), "sender", text_to_json_string(from.sender),
+                  "domain", text_to_json_string(connection->domain), "host",
+                  text_to_json_string(connection->host), "clustered", found->why.clustered,
+                  "scopes", scopes_json(found), "counters", limits_json(found));
 
     free(answer);
     (void)json_object_update_new(

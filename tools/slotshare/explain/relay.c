@@ -18,7 +18,7 @@ static void parse_relayhost(char *line, struct relay *out) {
     }
 }
 
-void relay_of_postfix(const json_t *reports, struct relay *out) {
+void query_postfix_relayhost(const json_t *reports, struct relay *out) {
     char line[1024];
     *out = (struct relay){.is_certain = false};
     if (!field_equals(json_array_get(reports, 0), "server", "Postfix")) {

@@ -14,4 +14,4 @@ struct relay {
 
 /** Ask Postfix, if it is among the holders that report on this host (shm/monitor/mail/reports.h).
  */
-void relay_of_postfix(const json_t *reports, struct relay *out);
+void query_postfix_relayhost(const json_t *reports, struct relay *out);

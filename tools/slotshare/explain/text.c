@@ -10,7 +10,7 @@
 enum { HOLDERS_SHOWN = 20 };
 
 static void print_number_field(const char *label, int value) {
-    printf("%-16s %s\n", label, text_limit(value).text);
+    printf("%-16s %s\n", label, text_format_limit(value).text);
 }
 
 static void print_text_field(const char *label, const char *value) {
@@ -28,7 +28,7 @@ static void print_scope_step(const struct slotshare_step *step, bool wins) {
     } else if (!step->set) {
         puts("not set");
     } else {
-        print_line(stdout, "%s%s at %s%s", text_limit(step->limit).text,
+        print_line(stdout, "%s%s at %s%s", text_format_limit(step->limit).text,
                    step->observed ? ", only observed," : "", step->source,
                    wins ? "  <- applies" : "  (does not count this connection)");
     }
