@@ -54,8 +54,9 @@ struct statement {
     int32_t used, set_aside;
     uint32_t takers;
     uint64_t taker[CORE_MEMBERS_MAX];
-    uint64_t announced, done; /**< bit i: taker[i] has said so */
-    bool covered;             /**< as in the message */
+    /** Bit i: taker[i] has announced its part, and has said that it is done. */
+    uint64_t announced, done;
+    bool covered; /**< the coordinator's account covers all parts of the stated usage */
     uint64_t began, ended;
     int32_t count;  /**< what the segment counted when this node began */
     int32_t part;   /**< this node's part of the stated usage */

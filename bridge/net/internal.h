@@ -41,7 +41,7 @@ struct subscriber {
     int family; /**< address family to dial, as a probe has found; AF_UNSPEC: the first address */
     /** The last reason for a failure that was logged. */
     char reason[sizeof((struct net_probe_result *)0)->reason];
-    uint64_t next_log_ms; /**< when to log it again */
+    uint64_t next_log_ms; /**< when to log `reason` again */
     uint32_t closed;      /**< id of the connection that was closed last */
     unsigned lost; /**< failures of nng in a row: a probe reached the member, or a closed connection
                       did not end */
@@ -50,7 +50,8 @@ struct subscriber {
 /** Notices when the files of the certificates change. */
 struct net_watch {
     uint64_t next_ms;
-    uint64_t known, seen; /**< their state when they were read, and at the last poll */
+    /** State of the certificate files when they were read, and at the last poll. */
+    uint64_t known, seen;
 };
 
 struct net {

@@ -60,7 +60,7 @@ struct connection {
 
     struct message *queue[CONNECTION_QUEUE]; /**< the messages to send, as a ring */
     unsigned first, queued;
-    size_t first_sent; /**< bytes of the first message */
+    size_t first_sent; /**< bytes of the first queued message that were sent already */
 };
 
 /** Take over fd, which must not block, and share `tls`. @return NULL: out of memory, and fd is

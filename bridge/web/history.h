@@ -27,7 +27,8 @@ struct history_storage {
         text; /**< what was stored last, not trusted; NULL: nothing. Only history_open() reads it */
     void (*store)(void *arg, const char *text); /**< called on any thread, but on one at a time */
     void *arg;
-    bool records_senders; /**< their counters are kept, too, although the names are logins */
+    /** Also keep the history of senders' counters, although their names are logins. */
+    bool records_senders;
 };
 
 /** Continue the stored history. @return NULL: out of memory */

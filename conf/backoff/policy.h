@@ -35,10 +35,10 @@
 /** A receiver refused a connection because too many were open. */
 struct back_off_report {
     const char *counter;
-    uint32_t in_use;     /**< of the counter, on all hosts */
+    uint32_t in_use;     /**< the counter's slots in use on all hosts */
     uint64_t connection; /**< differs between connections of one host */
     uint64_t age_ms;
-    const char *reply; /**< any bytes */
+    const char *reply; /**< the receiver's reply; can contain any bytes */
 };
 
 /** Copy the beginning of a reply, leaving out bytes that have a special meaning in a log, a
@@ -124,10 +124,10 @@ static inline int64_t back_off_step_began_ms(const struct conf_override *throttl
 /** A refusal that counts, and what is known at that moment. */
 struct back_off_refusal {
     struct conf_back_off by;
-    uint32_t open;     /**< on all hosts, with the refused connections */
-    uint32_t accepted; /**< of this host's connections */
+    uint32_t open;     /**< connections open on all hosts, including the refused ones */
+    uint32_t accepted; /**< how many of this host's connections the receiver has accepted */
     bool shared;       /**< other hosts use the counter, too */
-    uint64_t now;      /**< on the clock of `ms` */
+    uint64_t now;      /**< the present time in ms, on the clock of conf_override.ms */
 };
 
 /** Lower a throttle, or the configured limit that it starts from. `until` does not change.

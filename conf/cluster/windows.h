@@ -9,7 +9,7 @@
 /** The longest windows of the rate limits that members share, in seconds; 0: there is none. */
 struct conf_windows {
     uint32_t longest;
-    /** The longest of those up to CONF_SECONDS_STORED, whose usage no bridge stores. */
+    /** The longest window up to CONF_SECONDS_STORED, in seconds; no bridge stores its usage. */
     uint32_t unstored;
 };
 

@@ -13,7 +13,7 @@
 /** A segment as it would be under the current limits. On a single host, an expired override stays
  * in the segment until it refuses a connection, so a reader must leave it out by itself. */
 struct readonly_view {
-    struct segment segment; /**< a copy, with the rules below */
+    struct segment segment; /**< a copy of the segment's descriptor that uses `rules` */
     void *rules;            /**< without such overrides; NULL: the segment's own rules */
 };
 

@@ -52,18 +52,19 @@ struct counter_setup {
     bool node;              /* a limit of this node alone */
     uint32_t line;          /* the line of the limit in the config file */
     uint64_t until;         /* end of the override that sets the limit (UTC, s); 0: no override */
-    bool waits;             /* a lower limit, of that override or of a file, is not committed yet */
+    bool waits;             /* a lower limit, from an override or a file, is not committed yet */
     uint32_t ceiling_limit; /* a lower limit that cannot be proposed yet, + 1; 0: none */
     uint32_t opens_at; /* as in struct conf_limit, like utc_offset_min; also before the commit */
     int32_t utc_offset_min;
     enum slotshare_scope scope;
     uint64_t rules;         /* generation of the rule set in force */
-    uint64_t pending;       /* generation of the next one; 0: none */
+    uint64_t pending;       /* generation of the pending rule set; 0: none */
     bool changes;           /* the next rule set allocates this counter differently */
     struct node_limit next; /* this node's part under the next rule set */
-    bool keeps;             /* shares stay at that change, because it is a rate limit */
-    bool absent;            /* some members have no part of it under the next rule set */
-    uint32_t lowered;       /* what a throttle has left of the limit, + 1; 0: there is none */
+    /* The shares stay when the next rule set takes effect, because this is a rate limit. */
+    bool keeps;
+    bool absent;      /* some members have no part of it under the next rule set */
+    uint32_t lowered; /* what a throttle has left of the limit, + 1; 0: there is none */
     /* The reply that has caused the throttle; "": an operator has. */
     char reply[CONF_REPLY_MAX + 1];
     uint32_t

@@ -18,7 +18,7 @@ struct slot_age {
 struct excess_known {
     uint32_t counter;   /* the counter (index + 1) */
     uint32_t count;     /* slots in excess */
-    uint64_t word, cap; /* the word and the cap that the counter had then */
+    uint64_t word, cap; /* the counter's `word` and `cap` when `count` was computed */
     struct slot_age last;
 };
 

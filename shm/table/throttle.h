@@ -81,7 +81,7 @@ bool throttle_set_ceiling(const struct segment *segment, uint32_t index, uint32_
 struct throttle_entry {
     struct conf_override override;
     uint32_t index;  /**< the index of the counter */
-    uint64_t number; /**< another one after each change; number % THROTTLES_MAX is its row */
+    uint64_t number; /**< serial number, new after each change; number % THROTTLES_MAX is its row */
     bool received;
 };
 

@@ -31,7 +31,9 @@ struct rate_claim {
     uint64_t since;          /* when it was first refused */
     uint64_t due;            /* when it begins to claim */
     uint64_t expires;        /* if it has not tried again by then, it is gone */
-    uint64_t turnover;       /* at its first refusal: rate_claim_on_refusal() */
+    /* At its first refusal, a number that changes when a connection slot becomes free; 0: no limit
+     * of connections refused it. */
+    uint64_t turnover;
     struct rate_claim_word {
         struct counter *counter;
         uint32_t word;        /* 0: this entry is free */

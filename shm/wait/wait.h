@@ -46,12 +46,13 @@ uint32_t wait_register(struct counter *counter, uint32_t bit);
 /** A thread's history at a counter, from which its place among the waiters follows. */
 struct wait_pass {
     const struct counter *counter; /* the counter where it had its last turn, waiting or not */
-    uint32_t round;                /* the round of that turn */
+    uint32_t round;                /* the round of waiters in which it had its last turn */
     const struct counter *refused; /* the counter where it was last refused */
     uint64_t tried;                /* when it was refused; 0: it has had a slot since */
-    uint64_t pause;      /* the time between its last two tries, in QUARTERS like `tried` */
+    uint64_t pause;      /* the time between its last two tries, in quarters of a millisecond */
     struct owner *owner; /* its record while it waits; NULL: it takes no wait entry */
-    uint32_t binding;    /* of what it waits for, as fairness_add_waiter() takes it */
+    /* The binding that it waits to send from, as fairness_add_waiter() takes it. */
+    uint32_t binding;
 };
 
 /** The turn of a waiter. */

@@ -12,7 +12,7 @@ enum { REFUSALS_MAX = 4096 };
 
 struct refusal {
     _Atomic uint64_t message; /**< the hash of the message; written last */
-    uint64_t recipient;       /**< hash of one whose mail waits for the host; 0: none */
+    uint64_t recipient;       /**< hash of a recipient whose mail waits for the host; 0: none */
     int64_t until;            /**< when the entry expires, in ms of clock_ms() */
     char host[SLOTSHARE_DOMAIN_MAX + 1];
 };

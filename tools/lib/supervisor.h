@@ -39,8 +39,9 @@ struct supervisor {
     const struct supervisor_policy *policy;
     slotshare *handle;
     slotshare_queue *queue;
-    int result;          /**< SLOTSHARE_OK: the segment gives slots */
-    char reason[768];    /**< otherwise why not, in one line */
+    int result; /**< SLOTSHARE_OK: the segment gives slots */
+    /** Why the segment gives no slots, in one line, unless `result` is SLOTSHARE_OK. */
+    char reason[768];
     uint64_t generation; /**< changes with each attempt to open, and so tells segments apart */
     uint32_t uses;       /**< slots that the service must not lose if opening fails halfway */
     int64_t opened_at;   /**< time of the last attempt to open, in ms */

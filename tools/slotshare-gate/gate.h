@@ -47,7 +47,7 @@ struct settings {
     struct segment_location place;
     const char *ports, *bindings, *except_from, *except_to, *if_ended;
     int64_t wait_ms, idle_ms, listen;
-    bool holds; /**< if_ended is "wait" */
+    bool holds; /**< new connections wait after the gate has ended: if_ended is "wait" */
     bool off, relay, version;
     bool ends_idle_early;    /**< --idle was given, or it is a relay */
     bool has_zones;          /**< the kernel has conntrack zones; only known in the direct mode */
@@ -56,7 +56,8 @@ struct settings {
     struct binding *binding; /**< the parsed form of `bindings` */
     size_t binding_count, binding_room;
     const struct mode *mode;
-    char segment[BRIDGE_PATH_MAX]; /**< a path next to the gate's files */
+    /** Path of the bridge's socket, from which the paths of the gate's files are derived. */
+    char segment[BRIDGE_PATH_MAX];
 };
 extern struct settings settings;
 

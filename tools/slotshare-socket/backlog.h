@@ -15,10 +15,13 @@ enum { BACKLOG_CLASSES = 1024 };
 
 /** Mail with the same limits. */
 struct backlog_class {
-    struct cached cached; /**< in seconds */
-    char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES]; /**< of one */
-    struct sent_meter meter;              /**< in the time of service_clock() */
-    int64_t queued, recipients, oldest_s; /**< set by backlog_sum_by_class() */
+    struct cached cached; /**< key and time of last use in the cache, in seconds */
+    /** The names of one connection that has these limits. */
+    char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
+    struct sent_meter meter; /**< the messages sent lately, timed by service_clock() */
+    /** Queued messages, their recipients, and the age of the oldest; set by
+     * backlog_sum_by_class(). */
+    int64_t queued, recipients, oldest_s;
 };
 
 /** The message of this request waits for a slot. */

@@ -11,7 +11,7 @@ struct facts {
     struct request request; /**< without a step's changes; `recipients` is of the whole message */
     struct segment_location place;
     const char *event, *missing, *mark;
-    const char *address; /**< of the host */
+    const char *address; /**< the IP address of the receiving host */
     const char *mxs;     /**< all hosts of the domain, if the operator names them */
     const char *source;  /**< the local address that the transport will bind; NULL: unknown */
     int64_t burst_ms, max_rcpt, port;
@@ -21,14 +21,17 @@ struct facts {
     int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
     int64_t is_single;    /**< the connection has one recipient */
     int64_t is_callout;
-    int64_t else_hold; /**< SLOTSHARE_ELSE_HOLD is defined */
+    /** Keep mail queued, instead of delivering it, on a host where slotshare is not configured
+     * (Exim macro SLOTSHARE_ELSE_HOLD). */
+    int64_t else_hold;
 };
 
 /** The addresses of one message in one domain. If it is forgotten, Exim routes them once more. */
 struct part {
-    struct cached cached;  /**< in ms */
-    int64_t held_until;    /**< in ms */
-    char host[HOST_BYTES]; /**< the last one that has had no slot */
+    struct cached cached; /**< key and time of last use in the cache, in ms */
+    /** Until when routing first checks whether `host` has a free slot, in ms. */
+    int64_t held_until;
+    char host[HOST_BYTES]; /**< the last host for which this mail got no slot */
     /* The rest is about one delivery. */
     pid_t parent;
     unsigned recipients;   /**< 0: unknown, because the delivery is forced */
@@ -36,9 +39,9 @@ struct part {
     uint64_t stopped_host; /**< hash of the first host of batches that are postponed at once */
     /** A batch whose first host has failed before, until it is greeted, refused, or has ended. */
     struct probe {
-        uint64_t host; /**< its hash; 0: there is no probe */
+        uint64_t host; /**< hash of the batch's first host; 0: there is no probe */
         int64_t until;
-        pid_t transport; /**< 0: it has not asked yet */
+        pid_t transport; /**< the transport process that tries the host; 0: none has asked yet */
     } probe;
 };
 
@@ -47,10 +50,13 @@ enum name_kind { POSTPONED_HOST, REFUSED_HOST, REFUSED_DOMAIN };
 /** What is known of a process of Exim. */
 struct exim_process {
     struct parent {
-        uint64_t message;    /**< hash of its ID; 0: this is no parent */
-        struct name *names;  /**< what has had no slot (exim_retry_rule.c) */
-        bool is_incomplete;  /**< `names` may lack some */
-        bool waited_in_vain; /**< for one of its batches */
+        /** Hash of the ID of the message that it delivers; 0: this process is no parent. */
+        uint64_t message;
+        /** List of the hosts and domains that got no slot (exim_retry_rule.c). */
+        struct name *names;
+        bool is_incomplete; /**< `names` may lack some */
+        /** One of its batches has waited for a slot and got none, so the others do not wait. */
+        bool waited_in_vain;
         bool is_in_fallback; /**< it has turned to the fallback hosts */
     } parent;
     struct transport {
@@ -65,7 +71,7 @@ struct exim_process {
             HOST_RENEWED,  /**< refused just now, which renews its retry record if it has one */
             HOST_REFUSED   /**< and so are all further ones */
         } verdict;
-        uint64_t address; /**< hash of the last one that Exim has considered; 0: none */
+        uint64_t address; /**< hash of the last host address that Exim has considered; 0: none */
         bool pipelines;   /**< it sends commands before the greeting (hosts_pipe_connect) */
         char counted[sizeof "0123456789abcdef"]; /**< key of the limits that have its message */
     } transport;
@@ -73,9 +79,11 @@ struct exim_process {
 
 /** What was last seen of a host. */
 struct host_notes {
-    struct cached cached; /**< in ms; 0 if there is nothing to note, so that it gives way first */
-    bool has_failed;      /**< in its last attempt, so Exim may skip it */
-    bool has_alias;       /**< it is Debian's smarthost */
+    /** Key and time of last use in ms; the time is 0 if there is nothing to note, so that the
+     * entry is evicted first. */
+    struct cached cached;
+    bool has_failed; /**< the last attempt to this host has failed, so Exim may skip it */
+    bool has_alias;  /**< it is Debian's smarthost */
 };
 
 /* ---- exim_delivery.c ---- */

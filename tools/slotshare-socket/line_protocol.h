@@ -10,9 +10,9 @@ static inline const char *empty_if_null(const char *text) {
 
 /** What becomes of a request that the service has made up for a client. */
 struct request_hooks {
-    /** It has got this lease, and the answer "ok". NULL: nothing */
+    /** Called when the client has got this lease, and the answer "ok". Can be NULL. */
     void (*granted)(struct service *, const struct client *, struct lease *);
-    /** Answer it, because it has got no slot, or its message cannot be counted. */
+    /** Answer the client when it has got no slot, or its message cannot be counted. */
     void (*refused)(struct service *, struct client *, int result);
 };
 

@@ -18,10 +18,10 @@ struct limited {
     int64_t refused_at;   /* since when its messages are refused, in ms; 0: they are not */
     int64_t shared_until; /* its slots move between nodes, until then, in ms */
     unsigned refuser;     /* index of the slot that has refused its last message */
-    struct site *site;    /* redis_ready_queue.c */
+    struct site *site;    /* the state of its ready queue: see redis_ready_queue.c */
     int64_t slow_until;   /* a queue gets connections slowly until then, in ms */
-    double most;          /* connections that it can have just after its last refusal */
-    bool was_refused;     /* since `most` was last compared with its leases */
+    double most;          /* connections that the queue may have just after its last refusal */
+    bool was_refused;     /* the queue was refused since `most` was last compared with its leases */
     char name[];
 };
 

@@ -26,7 +26,7 @@ struct audit_log {
     json_t *entry[2 * AUDIT_LOG_KEPT + 1]; /**< the newest first */
     size_t count;
     uint64_t sum;  /**< the checksum of the entries' ids */
-    bool unstored; /**< it has changed; the caller resets this */
+    bool unstored; /**< the log has changed since it was last stored; the caller resets this */
     bool differs;  /**< a member is known to have another sum since the last message */
     size_t quiet;  /**< messages since a member last reported another sum */
     size_t next;   /**< the first entry to repeat */

@@ -19,7 +19,7 @@ struct reload_outcome {
     uint64_t digest;
     bool pushed;           /**< what a member has sent replaces this node's file */
     char difference[1000]; /**< how the file differs from the committed one */
-    unsigned differences;  /**< the number of these differences */
+    unsigned differences;  /**< the number of differences from the committed file */
     enum net_renewal certificates;
     char certificates_error[1000];
     struct conf_note note; /**< of changes: the user that has made all of this difference */
@@ -34,8 +34,9 @@ void daemon_log_config_warnings(const struct daemon *daemon, const struct conf *
 struct reload_request {
     bool asked;     /**< an operator has asked for the reload */
     bool no_limits; /**< load it even if it loses all limits */
-    bool own; /**< even if another member has sent a file to use instead. It will be sent to all, so
-                 refuse one that is too large for that */
+    /** Load this node's own file even if another member has sent one to use instead. It will be
+     * sent to all, so refuse one that is too large for that. */
+    bool own;
 };
 
 /** Load the configuration file and its certificates. */

@@ -34,7 +34,8 @@ struct hand_over {
         bool refused;
         /** The crashes that the heir assumes for counters without a line. */
         struct control_assumed crashes;
-        uint32_t raised;    /**< next counter of this node that gets them */
+        /** The next counter of this node to which the usage assumed for `crashes` is added. */
+        uint32_t raised;
     } in[CONF_MEMBERS_MAX]; /**< hand-overs that this node receives, by member.place */
     bool forgets;           /**< counters are left to forget: call hand_over_tick() */
     uint32_t forgotten;     /**< the next counter to forget */

@@ -19,7 +19,7 @@
 
 struct usage_line {
     struct control_usage usage;
-    bool later; /**< the last form */
+    bool later; /**< the line is COUNT+NAME: events that workers can still send later */
 };
 
 /** Parse a line without its newline. The text can be hostile. out->usage.name points into it.

@@ -74,7 +74,7 @@ struct override_status {
 struct status {
     struct member_status member[CORE_MEMBERS_MAX]; /**< the members of both configurations */
     size_t members;
-    /** Those whose condition is known, by name, which is the same order on all nodes. */
+    /** The members whose condition is known, sorted by name, so in the same order on all nodes. */
     const struct member_status *listed[CORE_MEMBERS_MAX];
     size_t listed_count;
     bool majority; /**< most of the listed members are not down */
@@ -87,7 +87,7 @@ struct status {
     char waits_for[1024]; /**< the members that delay its commit, with reasons; "": none */
 
     struct problem_list local;    /**< the problems of this node */
-    struct problem_list problems; /**< those of the whole cluster */
+    struct problem_list problems; /**< the problems of the whole cluster */
 };
 
 /** Bring daemon->status up to date, except for its problems. This changes nothing else. */

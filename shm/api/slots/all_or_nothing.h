@@ -34,14 +34,16 @@ struct waiter {
     bool slept;            /* it has slept at the counter where it waits */
     uint32_t seen;         /* the futex value of that counter, from wait_register() */
     struct wait_turn turn; /* its place among the waiters of that counter */
-    uint32_t in_vain;      /* moves after a sleep, since its last reservation */
-    bool has_lost;         /* there have been enough of those for a reservation */
-    bool knows_first;      /* `first` has been computed */
-    uint32_t first;        /* bit i: `first` lists its binding for counter number i */
+    /* Times that it woke up only to be refused by another counter, since its last reservation. */
+    uint32_t in_vain;
+    bool has_lost;    /* `in_vain` has reached IN_VAIN, so it may reserve slots while it waits */
+    bool knows_first; /* `first` has been computed */
+    uint32_t first;   /* bit i: its binding has priority (option `first`) at counter number i */
     /* When its reservation ends, in ms of CLOCK_BOOTTIME; 0: it reserves nothing. */
     uint64_t keeps_until;
-    uint32_t keeps;           /* the number of leading counters of which it keeps a slot */
-    uint32_t keeps_rate;      /* the rate limit whose capacity it claims until then, + 1; 0: none */
+    uint32_t keeps; /* the number of leading counters of which it keeps a slot */
+    /* The rate limit whose capacity it claims until `keeps_until`, + 1; 0: none. */
+    uint32_t keeps_rate;
     uint32_t lapsed;          /* reservations that have run out */
     struct rate_claim *claim; /* the claim of its thread, or of its requests in a queue */
     struct acquired_slots acquired;

@@ -42,9 +42,9 @@ struct session {
     struct slotshare_connection connection;
     CURL *curl;
     struct curl_slist *resolve;
-    curl_socket_t socket; /**< the newest one */
-    slotshare_slot slot;  /**< its slot */
-    /** So far; more than one if the other side closed one between messages. */
+    curl_socket_t socket; /**< the socket of the newest connection */
+    slotshare_slot slot;  /**< the slot that is held for `socket` */
+    /** Connections opened so far; more than one if the other side closed one between messages. */
     unsigned connections;
     int taken; /**< result of the last slotshare_acquire() or slotshare_message() */
     char error[CURL_ERROR_SIZE]; /**< why the last message was not delivered */

@@ -55,13 +55,14 @@ struct wire {
     struct attempt attempt;
 
     /* The conversation */
-    uint32_t isn;         /**< the program's first sequence number */
-    uint32_t sent;        /**< the program's next sequence number */
-    uint32_t acked;       /**< the last acknowledgement number of the receiver */
-    uint32_t received;    /**< the receiver's next sequence number */
-    bool has_numbers;     /**< `acked` and `received` are known */
-    bool is_answered;     /**< the receiver has sent last */
-    enum smtp_phase talk; /**< the phase that it seems to be in whenever it is answered */
+    uint32_t isn;      /**< the program's first sequence number */
+    uint32_t sent;     /**< the program's next sequence number */
+    uint32_t acked;    /**< the last acknowledgement number of the receiver */
+    uint32_t received; /**< the receiver's next sequence number */
+    bool has_numbers;  /**< `acked` and `received` are known */
+    bool is_answered;  /**< the last data came from the receiver, not from the program */
+    /** The SMTP phase that the connection seems to be in while `is_answered` is set. */
+    enum smtp_phase talk;
 
     /* The end */
     enum fin_seen fin;

@@ -115,7 +115,7 @@ struct flow {
     /* Borrowing */
     pid_t slot_owner;          /**< the process that has the connection and own slots; 0: none */
     uint64_t borrowed_counter; /**< hash of the counter that the borrowed slot must have; 0: any */
-    int doubts;                /**< looks in a row at which `slot_owner` had too few slots */
+    int doubts; /**< checks in a row at which `slot_owner` had fewer slots than connections */
 
     /* Counting */
     enum counted counts;
@@ -288,10 +288,11 @@ void flows_probe_sock_diag(void);
 
 /** What the kernel says about a local socket. */
 struct local_socket {
-    int state;                  /**< as TCP_ESTABLISHED; 0: there is no such socket */
-    uint32_t timer_ms;          /**< until its next retransmission */
-    uint32_t retransmissions;   /**< timeouts in a row */
-    uint32_t unacked;           /**< bytes that the program has written */
+    int state;                /**< as TCP_ESTABLISHED; 0: there is no such socket */
+    uint32_t timer_ms;        /**< time until the socket's next retransmission */
+    uint32_t retransmissions; /**< timeouts in a row */
+    /** Bytes that the program has written, and the receiver has not acknowledged. */
+    uint32_t unacked;
     uint32_t sent_ms, heard_ms; /**< since the last data in each direction; both 0: unknown */
     uint32_t inode;
     uid_t user;

@@ -30,17 +30,19 @@ struct smtp_tracker {
     uint32_t awaited;    /**< replies that the receiver owes */
     uint32_t messages;   /**< the number of messages that have begun */
     uint32_t recipients; /**< the recipients that the program has named since MAIL */
-    uint32_t until_354;  /**< awaited replies up to that to DATA; 0: it has come */
-    int code;            /**< the code of the last reply */
-    bool in_mail;        /**< a message is under way: after MAIL, until it is sent or given up */
+    /** Replies still awaited up to and including the reply to DATA; 0: that has come. */
+    uint32_t until_354;
+    int code;     /**< the code of the last reply */
+    bool in_mail; /**< a message is under way: after MAIL, until it is sent or given up */
     /** MAIL was seen; else `in_mail` is only what smtp_tracker_begin_mid_session() assumes. */
     bool has_seen_mail;
-    bool in_data;        /**< the program sends the text of a message */
-    bool asks_tls;       /**< the program has sent STARTTLS */
-    bool in_tls;         /**< TLS has begun, so neither side can be followed any more */
-    bool is_lost;        /**< the program's side cannot be followed any more */
-    bool is_unique;      /**< `hello` does not restore the state of the receiver, as after AUTH */
-    bool is_answered;    /**< the receiver has sent last */
+    bool in_data;  /**< the program sends the text of a message */
+    bool asks_tls; /**< the program has sent STARTTLS */
+    bool in_tls;   /**< TLS has begun, so neither side can be followed any more */
+    bool is_lost;  /**< the program's side cannot be followed any more */
+    /** Repeating `hello` would not restore the receiver's state, for example after AUTH. */
+    bool is_unique;
+    bool is_answered;    /**< the last data came from the receiver, not from the program */
     bool uses_bare_lf;   /**< the DATA command had no CR */
     bool may_have_ended; /**< the last line of the text was a dot with a bare LF */
     bool only_counts;    /**< go on after an unexpected reply; then the phase is not reliable */

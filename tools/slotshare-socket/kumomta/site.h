@@ -29,7 +29,7 @@ struct site_slots {
 struct site_domain {
     struct site_domain *next;
     int64_t until; /**< its messages have entered before this time, in ms */
-    int limit;     /**< its lowest one */
+    int limit;     /**< the lowest limit that applies to the domain */
     bool has_rate;
     char name[];
 };

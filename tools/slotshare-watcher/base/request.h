@@ -43,10 +43,13 @@ struct request {
     char service[SERVICE_BYTES];
     char queue_id[QUEUE_ID_BYTES]; /**< "": unknown */
     int64_t born_at; /**< when the queue file was made, in seconds since 1970; 0: unknown */
-    int64_t due_at;  /**< when this attempt could have begun, likewise; 0: an earlier shim */
+    /** When this attempt could have begun, in seconds since 1970; 0: an earlier shim does not send
+     * it. */
+    int64_t due_at;
     char sender[SENDER_BYTES]; /**< "": none */
     uint64_t cookie;
-    char address[INET6_ADDRSTRLEN]; /**< "": a socket to tlsproxy */
+    /** The receiver's IP address; "": the socket leads to tlsproxy. */
+    char address[INET6_ADDRSTRLEN];
     uint16_t port;
     char domain[NAME_BYTES];
     struct mx_host host[MX_HOSTS_MAX];

@@ -19,12 +19,14 @@ struct tally {
 
 struct mail_class {
     LIST_ENTRY(mail_class) link;
-    struct route route; /**< one of those that have these limits */
+    struct route route; /**< one of the routes that have this class's limits */
     uint64_t key;       /**< identifies the limits of that route when the class was made */
     struct tally queued, being_listed;
     struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
     int64_t listed_messages; /**< the number of its messages in the last listing */
-    bool is_draining; /**< that had no more than the one before, so `queued` follows what is sent */
+    /** The last listing had no more messages than the one before, so `queued` is reduced as mail
+     * is sent. */
+    bool is_draining;
     struct sent_meter meter;
     int64_t explained_at; /**< when it last was empty, sent mail, or had a reason not to */
     int64_t used_at;
@@ -33,8 +35,9 @@ LIST_HEAD(mail_classes, mail_class);
 
 struct census {
     struct mail_classes classes;
-    struct tally untried;     /**< messages of no known class */
-    int64_t untried_moved_at; /**< when some of those last left, or Postfix was busy with others */
+    struct tally untried; /**< messages of no known class */
+    /** When `untried` messages last left the queue, or Postfix was busy with others. */
+    int64_t untried_moved_at;
     int64_t listed_at; /**< when the last listing began; 0: it has failed, or there was none */
 };
 extern struct census census;

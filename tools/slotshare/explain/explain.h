@@ -19,9 +19,11 @@ struct found {
     struct conf *conf;                      /* the file; NULL: not known */
     struct slotshare_explanation why;
     struct slotshare_detail detail[SLOTSHARE_LIMITS_MAX]; /* the details of each counter in `why` */
-    unsigned step_line[SLOTSHARE_STEPS];                  /* only from a file; 0: none */
-    struct slotshare_step step[SLOTSHARE_STEPS];          /* not of a counter */
-    bool brief;                                           /* print the short form, for a terminal */
+    /* The line in the file of each step; 0: none, or not read from a file. */
+    unsigned step_line[SLOTSHARE_STEPS];
+    /* The steps of finding the connection's limits; unused when a counter is explained. */
+    struct slotshare_step step[SLOTSHARE_STEPS];
+    bool brief;             /* print the short form, for a terminal */
     struct backlog backlog; /* the mail server's queue; only in the short form */
     /* from a file */
     const char *file; /* NULL: from a segment. `share` of a limit is that of this node before any

@@ -16,14 +16,14 @@ struct target {
     char binding[SLOTSHARE_BINDING_MAX + 1];
     char domain[SLOTSHARE_DOMAIN_MAX + 1];
     char host[SLOTSHARE_DOMAIN_MAX + 1];
-    struct mx_list mx;  /**< none: see `status` */
+    struct mx_list mx;  /**< the domain's MX hosts; if there are none, see `status` */
     size_t full;        /**< MX hosts to which this binding gets no slot now */
     int status;         /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
     struct relay relay; /**< Postfix's relay; if is_certain, the connection is to it */
     /** The counter to explain, if the text does not name a connection. */
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    char other[SLOTSHARE_COUNTER_MAX +
-               1]; /**< a counter that delays the mail of that one; "": none */
+    /** Another counter that delays the mail of `counter`; "": none. */
+    char other[SLOTSHARE_COUNTER_MAX + 1];
 };
 
 /**
