@@ -122,7 +122,7 @@ static bool tls_handshake(struct net_probe *probe) {
 
 /* Greet as a subscriber. The member is reached when its greeting arrives, because a publisher sends
  * it only after both certificates were accepted. */
-static bool send_greeting(struct net_probe *probe) {
+static bool exchange_greetings(struct net_probe *probe) {
     uint8_t header[CONNECTION_HEADER];
     const bool tls = probe->side != NULL;
     int done = tls ? mbedtls_ssl_write(&probe->session, connection_subscriber, sizeof header)
@@ -182,7 +182,8 @@ static void try_addresses(struct net_probe *probe) {
         }
         if (to != NULL) {
             tried = i == 0 ? to->ai_family : tried;
-            result->reached = dial_tcp(probe, to) && tls_handshake(probe) && send_greeting(probe);
+            result->reached =
+                dial_tcp(probe, to) && tls_handshake(probe) && exchange_greetings(probe);
             result->family = family[i];
             freeaddrinfo(to);
         }

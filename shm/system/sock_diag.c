@@ -54,9 +54,9 @@ struct question {
 };
 
 /* Send a question, with its filter if it has one. */
-static bool send_netlink_query(struct question *question, bool all,
-                               bool (*take)(const struct inet_diag_msg *found, void *arg),
-                               void *arg) {
+static bool run_netlink_query(struct question *question, bool all,
+                              bool (*take)(const struct inet_diag_msg *found, void *arg),
+                              void *arg) {
     const uint32_t size = offsetof(struct question, filter) + question->filter.rta_len;
     const struct timeval patience = {.tv_sec = ANSWER_S};
     _Alignas(struct nlmsghdr) char reply[REPLY_BYTES];
@@ -88,7 +88,7 @@ static bool send_netlink_query(struct question *question, bool all,
 
 bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,
                      bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
-    return send_netlink_query(&(struct question){.body = *wanted}, all, take, arg);
+    return run_netlink_query(&(struct question){.body = *wanted}, all, take, arg);
 }
 
 bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct ports *further,
@@ -104,7 +104,7 @@ bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct po
             .port.no = smtp_ports_get(further, i),
             .accept = {INET_DIAG_BC_JMP, STEP, STEP + rest}};
     }
-    return send_netlink_query(&question, true, take, arg);
+    return run_netlink_query(&question, true, take, arg);
 }
 
 bool sock_diag_read_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out) {

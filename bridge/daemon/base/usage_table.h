@@ -64,7 +64,7 @@ void usage_expire(struct usage_table *totals, struct usage_table_range part, uin
 typedef void (*usage_sender)(const struct wire_totals *message, void *arg);
 
 /** Start the next sweep early, because a member has lost messages. */
-void usage_request_full_resend(struct usage_table *totals);
+void usage_schedule_full_resend(struct usage_table *totals);
 
 /**
  * Send the usage entries that are due. Call it about once a second: begin, pass every counter in

@@ -120,8 +120,8 @@ static void add_assumed_usage_problems(struct daemon *daemon, int64_t window,
 }
 
 /* Rules 38 and 42: after a boot, only a coordinator knows how much of the reserve was lent. */
-static void add_lent_reserve_unknown_problem(const struct daemon *daemon,
-                                             struct problem_list *out) {
+static void add_quota_unknown_after_boot_problem(const struct daemon *daemon,
+                                                 struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
     const uint64_t created = control_creation_time(daemon->control);
     const uint64_t end = created + core_reserve_recovery_ms(&daemon->timers) +
@@ -184,7 +184,7 @@ void daemon_health_add_quota_problems(struct daemon *daemon, struct problem_list
     add_volatile_state_problem(daemon, out);
     add_assumed_usage_problems(daemon, conf_padded_window_ms(ruleset_longest_window(&rules)), out);
     if (daemon->conf->clustered) {
-        add_lent_reserve_unknown_problem(daemon, out);
+        add_quota_unknown_after_boot_problem(daemon, out);
     }
     if (daemon->conf->clustered && !stated_usage_covers_all_quotas(daemon, INT64_MIN, true)) {
         add_quarantined_quota_problems(daemon, out);

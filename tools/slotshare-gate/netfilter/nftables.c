@@ -209,7 +209,7 @@ static void write_interface_match(FILE *out, const char *side, uint32_t index) {
 }
 
 /* What arrives by a default route is from other hosts, even if the interface is a bridge. */
-static void write_uplink_interface_rules(FILE *out) {
+static void write_accept_from_uplinks(FILE *out) {
     for (size_t i = 0; i < host_networks.uplinks.count; i++) {
         write_interface_match(out, "iif", host_networks.uplinks.index[i]);
         (void)fputs("accept; ", out);
@@ -256,7 +256,7 @@ static bool write_relay_match_rules(FILE *out, const char *type, int priority) {
                   "meta mark != %d goto ports; }; "
                   "chain containers { type %s hook prerouting priority %d; ",
                   type, priority, GATE_MARK, type, priority);
-    write_uplink_interface_rules(out);
+    write_accept_from_uplinks(out);
     /* The last test leaves out connections between containers of one network. */
     write_container_rules(out, "iif",
                           SYN "fib daddr type unicast fib daddr . iif oif missing goto ports");
@@ -325,7 +325,7 @@ static bool write_relay_hold_table(FILE *out) {
 static bool write_direct_match_rules(FILE *out, int priority) {
     const bool good = write_match_chains(out);
     (void)fputs("chain guests { ", out);
-    write_uplink_interface_rules(out);
+    write_accept_from_uplinks(out);
     for (size_t i = 0; i < host_networks.bridges.count; i++) {
         write_interface_match(out, "iif", host_networks.bridges.index[i]);
         write_interface_match(out, "oif", host_networks.bridges.index[i]);
