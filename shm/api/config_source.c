@@ -36,7 +36,8 @@ static int fail_with_conf_errors(const char *path, const struct conf_errors *err
     return SLOTSHARE_ECONFIG;
 }
 
-int config_source_load(const char *path, struct conf **conf, const struct error_text *error) {
+int config_source_load_single_host(const char *path, struct conf **conf,
+                                   const struct error_text *error) {
     struct conf_errors errors = {0};
     int result = SLOTSHARE_OK;
     if (conf_load(path, conf, &errors) != 0) {
@@ -54,10 +55,10 @@ int config_source_load(const char *path, struct conf **conf, const struct error_
 
 #define INCOMPLETE "is empty, so it may just be being saved. If you want no limits, remove it"
 
-/* As config_source_load(), for a new segment. */
+/* As config_source_load_single_host(), for a new segment. */
 static int load_config_unless_truncated(const char *path, struct conf **conf,
                                         const struct error_text *error) {
-    const int result = config_source_load(path, conf, error);
+    const int result = config_source_load_single_host(path, conf, error);
     if (result != SLOTSHARE_OK || !conf_is_empty(*conf, path)) {
         return result;
     }
@@ -74,7 +75,7 @@ int config_source_locate(const char *path, struct conf **place, bool *whole,
     struct stat status;
     *whole = stat(path, &status) == 0 && !S_ISREG(status.st_mode);
     if (*whole) {
-        return config_source_load(path, place, error);
+        return config_source_load_single_host(path, place, error);
     }
     const int result = conf_load_location(path, place, &errors) == 0
                            ? SLOTSHARE_OK

@@ -9,7 +9,8 @@
 /** Load the config file of a single host.
  * @param conf  free it with conf_free() in any case
  * @return SLOTSHARE_OK; SLOTSHARE_ECONFIG: it has errors, or a [cluster] section. */
-int config_source_load(const char *path, struct conf **conf, const struct error_text *error);
+int config_source_load_single_host(const char *path, struct conf **conf,
+                                   const struct error_text *error);
 
 /**
  * Read segment and directory in [node], and nothing else. So the file can be large, and the rest of

@@ -483,7 +483,7 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
                             .difference = difference};
     void *rules = NULL;
     size_t size;
-    int result = config_source_load(config, &change.file, error);
+    int result = config_source_load_single_host(config, &change.file, error);
     if (result == SLOTSHARE_OK && segment_is_clustered(&handle->segment)) {
         error_set(error,
                   "%s: a [cluster] section cannot come or go while workers run: end them, then "

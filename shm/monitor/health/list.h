@@ -132,7 +132,7 @@ void problem_add_section_override_note(struct problem_list *out,
 /** A table with a fixed bound. */
 struct problem_table {
     const char *name, *when_full, *advice;
-    bool is_record; /**< it only records what happened and refuses nothing, so this is a note */
+    bool is_record; /**< a full table refuses no mail, so report a note, not a warning */
 };
 
 /** Add a table if it is nearly full. */

@@ -151,7 +151,7 @@ static bool has_bindings_for_other_purpose(const struct conf *conf) {
 
 /* Only the mail server knows the addresses of its bindings, so this is no warning of each reload.
  */
-static void warn_if_bindings_multiply_limit(const struct conf *conf) {
+static void warn_if_bindings_share_address(const struct conf *conf) {
     if (!has_bindings_for_other_purpose(conf)) {
         return;
     }
@@ -197,7 +197,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
         if (!settings.bridge) { /* the bridge reports these itself */
             warn_of_empty_or_missing_files(conf, path);
         }
-        warn_if_bindings_multiply_limit(conf);
+        warn_if_bindings_share_address(conf);
         if (terminal_width(stdout) > 0) {
             print_brief_summary(conf);
         } else {
