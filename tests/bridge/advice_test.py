@@ -535,7 +535,8 @@ class Members(Case):
         one.write_config(cluster.config_of(one, limit(12) + limit(3, "other.example")))
         self.succeeds(one, "slotshare reload --all --wait 150")
         poll("the advice", lambda: "copy the file of the member that has sent it" in self.succeeds(two, "slotshare status"))
-        poll("the member", lambda: "  sent by    mta1; change limits there, with: slotshare reload --all\n" in self.succeeds(two, "slotshare status"))
+        sent_by = "  sent by    mta1; change limits there, with: slotshare reload --all\n"
+        poll("the member", lambda: sent_by in self.succeeds(two, "slotshare status"))
         edit(one, "= 12", "= 13")
         self.succeeds(one, "slotshare reload --all --wait 150")
         two.write_config(cluster.config_of(two, limit(13) + limit(3, "other.example")))
