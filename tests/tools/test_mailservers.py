@@ -60,7 +60,7 @@ class EximTest(Case):
     def effective(self, path: str) -> str:
         """Return the lines that Exim reads, on one line."""
         text = self.command.read(path).replace(f".include {self.command.PARTS}/", "+")
-        text = " ".join(re.sub(r"(?m)^\s*#.*", "", text).split())
+        text = " ".join(re.sub(r"(?m)^\s*#.*|(?<=^\.endif # slotshare).*", "", text).split())
         return re.sub(r"\.ifdef Slotshare_reserve (.*?) \.endif # slotshare", r"\1", text)
 
     def test_each_smtp_transport_gets_its_part(self) -> None:
@@ -166,7 +166,7 @@ class EximTest(Case):
     def test_the_reservation_needs_the_main_part(self) -> None:
         path = self.write("exim.conf", CONFIGURATION)
         self.turn_on(path)
-        self.assertIn(".ifdef Slotshare_reserve\nmessage_size_limit = Slotshare_reserve\n.endif # slotshare\n",
+        self.assertIn(".ifdef Slotshare_reserve\nmessage_size_limit = Slotshare_reserve\n.endif # slotshare. Write a size",
                       self.command.read(path).replace(f"{self.command.ADDED}\n", ""))
 
     def test_light_gets_all_settings_under_its_earlier_name(self) -> None:
