@@ -71,6 +71,7 @@ class Commands(SendersCase):
         self.assertIn("counters_max", self.call(SLOTSHARE, "explain", "--sender", "new", "--domain", "a.example")[1])
 
     def test_a_flood_of_senders_stays_within_the_table(self):
+        self.use_python()
         self.begin(EACH + '[global]\nmessage_rate = 100/1h\ncount_per = domain\n', "counters = 64\ncounters_max = 1024\n")
         self.assertEqual(self.call(sys.executable, "-B", "-c", """if True:
             import ctypes, sys
