@@ -27,5 +27,5 @@ void source_address_choose(const char *lines, size_t size, const struct default_
 struct ruleset;
 
 /** Give a rule set that was just compiled the default addresses of an earlier one where the host
- * has no route now. Otherwise, its quotas would begin anew under another name. */
+ * has no route now. Otherwise, its quotas would restart under another name. */
 void source_address_keep_defaults(void *base, size_t size, const struct ruleset *earlier);
