@@ -115,7 +115,7 @@ def require_only_the_quota(t):
 
 @site(*POSTFIX, *EXIM)
 def hacked_account_under_a_quota(t):
-    """Of 50,000 messages, exactly 200 leave, and other mail is never deferred. The operator then follows the runbook."""
+    """Of 50,000 messages, exactly 200 leave, and other mail waits only for its connections. The operator then follows the runbook."""
     def queued_of_mallory():
         rows = json.loads(server.host.run("slotshare", "status", "--json"))["mail"]["limits"]
         return next((row["queued"] for row in rows if row["name"].endswith(",sender:mallory")), None)
@@ -138,7 +138,9 @@ def hacked_account_under_a_quota(t):
                 nudge=lambda: server.host.run("sh", "-c", delete, check=is_postfix(t)))
         server.host.run("slotshare", "override", "clear", "--sender", "mallory")
     t.finish()
-    t.require(" sender=alice>" not in t.log(), "other mail was deferred")
+    others = [line for line in t.log().splitlines() if "status=deferred" in line and " sender=mallory>" not in line]
+    for line in others:  # a burst of any sender can be deferred at the limit of connections, also without a flood
+        t.require("free: host:mx1.one.example: " in line or "other mail is ahead" in line, f"the flood has deferred {line}")
     require_only_the_quota(t)
 
 
