@@ -19,6 +19,7 @@ static struct waiting {
 
 static struct backlog_class classes[BACKLOG_CLASSES];
 static bool any_has_waited; /* until then, the pages of `messages` need no memory */
+static int64_t explained_at;
 
 static int32_t now_s(void) {
     return (int32_t)(service_clock() / 1000 % INT32_MAX);
@@ -129,6 +130,14 @@ void backlog_note_sent(struct service *service, const struct request *request) {
     if (class != NULL) {
         sent_meter_count(&class->meter, service_clock());
     }
+}
+
+void backlog_note_wait_explained(void) {
+    explained_at = service_clock();
+}
+
+int64_t backlog_unexplained_s(const struct service *service) {
+    return (service_clock() - (explained_at != 0 ? explained_at : service->started_at)) / 1000;
 }
 
 const struct backlog_class *backlog_sum_by_class(void) {

@@ -4,8 +4,8 @@
  * Count the mail that waits for each limit, without listing any queue. The service sees each
  * message that it makes wait, again at each of its attempts. So a message of a client that sends
  * message= counts from its first wait until it gets a slot, or until it has not come back for some
- * minutes, because it was deleted. That looks the same as a client that has stopped asking, so this
- * never calls mail stuck.
+ * minutes, because it was deleted. That looks the same as a client that has stopped asking, so
+ * `slotshare exim` compares backlog_unexplained_s() with Exim's queue before it calls mail stuck.
  */
 #include "tools/lib/sent_meter.h"
 #include "tools/slotshare-socket/cache.h"
@@ -39,6 +39,12 @@ void backlog_note_slot_granted(struct service *service, const struct request *re
 
 /** It is being sent. */
 void backlog_note_sent(struct service *service, const struct request *request);
+
+/** A delivery is under way, or a limit holds mail back. */
+void backlog_note_wait_explained(void);
+
+/** @return the seconds since either was the case, or since the service has started */
+int64_t backlog_unexplained_s(const struct service *service);
 
 /** Add up the waiting mail. @return all BACKLOG_CLASSES entries */
 const struct backlog_class *backlog_sum_by_class(void);

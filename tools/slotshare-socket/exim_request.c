@@ -2,6 +2,7 @@
 /* Parse the request "exim", and pass it to its step. Exim's files are upgraded before the service
  * restarts, so unknown words are ignored. Only the event "check" reports them. */
 #include <arpa/inet.h>
+#include <inttypes.h>
 #include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
@@ -9,6 +10,7 @@
 #include "conf/base/sender.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/sender_word.h"
+#include "tools/slotshare-socket/backlog.h"
 #include "tools/slotshare-socket/exim_delivery.h"
 
 #define AT(field) offsetof(struct facts, field)
@@ -132,7 +134,7 @@ static void answer_settings_check(struct service *service, struct client *client
         client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n", wrong);
     } else {
         ensure_retry_rule_socket_listens(service);
-        client_append(client, "ok\n");
+        client_append(client, "ok unexplained=%" PRId64 "\n", backlog_unexplained_s(service));
     }
 }
 
@@ -163,6 +165,7 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
         ensure_retry_rule_socket_listens(service);
         exim_answer_after_routing(service, client, facts, &process->exim->parent);
     } else if (strcmp(facts->event, "host") == 0) {
+        backlog_note_wait_explained(); /* also if Exim skips the host, because it is down */
         exim_answer_before_trying_host(service, client, facts, process);
     } else if (strcmp(facts->event, "tcp:connect") == 0) {
         exim_answer_tcp_connect_event(service, client, facts, process);

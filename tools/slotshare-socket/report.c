@@ -18,7 +18,14 @@ static void add_mail_class_to_rows(slotshare *handle, json_t *rows, json_t *send
     view.mail.recipients = class->recipients;
     view.mail.oldest_s = class->oldest_s;
     if (view.mail.queued > 0 || view.mail.sent > 0) {
-        (void)limits_read(handle, &to, 1, &view.why, &view.limits);
+        const int64_t each =
+            class->queued > 0 ? (class->recipients + class->queued - 1) / class->queued : 1;
+        (void)limits_read(handle, &to, (unsigned)each, &view.why, &view.limits);
+        for (unsigned i = 0; i < view.limits.count && view.mail.queued > 0; i++) {
+            if (bound_explains_wait(&view.limits.bound[i])) {
+                backlog_note_wait_explained();
+            }
+        }
         mail_rows_add_mail_class(rows, &view);
         mail_rows_add_sender(senders, &view, &view.mail);
     }
@@ -61,6 +68,9 @@ void backlog_publish_report_if_due(struct service *service) {
     static int64_t due_at;
     if (service_clock() >= due_at) {
         due_at = service_clock() + EVERY_MS;
+        if (service->leases != NULL) {
+            backlog_note_wait_explained();
+        }
         mail_report_publish(service->segment.handle, report_json(service));
     }
 }

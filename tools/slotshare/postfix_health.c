@@ -44,7 +44,7 @@ static void add_problems_of_mail_server(const char *server, struct problem_list 
     size_t i;
     json_array_foreach(found, i, entry) {
         const struct problem_facts facts = {
-            .kind = server,
+            .kind = field_is_true(entry, "is_stuck") ? "stuck" : server,
             .level = field_is_true(entry, "is_critical") ? PROBLEM_CRITICAL : PROBLEM_WARNING,
             .about = field_text(entry, "about"),
             .cost = field_text(entry, "cost"),
