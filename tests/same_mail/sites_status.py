@@ -7,7 +7,18 @@ import os
 import signal
 import time
 
-from trial import site, to
+from server_haraka import HOME
+from trial import SENDER, site, to
+
+
+def rows(t):
+    return json.loads(t.servers[0].host.run("sh", "-c", "slotshare status --json", check=False))["mail"]["limits"]
+
+
+def until_stuck(t, text):
+    t.options.patience += 75
+    t.next_status = math.inf
+    t.until(f"status says: {text}", lambda: time.sleep(2) or any(text in problem for problem in t.stuck_mail()))
 
 
 @site("postfix", short=("postfix",))
@@ -44,9 +55,7 @@ def unknown_cause(t):
     free.flowing.set()  # the delivery then waits for the queue manager to read its result
     t.send(to("one.example", 5))
     if t.with_slotshare:
-        t.options.patience += 60
-        t.next_status = math.inf
-        t.until("status finds the mail stuck", lambda: time.sleep(2) or t.stuck_mail())
+        until_stuck(t, "is stuck")
     signal_managers(signal.SIGCONT)
     t.finish()
 
@@ -94,10 +103,10 @@ def forgotten(t):
 def status_of_haraka(t):
     """status counts the mail that waits, also after some is discarded, and the mail that has left."""
     def shows(queued, sent):
-        def rows():
+        def counts():
             mail = json.loads(t.servers[0].host.run("slotshare", "status", "--json"))["mail"]
             return mail["uncounted_on"] or [(row["queued"], row["sent_per_minute"]) for row in mail["limits"]]
-        t.until(f"status has {queued} queued and {sent} sent", lambda: time.sleep(0.5) or rows() == [(queued, sent)])
+        t.until(f"status has {queued} queued and {sent} sent", lambda: time.sleep(0.5) or counts() == [(queued, sent)])
 
     t.receiver("mx.one.example", "one.example", "two.example")
     closed = t.limit(host="mx.one.example", connections=1, closed=True)
@@ -113,3 +122,64 @@ def status_of_haraka(t):
     if t.with_slotshare:
         shows(0, 22)
     t.finish()
+
+
+@site("haraka", short=("haraka",))
+def haraka_hangs(t):
+    """Haraka hangs with all slots of a limit. `status --check` fails until the mail leaves."""
+    receiver = t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.options.nodes = 1
+    t.start(connect_timeout=900)  # which is also for each reply
+    receiver.flowing.clear()
+    t.send(to("one.example", 10))
+    if t.with_slotshare:
+        t.until("status counts the mail", lambda: time.sleep(0.5) or [row["queued"] for row in rows(t)] == [8])
+        t.servers[0].master.send_signal(signal.SIGSTOP)
+        until_stuck(t, "mail under host:mx.one.example is stuck")
+        t.servers[0].master.send_signal(signal.SIGCONT)
+    receiver.flowing.set()
+    t.finish()
+
+
+@site("haraka", short=("haraka",))
+def haraka_tries_nothing(t):
+    """Another plugin keeps all mail from being routed, which no check knows. `status --check` fails until the mail leaves."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.options.nodes = 1
+    t.start(files={"site.timeout": "0\n"}, code=f"""exports.hook_send_email = function wait(next) {{
+        if (fs.existsSync('{HOME}/go')) next(); else setTimeout(wait, 200, next);
+    }};""")
+    t.send(to("one.example", 5))
+    if t.with_slotshare:
+        until_stuck(t, "mail that was never tried is stuck")
+    t.servers[0].host.write(f"{HOME}/go", "")
+    t.finish()
+
+
+@site("haraka", short=("haraka",))
+def haraka_waits_for_a_minute(t):
+    """Mail waits for limits that are closed, used up or in use, and for receivers that are down or defer. None of it is stuck."""
+    for name in ("closed", "quota"):
+        t.receiver(f"mx.{name}.example", f"{name}.example")
+    slow = t.receiver("mx.slow.example", "slow.example")
+    t.receiver("mx.grey.example", "grey.example", refuse=lambda *_: "450 4.2.0 greylisted")
+    t.address("mx.down.example")
+    t.mx("mx.down.example", ["down.example"])
+    closed, quota = t.limit(host="mx.closed.example", connections=2, closed=True), t.limit(host="mx.quota.example", recipients=(4, 86400))
+    for name in ("slow", "grey", "down"):
+        t.limit(host=f"mx.{name}.example", connections=1)
+    t.options.nodes = 1
+    t.start(bridge=True, connect_timeout=900)
+    slow.flowing.clear()
+    t.send(to("closed.example", 3) + to("slow.example", 3) + to("grey.example", 3) + to("down.example", 3))
+    t.send([(SENDER, [f"{name}{n}@quota.example" for name in "abc"]) for n in range(2)])  # one recipient is left for the second
+    if t.with_slotshare:
+        t.options.patience += 75
+        t.until("mail has waited for a minute", lambda: time.sleep(2) or max((row["oldest_ms"] or 0 for row in rows(t)), default=0) > 60000)
+        t.require(not t.stuck_mail(), "status calls mail stuck that has a reason to wait")
+    slow.flowing.set()
+    quota.recipients = (100, 86400)
+    t.open(closed)
+    t.finish(stays=6)

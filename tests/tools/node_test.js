@@ -179,7 +179,7 @@ async function haraka(address) {
     plugin.register.call({
         config: { get: (name, changed) => { reload = changed; return { main, bindings: { '192.0.2.1': 'closed' } }; } },
         haraka_require: (name) => ({
-            'outbound/hmail': Own, 'outbound/queue': { delivery_queue: { push }, temp_fail_queue: timers }, smtp_client: {},
+            'outbound/hmail': Own, 'outbound/queue': { delivery_queue: { push, length: () => 0 }, temp_fail_queue: timers }, smtp_client: {},
             'outbound/config': { cfg: { temp_fail_intervals: [64, 128] } },
         })[name],
         logerror: (text) => log.push(text),

@@ -17,7 +17,7 @@
 
 enum {
     MINUTE_MS = 60000,
-    RECENT_S = 45, /* a row that has sent in this time is not stuck */
+    STUCK_S = 45,  /* with the pause until mail is seen again, this is about a minute */
     RATES_MAX = 4, /* of one row */
     MINOR_MAX = 5  /* rows, for the estimate of mail that shares their rate limits */
 };
@@ -52,6 +52,31 @@ static void add_queue_statistics_to_row(json_t *row, const struct mail_figures *
     if (mail->idle_s != 0 && (known_idle_s == 0 || mail->idle_s < known_idle_s)) {
         set_number(row, "idle_s", mail->idle_s);
     }
+}
+
+/* After its start, a host waits out a short window, because it does not know what it has sent. */
+static bool bound_explains_wait(const struct bound *bound) {
+    const bool is_used = bound->in_use > 0 || bound->cluster_in_use > 0;
+    const bool is_starting = bound->window_ms != 0 && bound->window_ms <= MINUTE_MS &&
+                             bound->retry_ms > 0 && bound->retry_ms <= INT64_C(2) * MINUTE_MS;
+    if (bound->admits || (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
+        return false;
+    }
+    return bound->is_closed || is_used || is_starting;
+}
+
+bool limits_explain_wait(const struct limits_view *limits) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (bound_explains_wait(&limits->bound[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+int64_t mail_stuck_s(int64_t oldest_s, int64_t explained_at, int64_t seen_at, int64_t now_ms) {
+    const bool is_stuck = (seen_at - explained_at) / 1000 >= STUCK_S && oldest_s >= STUCK_S;
+    return is_stuck ? (now_ms - explained_at) / 1000 : 0;
 }
 
 static bool is_per_node(const struct bound *bound) {
@@ -213,17 +238,6 @@ void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class)
     rank_rows(rows, class);
 }
 
-/* After its start, a host waits out a short window, because it does not know what it has sent. */
-bool bound_explains_wait(const struct bound *bound) {
-    const bool is_used = bound->in_use > 0 || bound->cluster_in_use > 0;
-    const bool is_starting = bound->window_ms != 0 && bound->window_ms <= MINUTE_MS &&
-                             bound->retry_ms > 0 && bound->retry_ms <= INT64_C(2) * MINUTE_MS;
-    if (bound->admits || (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
-        return false;
-    }
-    return bound->is_closed || is_used || is_starting;
-}
-
 void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
                           const struct mail_figures *own) {
     const struct bound *full = NULL;
@@ -267,7 +281,7 @@ static bool append_first_rows(json_t *limits, json_t *rows, bool are_minor, size
             are_minor) {
             continue;
         }
-        if (field_number(row, "idle_s") > 0 && field_number(row, "idle_s") < RECENT_S) {
+        if (field_number(row, "idle_s") > 0 && field_number(row, "idle_s") < STUCK_S) {
             /* Only a part of its mail is held back, which another row shows. */
             set_number(row, "stuck_s", 0);
         }

@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** Build and publish a holder's report of its mail, in the format of shm/monitor/mail/reports.h. A
- * holder sorts its mail into *classes* with the same limits. Each class adds to the row of each. */
+ * holder sorts its mail into *classes* with the same limits. Each class adds to the row of each.
+ *
+ * A class is *stuck* if its mail is still there after none of it has left for about a minute, and
+ * in that time no limit was in use, used up or closed. The rule knows no causes, so it also finds
+ * those that nobody has thought of. */
 #include <jansson.h>
 
 #include "tools/lib/limits.h"
@@ -27,8 +31,13 @@ struct mail_class_view {
 /** Add a class to an object that has a row for each name. */
 void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class);
 
-/** Is this limit a reason for mail to wait? */
-bool bound_explains_wait(const struct bound *bound);
+/** Is one of these limits a reason for mail to wait? */
+bool limits_explain_wait(const struct limits_view *limits);
+
+/** Return for how long mail is stuck; 0: it is not. Times are in ms.
+ * @param explained_at  when its class last was empty, sent mail, or had a reason not to
+ * @param seen_at       when the mail was last known to wait */
+int64_t mail_stuck_s(int64_t oldest_s, int64_t explained_at, int64_t seen_at, int64_t now_ms);
 
 /** Add a row for the sender of a class, if its own limit is full.
  * @param own  the part of the class that is known to be its mail */

@@ -6,13 +6,20 @@
 #include "tools/lib/service.h"
 #include "tools/slotshare-socket/line_protocol.h"
 
-enum { MESSAGES = 1 << 18, FORGET_S = 300, MISSED_ATTEMPTS = 3 };
+enum {
+    MESSAGES = 1 << 18,
+    FORGET_S = 300,
+    MISSED_ATTEMPTS = 3,
+    REPORTED_S = 35, /* Haraka repeats each number after 20 s */
+    SILENT_S = 15    /* and sends some report after 5 s */
+};
 
 /* The recipients of one message in one domain. */
 static struct waiting {
     struct cached cached; /* in seconds */
-    uint64_t class;
-    int32_t arrived_s, forget_s;
+    uint64_t class;       /* 0: it is not tried yet */
+    int32_t arrived_s;
+    int32_t forget_s;    /* 0: it is from backlog_replace() */
     uint32_t recipients; /* of each message */
     uint32_t count;      /* messages that share this name */
 } messages[MESSAGES];
@@ -20,6 +27,7 @@ static struct waiting {
 static struct backlog_class classes[BACKLOG_CLASSES];
 static bool any_has_waited; /* until then, the pages of `messages` need no memory */
 static int64_t explained_at;
+static int32_t reported_s; /* the last call of backlog_replace(); 0: none */
 
 static int32_t now_s(void) {
     return (int32_t)(service_clock() / 1000 % INT32_MAX);
@@ -44,7 +52,7 @@ static struct backlog_class *backlog_class_of_request(struct service *service,
     struct backlog_class *class = CACHE_PLACE(classes, key);
     if (class->cached.key != key) {
         const struct slotshare_connection to = names_for_limits(service, request);
-        *class = (struct backlog_class){.cached.key = key};
+        *class = (struct backlog_class){.cached.key = key, .explained_at = service_clock()};
         (void)snprintf(class->binding, sizeof class->binding, "%s", empty_if_null(to.binding));
         (void)snprintf(class->domain, sizeof class->domain, "%s", empty_if_null(to.domain));
         (void)snprintf(class->host, sizeof class->host, "%s", empty_if_null(to.host));
@@ -53,12 +61,8 @@ static struct backlog_class *backlog_class_of_request(struct service *service,
     return class;
 }
 
-static void note_waits(struct service *service, const struct request *request, uint32_t count) {
-    const struct backlog_class *class =
-        request->message != NULL ? backlog_class_of_request(service, request) : NULL;
-    if (class == NULL) {
-        return;
-    }
+static struct waiting *note_waits(struct service *service, const struct request *request,
+                                  uint64_t class, uint32_t count) {
     const uint64_t key = key_of_message(request);
     struct waiting *message = CACHE_PLACE(messages, key);
     if (message->cached.key != key) {
@@ -72,21 +76,38 @@ static void note_waits(struct service *service, const struct request *request, u
         message->forget_s = (int32_t)(MISSED_ATTEMPTS * pause_s);
     }
     message->cached.used_at = now_s();
-    message->class = class->cached.key;
+    message->class = class;
     message->recipients = clamp_recipient_count((unsigned)request->recipients);
     message->count = count;
     service->names_messages = any_has_waited = true;
+    return message;
 }
 
 void backlog_note_message_waiting(struct service *service, const struct request *request) {
-    note_waits(service, request, 1);
+    const struct backlog_class *class =
+        request->message != NULL ? backlog_class_of_request(service, request) : NULL;
+    if (class != NULL) {
+        (void)note_waits(service, request, class->cached.key, 1);
+    }
 }
 
 void backlog_replace(struct service *service, const struct request *request) {
+    reported_s = now_s();
     backlog_note_slot_granted(service, request);
-    if (request->waiters > 0) {
-        note_waits(service, request, (uint32_t)request->waiters);
+    if (request->message == NULL || request->waiters <= 0) {
+        return;
     }
+    const bool is_tried = request->to.domain != NULL;
+    const struct backlog_class *class =
+        is_tried ? backlog_class_of_request(service, request) : NULL;
+    if (class != NULL || !is_tried) {
+        const uint64_t key = class != NULL ? class->cached.key : 0;
+        note_waits(service, request, key, (uint32_t)request->waiters)->forget_s = 0;
+    }
+}
+
+bool backlog_client_is_silent(void) {
+    return reported_s != 0 && now_s() - reported_s > SILENT_S;
 }
 
 struct message_name {
@@ -128,7 +149,8 @@ void backlog_note_sent(struct service *service, const struct request *request) {
     const bool is_mail = request->message != NULL || (request->attempt && service->names_messages);
     struct backlog_class *class = is_mail ? backlog_class_of_request(service, request) : NULL;
     if (class != NULL) {
-        sent_meter_count(&class->meter, service_clock());
+        class->explained_at = service_clock();
+        sent_meter_count(&class->meter, class->explained_at);
     }
 }
 
@@ -140,25 +162,38 @@ int64_t backlog_unexplained_s(const struct service *service) {
     return (service_clock() - (explained_at != 0 ? explained_at : service->started_at)) / 1000;
 }
 
-const struct backlog_class *backlog_sum_by_class(void) {
+static bool is_forgotten(const struct waiting *message, int64_t now) {
+    return message->forget_s != 0 ? now - message->cached.used_at > message->forget_s
+                                  : reported_s - message->cached.used_at > REPORTED_S;
+}
+
+static void add_to_class(struct backlog_class *class, const struct waiting *message, int64_t now) {
+    class->is_certain |= message->forget_s == 0;
+    class->queued += message->count;
+    class->recipients += (int64_t)message->count * message->recipients;
+    if (now - message->arrived_s > class->oldest_s) {
+        class->oldest_s = now - message->arrived_s;
+    }
+}
+
+struct backlog_class *backlog_sum_by_class(struct backlog_class *untried) {
     const int64_t now = now_s();
+    *untried = (struct backlog_class){0};
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
             classes[i].queued = classes[i].recipients = classes[i].oldest_s = 0;
+            classes[i].is_certain = false;
         }
     }
     for (size_t i = 0; i < MESSAGES && any_has_waited; i++) {
         const struct waiting *message = &messages[i];
-        if (message->cached.key == 0 || now - message->cached.used_at > message->forget_s) {
+        if (message->cached.key == 0 || is_forgotten(message, now)) {
             continue;
         }
-        struct backlog_class *class = CACHE_PLACE(classes, message->class);
+        struct backlog_class *class =
+            message->class != 0 ? CACHE_PLACE(classes, message->class) : untried;
         if (class->cached.key == message->class) {
-            class->queued += message->count;
-            class->recipients += (int64_t)message->count * message->recipients;
-            if (now - message->arrived_s > class->oldest_s) {
-                class->oldest_s = now - message->arrived_s;
-            }
+            add_to_class(class, message, now);
         }
     }
     return classes;

@@ -6,6 +6,9 @@
  * message= counts from its first wait until it gets a slot, or until it has not come back for some
  * minutes, because it was deleted. That looks the same as a client that has stopped asking, so
  * `slotshare exim` compares backlog_unexplained_s() with Exim's queue before it calls mail stuck.
+ *
+ * Haraka's plugin counts its waiting mail itself, and repeats the numbers. They are forgotten only
+ * while the plugin still reports, so the mail of a Haraka that hangs or has ended stays.
  */
 #include "tools/lib/sent_meter.h"
 #include "tools/slotshare-socket/cache.h"
@@ -19,17 +22,23 @@ struct backlog_class {
     /** The names of one connection that has these limits. */
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
     struct sent_meter meter; /**< the messages sent lately, timed by service_clock() */
+    int64_t explained_at;    /**< when it last was empty, sent mail, or had a reason not to */
     /** Queued messages, their recipients, and the age of the oldest; set by
      * backlog_sum_by_class(). */
     int64_t queued, recipients, oldest_s;
+    bool is_certain; /**< its client has counted some of them, so they were not deleted */
 };
 
 /** The message of this request waits for a slot. */
 void backlog_note_message_waiting(struct service *service, const struct request *request);
 
 /** For a client that asks only for the first of its waiting mail: `waiters` messages now wait under
- * the name of the request's message. */
+ * the name of the request's message. Without a domain, they are not tried yet, and `queued` is the
+ * time for which the client has tried nothing. */
 void backlog_replace(struct service *service, const struct request *request);
+
+/** Has that client stopped reporting? */
+bool backlog_client_is_silent(void);
 
 /** The library has just refused Exim's message for its recipients: warn until it gets a slot. */
 void backlog_note_oversized(struct service *service, const struct request *request);
@@ -46,8 +55,10 @@ void backlog_note_wait_explained(void);
 /** @return the seconds since either was the case, or since the service has started */
 int64_t backlog_unexplained_s(const struct service *service);
 
-/** Add up the waiting mail. @return all BACKLOG_CLASSES entries */
-const struct backlog_class *backlog_sum_by_class(void);
+/** Add up the waiting mail.
+ * @param untried  gets the mail without a class
+ * @return all BACKLOG_CLASSES entries */
+struct backlog_class *backlog_sum_by_class(struct backlog_class *untried);
 
 /** Publish the backlog and the last warning every few seconds (report.c). Call it often. */
 void backlog_publish_report_if_due(struct service *service);

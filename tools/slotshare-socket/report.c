@@ -9,30 +9,41 @@
 
 enum { EVERY_MS = 2000 };
 
+/* A client that hangs keeps its slots, so a limit that is only full explains nothing then. */
+static bool wait_is_explained(const struct limits_view *limits) {
+    return limits_explain_wait(limits) &&
+           (!backlog_client_is_silent() || limits_find_futile(limits, 0) != NULL);
+}
+
 static void add_mail_class_to_rows(slotshare *handle, json_t *rows, json_t *senders,
-                                   const struct backlog_class *class) {
+                                   struct backlog_class *class) {
+    const int64_t now = service_clock();
     struct slotshare_connection to = {class->binding, class->domain, class->host};
     struct mail_class_view view = {.handle = handle, .binding = class->binding};
-    view.mail = mail_figures_of_meter(&class->meter, service_clock());
+    view.mail = mail_figures_of_meter(&class->meter, now);
     view.mail.queued = class->queued;
     view.mail.recipients = class->recipients;
     view.mail.oldest_s = class->oldest_s;
-    if (view.mail.queued > 0 || view.mail.sent > 0) {
-        const int64_t each =
-            class->queued > 0 ? (class->recipients + class->queued - 1) / class->queued : 1;
-        (void)limits_read(handle, &to, (unsigned)each, &view.why, &view.limits);
-        for (unsigned i = 0; i < view.limits.count && view.mail.queued > 0; i++) {
-            if (bound_explains_wait(&view.limits.bound[i])) {
-                backlog_note_wait_explained();
-            }
-        }
-        mail_rows_add_mail_class(rows, &view);
-        mail_rows_add_sender(senders, &view, &view.mail);
+    if (!class->is_certain) {
+        class->explained_at = now;
     }
+    if (class->queued == 0 && view.mail.sent == 0) {
+        return;
+    }
+    const int64_t each = class->queued > 0 ? (class->recipients - 1) / class->queued + 1 : 1;
+    (void)limits_read(handle, &to, (unsigned)each, &view.why, &view.limits);
+    if (class->queued > 0 && wait_is_explained(&view.limits)) {
+        class->explained_at = now;
+        backlog_note_wait_explained();
+    }
+    mail_rows_add_sender(senders, &view, &view.mail);
+    view.mail.stuck_s = mail_stuck_s(class->oldest_s, class->explained_at, now, now);
+    mail_rows_add_mail_class(rows, &view);
 }
 
 static void add_rows(json_t *report, slotshare *handle) {
-    const struct backlog_class *classes = backlog_sum_by_class();
+    struct backlog_class untried;
+    struct backlog_class *classes = backlog_sum_by_class(&untried);
     json_t *rows = json_object(), *senders = json_object();
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
@@ -41,6 +52,10 @@ static void add_rows(json_t *report, slotshare *handle) {
     }
     mail_report_add_rows(report, rows);
     mail_report_add_rows(report, senders);
+    const int64_t now = service_clock(), tried_at = now - 1000 * untried.oldest_s;
+    const int64_t stuck_s = mail_stuck_s(untried.oldest_s, tried_at, now, now);
+    (void)json_object_set_new(report, "untried", json_integer(untried.queued));
+    (void)json_object_set_new(report, "untried_stuck_s", json_integer(stuck_s));
 }
 
 /* @return NULL: there is nothing to report */

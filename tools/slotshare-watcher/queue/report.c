@@ -3,10 +3,8 @@
  * Publish the watcher's warnings and its census for `slotshare status`, in the format of
  * shm/monitor/mail/reports.h.
  *
- * This is also where mail is judged to be *stuck*: a listing has found it after nothing of its
- * class has left for about a minute, and in that time no limit was in use, used up or closed. The
- * rule knows no causes, so it also finds those that nobody has thought of. Mail that Postfix has
- * not tried has no class, and is stuck if none of it leaves while Postfix sends nothing else.
+ * tools/lib/mail_rows.h says when a class is stuck. Mail that Postfix has not tried has no class,
+ * and is stuck if none of it leaves while Postfix sends nothing else.
  */
 #include <time.h>
 
@@ -17,21 +15,11 @@
 enum {
     EVERY_MS = 2000,
     SLOWEST_MS = 20000,
-    DUTY = 100,       /* the pause after a report is so many times as long as the work */
-    STUCK_MS = 45000, /* with the pause between two listings, this is about a minute */
+    DUTY = 100, /* the pause after a report is so many times as long as the work */
     MINUTE_MS = 60000,
 };
 
 /* ---- why mail waits ---- */
-
-static bool wait_is_explained(const struct mail_class *class, const struct limits_view *limits) {
-    for (unsigned i = 0; i < limits->count; i++) {
-        if (bound_explains_wait(&limits->bound[i])) {
-            return true;
-        }
-    }
-    return service_is_in_defer_transports(class->route.service);
-}
 
 static void note_open_connections(void) {
     const struct connection *connection;
@@ -49,9 +37,7 @@ static int64_t oldest_s(const struct tally *mail) {
 
 /* Return for how long mail is stuck; 0: it is not. */
 static int64_t stuck_s(const struct tally *mail, int64_t explained_at, int64_t rate_delay_ms) {
-    const bool is_stuck = census.listed_at - explained_at >= STUCK_MS + rate_delay_ms &&
-                          oldest_s(mail) >= STUCK_MS / 1000;
-    return is_stuck ? (now - explained_at) / 1000 : 0;
+    return mail_stuck_s(oldest_s(mail), explained_at, census.listed_at - rate_delay_ms, now);
 }
 
 /* ---- rows ---- */
@@ -75,7 +61,7 @@ static void add_mail_class_to_rows(json_t *rows, json_t *senders, struct mail_cl
         &class->route,
         (unsigned)(each < settings->recipient_limit ? each : settings->recipient_limit));
     (void)limits_read(segment.handle, &names, recipients, &view.why, &view.limits);
-    if (wait_is_explained(class, &view.limits)) {
+    if (limits_explain_wait(&view.limits) || service_is_in_defer_transports(class->route.service)) {
         class->explained_at = now;
     }
     view.mail = queue_statistics_of_class(class);
