@@ -77,6 +77,18 @@ class Gate(Case):
         self.expect(6, 2)
         self.assertEqual(self.counter("domain:*.example")["takes"], 6)
 
+    def test_overlapping_lookups_do_not_hide_a_limited_domain(self) -> None:
+        """Another domain with the same MX host is looked up between the MX record and the address."""
+        self.host.configure(limit(2, 'domain "*.slow.example"'))
+        self.dns.close()
+        self.dns.enter_context(name_server({"mx": {"news.slow.example": [MX], "free.example": [MX]}, "a": {MX: self.address}}))
+        self.host.gate()
+        for domain in ("news.slow.example", "free.example"):
+            self.host.shell(f"slotshare mx {domain} --config {self.host.config}")
+        burst([self.host] * 6)
+        self.expect(6, 2)
+        self.assertEqual(self.counter("domain:*.slow.example")["takes"], 6)
+
     def test_a_relay_that_no_program_looks_up(self) -> None:
         for text in (limit(2), limit(2, 'domain "slow.example"'), limit(2, 'limit "all"') + f"hosts = {MX}\n"):
             host = Host(self.stack, text)

@@ -113,6 +113,21 @@ TEST(all_domains_with_an_address) {
     assert_string_equal(names[1].domain, "d.example");
 }
 
+TEST(domains_whose_lookups_overlap) {
+    const struct sockaddr_in v4 = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(0xc000020c)};
+    struct names names[4];
+    learn_mx("f.example", 10, "mx.three.example");
+    learn_mx("g.example", 10, "mx.three.example");
+    learn_mx("h.example", 10, "mx.three.example");
+    learn_address("mx.three.example", 0xc000020c);
+    assert_int_equal(dns_cache_find(&facts, (const struct sockaddr *)&v4, names, 4), 1);
+    assert_int_equal(dns_cache_add_other_domains(&facts, names, 1, 2), 2);
+    assert_int_equal(dns_cache_add_other_domains(&facts, names, 2, 4), 3);
+    assert_string_equal(names[0].domain, "h.example");
+    assert_string_equal(names[1].domain, "g.example");
+    assert_string_equal(names[2].domain, "f.example");
+}
+
 TEST(a_repeated_answer_replaces_no_other) {
     learn_address("rare.example", 0xc000020a);
     for (int i = 0; i < 2 * NAMES_FACTS; i++) {

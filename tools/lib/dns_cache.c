@@ -255,3 +255,30 @@ size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *addr
     (void)pthread_mutex_unlock(&mutex);
     return found;
 }
+
+static bool contains_names(const struct names *all, size_t count, const struct names *names) {
+    for (size_t i = 0; i < count; i++) {
+        if (strcasecmp(all[i].domain, names->domain) == 0 &&
+            strcasecmp(all[i].host, names->host) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+size_t dns_cache_add_other_domains(const struct dns_cache *facts, struct names *names, size_t count,
+                                   size_t room) {
+    const size_t given = count;
+    (void)pthread_mutex_lock(&mutex);
+    for (size_t i = 0; i < given; i++) {
+        unsigned age = 0;
+        for (int at;
+             count < room && (at = find_next_older_entry(facts, names[i].host, &age)) >= 0;) {
+            if (!contains_names(names, count, &facts->row[at].names)) {
+                names[count++] = facts->row[at].names;
+            }
+        }
+    }
+    (void)pthread_mutex_unlock(&mutex);
+    return count;
+}

@@ -65,3 +65,9 @@ void dns_cache_refresh_entry(struct dns_cache *facts, const struct sockaddr *add
  */
 size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *address,
                       struct names *out, size_t room);
+
+/** Add the other domains of these names' hosts, the newest first. An address is stored with only
+ * the newest domain of its host, which can be the wrong one if the lookups of programs overlap.
+ * @return the new count, at most `room` */
+size_t dns_cache_add_other_domains(const struct dns_cache *facts, struct names *names, size_t count,
+                                   size_t room);

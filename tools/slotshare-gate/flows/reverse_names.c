@@ -193,11 +193,12 @@ bool reverse_names_choose(slotshare *handle, const char *binding, const union ad
                           struct names *out) {
     enum { EACH = 16, PATIENCE_MS = 5000 };
     static const struct dns_cache none;
-    struct names all[3 * EACH + 1];
+    struct names all[4 * EACH + 1];
     /* Wait only for new limits. Otherwise a slow DNS would stall other mail each minute. */
     const bool may_come = atomic_load(&looks) && clock_ms() < changed_at + PATIENCE_MS;
     read_logged_dns_answers(NULL, 0);
-    const size_t received = dns_cache_find(&known->received, &to->any, all, EACH);
+    size_t received = dns_cache_find(&known->received, &to->any, all, EACH);
+    received = dns_cache_add_other_domains(&known->received, all, received, received + EACH);
     size_t count = received + dns_cache_find(&known->of_limits, &to->any, all + received, EACH);
     count += dns_cache_find(&known->limited, &to->any, all + count, EACH);
     if (count == 0 && may_come) {
