@@ -604,7 +604,7 @@ class NewNodes(Case):
             self.assertIn("mta3 (has another file)", self.open_segment(a))
             status = b.ask("status")[1]
             self.assertIn("nothing yet: a new host", status)
-            self.assertRegex(status, "^CRITICAL .*this new host has no limits yet since .*; it waits for ")
+            self.assertRegex(status, "^CRITICAL .*this new node has no limits yet since .*; it waits for ")
             self.assertEqual(b.ask("status", "--check")[0], 2)
             c.kill()
             self.assertNotIn("there is no such segment yet", self.open_segment(c))

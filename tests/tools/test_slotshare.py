@@ -164,7 +164,7 @@ class Check(Case):
                                                                         LIMIT))
         self.assertEqual((status, errors), (0, ""))
         self.assertEqual(out, f"{self.path('test.ini')}: good: 1 limit (1 host), no cluster, "
-                              "this host is mta1, segment slotshare\n"
+                              "this node is mta1, segment slotshare\n"
                               '[host "edge.omniti.com"]: at most 2 connections at once\n')
 
     def test_each_limit_in_words(self):
@@ -244,7 +244,7 @@ class Check(Case):
         self.assertEqual((status, errors), (0, f"warning: {file}:4: with two members, neither has a majority alone: if one "
                                                "fails, the other has only its reserve. Add a third member, or a witness\n"))
         self.assertEqual(out, f"{file}: good: 3 limits (2 domain, 1 global), cluster slotshare of "
-                              "2 members, this host is b, segment bulk\n"
+                              "2 members, this node is b, segment bulk\n"
                               "[global]: at most 9 connections at once in the whole cluster, for each domain\n"
                               '[domain "yahoo.com"]: at most 5 connections at once in the whole cluster\n'
                               '[domain "aol.com"]: no limit for connections in the whole cluster\n')

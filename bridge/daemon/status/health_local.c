@@ -89,7 +89,7 @@ static void add_uncommitted_config_problem(struct daemon *daemon, struct problem
                        *who != '\0' ? who : "the coordinator");
         facts =
             (struct problem_facts){.kind = "no-limits", .level = PROBLEM_CRITICAL, .cost = cost};
-        problem_add(out, &facts, "mail is held back, because this new host has no limits yet");
+        problem_add(out, &facts, "mail is held back, because this new node has no limits yet");
     } else if (lasts) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
                                   sizeof changes);

@@ -73,8 +73,8 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
                                 "up to 2% of each quota"},
         [CONTROL_CAUSE_STATE] = {"state", "its state was lost",
                                  "all that it could have sent under each quota"},
-        [CONTROL_CAUSE_INHERITED] = {"inherited", "it has taken over the quotas of another host",
-                                     "what that host may have sent"}};
+        [CONTROL_CAUSE_INHERITED] = {"inherited", "it has taken over the quotas of another node",
+                                     "what that node may have sent"}};
     const bool lost = cause == CONTROL_CAUSE_STATE;
     struct control_counter most = {.in_use = 0};
     char example[SLOTSHARE_COUNTER_MAX + 64] = "";

@@ -197,7 +197,7 @@ void problem_add_no_session(struct problem_list *out, int64_t since) {
         .since = since,
         .cost = "it sends mail only slowly",
         .advice = "more than half of the hosts must run and reach each other"};
-    problem_add(out, &facts, "no session with the cluster");
+    problem_add(out, &facts, "no session");
 }
 
 void problem_add_if_table_is_full(struct problem_list *out, const struct problem_table *table,
@@ -349,7 +349,7 @@ static void add_idle_slots_problem(const json_t *found, struct problem_list *out
         .level = waits && field_is_true(idle, "stuck") ? PROBLEM_WARNING : PROBLEM_NOTE,
         .since = field_number(idle, "since"),
         .cost = cost,
-        .advice = "restart the program if it hangs; its slots, on that host",
+        .advice = "restart the program if it hangs; its slots, on that node",
         .command = "shmstat --once"};
     if (count > 0) {
         bypass_format_processes(idle, holders, sizeof holders);

@@ -90,11 +90,11 @@ static void print_config_summary(const struct conf *conf) {
     printf("%s: good: ", conf->file);
     print_limit_counts(conf);
     if (conf->clustered) {
-        printf(", cluster %s of %u member%s%s, this host is %s", conf->cluster, conf->members,
+        printf(", cluster %s of %u member%s%s, this node is %s", conf->cluster, conf->members,
                conf->members != 1 ? "s" : "", conf->joins > 0 ? " and those that join" : "",
                conf->node);
     } else {
-        printf(", no cluster, this host is %s", conf->node);
+        printf(", no cluster, this node is %s", conf->node);
     }
     printf(", segment %s\n", conf->segment);
 }
