@@ -58,11 +58,13 @@ class MailTableTest(Case):
         self.assertEqual([row[key] for key in ("connections", "queued", "sent_per_minute", "oldest_ms")], [5, 8420, 1220, 420000])
 
     def test_addresses_add_up(self):
-        first, second = (GOOGLE | {"name": f"limit:google,address:192.0.2.{n}"} for n in (1, 2))
-        with self.report(first), self.report(second | {"queued": 610}, number=1):
-            (row,) = self.status()["mail"]["limits"]
-        self.assertEqual([row[key] for key in ("name", "connections", "connection_limit", "queued", "empty_in_ms")],
-                         ["limit:google", 10, 10, 4820, 415000])
+        for name, shown in (("limit:google,address:192.0.2.{}", "limit:google"), ("address:2001:db8::{},host:mx", "host:mx"),
+                            ("limit:each,address:192.0.2.{},host:mx", "limit:each,host:mx")):
+            first, second = (GOOGLE | {"name": name.format(n)} for n in (1, 2))
+            with self.report(first), self.report(second | {"queued": 610}, number=1):
+                (row,) = self.status()["mail"]["limits"]
+            self.assertEqual([row[key] for key in ("name", "connections", "connection_limit", "queued", "empty_in_ms")],
+                             [shown, 10, 10, 4820, 415000])
 
     def test_a_looser_limit_has_no_row_and_no_warning_but_counts_for_the_estimate(self):
         looser = GOOGLE | {"name": "global", "rank": 2}

@@ -259,14 +259,9 @@ void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
     add_to_number_field(row, "closed", add_limit_state_to_row(row, class, full) ? own->queued : 0);
 }
 
-static bool row_is_more_important(const json_t *a, const json_t *b) {
-    static const char *const keys[] = {"stuck_s", "queued", "sent"};
-    for (size_t i = 0; i < sizeof keys / sizeof *keys; i++) {
-        if (field_number(a, keys[i]) != field_number(b, keys[i])) {
-            return field_number(a, keys[i]) > field_number(b, keys[i]);
-        }
-    }
-    return false;
+static int64_t weight(const json_t *row) {
+    return mail_row_weight(field_number(row, "stuck_s") > 0, field_number(row, "queued"),
+                           field_number(row, "sent"));
 }
 
 /* Append the first rows of one kind. @return whether others of it have queued mail */
@@ -285,7 +280,7 @@ static bool append_first_rows(json_t *limits, json_t *rows, bool are_minor, size
             /* Only a part of its mail is held back, which another row shows. */
             set_number(row, "stuck_s", 0);
         }
-        while (at > first && row_is_more_important(row, json_array_get(limits, at - 1))) {
+        while (at > first && weight(row) > weight(json_array_get(limits, at - 1))) {
             at--;
         }
         (void)json_array_insert(limits, at, row);

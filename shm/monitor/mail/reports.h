@@ -62,6 +62,13 @@ static inline bool mail_row_is_minor(int64_t rank, int64_t queued) {
     return rank > (queued > 0 ? MAIL_RANK_HOLDS : MAIL_RANK_SENDS);
 }
 
+/** Return a row's place in reports and in the table. The highest comes first: stuck mail, then the
+ * longest backlog, then the most mail sent. */
+static inline int64_t mail_row_weight(bool is_stuck, int64_t queued, int64_t sent) {
+    return (int64_t)is_stuck << 62 | (queued < INT32_MAX ? queued : INT32_MAX) << 31 |
+           (sent < INT32_MAX ? sent : INT32_MAX);
+}
+
 /** Parse a report. @return a new object; NULL: it is none of this format */
 json_t *mail_report_parse(const char *text, size_t size);
 

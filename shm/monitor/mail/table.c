@@ -80,9 +80,7 @@ static void merge_report_entry_into_row(struct rows *rows, const json_t *host,
         row->name = field_text(entry, "name");
         row->rank = MAIL_RANK_NONE;
     }
-    const int64_t rank =
-        larger(mail_report_get_number_field(entry, "rank"),
-               mail_report_get_number_field(entry, "queued") > 0 ? 0 : MAIL_RANK_SENDS);
+    const int64_t rank = mail_report_get_number_field(entry, "rank");
     row->rank = rank < row->rank ? rank : row->rank;
     const int64_t idle_s = mail_report_get_number_field(entry, "idle_s");
     const int64_t opens_at = field_number(entry, "opens_at");
@@ -185,13 +183,16 @@ static json_t *empty_in_ms_json(const struct row *row) {
 
 /* Write "limit:google" for "limit:google,address:192.0.2.1". An address alone stays. */
 static void remove_address(char name[SLOTSHARE_COUNTER_MAX + 1]) {
-    char *part = strstr(name, "," ADDRESS_PREFIX);
-    if (part != NULL) {
-        const char *rest = strchrnul(part + 1, ',');
-        memmove(part, rest, strlen(rest) + 1);
-    } else if (strncmp(name, ADDRESS_PREFIX, strlen(ADDRESS_PREFIX)) == 0 &&
-               (part = strchr(name, ',')) != NULL) {
-        memmove(name, part + 1, strlen(part));
+    struct name_parts parts;
+    const char *address = name_split_counter(name, &parts) ? parts.connection.binding : NULL;
+    if (address == NULL || *address != *ADDRESS_MARK) {
+        return;
+    }
+    const char *rest = name + (address - parts.copy) + strlen(address);
+    if (parts.limit != NULL) {
+        memmove(strchr(name, ','), rest, strlen(rest) + 1);
+    } else if (*rest != '\0') {
+        memmove(name, rest + 1, strlen(rest + 1) + 1);
     }
 }
 
@@ -284,14 +285,10 @@ static int compare_by_backlog(const void *one, const void *other) {
     if (counter_is_of_sender(a->name) != counter_is_of_sender(b->name)) {
         return counter_is_of_sender(a->name) ? 1 : -1;
     }
-    if (a->is_stuck != b->is_stuck) {
-        return a->is_stuck ? -1 : 1;
-    }
-    if (a->queued != b->queued) {
-        return a->queued > b->queued ? -1 : 1;
-    }
-    if (a->sent != b->sent) {
-        return a->sent > b->sent ? -1 : 1;
+    const int64_t lead = mail_row_weight(a->is_stuck, a->queued, a->sent) -
+                         mail_row_weight(b->is_stuck, b->queued, b->sent);
+    if (lead != 0) {
+        return lead > 0 ? -1 : 1;
     }
     return strcmp(a->name, b->name);
 }
