@@ -471,7 +471,7 @@ class Members(Case):
             poll("the advice", lambda node=node: node.name in [
                 entry["node"] for entry in problems(one, "down", "no majority is in contact here: start it")])
         appears(one, "no-session", "more than half")
-        self.assertIn("no session with the cluster", self.succeeds(one, poll("explain", lambda: (
+        self.assertIn("mta1: no session since", self.succeeds(one, poll("explain", lambda: (
             workers[0].take_all(), re.search("why: (slotshare status)", explain(one)))[1])[1]))
         workers[0].give_back()
         two.start()
