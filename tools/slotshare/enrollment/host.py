@@ -272,6 +272,14 @@ class Host:
         if status != 0:
             raise Failure(UNAVAILABLE, f"the files are written, but 'systemctl {' '.join(words)}' failed:\n{text}")
 
+    def create_state(self) -> None:
+        """Do what the bridge's unit would, so that the bridge need not run as root."""
+        state = self.committed_path().parent
+        with contextlib.suppress(KeyError, OSError):
+            user = pwd.getpwnam("slotshare")
+            state.mkdir(0o700)
+            os.chown(state, user.pw_uid, user.pw_gid)
+
     def bridge_command(self) -> str:
         """Return the command that runs the bridge as the owner of its state. It refuses the state of another user."""
         state = self.committed_path().parent
@@ -284,6 +292,7 @@ class Host:
         if not self.has_units():
             if bridge and self.path in CONFIGS and not self.status():
                 self.stop()  # the bridge of the single host, which 'on' has started
+                self.create_state()
             return ("Start these as services, and restart them if they run:\n"
                     + (f"    {self.bridge_command()}\n" if bridge else "")
                     + f"    slotshare enroll --config {self.path}")
