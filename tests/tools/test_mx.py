@@ -101,6 +101,7 @@ class Mx(Case):
 
     def test_nowhere_to_go(self):
         for domain, why in (("none.example", "there is no such domain"),
+                            ("bob@none.example", "is an address: write only the part after its '@'"),
                             ("null.example", "accepts no mail: its MX record names no host")):
             self.assertEqual(self.mx("--config", self.config(), domain),
                              (NO_HOST, "", f"slotshare mx: {domain}: {why}\n"))

@@ -150,6 +150,7 @@ class Override(Case):
             done = self.override("--server", server, "set", *words, "1", "--for", "1h")
             self.assertEqual(done[0], status)
             self.assertIn(told, done[2])
+        self.assertIn("add --rate messages", self.override("set", "google", "1/s", "--for", "1h")[2])
         self.assertEqual(self.done("list"), "none\n")
         self.done("--server", server, "set", "gmail.com", "0", "--for", "15min")
         self.assertEqual(self.take("--host", "in.google.com"), FULL)

@@ -94,7 +94,9 @@ static int query_dns(struct lookup *lookup, ns_type type) {
                                   lookup->answer, sizeof lookup->answer);
     const int error = errno;
     if (length < 0 && lookup->resolver.res_h_errno == HOST_NOT_FOUND) {
-        return fail_no_mail(lookup, "there is no such domain");
+        return fail_no_mail(lookup, strchr(lookup->domain, '@') == NULL
+                                        ? "there is no such domain"
+                                        : "is an address: write only the part after its '@'");
     }
     if (length < 0 ? lookup->resolver.res_h_errno == NO_DATA
                    : ns_initparse(lookup->answer, length, &lookup->message) == 0) {
