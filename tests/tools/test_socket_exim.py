@@ -55,6 +55,23 @@ class EximTest(Case):
         self.ask("tcp:close")
         self.assertTrue(self.is_free("one.example"))
 
+    def test_a_campaign_leaves_room_for_the_new_mail_of_others(self):
+        def is_turned_away(binding, number):
+            """The service has read both lines when it answers the first, and has finished them when it answers another client."""
+            client = socket.socket(socket.AF_UNIX)
+            self.addCleanup(client.close)
+            client.connect(self.path("run/socket"))
+            client.sendall(f"hello\nexim event=routed message={binding}{number} recipients=1 binding={binding} "
+                           "host=one.example address=192.0.2.1\n".encode())
+            client.recv(1, socket.MSG_PEEK)
+            request(self.path("run/socket"), "hello")
+            return b"no mail waits" in client.recv(500)
+
+        self.ask("host", "one.example")
+        self.assertRegex(self.ask("tcp:connect", "one.example"), "^ok")
+        for binding, room in ("news", 5), ("alerts", 2), ("bills", 2), ("late", 1):
+            self.assertEqual([is_turned_away(binding, number) for number in range(room + 1)], [False] * room + [True], binding)
+
     def test_a_reservation_expires(self):
         self.assertRegex(self.ask("routed", "one.example"), "^ok")
         eventually("the slot is free", lambda: self.is_free("one.example"))
