@@ -127,13 +127,13 @@ class Node:
             out.write(text)
         os.replace(self.config + ".new", self.config)  # so that a bridge never reads a part
 
-    def run(self, *options):
+    def run(self, *options, **popen_options):
         with open(self.log_file, "ab") as log:
             self.process = subprocess.Popen(
                 [*self.prefix, self.program, "--config", self.config,
                  *(["--log-level", self.level] if self.level else []),
                  *options],
-                stderr=log, stdin=subprocess.DEVNULL)
+                stderr=log, stdin=subprocess.DEVNULL, **popen_options)
 
     def start(self, found=True, says="event=started"):
         """found: start a new cluster, if the node has no stored state."""

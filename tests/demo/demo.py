@@ -19,7 +19,8 @@ import tempfile
 import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path += [os.path.join(HERE, "..", name) for name in ("lib", "mta")]
+sys.path += [os.path.join(HERE, "..", name) for name in ("lib", "mta", "bridge")]
+BUILD = os.environ.setdefault("SLOTSHARE_BUILD", os.path.join(HERE, "..", "..", "build", "release"))
 
 import plan  # noqa: E402, needs that path
 import receiver  # noqa: E402
@@ -30,7 +31,6 @@ from verdict import Verdict  # noqa: E402
 from view import View  # noqa: E402
 from world import kill_senders, unseen_by  # noqa: E402
 
-BUILD = os.path.join(HERE, "..", "..", "build", "release")
 FULL = 0.9  # of what can be had, in use: "has moved"; connections come and go all the time
 SETTLE = 0.2  # seconds; the witness reports every 0.1 s
 NOW, MOST = 0, 1  # in a report of the witness: open, and the most since the report before
@@ -158,10 +158,9 @@ class Demo:
         self.witness = self.processes.start(
             "witness", [os.path.join(self.build, "bin", "demo-witness"), "--port",
                         str(mail_port), "--receivers", "--interval", "3", *arguments], stdout=subprocess.PIPE)
-        self.nodes = [Node(name, self.processes, self.build, self.directory,
-                           plan.config(name, self.directory, ports, page, self.limits), mail_port)
-                      for name, page in zip(plan.NODES, pages)]
-        for node in self.nodes:
+        self.nodes = [Node(self, name, f"tcp://127.0.0.1:{port}", mail_port) for name, port in zip(plan.NODES, ports)]
+        for node, page in zip(self.nodes, pages):
+            node.write_config(plan.config(node, self.nodes, page, self.limits))
             node.start_bridge()
         self.event(f"SMTP server, witness and {len(self.nodes)} bridges started")
         others = ", ".join(":" + page.split(":")[-1] for page in pages[1:])

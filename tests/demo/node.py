@@ -1,39 +1,33 @@
 # SPDX-License-Identifier: MIT
 """One node of the demo's cluster: a segment, a bridge, and workers."""
 
-import glob
 import json
 import os
 import signal
 import subprocess
 import time
 
+import bridges
 import plan
-from processes import Problem, children
+from processes import DIES_WITH_US, Problem, children
 
 
-class Node:
+class Node(bridges.Node):
     """Everything that belongs to one host."""
 
-    def __init__(self, name, processes, build, directory, config, mail_port):
-        self.name = name
-        self.processes = processes
-        self.bin = os.path.join(build, "bin")
-        self.directory = directory
+    def __init__(self, demo, name, url, mail_port):
+        super().__init__(demo, name, url)
+        self.prefix, self.level = DIES_WITH_US, None
+        self.processes = demo.processes
+        self.bin = os.path.join(demo.build, "bin")
         self.mail_port = mail_port
-        self.config_file = os.path.join(directory, name + ".conf")
-        self.delivered = os.path.join(directory, name + ".delivered")
-        self.bridge = None
+        self.delivered = os.path.join(demo.directory, name + ".delivered")
         self.workers = []
         self.totals = []
-        os.mkdir(os.path.join(directory, name + ".state"), 0o700)
-        with open(self.config_file, "w", encoding="utf-8") as out:
-            out.write(config)
 
     def start_bridge(self):
-        self.bridge = self.processes.start(
-            f"bridge-{self.name}",
-            [os.path.join(self.bin, "slotshare-bridge"), "--config", self.config_file])
+        self.run(start_new_session=True)
+        self.processes.adopt(f"bridge-{self.name}", self.process, self.log_file)
 
     def start_workers(self, binding, processes=None):
         command = [os.path.join(self.bin, "mailworker"), "--name", self.name,
@@ -91,14 +85,12 @@ class Node:
 
     def override(self, *arguments):
         """`slotshare override`; in force here afterwards if it lowers a limit."""
-        done = subprocess.run([os.path.join(self.bin, "slotshare"), "override", "--name", self.name,
-                               "--directory", self.directory, "--wait", "0", *arguments],
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
-        if done.returncode not in (0, 75):  # 75: not yet committed by all members
-            raise Problem(f"slotshare override {' '.join(arguments)}: {done.stdout}")
+        status, out, errors = self.ask("override", "--wait", "0", *arguments)
+        if status not in (0, 75):  # 75: not yet committed by all members
+            raise Problem(f"slotshare override {' '.join(arguments)}: {out}{errors}")
 
     def kill_bridge(self):
-        self.processes.kill(self.bridge)
+        self.processes.kill(self.process)
 
     def kill_everything(self):
         """The host loses its power: bridge and workers are gone, and so is /run with the segment."""
@@ -106,9 +98,7 @@ class Node:
             self.processes.kill(worker)
         self.workers = []
         self.kill_bridge()
-        for name in glob.glob(os.path.join(self.directory, f"{self.name}.seg*")) + glob.glob(
-                os.path.join(self.directory, f"{self.name}.lock*")):
-            os.unlink(name)
+        self.reboot()
 
     def stat(self):
         """What `shmstat --json` says; None while there is no segment."""

@@ -160,16 +160,16 @@ def _watch(name, limit, counter, nodes):
     return f"{name};{limit};{sources}/{'+'.join(s.address for s in counter.servers)}"
 
 
-def config(node, directory, ports, page, limits=LIMITS):
+def config(node, nodes, page, limits=LIMITS):
     """The config file of one node. All but [node] is the same on all of them."""
-    cluster = cluster_section({name: f"tcp://127.0.0.1:{port}" for name, port in zip(NODES, ports)},
+    cluster = cluster_section({member.name: member.url for member in nodes},
                               session=f"{SESSION:g}", drain=f"{DRAIN:g}", reserve=f"{RESERVE:.0%}")
     return f"""\
 [node]
-name = {node}
-segment = {node}
-directory = {directory}
-state = {directory}/{node}.state
+name = {node.name}
+segment = {node.segment}
+directory = {node.directory}
+state = {node.state}
 http = {page}
 counters = 1024
 owners = 1024

@@ -8,6 +8,7 @@ import subprocess
 
 
 PR_SET_CHILD_SUBREAPER = 36  # prctl(2)
+DIES_WITH_US = ["setpriv", "--pdeathsig", "KILL", "--"]  # before a command
 
 
 class Problem(Exception):
@@ -27,9 +28,13 @@ class Processes:
         """Start a process in its own group. With setpriv, the kernel kills it when this process dies."""
         log = os.path.join(self.directory, name + ".log")
         with open(log, "ab") as errors:
-            process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", "--", *command],
+            process = subprocess.Popen([*DIES_WITH_US, *command],
                                        stderr=errors, start_new_session=True,
                                        **{"stdin": subprocess.DEVNULL, **options})
+        return self.adopt(name, process, log)
+
+    def adopt(self, name, process, log):
+        """Take care of a process that was started in the same way."""
         process.name, process.log, process.expected = name, log, False
         self.running.append(process)
         return process
