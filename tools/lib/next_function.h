@@ -35,3 +35,9 @@ static inline any_function *find_interposed_function(any_function *_Atomic *cach
         static any_function *_Atomic found_next;                                                   \
         (__typeof__(&(name)))find_interposed_function(&found_next, #name);                         \
     })
+
+/** Also export a function of the resolver as programs call it that were built with a glibc before
+ * 2.34. */
+#define OLD_NAME(name)                                                                             \
+    extern __typeof__(name) old_##name __asm__("__" #name)                                         \
+        __attribute__((alias(#name), leaf, nothrow)) EXPORT;
