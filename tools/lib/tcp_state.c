@@ -38,30 +38,21 @@ bool connection_parse_endpoints(struct connection_ends *out, const char *text) {
     return local > 0 && remote > 0 && text[remote] == '\0';
 }
 
-struct search {
-    const struct inet_diag_sockid *id;
-    int state;
-};
-
 /* If the connection does not exist, the kernel may return a listening socket instead. */
-static bool store_tcp_state(const struct inet_diag_msg *found, void *arg) {
-    struct search *search = arg;
-    if (found->id.idiag_sport == search->id->idiag_sport &&
-        found->id.idiag_dport == search->id->idiag_dport) {
-        search->state = found->idiag_state;
-    }
+static bool store_tcp_state(const struct inet_diag_msg *found, void *state) {
+    *(int *)state = found->idiag_state != TCP_LISTEN ? found->idiag_state : TCP_STATE_GONE;
     return true;
 }
 
 int connection_tcp_state(const struct connection_ends *ends) {
-    struct search search = {&ends->id, TCP_STATE_GONE};
+    int state = TCP_STATE_GONE;
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
-    if (ends->family != AF_UNSPEC && !sock_diag_query(&wanted, false, store_tcp_state, &search) &&
+    if (ends->family != AF_UNSPEC && !sock_diag_query(&wanted, false, store_tcp_state, &state) &&
         errno != ENOENT) {
         return TCP_STATE_UNKNOWN;
     }
-    return search.state;
+    return state;
 }
 
 enum connection_state connection_state(const struct connection_ends *ends) {
