@@ -67,12 +67,11 @@ const json_t *status_file_find_node(const json_t *status_file, const char *name)
 }
 
 const json_t *status_file_find_problem(const json_t *status_file, const char *kind,
-                                       const char *node, const char *about) {
+                                       const char *about) {
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(status_file, "trouble"), i, entry) {
         if (field_equals(entry, "kind", kind) &&
-            (node == NULL || field_equals(entry, "node", node)) &&
             (about == NULL || field_equals(entry, "about", about))) {
             return entry;
         }

@@ -27,6 +27,6 @@ json_t *status_file_read(const char *segment);
 /** Return the row of a node in "cluster"; NULL: there is none. */
 const json_t *status_file_find_node(const json_t *status_file, const char *name);
 
-/** Return the first entry of a kind in "trouble"; NULL: there is none. node, about: NULL: any */
+/** Return the first entry of a kind in "trouble"; NULL: there is none. about: NULL: any */
 const json_t *status_file_find_problem(const json_t *status_file, const char *kind,
-                                       const char *node, const char *about);
+                                       const char *about);

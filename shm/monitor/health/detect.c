@@ -72,7 +72,7 @@ static bool is_full_only_from_normal_load(const struct snapshot *snapshot,
     return row->stat.seconds == 0 && row->stat.limit > 0 &&
            2 * row->stat.cluster_in_use > row->stat.limit && !row->overridden && !row->closed &&
            !segment->drained && (!segment->clustered || segment->session) &&
-           status_file_find_problem(snapshot->status_file, "down", NULL, NULL) == NULL;
+           status_file_find_problem(snapshot->status_file, "down", NULL) == NULL;
 }
 
 /* Write "5 of 5 in use, override until 07:38". */
