@@ -4,22 +4,30 @@
  * The back-off policy: which counter to throttle when a receiver complains, how far, and how it
  * rises again. Receivers do not publish their limits, and change them.
  *
- * A throttle *holds* at the number that the receiver has accepted, and *probes* above it from time
- * to time. A probe begins with one more. Each further step is twice the last, but at most half of
- * the limit. If one is refused, the throttle returns to the step before. If the probe has gained
- * nothing, the next hold is longer.
+ * By default, a throttle *learns* how many connections the receiver accepts. It keeps that number
+ * between two bounds: `good` were accepted, and `bad` are too many. Its state is where its limit
+ * stands among them, so no field stores it:
  *
- * By default, the throttle *learns*: it holds at the connections that were open and not refused. A
- * probe begins only when the limit is in use, so a quiet night proves nothing, and loses nothing.
- * It starts *cautious*, at half of the open connections, because more of them may yet be refused.
- * If that is in use after BACK_OFF_SUM_MS, it goes to the number that was not refused.
- * No host of a cluster knows at once what the others have open. So after a refusal, a cluster
- * *measures*: each host keeps to what was accepted of its own connections (throttle.h), and after
- * BACK_OFF_SUM_MS the sum of all hosts is the limit.
+ *     state      limit               event                             next state
+ *     (none)                         enough refusals                   HALVED
+ *     HALVED     below bad - 1       a connection has to wait          MEASURING
+ *                                    the sum of all hosts is known     HOLDING at the sum
+ *     MEASURING  bad - 1, not good   the sum of all hosts is known     HOLDING at the sum
+ *     HOLDING    good                a refusal                         MEASURING
+ *                                    in use when its hold is over      PROBING with one more
+ *     PROBING    bad, or more        a refusal                         HOLDING at good, for longer
+ *                                    in use after ten seconds          PROBING with a larger step
+ *
+ * HALVED is half of the open connections, which is what programs see after slotshare_report() in
+ * all releases. MEASURING exists because no host knows at once what the others have open. No host
+ * replaces a refused connection (throttle.h), so after BACK_OFF_SUM_MS their sum is what the
+ * receiver accepts. A single host knows both bounds at once, and so skips that state. Each step of
+ * a probe is twice the last, but at most half of the limit, and the configured limit ends the
+ * throttle. Only a limit that is in use rises, so a quiet night proves nothing, and loses nothing.
  *
  * `back_off = N% for TIME` is a penalty instead, and so is the default after "too fast", where the
- * open connections say nothing. The throttle holds at N% of them for TIME. Its steps come by the
- * clock, every quarter of TIME, and are as large as possible until one is refused.
+ * open connections say nothing. The throttle is HOLDING at N% of them for TIME, and then PROBING by
+ * the clock, every quarter of TIME. Its steps are as large as possible until one is refused.
  *
  * A throttle is represented as a struct conf_override of one counter, and is stored by
  * shm/table/throttle.h. Older releases overrode whole sections instead. Such overrides are still
@@ -91,26 +99,15 @@ static inline struct conf_back_off back_off_as_penalty(struct conf_back_off by) 
     return back_off_is_adaptive(by) ? (struct conf_back_off){50, 3600} : by;
 }
 
-/** Return whether the limit is provisional, because the sum of all hosts is not known yet. */
-static inline bool back_off_is_measuring(const struct conf_override *throttle) {
-    return back_off_is_adaptive(throttle->lowered.by) && throttle->lowered.good == 0;
-}
+enum back_off_state { BACK_OFF_HALVED, BACK_OFF_MEASURING, BACK_OFF_HOLDING, BACK_OFF_PROBING };
 
-/** Return whether the limit is a first precaution, below the connections that were not refused. */
-static inline bool back_off_is_cautious(const struct conf_override *throttle) {
-    return back_off_is_adaptive(throttle->lowered.by) &&
-           throttle->limit < throttle->lowered.bad - 1;
-}
-
-/** Return whether the limit is above the highest one that is known to be accepted. */
-static inline bool back_off_is_probing(const struct conf_override *throttle) {
-    return throttle->lowered.good > 0 && throttle->lowered.good < throttle->limit;
-}
+enum back_off_state back_off_state_of(const struct conf_override *throttle);
 
 /** Return whether a throttle that learns is at a step that is not worth a line in a log. */
 static inline bool back_off_is_provisional(const struct conf_override *throttle) {
+    const enum back_off_state state = back_off_state_of(throttle);
     return back_off_is_adaptive(throttle->lowered.by) &&
-           throttle->lowered.good != throttle->limit && !back_off_is_cautious(throttle);
+           (state == BACK_OFF_MEASURING || state == BACK_OFF_PROBING);
 }
 
 /** Return how long the current step of a throttle lasts, unless a reply or its use ends it. */
@@ -134,10 +131,12 @@ struct back_off_refusal {
  * @return false: the refusal tells nothing new */
 bool back_off_lower_limit(struct conf_override *throttle, const struct back_off_refusal *refusal);
 
-/** Let a throttle that learns see how many connections are open on all hosts. That can end its
- * measurement, begin a probe, or make it `over`. `until` does not change.
+/** Let a throttle that learns see how many connections are open on all hosts. That can change its
+ * state, or make it `over`. `until` does not change.
+ * @param waits  a further connection has just got no slot
  * @return whether it has changed */
-bool back_off_note_open_connections(struct conf_override *throttle, uint32_t open, uint64_t now);
+bool back_off_note_open_connections(struct conf_override *throttle, uint32_t open, bool waits,
+                                    uint64_t now);
 
 /** When the time of a step is up, raise the throttle to the next step, which begins at that time.
  * @return false: there is none, so the throttle ends; it is unchanged. */

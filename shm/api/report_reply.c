@@ -81,7 +81,8 @@ static uint32_t count_local_accepted_connections(const struct segment *segment, 
 static uint64_t end_of_throttle_hold_down(const struct conf_override *found, bool observed) {
     const uint64_t step = found->over ? throttle_tombstone_ms(found) : back_off_step_ms(found);
     const uint64_t began = found->ms > step ? found->ms - step : 0;
-    if (found->over || back_off_is_probing(found) || back_off_is_adaptive(found->lowered.by)) {
+    if (found->over || back_off_state_of(found) == BACK_OFF_PROBING ||
+        back_off_is_adaptive(found->lowered.by)) {
         return began + (observed ? PAUSE_MS : 0);
     }
     const uint32_t times = found->lowered.times < SLOWEST ? found->lowered.times : SLOWEST;
@@ -212,7 +213,7 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
         return back_off_apply(segment, found->index, &next, false);
     }
     if (back_off_is_adaptive(next.lowered.by)) {
-        const bool changed = throttle_note_open_connections(segment, found->index);
+        const bool changed = throttle_note_open_connections(segment, found->index, false);
         if (changed) {
             caps_apply_throttle(segment, found->index);
         }

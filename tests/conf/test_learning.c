@@ -123,7 +123,8 @@ static struct result run(struct model *model, uint32_t ticks) {
             model->known_sum = model->sent_sum;
             model->sent_sum = model->open;
         }
-        (void)back_off_note_open_connections(&model->throttle, known_open(model), now_ms(model));
+        (void)back_off_note_open_connections(&model->throttle, known_open(model), !model->idle,
+                                             now_ms(model));
         if (model->throttle.over) {
             model->throttle = new_model(0, 0, 0).throttle;
         }
@@ -141,8 +142,8 @@ static void expect(struct model *model, uint32_t ticks, double used, uint32_t re
     }
 }
 
-/* The first burst is refused once, in a cluster twice at most, or a few times if refusals
- * are slow. After that, there is about one refusal in half an hour. */
+/* The first burst is refused once, or a few times if refusals take longer than a measurement. After
+ * that, there is about one refusal in half an hour. */
 TEST(finds_a_hidden_limit) {
     static const uint32_t accepts[] = {1, 2, 3, 7, 20, 47, 99};
     static const uint32_t late[] = {1, SECOND, 8 * SECOND};
@@ -151,11 +152,9 @@ TEST(finds_a_hidden_limit) {
             for (size_t l = 0; l < sizeof late / sizeof *late; l++) {
                 struct model model = new_model(hosts, accepts[a], late[l]);
                 const uint32_t burst = CONF_AUTO - accepts[a];
-                if (late[l] <= SECOND && hosts == 1) {
-                    expect(&model, 8 * SECOND, 0.9, burst);
+                if (late[l] <= SECOND) {
+                    expect(&model, 8 * SECOND, 0.9, burst + hosts - 1);
                     assert_int_equal(model.throttle.limit, accepts[a]);
-                } else if (late[l] <= SECOND) {
-                    expect(&model, 30 * SECOND, 0.95, (late[l] < SECOND ? 2 : 3) * burst + 10);
                 }
                 expect(&model, HOUR, 0.98, (late[l] <= SECOND ? 0 : 3 * burst) + 30);
                 expect(&model, 2 * HOUR, 0.98, 12);
@@ -209,13 +208,32 @@ TEST(ends_at_the_configured_limit) {
     assert_false(conf_override_is_back_off(&model.throttle));
 }
 
+/* The sum is one sample. It cannot undercut what the receiver has accepted of one host. */
+TEST(a_lull_during_a_measurement_lowers_nothing) {
+    struct conf_override throttle = new_model(0, 0, 0).throttle;
+    struct back_off_refusal refusal = {
+        .by = back_off_default(), .open = 12, .accepted = 9, .shared = true};
+    assert_true(back_off_lower_limit(&throttle, &refusal));
+    assert_int_equal(throttle.limit, 6);
+    assert_false(back_off_note_open_connections(&throttle, 12, false, 100));
+    assert_int_equal(back_off_state_of(&throttle), BACK_OFF_HALVED);
+    assert_true(back_off_note_open_connections(&throttle, 12, true, 100));
+    assert_int_equal(back_off_state_of(&throttle), BACK_OFF_MEASURING);
+    refusal.accepted = 8;
+    refusal.now = 200;
+    assert_true(back_off_lower_limit(&throttle, &refusal));
+    assert_true(back_off_note_open_connections(&throttle, 2, false, BACK_OFF_SUM_MS));
+    assert_int_equal(back_off_state_of(&throttle), BACK_OFF_HOLDING);
+    assert_int_equal(throttle.limit, 8);
+}
+
 /* "Too many" does not cut short the hour that "too fast" has begun. */
 TEST(a_penalty_is_served_first) {
     struct conf_override throttle = new_model(0, 0, 0).throttle;
     struct back_off_refusal refusal = {.by = back_off_as_penalty(back_off_default()), .open = 20};
     assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 10);
-    assert_false(back_off_note_open_connections(&throttle, 10, 600000));
+    assert_false(back_off_note_open_connections(&throttle, 10, true, 600000));
     refusal = (struct back_off_refusal){.by = back_off_default(), .open = 10, .accepted = 4};
     assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 5);
@@ -223,7 +241,7 @@ TEST(a_penalty_is_served_first) {
     assert_true(back_off_recover_step(&throttle));
     assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 3);
-    assert_true(back_off_note_open_connections(&throttle, 3, BACK_OFF_SUM_MS));
+    assert_true(back_off_note_open_connections(&throttle, 3, false, BACK_OFF_SUM_MS));
     assert_int_equal(throttle.limit, 4);
     assert_true(back_off_is_adaptive(throttle.lowered.by));
 }

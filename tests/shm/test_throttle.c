@@ -240,7 +240,7 @@ PLACE_TEST(learns_what_is_accepted, NODE_SMALL "[host \"mx\"]\n" MAX "auto\n") {
     clock_stands_at = 0;
 }
 
-/* Half of the open connections is only the first step, and it ends when it holds mail back. */
+/* Half of the open connections is only the first step. */
 PLACE_TEST(starts_with_half, NODE_SMALL "[host \"mx\"]\n" MAX "auto\n") {
     slotshare *handle = place_open(place);
     clock_stands_at = clock_boot() / 1000 + 1;

@@ -259,7 +259,7 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
         if (weight > 1) {
             throttle_raise_to_fit_message(&handle->segment, counters->counter[i].index, weight);
         }
-        (void)throttle_note_open_connections(&handle->segment, counters->counter[i].index);
+        (void)throttle_note_open_connections(&handle->segment, counters->counter[i].index, true);
         caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }
     if (counters->count > 1) {
