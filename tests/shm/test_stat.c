@@ -281,6 +281,9 @@ PLACE_TEST(a_cluster, clustered) {
     assert_true(!stat.session && !stat.bridge_alive && stat.clustered);
     assert_true(stat.session_left_ms <= -5000);
     assert_string_equal(stat.coordinator, "");
+    control = bridge_open(place); /* it does not keep the totals of the earlier one */
+    assert_int_equal(stat_of(watch, "host:two").cluster_in_use, 0);
+    bridge_close(control);
 }
 
 /* ---- texts ----------------------------------------------------------------------------------- */
