@@ -90,13 +90,13 @@ def deleted_in_burst(t):
             limit.connections = 3  # new mail waits longer while its limit gives slots
             t.reload_limits()
             t.until("one more message flows", lambda: t.missing(waiting) < len(waiting))
-            t.servers[0].host.run("slotshare", "override", "set", "--host", limit.host, "0", "--for", "1h")
+            # In a cluster, the status is 75 while the slow connections last.
+            t.servers[0].host.run("sh", "-c", f"slotshare override set --host {limit.host} 0 --for 1h || [ $? = 75 ]")
             time.sleep(11)
         else:
             t.let_wait(waiting)
         stuck = [sent for sent in waiting if t.missing([sent])]
-        log = t.servers[0].host.read("/var/log/exim4/mainlog")
-        t.require(all(f"{sent.queue_id} == " in log for sent in stuck), "new mail still waits for the closed limit")
+        t.require(all(map(is_deferred, stuck)), "new mail still waits for the closed limit")
         t.on_queue("delete", stuck)
 
 
