@@ -207,7 +207,8 @@ def open_beside_closed_domain(t):
     t.start(macros="remote_max_parallel = 1\nremote_sort_domains = one.example\nqueue_only = true\n",
             transport="  connection_max_messages = 1\n", queue_runs=False)
     sent = t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(count)])
-    t.servers[0].host.run("exim4", "-q")
+    for server in t.servers:
+        server.host.run("exim4", "-q")
     t.require(t.missing(sent) == count, "one queue run did not deliver all mail of the open domain")
     t.open(closed)
     t.finish(flush=True)
