@@ -183,16 +183,13 @@ static json_t *empty_in_ms_json(const struct row *row) {
 
 /* Write "limit:google" for "limit:google,address:192.0.2.1". An address alone stays. */
 static void remove_address(char name[SLOTSHARE_COUNTER_MAX + 1]) {
-    struct name_parts parts;
-    const char *address = name_split_counter(name, &parts) ? parts.connection.binding : NULL;
-    if (address == NULL || *address != *ADDRESS_MARK) {
-        return;
-    }
-    const char *rest = name + (address - parts.copy) + strlen(address);
-    if (parts.limit != NULL) {
-        memmove(strchr(name, ','), rest, strlen(rest) + 1);
-    } else if (*rest != '\0') {
-        memmove(name, rest + 1, strlen(rest + 1) + 1);
+    char *part = strstr(name, "," ADDRESS_PREFIX);
+    if (part != NULL) {
+        const char *rest = strchrnul(part + 1, ',');
+        memmove(part, rest, strlen(rest) + 1);
+    } else if (strncmp(name, ADDRESS_PREFIX, strlen(ADDRESS_PREFIX)) == 0 &&
+               (part = strchr(name, ',')) != NULL) {
+        memmove(name, part + 1, strlen(part));
     }
 }
 
