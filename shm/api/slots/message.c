@@ -124,7 +124,7 @@ int slotshare_count(slotshare *handle, const struct slotshare_connection *connec
         result = try_count_message(handle, connection, recipients, what, &retry);
     }
     if (result == SLOTSHARE_FULL && retry_ms != NULL) {
-        *retry_ms = retry;
+        *retry_ms = retry > 0 ? retry : 1; /* room can have come since the refusal */
     }
     return result == SLOTSHARE_ESTALE ? SLOTSHARE_EDAMAGED : result;
 }
