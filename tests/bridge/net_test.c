@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Real sockets on the loopback interface, plain TCP. */
+#include <dirent.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <poll.h>
@@ -421,19 +422,39 @@ static void own_listen(void **state) {
     close(connect_port(net_listen_port(cluster->net[0])));
 }
 
-/* Members come and go, each time with new names. */
+static unsigned count_descriptors(void) {
+    unsigned count = 0;
+    DIR *directory = opendir("/proc/self/fd");
+    assert_non_null(directory);
+    while (readdir(directory) != NULL) {
+        count++;
+    }
+    assert_int_equal(closedir(directory), 0);
+    return count;
+}
+
+/* Members come and go, each time with new names. Other threads close the descriptors of a removed
+ * one. On a busy machine they can fall behind until the process has none left, so wait for them. */
 static void many_names(void **state) {
+    enum { UNCLOSED_MAX = 50 };
     struct cluster *cluster = *state;
     struct conf_member member = {0};
     char error[512] = "";
     cluster_open(cluster, 0);
+    const unsigned before = count_descriptors();
     memcpy(member.url, cluster->conf[0].member[1].url, sizeof member.url);
     for (unsigned i = 0; i < 1100; i++) {
         uint32_t index;
         (void)snprintf(member.name, sizeof member.name, "new%u", i);
-        assert_int_equal(net_add_member(cluster->net[0], &member, &index, error, sizeof error), 0);
+        if (net_add_member(cluster->net[0], &member, &index, error, sizeof error) != 0) {
+            fail_msg("net_add: %s", error);
+        }
         net_remove_member(cluster->net[0], index);
         net_maintain_connections(cluster->net[0], now_ms());
+        for (const uint64_t end = now_ms() + 30000; count_descriptors() > before + UNCLOSED_MAX;) {
+            assert_true(now_ms() < end);
+            pause_ms(1);
+        }
     }
 }
 
