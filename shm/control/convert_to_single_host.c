@@ -51,6 +51,7 @@ static void clear_cluster_protocol_state(struct control *control, bool usage_kno
     control_store_protocol_state(control,
                                  &(struct core_persistent){.generation = memory.generation});
     control_set_coordinator(control, -1);
+    control_forget_cluster_usage(segment);
     if (usage_known) {
         control_note_checkpoint_written(control, 0, 1);
     } else { /* relaxed: the store of the flag publishes it */

@@ -286,6 +286,26 @@ PLACE_TEST(a_cluster, clustered) {
     bridge_close(control);
 }
 
+PLACE_TEST(a_host_that_leaves_forgets_the_totals_of_its_cluster, clustered) {
+    struct control *control = bridge_open(place);
+    slotshare *watch = place_watch(place);
+    control_set_cluster_in_use(control, find_counter(control, "host:two"), 17);
+    bridge_close(control);
+    assert_int_equal(explain(watch, NULL, NULL, "two").counter[0].cluster_in_use, 17);
+
+    struct conf *conf = place_conf(place, single);
+    bool usage_known = true;
+    assert_int_equal(control_take_bridge_lock(&control, conf->segment, place->directory,
+                                              place->error, sizeof place->error),
+                     SLOTSHARE_OK);
+    assert_int_equal(control_convert_to_single_host(control, conf, &usage_known, place->error,
+                                                    sizeof place->error),
+                     SLOTSHARE_OK);
+    control_close(control);
+    assert_false(segment_of(watch).clustered);
+    assert_int_equal(explain(watch, NULL, NULL, "two").counter[0].cluster_in_use, 0);
+}
+
 /* ---- texts ----------------------------------------------------------------------------------- */
 
 TEST(words_for_results_and_scopes) {
