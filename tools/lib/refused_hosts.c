@@ -5,13 +5,11 @@
 #include <stdio.h>
 #include <string.h>
 
-#define XXH_INLINE_ALL
-#include <xxhash.h>
-
 #include "shm/system/clock.h"
+#include "tools/lib/limits.h"
 
 static uint64_t hash_string(const char *text) {
-    return text != NULL ? XXH3_64bits(text, strlen(text)) | 1 : 0;
+    return text != NULL ? limits_hash_name(text) | 1 : 0;
 }
 
 struct refusal *refused_hosts_next(struct refusals *all, const char *message,

@@ -5,9 +5,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define XXH_INLINE_ALL
-#include <xxhash.h>
-
 enum { KEY_BYTES = NAME_LENGTH_MAX + 2 }; /* a name that is too long stays so */
 
 /* Return the part of a name that identifies it: see find_lease_name_entry(). */
@@ -31,7 +28,7 @@ static const char *key_of_name(const char *name, char room[KEY_BYTES]) {
 struct limited **find_lease_name_entry(struct service *service, const char *name) {
     char room[KEY_BYTES];
     const char *key = key_of_name(name, room);
-    struct limited **link = &service->limited[XXH3_64bits(key, strlen(key)) % NAME_HASHES];
+    struct limited **link = &service->limited[limits_hash_name(key) % NAME_HASHES];
     while (*link != NULL && strcmp((*link)->name, key) != 0) {
         link = &(*link)->next;
     }

@@ -76,7 +76,7 @@ static bool another_client_may_wait(const struct service *service, pid_t pid) {
 }
 
 static struct pending_lease **find_hash_chain(struct service *service, const char *name) {
-    return &service->pending_by_name[XXH3_64bits(name, strlen(name)) % NAME_HASHES];
+    return &service->pending_by_name[limits_hash_name(name) % NAME_HASHES];
 }
 
 /* Return the pending lease of a client that was refused, or a new one. NULL: out of memory. */

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <sys/socket.h>
 
+#include "conf/base/array.h"
 #include "shm/system/clock.h"
 #include "shm/system/smtp_ports.h"
 #include "shm/system/sock_diag.h"
@@ -26,9 +27,7 @@ static int compare_by_socket_cookie(const void *one, const void *other) {
 
 static struct outgoing *find_by_cookie(const struct outgoing_table *all, uint64_t cookie) {
     const struct outgoing key = {.cookie = cookie};
-    return all->count > 0
-               ? bsearch(&key, all->row, all->count, sizeof key, compare_by_socket_cookie)
-               : NULL;
+    return array_search(&key, all->row, all->count, sizeof key, compare_by_socket_cookie);
 }
 
 /* Does an open connection wait for the greeting, or for a reply? A sender often follows a reply
@@ -55,16 +54,10 @@ static bool add_connection(const struct inet_diag_msg *found, void *arg) {
     if (here <= there && here < CLIENT_PORTS) { /* an incoming one */
         return true;
     }
-    if (now->count == now->room) {
-        const size_t room = now->room * 2 + 64;
-        struct outgoing *more = realloc(now->row, room * sizeof *more);
-        if (more == NULL) {
-            return false;
-        }
-        now->row = more;
-        now->room = room;
+    struct outgoing *row = array_add(&now->row, &now->count, &now->room, sizeof *row);
+    if (row == NULL) {
+        return false;
     }
-    struct outgoing *row = &now->row[now->count++];
     *row = (struct outgoing){
         .cookie = (uint64_t)found->id.idiag_cookie[1] << 32 | found->id.idiag_cookie[0],
         .port = there,
@@ -106,9 +99,7 @@ static bool read_outgoing_connections(struct outgoing_table *all, int64_t now, i
     fresh.known = fresh.known && sock_diag_query(&wanted, true, add_connection, &reading);
     fresh.next = (all->next > now ? all->next : now) +
                  PART * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
-    if (fresh.count > 0) {
-        qsort(fresh.row, fresh.count, sizeof *fresh.row, compare_by_socket_cookie);
-    }
+    array_sort(fresh.row, fresh.count, sizeof *fresh.row, compare_by_socket_cookie);
     free(all->row);
     *all = fresh;
     return all->known;
