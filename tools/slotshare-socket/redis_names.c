@@ -70,11 +70,6 @@ void log_why_mail_waits(struct service *service, const char *name, const char *r
     }
 }
 
-enum name_kind read_name(struct lease_name *out, char *text, const char *name) {
-    (void)snprintf(text, NAME_LENGTH_MAX + 1, "%s", name);
-    return kumomta_parse_lease_name(out, text);
-}
-
 const char *explain_refusal(struct service *service, int result,
                             struct slotshare_explanation *why) {
     if (result == SLOTSHARE_FULL && service->segment.handle != NULL &&

@@ -39,8 +39,5 @@ void log_rate_limited_per_name(struct service *service, const char *name, const 
 /** Log why mail waits, because KumoMTA does not. Each name is logged once a minute at most. */
 void log_why_mail_waits(struct service *service, const char *name, const char *reason);
 
-/** Read a name into `text`, which has NAME_LENGTH_MAX + 1 bytes. */
-enum name_kind read_name(struct lease_name *out, char *text, const char *name);
-
 /** Describe why there is no slot, or no capacity for a message. The text can be in *why. */
 const char *explain_refusal(struct service *service, int result, struct slotshare_explanation *why);

@@ -140,9 +140,9 @@ uint32_t hash_requests_awaiting_closed_host(struct service *service, pid_t pid) 
     uint32_t hash = 0;
     for (const struct pending_lease *at = service->pending_leases; at != NULL && handle != NULL;
          at = at->newer) {
-        char line[NAME_LENGTH_MAX + 1], closed[HOST_BYTES];
+        char closed[HOST_BYTES];
         struct lease_name name;
-        (void)read_name(&name, line, at->name);
+        (void)kumomta_parse_lease_name(&name, at->name);
         list_blocking_hosts(handle, &name, closed);
         name.to.domain = NULL;
         if (at->pid == pid && closed[0] != '\0' &&
@@ -167,9 +167,8 @@ static bool request_waits_for_skipped_host(struct service *service, const struct
 
 /* Acquire the slots of a pending lease, unless it has some that are still valid. */
 static int try_acquire(struct service *service, struct pending_lease *pending_lease, int wanted) {
-    char line[NAME_LENGTH_MAX + 1];
     struct lease_name name;
-    (void)read_name(&name, line, pending_lease->name);
+    (void)kumomta_parse_lease_name(&name, pending_lease->name);
     const struct limited *limited = *find_lease_name_entry(service, pending_lease->name);
     const struct ready_queue *queue = ready_queue_find_and_update(
         service, pending_lease->pid, &name, limited != NULL ? limited->leases : NULL,

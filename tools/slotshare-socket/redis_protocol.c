@@ -56,9 +56,8 @@ static void answer_acquire(struct service *service, struct client *client, char 
         return;
     }
     struct lease_name parts;
-    char line[NAME_LENGTH_MAX + 1];
     const int64_t lasts = (int64_t)((expires - start) * 1000);
-    const enum name_kind kind = read_name(&parts, line, name);
+    const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
     struct limited *limited = *find_lease_name_entry(service, name);
     if (kind == NAME_INVALID) {
         static const char advice[] = "write the name as: slotshare binding=B domain=D host=SITE";
@@ -116,9 +115,8 @@ static bool lease_must_be_given_up(const struct service *service, struct limited
 /* Note that a connection of this lease is active. @return its ready queue; NULL: there is none */
 static const struct ready_queue *
 record_queue_activity(struct service *service, const struct client *client, const char *text) {
-    char line[NAME_LENGTH_MAX + 1];
     struct lease_name name;
-    return read_name(&name, line, text) == NAME_SLOT
+    return kumomta_parse_lease_name(&name, text) == NAME_SLOT
                ? ready_queue_find_and_update(service, client->pid, &name,
                                              (*find_lease_name_entry(service, text))->leases,
                                              SILENT_MS)

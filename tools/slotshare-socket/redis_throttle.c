@@ -70,7 +70,7 @@ static const struct lease *find_counting_lease(const struct service *service,
 static bool count_messages(struct service *service, struct client *client, const char *asked,
                            double quantity) {
     enum { AWAY_S = 5, QUANTITY_MAX = 1000 /* each is one call, and KumoMTA asks for 1 */ };
-    char name[NAME_LENGTH_MAX + 1], line[NAME_LENGTH_MAX + 1];
+    char name[NAME_LENGTH_MAX + 1];
     struct slotshare_explanation why = {0};
     struct lease_name parts;
     uint64_t retry_ms = UINT64_MAX;
@@ -78,7 +78,7 @@ static bool count_messages(struct service *service, struct client *client, const
     for (int i = 0; i < 3 && strrchr(name, ':') != NULL; i++) {
         *strrchr(name, ':') = '\0';
     }
-    const enum name_kind kind = read_name(&parts, line, name);
+    const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
     if (kind == NAME_OWN) {
         return false;
     }

@@ -53,12 +53,15 @@ static bool is_non_smtp_queue(const struct lease_name *name) {
     return false;
 }
 
-enum name_kind kumomta_parse_lease_name(struct lease_name *out, char *text) {
+enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name) {
     enum { BINDING, DOMAIN, HOST, MX, IDLE, READY, SKIP, KEYS };
     enum { USUAL_CAPACITY = 1024 };
     static const char *const keys[KEYS] = {
         " binding=", " domain=", " host=", " mx=", " idle=", " ready=", " skip="};
     static const char slot[] = "slotshare", mail[] = "slotshare-mail";
+    char *text = out->text;
+    *out = (struct lease_name){0};
+    (void)snprintf(text, sizeof out->text, "%s", name);
     /* kumo.make_throttle() puts a prefix of its own before the name. */
     const size_t word = strcspn(text, " ");
     const bool is_mail =
@@ -67,7 +70,6 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, char *text) {
     const char *first = is_mail ? mail : slot;
     char *value[KEYS];
     double idle_s = 0, capacity = USUAL_CAPACITY;
-    *out = (struct lease_name){0};
     if (strcspn(text, " ") != strlen(first) || strncmp(text, first, strlen(first)) != 0) {
         return NAME_OWN;
     }

@@ -2,11 +2,13 @@
 #pragma once
 /**
  * Parse the binding, domain and site out of the name of a KumoMTA lease, and the SMTP replies out
- * of its log records. All functions modify the text that they are given.
+ * of its log records. A function that takes a writable text modifies it.
  */
 #include <slotshare/slotshare.h>
 #include <stdbool.h>
 #include <stddef.h>
+
+enum { NAME_LENGTH_MAX = 3500 }; /**< of a name of KumoMTA */
 
 /** What the name of a lease says. Absent texts are NULL. */
 struct lease_name {
@@ -15,6 +17,7 @@ struct lease_name {
     const char *skip; /**< closed hosts that KumoMTA does not connect to, separated by commas */
     int64_t idle_s;   /**< a delay of this length flushes the ready queue; 0: not known */
     int64_t capacity; /**< the size of the ready queue */
+    char text[NAME_LENGTH_MAX + 1]; /**< a copy of the name, into which the other texts point */
 };
 
 enum name_kind {
@@ -26,7 +29,7 @@ enum name_kind {
 
 /** Read "slotshare binding=B domain=D host=SITE mx=HOST,HOST idle=SECONDS ready=N skip=HOST,HOST".
  * Each part is optional. */
-enum name_kind kumomta_parse_lease_name(struct lease_name *out, char *text);
+enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name);
 
 /** Return the binding of a source. */
 const char *kumomta_binding_of_source(char *text);
