@@ -48,6 +48,15 @@ struct limited *find_or_add_lease_name_entry(struct service *service, const char
     return *link;
 }
 
+struct limited *find_entry_of_queue(struct service *service, const char *kind, const char *binding,
+                                    const char *site, bool add) {
+    char name[NAME_LENGTH_MAX + 1];
+    (void)snprintf(name, sizeof name, "\n%s %s %s", kind, binding != NULL ? binding : "",
+                   site != NULL ? site : "");
+    return add ? find_or_add_lease_name_entry(service, name)
+               : *find_lease_name_entry(service, name);
+}
+
 static bool log_rate_limit_allows(struct service *service, const char *name) {
     enum { QUIET_MS = 60000 };
     struct limited *limited = find_or_add_lease_name_entry(service, name);

@@ -33,6 +33,10 @@ struct limited **find_lease_name_entry(struct service *service, const char *name
 /** @return NULL: out of memory, too many names, or the name is too long. */
 struct limited *find_or_add_lease_name_entry(struct service *service, const char *name);
 
+/** Find the service's own note of this kind about a queue. @return NULL: none, or no room */
+struct limited *find_entry_of_queue(struct service *service, const char *kind, const char *binding,
+                                    const char *site, bool add);
+
 /** Log a text, once a minute at most for each name. */
 void log_rate_limited_per_name(struct service *service, const char *name, const char *text);
 

@@ -112,17 +112,8 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
     free(pending_lease);
 }
 
-static struct limited *find_skipped_hosts_entry(struct service *service, const char *binding,
-                                                const char *site, bool add) {
-    char name[NAME_LENGTH_MAX + 1];
-    (void)snprintf(name, sizeof name, "\nskip %s %s", binding != NULL ? binding : "",
-                   site != NULL ? site : "");
-    return add ? find_or_add_lease_name_entry(service, name)
-               : *find_lease_name_entry(service, name);
-}
-
 void note_skipped_hosts(struct service *service, const char *binding, const char *site) {
-    struct limited *skipping = find_skipped_hosts_entry(service, binding, site, true);
+    struct limited *skipping = find_entry_of_queue(service, "skip", binding, site, true);
     if (skipping != NULL) {
         skipping->quiet_until = service_clock() + AGAIN_MS;
     }
@@ -156,7 +147,7 @@ uint32_t hash_requests_awaiting_closed_host(struct service *service, pid_t pid) 
 /* Does a request wait for a host that KumoMTA has just been told to skip? */
 static bool request_waits_for_skipped_host(struct service *service, const struct lease_name *name) {
     struct limited *skipping =
-        find_skipped_hosts_entry(service, name->to.binding, name->site, false);
+        find_entry_of_queue(service, "skip", name->to.binding, name->site, false);
     char closed[HOST_BYTES] = "";
     if (skipping != NULL && skipping->quiet_until > service_clock()) {
         skipping->quiet_until = 0;

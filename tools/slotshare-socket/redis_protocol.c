@@ -264,8 +264,7 @@ static void answer_smtp_reply_report(struct service *service, struct client *cli
                       (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
         }
         if (refused && is_throttled_by_reply(service, &to)) {
-            reduce_queue_connections(
-                find_slow_start_entry_of_queue(service, queue.binding, queue.host, true));
+            reduce_queue_connections(service, queue.binding, queue.host);
         }
     }
     append_number(client, count);

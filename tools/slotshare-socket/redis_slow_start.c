@@ -2,18 +2,8 @@
 #include "tools/slotshare-socket/redis_slow_start.h"
 
 #include <math.h>
-#include <stdio.h>
 
 enum { SLOW_MS = 20000 };
-
-struct limited *find_slow_start_entry_of_queue(struct service *service, const char *binding,
-                                               const char *site, bool add) {
-    char name[NAME_LENGTH_MAX + 1];
-    (void)snprintf(name, sizeof name, "\nqueue %s %s", binding != NULL ? binding : "",
-                   site != NULL ? site : "");
-    return add ? find_or_add_lease_name_entry(service, name)
-               : *find_lease_name_entry(service, name);
-}
 
 /* Return how many connections a queue can have now. */
 static double allowed_queue_connections(const struct limited *queue) {
@@ -22,7 +12,8 @@ static double allowed_queue_connections(const struct limited *queue) {
                        : INFINITY;
 }
 
-void reduce_queue_connections(struct limited *queue) {
+void reduce_queue_connections(struct service *service, const char *binding, const char *site) {
+    struct limited *queue = find_entry_of_queue(service, "queue", binding, site, true);
     if (queue != NULL) {
         queue->most = fmax(allowed_queue_connections(queue) - 1, 0);
         queue->slow_until = service_clock() + SLOW_MS;
@@ -33,7 +24,7 @@ void reduce_queue_connections(struct limited *queue) {
 bool queue_is_in_slow_start(struct service *service, const char *text,
                             const struct lease_name *name) {
     struct limited *queue =
-        find_slow_start_entry_of_queue(service, name->to.binding, name->site, false);
+        find_entry_of_queue(service, "queue", name->to.binding, name->site, false);
     if (queue == NULL || queue->slow_until <= service_clock()) {
         return false;
     }

@@ -10,11 +10,8 @@
  */
 #include "tools/slotshare-socket/redis_names.h"
 
-/** @return NULL: it is not known, or cannot be added */
-struct limited *find_slow_start_entry_of_queue(struct service *service, const char *binding,
-                                               const char *site, bool add);
-
-void reduce_queue_connections(struct limited *queue);
+/** Note that the receiver has refused a connection of this queue. */
+void reduce_queue_connections(struct service *service, const char *binding, const char *site);
 
 /** Must a further lease of this name wait? */
 bool queue_is_in_slow_start(struct service *service, const char *text,
