@@ -223,12 +223,11 @@ void firewall_upkeep_stop(void);
 /** Begin to collect the names of addresses from DNS answers. @return false, after a message */
 bool reverse_names_start(void);
 
-/** Look up the names in the limits of this segment, if these have changed. Call this often. */
-void reverse_names_refresh(slotshare *handle);
+/** Look up the names in the limits, if these have changed. Call this often. */
+void reverse_names_refresh(void);
 
-/** Choose the names for a connection. @return false: they may be known in a moment */
-bool reverse_names_choose(slotshare *handle, const char *binding, const union address *to,
-                          struct names *out);
+/** Set the names of a flow that has none yet. @return false: they may be known in a moment */
+bool reverse_names_choose(struct flow *flow);
 
 /* ---- programs that have acquired a slot themselves (slot_owner.c) ---- */
 

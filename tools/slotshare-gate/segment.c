@@ -97,8 +97,8 @@ bool gate_segment_maintain(void) {
         if (result == SLOTSHARE_OK) {
             segment_facts =
                 (struct segment_facts){stat.incarnation + stat.rules, stat.clustered != 0};
+            reverse_names_refresh();
         }
-        reverse_names_refresh(gate_segment.handle);
     }
     return true;
 }

@@ -189,10 +189,7 @@ static void acquire_for_flow(struct flow *flow) {
 }
 
 static bool choose_domain_and_host(struct flow *flow) {
-    struct names names;
-    if (!flow->is_named &&
-        reverse_names_choose(gate_segment.handle, flow->binding, &flow->path.tuple.to, &names)) {
-        flow->names = names;
+    if (!flow->is_named && reverse_names_choose(flow)) {
         flow->is_named = true;
         if (flow->stage == FLOW_WAITING && settings.mode->named != NULL) {
             settings.mode->named(flow);

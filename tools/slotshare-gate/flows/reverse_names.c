@@ -105,19 +105,17 @@ static void *resolve_all_configured_names(void *arg) {
     return arg;
 }
 
-void reverse_names_refresh(slotshare *handle) {
+void reverse_names_refresh(void) {
     enum { AGAIN_MS = 60000 };
     static uint64_t followed;
-    struct slotshare_segment_stat stat;
     pthread_t thread;
-    if (atomic_load(&looks) || slotshare_stat_segment(handle, &stat) != SLOTSHARE_OK ||
-        (stat.incarnation + stat.rules == followed && clock_ms() < began + AGAIN_MS)) {
+    if (atomic_load(&looks) || (segment_facts.rules == followed && clock_ms() < began + AGAIN_MS)) {
         return;
     }
     began = clock_ms();
-    changed_at = stat.incarnation + stat.rules != followed ? began : changed_at;
-    followed = stat.incarnation + stat.rules;
-    (void)slotshare_file(handle, path, sizeof path);
+    changed_at = segment_facts.rules != followed ? began : changed_at;
+    followed = segment_facts.rules;
+    (void)slotshare_file(gate_segment.handle, path, sizeof path);
     atomic_store(&looks, true);
     if (path[0] == '\0' || pthread_create(&thread, NULL, resolve_all_configured_names, NULL) != 0) {
         atomic_store(&looks, false);
@@ -175,12 +173,11 @@ bool reverse_names_start(void) {
 
 /* Rate names by the limits that are written for them. If these are equal, an MX host is more likely
  * than another name of its address. */
-static int score_names_by_limits(slotshare *handle, const char *binding,
-                                 const struct names *names) {
+static int score_names_by_limits(const char *binding, const struct names *names) {
     static struct slotshare_explanation why;
     const struct slotshare_connection connection = {binding, names->domain, names->host};
     int points = strcmp(names->domain, names->host) != 0;
-    if (slotshare_explain(handle, &connection, &why) != SLOTSHARE_OK) {
+    if (slotshare_explain(gate_segment.handle, &connection, &why) != SLOTSHARE_OK) {
         return -1;
     }
     for (uint32_t i = 0; i < why.count; i++) {
@@ -189,38 +186,37 @@ static int score_names_by_limits(slotshare *handle, const char *binding,
     return points;
 }
 
-bool reverse_names_choose(slotshare *handle, const char *binding, const union address *to,
-                          struct names *out) {
+bool reverse_names_choose(struct flow *flow) {
     enum { EACH = 16, PATIENCE_MS = 5000 };
-    static const struct dns_cache none;
+    const struct sockaddr *to = &flow->path.tuple.to.any;
     struct names all[4 * EACH + 1];
     /* Wait only for new limits. Otherwise a slow DNS would stall other mail each minute. */
     const bool may_come = atomic_load(&looks) && clock_ms() < changed_at + PATIENCE_MS;
     read_logged_dns_answers(NULL, 0);
-    size_t received = dns_cache_find(&known->received, &to->any, all, EACH);
+    size_t received = dns_cache_find(&known->received, to, all, EACH);
     received = dns_cache_add_other_domains(&known->received, all, received, received + EACH);
-    size_t count = received + dns_cache_find(&known->of_limits, &to->any, all + received, EACH);
-    count += dns_cache_find(&known->limited, &to->any, all + count, EACH);
+    size_t count = received + dns_cache_find(&known->of_limits, to, all + received, EACH);
+    count += dns_cache_find(&known->limited, to, all + count, EACH);
     if (count == 0 && may_come) {
         return false;
     }
-    (void)dns_cache_find(&none, &to->any, all + count, 1); /* the address can have a section, too */
+    all[count] = flow->names; /* still the address, which can have a section, too */
     size_t best = 0;
     int most = -1;
     for (size_t i = 0; i <= count; i++) {
         /* Each cache often has the same names, and a score takes time. */
         const bool is_known = i > 0 && strcmp(all[i].domain, all[best].domain) == 0 &&
                               strcmp(all[i].host, all[best].host) == 0;
-        const int points = is_known ? most : score_names_by_limits(handle, binding, &all[i]);
+        const int points = is_known ? most : score_names_by_limits(flow->binding, &all[i]);
         best = points > most ? i : best;
         most = points > most ? points : most;
     }
-    *out = all[best];
+    flow->names = all[best];
     if (best < received) {
-        dns_cache_refresh_entry(&known->received, &to->any, out);
+        dns_cache_refresh_entry(&known->received, to, &flow->names);
     }
     if (best < count && most > 1) {
-        dns_cache_refresh_entry(&known->limited, &to->any, out);
+        dns_cache_refresh_entry(&known->limited, to, &flow->names);
     }
     return true;
 }
