@@ -130,6 +130,10 @@ bool conntrack_add_entry_for_refusal(const struct tuple *tuple, uint16_t zone) {
 
 /* ---- answers ---- */
 
+static bool copy_nested(void *out, const struct nlattr *nest, uint16_t type, size_t size) {
+    return netlink_copy_attribute(out, netlink_find_nested_attribute(nest, type), size);
+}
+
 static bool read_tuple(const struct nlattr *tuple, struct tuple *out) {
     const struct nlattr *ip = netlink_find_nested_attribute(tuple, CTA_TUPLE_IP);
     const struct nlattr *ports = netlink_find_nested_attribute(tuple, CTA_TUPLE_PROTO);
@@ -137,17 +141,10 @@ static bool read_tuple(const struct nlattr *tuple, struct tuple *out) {
     const int family = v4 ? AF_INET : AF_INET6;
     struct in6_addr from, to;
     in_port_t from_port, to_port;
-    if (!netlink_copy_attribute(
-            &from, netlink_find_nested_attribute(ip, v4 ? CTA_IP_V4_SRC : CTA_IP_V6_SRC),
-            ip_size(family)) ||
-        !netlink_copy_attribute(
-            &to, netlink_find_nested_attribute(ip, v4 ? CTA_IP_V4_DST : CTA_IP_V6_DST),
-            ip_size(family)) ||
-        !netlink_copy_attribute(&from_port,
-                                netlink_find_nested_attribute(ports, CTA_PROTO_SRC_PORT),
-                                sizeof from_port) ||
-        !netlink_copy_attribute(&to_port, netlink_find_nested_attribute(ports, CTA_PROTO_DST_PORT),
-                                sizeof to_port)) {
+    if (!copy_nested(&from, ip, v4 ? CTA_IP_V4_SRC : CTA_IP_V6_SRC, ip_size(family)) ||
+        !copy_nested(&to, ip, v4 ? CTA_IP_V4_DST : CTA_IP_V6_DST, ip_size(family)) ||
+        !copy_nested(&from_port, ports, CTA_PROTO_SRC_PORT, sizeof from_port) ||
+        !copy_nested(&to_port, ports, CTA_PROTO_DST_PORT, sizeof to_port)) {
         return false;
     }
     *out = (struct tuple){address_make(family, &from, &from_port),
@@ -159,10 +156,8 @@ static bool read_tuple(const struct nlattr *tuple, struct tuple *out) {
 static uint16_t read_zone(const struct nlmsghdr *answer, uint16_t direction) {
     uint16_t zone = 0;
     (void)netlink_copy_attribute(&zone, netlink_find_attribute(answer, CTA_ZONE), sizeof zone);
-    (void)netlink_copy_attribute(
-        &zone,
-        netlink_find_nested_attribute(netlink_find_attribute(answer, direction), CTA_TUPLE_ZONE),
-        sizeof zone);
+    (void)copy_nested(&zone, netlink_find_attribute(answer, direction), CTA_TUPLE_ZONE,
+                      sizeof zone);
     return ntohs(zone);
 }
 
@@ -174,15 +169,13 @@ static bool parse_conntrack_entry(const struct nlmsghdr *answer, struct tracked 
     const uint32_t status = netlink_get32(netlink_find_attribute(answer, CTA_STATUS));
     /* The kernel omits the state of an entry in a flowtable, which it leaves at its first FIN. */
     uint8_t state = TCP_CONNTRACK_ESTABLISHED, flags = 0;
-    if ((!netlink_copy_attribute(
-             &state, netlink_find_nested_attribute(tcp, CTA_PROTOINFO_TCP_STATE), sizeof state) &&
+    if ((!copy_nested(&state, tcp, CTA_PROTOINFO_TCP_STATE, sizeof state) &&
          (status & IPS_OFFLOAD) == 0) ||
         !read_tuple(netlink_find_attribute(answer, CTA_TUPLE_ORIG), &out->tuple) ||
         !read_tuple(netlink_find_attribute(answer, CTA_TUPLE_REPLY), &reply)) {
         return false;
     }
-    (void)netlink_copy_attribute(
-        &flags, netlink_find_nested_attribute(tcp, CTA_PROTOINFO_TCP_FLAGS_REPLY), sizeof flags);
+    (void)copy_nested(&flags, tcp, CTA_PROTOINFO_TCP_FLAGS_REPLY, sizeof flags);
     (void)netlink_copy_attribute(&bits, netlink_find_attribute(answer, CTA_LABELS), sizeof bits);
     out->outer = reply.to;
     out->zone = read_zone(answer, CTA_TUPLE_ORIG);
