@@ -117,11 +117,6 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
     }
 }
 
-static void ignore_reply(void *arg, const char *line) {
-    (void)arg;
-    (void)line;
-}
-
 static void track_reply_packet(struct inspection *inspection, const struct packet *packet) {
     const size_t size = packet->size - packet->data_at;
     if (!inspection->is_hearing || seq_after(packet->seq, inspection->heard)) {
@@ -132,8 +127,8 @@ static void track_reply_packet(struct inspection *inspection, const struct packe
     if (old < size) {
         inspection->heard = packet->seq + packet->data_size;
         smtp_tracker_on_reply(&inspection->smtp,
-                              (const char *)packet->bytes + packet->data_at + old, size - old,
-                              ignore_reply, NULL);
+                              (const char *)packet->bytes + packet->data_at + old, size - old, NULL,
+                              NULL);
     }
 }
 

@@ -9,18 +9,6 @@
 
 static bool sees_sockets; /* without the module tcp_diag, every socket would seem to be gone */
 
-static bool ignore_socket(const struct inet_diag_msg *found, void *arg) {
-    (void)found;
-    (void)arg;
-    return true;
-}
-
-void flows_probe_sock_diag(void) {
-    const struct inet_diag_req_v2 none = {.sdiag_family = AF_INET,
-                                          .idiag_states = 1U << TCP_LISTEN};
-    sees_sockets = sock_diag_query(&none, true, ignore_socket, NULL);
-}
-
 static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
     struct sock_diag_traffic use = {0};
     if (found->idiag_state != TCP_LISTEN) { /* the kernel offers a listener if there is no other */
@@ -30,6 +18,12 @@ static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
             use.sent_ms,        use.heard_ms,         found->idiag_inode,   found->idiag_uid};
     }
     return true;
+}
+
+void flows_probe_sock_diag(void) {
+    const struct inet_diag_req_v2 none = {.sdiag_family = AF_INET,
+                                          .idiag_states = 1U << TCP_LISTEN};
+    sees_sockets = sock_diag_query(&none, true, store_socket_info, &(struct local_socket){0});
 }
 
 bool flow_query_local_socket(const struct path *path, struct local_socket *out) {

@@ -203,7 +203,7 @@ void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t s
         if (!is_whole) {
             break;
         }
-        if (line->text[0] == '4' || line->text[0] == '5') {
+        if (report != NULL && (line->text[0] == '4' || line->text[0] == '5')) {
             report(arg, line->text);
         }
         if (line->length >= VERB && line->text[VERB - 1] != '-') {

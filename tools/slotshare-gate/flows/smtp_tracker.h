@@ -81,7 +81,7 @@ enum smtp_step smtp_tracker_classify_command(const struct smtp_tracker *smtp, co
  * @return the bytes that were followed; at least one of any */
 size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size_t size);
 
-/** Follow data of the receiver. report: called for each line that begins with 4 or 5 */
+/** Follow data of the receiver. report: gets each line that begins with 4 or 5; can be NULL */
 void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t size,
                            void (*report)(void *arg, const char *line), void *arg);
 
