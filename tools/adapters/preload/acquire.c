@@ -68,13 +68,11 @@ void segment_prepare_for_chroot(void) {
 /* Write why the limits could not be asked, and log it once for all processes of a kind. If it
  * lasts, a later process logs it again. */
 static void describe_failure(const char *reason, int result, char out[REASON_BYTES]) {
-    char name[TEXT_BYTES];
     char line[REASON_BYTES + TEXT_BYTES];
     /* A path at the beginning can be relative to the root directory. */
     const bool relative = reason[0] != '/' && strcspn(reason, "/") < strcspn(reason, ": ");
     (void)snprintf(out, REASON_BYTES, "%s%s", relative ? "/" : "", reason);
-    (void)snprintf(name, sizeof name, "trouble/%u/%s", geteuid(), settings.binding);
-    if (bind_abstract_socket(abstract_socket_address(name)) >= 0) {
+    if (is_first_to_log("trouble")) {
         (void)snprintf(line, sizeof line, "%s; until this is fixed, mail is %s", out,
                        describe_effect_on_mail(result, settings.hold != 0));
         log_line(line);
@@ -99,11 +97,11 @@ static int acquire_with_timeout(struct call *call, int wait_ms) {
     return call_outside_chroot(call, call_acquire);
 }
 
-/* Is waiting for so long in vain? Then the limit that is to blame is the reason of the refusal. */
-static bool waiting_is_futile(struct call *call, int wait_ms) {
+/* Is waiting in vain? Then the limit that is to blame is the reason of the refusal. */
+static bool waiting_is_futile(struct call *call) {
     struct call look = {.connection = call->connection};
     (void)call_outside_chroot(&look, call_explain);
-    const struct bound *futile = limits_find_futile(&look.limits, wait_ms);
+    const struct bound *futile = limits_find_futile(&look.limits, settings.wait_ms);
     if (futile != NULL) {
         call->why.counter[0] = look.why.counter[futile->index];
     }
@@ -112,7 +110,8 @@ static bool waiting_is_futile(struct call *call, int wait_ms) {
 
 /* The connections that have the slots may need this thread, or a lock that it holds. Then they
  * cannot end while the thread waits, so no slot becomes free. */
-static int acquire_unless_self_deadlocked(struct call *call, int wait_ms, bool *stalled) {
+static int acquire_unless_self_deadlocked(struct call *call, bool *stalled) {
+    int wait_ms = (int)settings.wait_ms;
     int result = SLOTSHARE_FULL;
     while (result == SLOTSHARE_FULL && wait_ms > 0) {
         const bool alone = count_connections_with_slots(stalled) == 0;
@@ -124,13 +123,6 @@ static int acquire_unless_self_deadlocked(struct call *call, int wait_ms, bool *
         wait_ms -= part_ms;
     }
     return result;
-}
-
-static int acquire_before_deadline(struct call *call, struct connection *connection) {
-    const int wait_ms = (int)settings.wait_ms;
-    return waiting_is_futile(call, wait_ms)
-               ? SLOTSHARE_FULL
-               : acquire_unless_self_deadlocked(call, wait_ms, &connection->stalls);
 }
 
 /* After an upgrade, wait until the processes of the earlier version have ended, and the bridge has
@@ -169,8 +161,7 @@ static void warn_if_host_has_no_name(const struct connection *connection) {
     struct call call = {.connection = connection_names(connection)};
     const bool named =
         call_outside_chroot(&call, call_explain_detail) != SLOTSHARE_OK || call.names_host;
-    (void)snprintf(text, sizeof text, "address/%u/%s", geteuid(), settings.binding);
-    if (!named && bind_abstract_socket(abstract_socket_address(text)) >= 0) {
+    if (!named && is_first_to_log("address")) {
         (void)snprintf(text, sizeof text,
                        "%s connects to %s without looking up a name, so no limit for a name "
                        "applies: give the program the name of that host, or add [host \"%s\"]",
@@ -198,8 +189,8 @@ bool segment_acquire_slot(struct connection *connection, bool known, char why[RE
     if (caller_may_block() && (result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE)) {
         result = wait_for_new_segment(&call, result);
     }
-    if (caller_may_block() && result == SLOTSHARE_FULL) {
-        result = acquire_before_deadline(&call, connection);
+    if (caller_may_block() && result == SLOTSHARE_FULL && !waiting_is_futile(&call)) {
+        result = acquire_unless_self_deadlocked(&call, &connection->stalls);
     }
     if (result == SLOTSHARE_OK) {
         connection->held = call.held;

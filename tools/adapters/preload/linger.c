@@ -81,7 +81,7 @@ int connection_close(int fd) {
 }
 
 /* A program can end right after its last connection. Its slots would be free at once then. */
-__attribute__((destructor)) void linger_wait_at_exit(void) {
+__attribute__((destructor)) static void linger_wait_at_exit(void) {
     enum { PAUSE_MS = 5 };
     const int64_t end = clock_ms() + CLOSE_MS;
     while (atomic_load(&threads) > 0 && clock_ms() < end) {
