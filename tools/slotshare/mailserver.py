@@ -259,6 +259,14 @@ def is_active(unit: str) -> bool:
     return has_systemd() and call("systemctl", "is-active", unit)[0] == 0
 
 
+def forget_waiting_mail() -> None:
+    """After 'off'. Otherwise slotshare-socket would go on counting the mail that has waited, and call it stuck."""
+    if is_active(SOCKET_UNIT):
+        status, text = call("systemctl", "restart", SOCKET_UNIT)
+        if status != 0:
+            print(f"warning: {text}", file=sys.stderr)
+
+
 def drop_in_path(unit: str, name: str = "slotshare") -> str:
     return os.path.join(SYSTEMD, f"{unit}.service.d", f"{name}.conf")
 
