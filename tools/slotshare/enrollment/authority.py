@@ -69,7 +69,7 @@ class Authority:
             file.unlink(missing_ok=True)
 
     def sign(self, request: str, name: str) -> str:
-        days = field(self.host.record() or {}, "days", int)
+        days = field(self.host.record(), "days", int)
         return certificates.issue(request, name, days, read(self.certificate), self.key)
 
     def issue(self, request: str, name: str) -> str:
@@ -78,7 +78,7 @@ class Authority:
     def reissue(self, request: str, name: str) -> str:
         """A member with a wrong clock asks each minute, and so does one that waits for a new CA. Give it the same certificate
         for a while, so that those which may have to be revoked stay few."""
-        last = (load(self.members / name) or {}).get("last", "")
+        last = load(self.members / name).get("last", "")
         start, end = certificates.validity(last) if last else (0, 0)
         if start <= time.time() < start + (end - start) / 100 and certificates.have_same_key(last, request):
             return str(last)
@@ -87,7 +87,7 @@ class Authority:
     def register(self, certificate: str, name: str) -> str:
         """Note a certificate before it leaves this host, so that it can be revoked."""
         with self.host.certificates_lock():
-            record = load(self.members / name) or {}
+            record = load(self.members / name)
             issued = {**unexpired(record), certificates.serial(certificate): certificates.validity(certificate)[1]}
             store(self.members / name, {**record, "certificates": issued, "last": certificate})
         return certificate
@@ -97,8 +97,8 @@ class Authority:
         with self.host.certificates_lock():
             if not self.lacking(members, "uses"):
                 self.earlier.unlink(missing_ok=True)
-            revoked = load(self.revoked) or {}
-            removed = [load(path) or {} for path in self.members.glob("[!.]*") if path.name not in members]
+            revoked = load(self.revoked)
+            removed = [load(path) for path in self.members.glob("[!.]*") if path.name not in members]
             serials = sorted(serial for record in (revoked, *removed) for serial in unexpired(record))
             if serials != revoked.get("listed", []):
                 crl = certificates.revocation_list(serials, read(self.certificate), self.key) if serials else ""
@@ -110,16 +110,16 @@ class Authority:
         """Return a member's new secret. The one before is void, and so are the certificates of a host that it replaces."""
         secret = secrets.token_hex(32)
         with self.host.certificates_lock():
-            before = unexpired(load(self.members / name) or {})
+            before = unexpired(load(self.members / name))
             if is_new and before:
-                revoked = load(self.revoked) or {}
+                revoked = load(self.revoked)
                 store(self.revoked, {**revoked, "certificates": unexpired(revoked) | before})
             store(self.members / name, {"secret": protocol.digest(secret), "trusts": is_new, "uses": is_new,
                                         "certificates": {} if is_new else before})
         return secret
 
     def lacking(self, members: dict[str, Message], what: str) -> list[str]:
-        return [name for name in members if not NAME.fullmatch(name) or not (load(self.members / name) or {}).get(what)]
+        return [name for name in members if not NAME.fullmatch(name) or not load(self.members / name).get(what)]
 
     def current_members(self) -> dict[str, Message]:
         """Return those of the committed and of the pending configuration."""
@@ -134,14 +134,14 @@ class Authority:
 
     def new_token(self, seconds: int) -> str:
         for path in self.tokens.glob("[0-9a-f]*"):
-            if (load(path) or {}).get("expires", 0) < time.time():
+            if load(path).get("expires", 0) < time.time():
                 path.unlink(missing_ok=True)
         secret = protocol.base32(secrets.token_bytes(20))
         store(self.tokens / protocol.digest(secret), {"expires": time.time() + seconds})
         return protocol.make_token(certificates.pin(read(self.certificate)), secret)
 
     def check_token(self, secret: str) -> None:
-        if (load(self.tokens / protocol.digest(secret)) or {}).get("expires", 0) < time.time():
+        if load(self.tokens / protocol.digest(secret)).get("expires", 0) < time.time():
             raise refuse(BAD_TOKEN)
 
     def use_token(self, secret: str) -> None:
@@ -159,8 +159,8 @@ class Authority:
             self.check_token(field(message, "token", str))
             return
         name = field(message, "name", str)
-        record = load(self.members / name) if NAME.fullmatch(name) and message.get("command") == "renew" else None
-        if not hmac.compare_digest((record or {}).get("secret", ""), protocol.digest(field(message, "secret", str))):
+        record = load(self.members / name) if NAME.fullmatch(name) and message.get("command") == "renew" else {}
+        if not hmac.compare_digest(record.get("secret", ""), protocol.digest(field(message, "secret", str))):
             raise refuse("the CA host does not know this member by this secret. Run 'slotshare init' there, and what it prints here")
 
     def renew(self, message: Message) -> Message:
@@ -170,7 +170,7 @@ class Authority:
             raise refuse(f"{name} is not a member any more")
         with self.host.certificates_lock():
             self.authenticate(message)  # a join may have replaced this member meanwhile
-            record = load(self.members / name) or {}
+            record = load(self.members / name)
             progress = {what: field(message, what, bool) for what in ("trusts", "uses")}
             if {**record, **progress} != record:
                 store(self.members / name, {**record, **progress})
@@ -240,7 +240,7 @@ class Authority:
         """Does the request come from the holder of this member's key?"""
         old = field(message, "certificate", str)
         return bool(old) and certificates.is_signed_by(old, read(self.host.ca), name) and \
-            certificates.have_same_key(old, message["request"]) and certificates.serial(old) not in unexpired(load(self.revoked) or {})
+            certificates.have_same_key(old, message["request"]) and certificates.serial(old) not in unexpired(load(self.revoked))
 
     def check_address(self, name: str, url: str) -> None:
         for other, member in self.current_members().items():

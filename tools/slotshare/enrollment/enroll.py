@@ -162,7 +162,7 @@ def main(words: list[str]) -> int:
         raise Failure(USAGE, "takes no operands")
     host = Host(options)
     record = host.record()
-    if record is None:
+    if not record:
         raise Failure(BAD_CONFIG, "this host was not set up by 'slotshare init' or 'slotshare join'")
     if "renew" in options:
         before, changes = read(host.certificate), renewal.renew(host, now=True)

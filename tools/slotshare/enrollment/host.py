@@ -50,14 +50,14 @@ def wait_for(condition: Callable[[], object], seconds: float) -> bool:
     return True
 
 
-def load(path: Path) -> Message | None:
-    """Read a file of the directory 'enrollment'."""
+def load(path: Path) -> Message:
+    """Read a file of the directory 'enrollment'. Only a missing one gives an empty record."""
     text = read(path)
     try:
-        record = json.loads(text) if text else None
+        record = json.loads(text)
     except ValueError:
         record = {}
-    if record is not None and (not isinstance(record, dict) or record.get("format") != FORMAT):
+    if text and (not isinstance(record, dict) or record.get("format") != FORMAT):
         raise Failure(BAD_CONFIG, f"{path}: is damaged, or of a later version. Restore it, or remove it and join again")
     return record
 
@@ -170,7 +170,7 @@ class Host:
         finally:
             os.close(descriptor)
 
-    def record(self) -> Message | None:
+    def record(self) -> Message:
         return load(self.enrollment / "member.json")
 
     def save_record(self, **record: object) -> None:
@@ -240,7 +240,7 @@ class Host:
     def own_address(self) -> tuple[str, int] | None:
         """Return where the other members connect to this one."""
         urls = [one["url"] for one in self.status().get("members", []) if one["self"]]
-        urls += [config.get(self.files(), "cluster", f"{role} {(self.record() or {}).get('name', '').lower()}")
+        urls += [config.get(self.files(), "cluster", f"{role} {self.record().get('name', '').lower()}")
                  for role in ("member", "witness")]
         return next((split_address(url, BRIDGE_PORT) for url in urls if url), None)
 

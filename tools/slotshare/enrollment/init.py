@@ -79,7 +79,7 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
         raise Failure(USAGE, "--port and --enroll-port must differ")
     if host.committed_path().exists():
         raise Failure(REFUSED, f"{host.committed_path()}: this host was in a cluster. To found another one, run 'slotshare leave' first")
-    if host.key.exists() and host.record() is None:
+    if host.key.exists() and not host.record():
         raise Failure(REFUSED, f"{host.key} is there already. Move it away, or write [cluster] yourself to use it")
     replicate = config.get(host.files(), "cluster", "replicate") or "outbound_domains"
     settings = {"replicate": replicate, f"member {name}": protocol.bridge_url(address, port)}
@@ -164,20 +164,20 @@ def main(words: list[str]) -> int:
     host.lock()
     record = host.record()
     is_first = not config.has_members(host.files())
-    if is_first and record is not None and host.committed_path().exists():
+    if is_first and record and host.committed_path().exists():
         restore_section(host, record["name"])
         return 0
     if is_first:
         found(host, port, enroll_port, days)
-    elif record is None:
+    elif not record:
         raise Failure(REFUSED, f"{host.path} has a [cluster] whose members you have listed yourself. Add hosts with 'slotshare member add'")
     elif "new-ca" in options:
         replace_authority(host, record, enroll_port, days)
     elif not record.get("authority"):
         raise Failure(REFUSED, f"the CA host is {record['host']}: run 'slotshare init' there. If it is lost, add --new-ca here")
     created = is_first or "new-ca" in options
-    moved = not created and apply_options(host, host.record() or {})
-    record = host.record() or {}
+    moved = not created and apply_options(host, record)
+    record = host.record()
     needs_bridge = is_first or moved or host.has_units() and not host.status()
     notes = []
     if created or needs_bridge or host.has_units() and call("systemctl", "is-active", "slotshare-enroll")[0] != 0:

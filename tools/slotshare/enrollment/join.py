@@ -89,7 +89,7 @@ def open_port(host: Host, address: str, port: int) -> contextlib.AbstractContext
     try:
         return protocol.listen("*" if host.is_behind_nat() else address, port)
     except OSError as error:
-        if error.errno == errno.EADDRINUSE and host.record() is not None:
+        if error.errno == errno.EADDRINUSE and host.record():
             return contextlib.nullcontext()  # the bridge of an earlier attempt
         raise Failure(UNAVAILABLE, f"cannot listen on {protocol.join_address(address, port)}: {error.strerror}. "
                       "Use --address or --port; behind NAT, set listen in [node]") from None
@@ -152,7 +152,7 @@ def main(words: list[str]) -> int:
     pin, token = protocol.read_token(sys.stdin.readline() if operands[1] == "-" else operands[1])
     host = Host(options)
     host.lock()
-    name, record, has_state = host.name(), host.record() or {}, host.committed_path().exists()
+    name, record, has_state = host.name(), host.record(), host.committed_path().exists()
     if not record and has_state:
         raise Failure(REFUSED, f"this host has {host.committed_path()} of another cluster. Run 'slotshare leave' first")
     if not record and host.key.exists():
