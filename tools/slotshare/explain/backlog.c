@@ -88,35 +88,37 @@ static void on_alarm(int signal) {
     (void)fcntl(reading, F_SETFL, O_NONBLOCK);
 }
 
-static void run_queue_listing(const struct lister *lister, const char *domain,
-                              struct backlog *out) {
+/* @return false: it has listed no queue */
+static bool run_queue_listing(const struct lister *lister, struct backlog *out) {
     pid_t child;
     int status = EXIT_FAILURE;
     FILE *list =
         subprocess_open((const char *const[]){lister->program, lister->option, NULL}, &child);
     if (list == NULL) {
-        return;
+        return false;
     }
     reading = fileno(list);
     timed_out = 0;
     (void)sigaction(SIGALRM, &(struct sigaction){.sa_handler = on_alarm}, NULL);
     (void)alarm(PATIENCE_S);
-    lister->parse(list, domain, out);
+    lister->parse(list, out->domain, out);
     if (timed_out == 0) {
         (void)waitpid(child, &status, 0);
     }
     (void)alarm(0);
     (void)fclose(list); /* a lister that still writes ends by SIGPIPE */
     out->partial = timed_out != 0;
-    out->server = status == 0 || (out->partial && out->messages > 0) ? lister->server : NULL;
+    return status == 0 || (out->partial && out->messages > 0);
 }
 
 void backlog_read(const char *domain, struct backlog *out) {
     static const struct lister listers[] = {{"Postfix", "postqueue", "-j", backlog_parse_postfix},
                                             {"Exim", "exim", "-bp", backlog_parse_exim}};
-    *out = (struct backlog){0};
-    for (size_t i = 0; i < sizeof listers / sizeof *listers && out->server == NULL; i++) {
-        run_queue_listing(&listers[i], domain, out);
-        *out = out->server != NULL ? *out : (struct backlog){0};
+    for (size_t i = 0; i < sizeof listers / sizeof *listers; i++) {
+        *out = (struct backlog){.server = listers[i].server, .domain = domain};
+        if (run_queue_listing(&listers[i], out)) {
+            return;
+        }
     }
+    *out = (struct backlog){0};
 }

@@ -11,6 +11,7 @@
 
 struct backlog {
     const char *server; /**< "Postfix" or "Exim"; NULL: no queue could be listed */
+    const char *domain; /**< only mail for this one is counted; "": all messages */
     size_t messages;
     int64_t oldest_s;
     bool partial; /**< the list took too long, so there are more */

@@ -4,7 +4,6 @@
  * much is waiting, and the usage of each limit.
  */
 #include <stdlib.h>
-#include <time.h>
 
 #include "tools/slotshare/explain/explain.h"
 
@@ -23,38 +22,28 @@ static void print_verdict(const struct found *found, int columns) {
     free(clauses);
 }
 
-static void print_mail_queue_size(const struct found *found, int columns) {
-    const struct backlog *backlog = &found->backlog;
-    const char *domain =
-        found->target.relay.is_certain ? found->target.text : found->connection.domain;
-    char text[LINE_BYTES];
+static void print_mail_queue_size(const struct backlog *backlog) {
     char oldest[64] = "";
-    if (backlog->server == NULL) {
-        return;
-    }
     if (backlog->messages > 0) {
         (void)snprintf(oldest, sizeof oldest, "; the oldest is %s old",
                        text_duration_seconds(backlog->oldest_s).text);
     }
-    (void)snprintf(text, sizeof text, "%s on this host has %s%zu message%s for %s in its queue%s.",
-                   backlog->server, backlog->partial ? "at least " : "", backlog->messages,
-                   backlog->messages == 1 ? "" : "s", *domain != '\0' ? domain : "all destinations",
-                   oldest);
-    text_wrap(stdout, text_make_printable(text), columns, 0, INDENT);
+    print_wrapped(INDENT, "%s on this host has %s%zu message%s for %s in its queue%s.",
+                  backlog->server, backlog->partial ? "at least " : "", backlog->messages,
+                  backlog->messages == 1 ? "" : "s",
+                  *backlog->domain != '\0' ? backlog->domain : "all destinations", oldest);
 }
 
-static void print_waiting_processes(const struct found *found, int columns) {
+static void print_waiting_processes(const struct found *found) {
     const struct slotshare_counter_stat *stat =
         found->snapshot.counters > 0 ? &found->snapshot.counter[0].stat : NULL;
-    char text[LINE_BYTES];
     if (stat != NULL && stat->waiting > 0) {
-        (void)snprintf(text, sizeof text, "%d delivery %s here for a slot, the longest for %s.%s",
-                       stat->waiting, stat->waiting == 1 ? "process waits" : "processes wait",
-                       text_duration_ms(stat->longest_wait_ms).text,
-                       found->backlog.server == NULL
-                           ? " The queue of the mail server can hold many more messages."
-                           : "");
-        text_wrap(stdout, text, columns, 0, INDENT);
+        print_wrapped(INDENT, "%d delivery %s here for a slot, the longest for %s.%s",
+                      stat->waiting, stat->waiting == 1 ? "process waits" : "processes wait",
+                      text_duration_ms(stat->longest_wait_ms).text,
+                      found->backlog.server == NULL
+                          ? " The queue of the mail server can hold many more messages."
+                          : "");
     }
 }
 
@@ -85,8 +74,10 @@ void explain_show_brief(const struct found *found, int columns) {
     const struct slotshare_explanation *why = &found->why;
     uint32_t count = 0;
     print_verdict(found, columns);
-    print_mail_queue_size(found, columns);
-    print_waiting_processes(found, columns);
+    if (found->backlog.server != NULL) {
+        print_mail_queue_size(&found->backlog);
+    }
+    print_waiting_processes(found);
     for (uint32_t i = 0; i < why->count; i++) {
         /* Begin with the decisive one. */
         const struct slotshare_limit *limit = &why->counter[(why->decisive + i) % why->count];

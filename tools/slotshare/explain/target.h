@@ -31,7 +31,7 @@ struct target {
  *
  * @param snapshot  of all counters, including idle ones; NULL: the limits are from a file
  * @param conf      the file, for limits that have counted nothing; NULL: not known
- * @param binding   with its sender, if any; NULL, or only a sender: any binding
+ * @param binding   with its sender, if any; "", or only a sender: any binding
  * @param server    name server, as for mx_look_up()
  * @param out       free() its mx.host in any case
  * @return the exit status; other than EX_OK: after a message
