@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/sender.h"
 #include "shm/util/text.h"
 
 void write_shell_quoted_option(FILE *out, const char *option, const char *value) {
@@ -11,6 +12,17 @@ void write_shell_quoted_option(FILE *out, const char *option, const char *value)
         fprintf(out, " --%s ", option);
         text_shell_quote(out, value);
     }
+}
+
+void write_section_options(FILE *out, const struct slotshare_section *names) {
+    const struct identity from = identity_split(names->binding);
+    write_shell_quoted_option(out, "limit", names->limit);
+    write_shell_quoted_option(out, "binding", from.binding);
+    write_shell_quoted_option(out, "sender", from.sender);
+    write_shell_quoted_option(out, "address", from.address);
+    write_shell_quoted_option(out, "domain", names->domain);
+    write_shell_quoted_option(out, "host", names->host);
+    write_shell_quoted_option(out, "rate", names->rate);
 }
 
 void write_segment_options(FILE *out, const char *name, const char *directory) {

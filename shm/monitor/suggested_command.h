@@ -8,8 +8,13 @@
 #include <stdbool.h>
 #include <stdio.h>
 
+#include <slotshare/slotshare.h>
+
 /** Write a space and an option with its value, quoted for a shell. NULL or "": write nothing */
 void write_shell_quoted_option(FILE *out, const char *option, const char *value);
+
+/** Write the options of `slotshare override` for these names. The binding can be an identity. */
+void write_section_options(FILE *out, const struct slotshare_section *names);
 
 /** Write these options, unless they are NULL or the defaults. */
 void write_segment_options(FILE *out, const char *name, const char *directory);

@@ -21,6 +21,17 @@ static int64_t wall_time_ms_ago(int64_t ms) {
     return time(NULL) - ms / 1000;
 }
 
+/* Write a command whose last word is quoted for a shell. */
+static void format_command(char *out, size_t size, const char *words, const char *operand) {
+    memset(out, 0, size);
+    FILE *text = fmemopen(out, size - 1, "w");
+    if (text != NULL) {
+        fprintf(text, "%s ", words);
+        text_shell_quote(text, operand);
+        (void)fclose(text);
+    }
+}
+
 /* ---- limits ---- */
 
 int compare_counters_by_urgency(const void *one, const void *other) {
@@ -144,12 +155,7 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
         problem_add_counter_override_note(out, name, cost);
         return;
     }
-    text = fmemopen(command, sizeof command - 1, "w");
-    if (text != NULL) {
-        fputs("slotshare explain ", text);
-        text_shell_quote(text, name);
-        (void)fclose(text);
-    }
+    format_command(command, sizeof command, "slotshare explain", name);
     facts.advice = "why";
     facts.kind = PROBLEM_WAITS;
     facts.since = row->held_since;
@@ -163,13 +169,7 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
 /* ---- this node ---- */
 
 void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]) {
-    memset(out, 0, PROBLEM_PART_MAX);
-    FILE *text = fmemopen(out, PROBLEM_PART_MAX - 1, "w");
-    if (text != NULL) {
-        fputs("slotshare reload --config ", text);
-        text_shell_quote(text, path);
-        (void)fclose(text);
-    }
+    format_command(out, PROBLEM_PART_MAX, "slotshare reload --config", path);
 }
 
 void problem_add_if_certificates_expire(struct problem_list *out, int64_t end) {
