@@ -17,6 +17,8 @@ struct settings {
     struct ask ask;
     const char *config;
     bool witness, dead;
+    bool adding;            /* the action is not "remove" */
+    const char *name, *url; /* the operands; url: only of a member to add */
     /* "__move" instead of "add", private to init and join: URL replaces those in all files */
     bool moves;
 };
@@ -108,7 +110,8 @@ static const char *find_line(const char *text, uint32_t line) {
     return text;
 }
 
-/* Put a text in place of the lines from `from` to before `to`. @return the exit status */
+/* Put a text in place of the lines from `from` to before `to`, and parse the result.
+ * @return the exit status */
 static int config_edit_replace_lines(struct edit *edit, uint32_t from, uint32_t to,
                                      const char *by) {
     const char *at = find_line(edit->text, from);
@@ -120,7 +123,7 @@ static int config_edit_replace_lines(struct edit *edit, uint32_t from, uint32_t 
     }
     free(edit->text);
     edit->text = text;
-    return EX_OK;
+    return validate_config_text(edit);
 }
 
 static int config_edit_save(const struct edit *edit, const char *program) {
@@ -132,7 +135,8 @@ static int config_edit_save(const struct edit *edit, const char *program) {
 /* ---- the member list ---- */
 
 static int add_member_line(struct edit *edit, const struct command *self,
-                           const struct settings *settings, const char *name, const char *url) {
+                           const struct settings *settings) {
+    const char *name = settings->name;
     char line[1024];
     uint32_t last = 0;
     if (conf_member_find(edit->conf, name) != NULL) {
@@ -143,7 +147,7 @@ static int add_member_line(struct edit *edit, const struct command *self,
         last = edit->conf->member[i].line > last ? edit->conf->member[i].line : last;
     }
     const int length = snprintf(line, sizeof line, "%s %s = %s\n",
-                                settings->witness ? "witness" : "member", name, url);
+                                settings->witness ? "witness" : "member", name, settings->url);
     if (length >= (int)sizeof line || strcspn(line, "\r\n") + 1 != (size_t)length) {
         return command_print_usage_error(self, "NAME or URL is too long, or contains a newline");
     }
@@ -159,17 +163,18 @@ static int remove_member_line(struct edit *edit, const struct command *self, con
     return config_edit_replace_lines(edit, member->line, member->line + 1, "");
 }
 
-static void print_next_steps(const struct settings *settings, char **operand, bool adding) {
-    if (adding) {
+static void print_next_steps(const struct settings *settings) {
+    if (settings->adding) {
         printf("On %s: copy the file, except [node], with the line \"%s %s = %s\".\n"
                "Take it from a host whose file is in force. With TLS, install a key and a "
                "certificate there.\nThen start its bridge, and put its mail server under the "
                "limits: slotshare postfix on.\n",
-               operand[1], settings->witness ? "witness" : "member", operand[1], operand[2]);
+               settings->name, settings->witness ? "witness" : "member", settings->name,
+               settings->url);
     } else if (!settings->dead) {
         printf("%s holds no slots once this is committed, so its mail under limits waits.\n"
                "To make it a single host, run there: slotshare leave\n",
-               operand[1]);
+               settings->name);
     }
 }
 
@@ -198,19 +203,19 @@ static int declare_member_dead(const struct ask *ask, const char *name) {
 }
 
 /* Change the member list of all members. */
-static int change_cluster_membership(const struct settings *settings, char **operand, bool adding) {
+static int change_cluster_membership(const struct settings *settings) {
     struct conf_changes new = {.nodes = 1};
     struct conf_node *node = new.node;
-    const char *problem = adding ? value_parse_url(operand[2], node->url) : NULL;
+    const char *problem = settings->adding ? value_parse_url(settings->url, node->url) : NULL;
     node->moved = settings->moves;
-    node->listed = !adding             ? CONF_LISTED_REMOVED
+    node->listed = !settings->adding   ? CONF_LISTED_REMOVED
                    : settings->witness ? CONF_LISTED_WITNESS
                                        : CONF_LISTED_MEMBER;
-    if (name_normalize_binding(operand[1], node->name, SLOTSHARE_BINDING_MAX) <= 0) {
+    if (name_normalize_binding(settings->name, node->name, SLOTSHARE_BINDING_MAX) <= 0) {
         problem = "not the name of a host";
     }
     if (problem != NULL) {
-        print_line(stderr, "%s: %s", operand[1], problem);
+        print_line(stderr, "%s: %s", settings->name, problem);
         return EX_CONFIG;
     }
     return ask_bridge_to_apply_change(&settings->ask, &new, false);
@@ -230,26 +235,15 @@ static void save_config_file_if_writable(const struct edit *edit, const char *pr
 
 /* Make the change in the text. replaces: an added member may have a line with another URL */
 static int edit_member_list(struct edit *edit, const struct command *self,
-                            const struct settings *settings, char **operand, bool adding,
-                            bool replaces) {
+                            const struct settings *settings, bool replaces) {
     int status = EX_OK;
-    if (!adding || (replaces && conf_member_find(edit->conf, operand[1]) != NULL)) {
-        status = remove_member_line(edit, self, operand[1]);
-        if (status == EX_OK) {
-            status = validate_config_text(edit);
-        }
+    if (!settings->adding || (replaces && conf_member_find(edit->conf, settings->name) != NULL)) {
+        status = remove_member_line(edit, self, settings->name);
     }
-    if (status == EX_OK && adding) {
-        status = add_member_line(edit, self, settings, operand[1], operand[2]);
-        if (status == EX_OK) {
-            status = validate_config_text(edit);
-        }
-    }
-    return status;
+    return status == EX_OK && settings->adding ? add_member_line(edit, self, settings) : status;
 }
 
-static int change_members(const struct command *self, const struct settings *settings,
-                          char **operand, bool adding) {
+static int change_members(const struct command *self, const struct settings *settings) {
     struct edit edit;
     json_t *answer = NULL;
     const char *path = settings->config;
@@ -262,7 +256,7 @@ static int change_members(const struct command *self, const struct settings *set
     const bool outdated = *field_text(answer, "adopted") != '\0';
     const bool was_removed =
         answer != NULL &&
-        find_entry_by_name(json_object_get(answer, "members"), operand[1]) == NULL;
+        find_entry_by_name(json_object_get(answer, "members"), settings->name) == NULL;
     if (status == EX_OK) {
         status = config_edit_open(&edit, self->program, path);
     }
@@ -271,16 +265,15 @@ static int change_members(const struct command *self, const struct settings *set
         return status;
     }
     /* The file may have the new list already, and may not have members that were added before. */
-    const struct conf_member *member = conf_member_find(edit.conf, operand[1]);
-    const bool done =
-        adding ? member != NULL && strcmp(member->url, operand[2]) == 0 : member == NULL;
+    const struct conf_member *member = conf_member_find(edit.conf, settings->name);
+    const bool done = settings->adding ? member != NULL && strcmp(member->url, settings->url) == 0
+                                       : member == NULL;
     const bool edits = settings->config != NULL || (!done && !outdated);
     if (edits) {
-        status = edit_member_list(&edit, self, settings, operand, adding,
-                                  settings->moves || was_removed);
+        status = edit_member_list(&edit, self, settings, settings->moves || was_removed);
     }
     if (status == EX_OK && settings->dead) {
-        status = declare_member_dead(&settings->ask, operand[1]);
+        status = declare_member_dead(&settings->ask, settings->name);
     }
     if (status == EX_OK && settings->config != NULL) {
         status = config_edit_save(&edit, self->program);
@@ -288,26 +281,26 @@ static int change_members(const struct command *self, const struct settings *set
             printf("%s: changed\n", edit.path);
         }
     } else if (status == EX_OK) {
-        status = change_cluster_membership(settings, operand, adding);
+        status = change_cluster_membership(settings);
         if (outdated) {
             printf("%s: not changed, because a file of 'reload --all' replaces it\n", edit.path);
         } else if (!edits) {
             printf("%s: has %s member, so the file needs no change\n", edit.path,
-                   adding ? "this" : "no such");
+                   settings->adding ? "this" : "no such");
         } else if (status == EX_OK || status == EX_TEMPFAIL) {
             save_config_file_if_writable(&edit, self->program);
         }
     }
     if (status == EX_OK || status == EX_TEMPFAIL) {
-        if (status == EX_TEMPFAIL && !adding) {
-            printf("%s is NOT removed yet.%s\n", operand[1],
+        if (status == EX_TEMPFAIL && !settings->adding) {
+            printf("%s is NOT removed yet.%s\n", settings->name,
                    settings->dead
                        ? ""
                        : " Keep it running until 'slotshare status' shows no pending change.");
         }
-        print_next_steps(settings, operand, adding);
-        if (!adding) {
-            print_ca_host_removal_hint(&edit, operand[1]);
+        print_next_steps(settings);
+        if (!settings->adding) {
+            print_ca_host_removal_hint(&edit, settings->name);
         }
     }
     config_edit_close(&edit);
@@ -320,22 +313,24 @@ static int run_member(const struct command *self, int argc, char **argv) {
     char **operand = argv + first;
     int operands = argc - first;
     settings.moves = operands > 0 && strcmp(operand[0], "__move") == 0;
-    bool adding = settings.moves || (operands > 0 && strcmp(operand[0], "add") == 0);
-    if (operands == 0 || (!adding && strcmp(operand[0], "remove") != 0)) {
+    settings.adding = settings.moves || (operands > 0 && strcmp(operand[0], "add") == 0);
+    if (operands == 0 || (!settings.adding && strcmp(operand[0], "remove") != 0)) {
         return command_print_usage_error(self, "say add or remove");
     }
-    if (operands != (adding ? 3 : 2)) {
-        return command_print_usage_error(self,
-                                         adding ? "add needs NAME and URL" : "remove needs NAME");
+    if (operands != (settings.adding ? 3 : 2)) {
+        return command_print_usage_error(self, settings.adding ? "add needs NAME and URL"
+                                                               : "remove needs NAME");
     }
-    if (adding ? settings.dead : settings.witness) {
+    if (settings.adding ? settings.dead : settings.witness) {
         return command_print_usage_error(self, "--witness is for add, --dead for remove");
     }
     if (settings.dead && settings.config != NULL) {
         return command_print_usage_error(self, "--dead needs the bridge, so it excludes --config");
     }
+    settings.name = operand[1];
+    settings.url = operand[2];
     init_bridge_client(&settings.ask, self);
-    return command_flush_stdout(self->program, change_members(self, &settings, operand, adding));
+    return command_flush_stdout(self->program, change_members(self, &settings));
 }
 
 const struct command command_member = {
