@@ -310,18 +310,11 @@ static void print_status(const json_t *status, const json_t *mail,
     }
 }
 
-static bool lacks_segment(const struct ask *ask) {
-    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
-    struct slotshare_segment_stat stat;
-    const int result = segment_reader_stat(&source, &stat);
-    segment_reader_close(&source);
-    return result == SLOTSHARE_ENOSEGMENT || result == SLOTSHARE_EGONE;
-}
-
-/* snapshot: of the segment; known: false: there is none, or it cannot be read */
+/* reading: the result of snapshot_read() */
 static int show_status(const struct settings *settings, const struct segment_reader *source,
-                       struct snapshot *snapshot, bool known) {
+                       struct snapshot *snapshot, int reading) {
     const struct ask *ask = &settings->ask;
+    bool known = reading == SLOTSHARE_OK;
     const bool single = known && ask->single;
     struct problem_list problems;
     json_t *status = NULL;
@@ -348,7 +341,8 @@ static int show_status(const struct settings *settings, const struct segment_rea
     postfix_health_add_problems(&problems);
     if (result != EX_OK) {
         tables_print_problem_list(settings->check ? stdout : stderr, &problems);
-        if (result == EX_UNAVAILABLE && problems.count == 0 && lacks_segment(ask)) {
+        if (result == EX_UNAVAILABLE && problems.count == 0 &&
+            (reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE)) {
             print_line(stderr,
                        "%s: there is no segment yet, because slotshare does not run here. Write "
                        "/etc/slotshare/slotshare.ini, and then: sudo slotshare postfix on (or exim "
@@ -390,7 +384,7 @@ static void detect_refusing_counter(const struct slotshare_counter_stat *stat, v
 
 /* A mail server that defers its mail leaves no waiting process, and only a growing number of
  * refusals. So unless a bridge watches that number, read a full limit twice. */
-static bool read_segment(struct segment_reader *source, struct snapshot *out) {
+static int read_segment(struct segment_reader *source, struct snapshot *out) {
     bool refuses = false;
     const struct snapshot_choice choice = {
         .problem = true, .visit = detect_refusing_counter, .arg = &refuses};
@@ -399,7 +393,7 @@ static bool read_segment(struct segment_reader *source, struct snapshot *out) {
         (void)poll(NULL, 0, WATCH_MS);
         result = snapshot_read(source, &choice, out);
     }
-    return result == SLOTSHARE_OK;
+    return result;
 }
 
 static int run_status(const struct command *self, int argc, char **argv) {
@@ -412,8 +406,8 @@ static int run_status(const struct command *self, int argc, char **argv) {
     }
     init_bridge_client(&settings.ask, self);
     struct segment_reader source = {.name = settings.ask.name, .directory = settings.ask.directory};
-    const bool known = read_segment(&source, &snapshot);
-    result = show_status(&settings, &source, &snapshot, known);
+    const int reading = read_segment(&source, &snapshot);
+    result = show_status(&settings, &source, &snapshot, reading);
     snapshot_free(&snapshot);
     segment_reader_close(&source);
     return result;
