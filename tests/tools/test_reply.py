@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """slotshare reply: what receivers' replies mean."""
+import bz2
 import gzip
+import lzma
+import shutil
 import unittest
 
 from support import BAD_CONFIG, SLOTSHARE, USAGE, Case
@@ -64,6 +67,26 @@ class Reply(Case):
                              "      3 other     mx.c.example\n      3 too_fast  mx.c.example\n", ""))
         piped = self.call("sh", "-c", f"{SLOTSHARE} reply <{plain}")[1]
         self.assertEqual([line.split()[0] for line in piped.splitlines()], ["too_many", "too_many", "too_fast"] + 7 * ["other"])
+
+    def test_other_compressions(self):
+        expected = self.call(SLOTSHARE, "reply", self.write("mail.log", MIXED))
+        self.assertIn("too_many", expected[1])
+        text = MIXED.encode()
+        stored = b"\x28\xb5\x2f\xfd\0\x38" + (len(text) << 3 | 1).to_bytes(3, "little") + text  # RFC 8878: one raw block
+        for program, data in ("xz", lzma.compress(text)), ("bzip2", bz2.compress(text)), ("zstd", stored):
+            path = self.path("mail.log.1")
+            with open(path, "wb") as file:
+                file.write(data)
+            if shutil.which(program):
+                self.assertEqual(self.call(SLOTSHARE, "reply", path), expected, program)
+            status, _, errors = self.call("env", "PATH=/nonexistent", SLOTSHARE, "reply", path)
+            self.assertEqual(status, 66)
+            self.assertIn(f"cannot run {program}: ", errors)
+
+    def test_text_that_begins_like_a_compressed_log(self):
+        for text in "BZ", "BZ x\n", "(x)\n":
+            self.assertEqual(self.call("sh", "-c", f"cat {self.write('log', text)} | {SLOTSHARE} reply"),
+                             (0, f"other     {text.strip()}\n", ""))
 
     def test_logs_that_cannot_be_read(self):
         with open(self.path("cut.gz"), "wb") as file:

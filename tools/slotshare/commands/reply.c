@@ -101,15 +101,48 @@ static void read_lines(const struct reader *reader, FILE *log) {
     free(line);
 }
 
-/* gzip cannot read the log itself, because stdio has its beginning. */
-static int pipe_log_into_gzip(const void *data) {
-    FILE *log = *(FILE *const *)data;
+/* A compressed log, and the program that unpacks it. */
+struct packed_log {
+    FILE *log;
+    const char *unpacker;
+};
+
+/* Compare the next bytes, and leave them unread. glibc can push back any number of them. */
+static bool log_begins_with(FILE *log, const char *magic) {
+    size_t count = 0;
+    while (magic[count] != '\0' && ungetc(getc(log), log) == (unsigned char)magic[count]) {
+        (void)getc(log);
+        count++;
+    }
+    for (size_t i = count; i > 0; i--) {
+        (void)ungetc((unsigned char)magic[i - 1], log);
+    }
+    return magic[count] == '\0';
+}
+
+/* @return NULL: the log is plain text */
+static const char *find_unpacker(FILE *log) {
+    static const struct {
+        const char *program, *magic;
+    } formats[] = {{"gzip", "\x1f"}, {"xz", "\xfd"}, {"zstd", "\x28\xb5"}, {"bzip2", "BZh"}};
+    for (size_t i = 0; i < sizeof formats / sizeof *formats; i++) {
+        if (log_begins_with(log, formats[i].magic)) {
+            return formats[i].program;
+        }
+    }
+    return NULL;
+}
+
+/* The program cannot read the log itself, because stdio has its beginning. */
+static int pipe_log_into_unpacker(const void *data) {
+    const struct packed_log *packed = data;
     char block[BUFSIZ];
     int ends[2];
     int status = EXIT_FAILURE;
     const pid_t child = pipe2(ends, O_CLOEXEC) == 0 ? fork() : -1;
     if (child == 0 && dup2(ends[0], STDIN_FILENO) >= 0) {
-        (void)execlp("gzip", "gzip", "-dc", (char *)NULL);
+        (void)execlp(packed->unpacker, packed->unpacker, "-dc", (char *)NULL);
+        fprintf(stderr, "cannot run %s: %s\n", packed->unpacker, strerror(errno));
     }
     if (child <= 0) {
         return EXIT_FAILURE;
@@ -117,16 +150,16 @@ static int pipe_log_into_gzip(const void *data) {
     (void)close(ends[0]);
     size_t size;
     do {
-        size = fread(block, 1, sizeof block, log);
+        size = fread(block, 1, sizeof block, packed->log);
     } while (size > 0 && write(ends[1], block, size) == (ssize_t)size);
     (void)close(ends[1]);
     return waitpid(child, &status, 0) == child && status == 0 ? EXIT_SUCCESS : EXIT_FAILURE;
 }
 
-/* @return false: gzip has failed */
-static bool read_compressed(struct reader reader, FILE *log) {
+/* @return false: the program has failed */
+static bool read_compressed(struct reader reader, const struct packed_log *packed) {
     pid_t child;
-    FILE *plain = subprocess_fork(pipe_log_into_gzip, &log, &child);
+    FILE *plain = subprocess_fork(pipe_log_into_unpacker, packed, &child);
     if (plain == NULL) {
         return false;
     }
@@ -136,11 +169,12 @@ static bool read_compressed(struct reader reader, FILE *log) {
 }
 
 static int read_log(const struct reader *reader, FILE *log, const char *name) {
-    enum { GZIP_MAGIC = 0x1f };
-    if (ungetc(getc(log), log) != GZIP_MAGIC) {
+    const struct packed_log packed = {log, find_unpacker(log)};
+    if (packed.unpacker == NULL) {
         read_lines(reader, log);
-    } else if (!read_compressed(*reader, log)) {
-        print_line(stderr, "%s: %s: gzip cannot unpack all of it", reader->program, name);
+    } else if (!read_compressed(*reader, &packed)) {
+        print_line(stderr, "%s: %s: %s cannot unpack all of it", reader->program, name,
+                   packed.unpacker);
         return EX_NOINPUT;
     }
     if (ferror(log) != 0) {
@@ -245,8 +279,8 @@ const struct command command_reply = {
     .examples = "slotshare reply --summary /var/log/mail.log\n"
                 "slotshare reply '421 too many connections'",
     .details =
-        "A FILE is a log of Postfix or Exim, or the output of journalctl, also as JSON or "
-        "gzipped.\n"
+        "A FILE is a log of Postfix or Exim, or the output of journalctl, also as JSON.\n"
+        "It can be compressed by gzip, xz, zstd or bzip2.\n"
         "Prints the meaning, the receiver and the text of each 4xx and 5xx reply in it, except\n"
         "those of this host's own server. Without operands, reads standard input. If that is "
         "plain\n"
