@@ -54,7 +54,7 @@ def load(path: Path) -> Message:
     """Read a file of the directory 'enrollment'. Only a missing one gives an empty record."""
     text = read(path)
     try:
-        record = json.loads(text)
+        record: Message = json.loads(text)
     except ValueError:
         record = {}
     if text and (not isinstance(record, dict) or record.get("format") != FORMAT):
