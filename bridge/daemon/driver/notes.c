@@ -168,7 +168,6 @@ static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *
 void daemon_notes_restore_bounds(struct daemon *daemon) {
     struct state_saved saved;
     if (state_load(daemon->state, STATE_OFFLINE, &saved, NULL, 0) != 1) {
-        free(saved.whole);
         return;
     }
     char *at = strchrnul(saved.whole + (saved.text - saved.whole), '\n');
