@@ -51,13 +51,6 @@ static bool had_quota_before(const struct daemon *daemon) {
     return had_quota;
 }
 
-/* Let the workers of a single host wait for the bridge. known: as in
- * control_note_checkpoint_written() */
-static void make_workers_wait_for_bridge(struct daemon *daemon, uint64_t known) {
-    control_note_checkpoint_written(daemon->control, control_now() + UINT64_C(1000) * GONE_S,
-                                    known);
-}
-
 /* A quota that is added to a file without any counts from then on, as a renamed one does. Workers
  * need no bridge until it is there. */
 static void note_config_has_no_quotas(struct daemon *daemon) {
@@ -282,7 +275,7 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
                          (last != NULL && last->digest == checkpoint_segment_id(daemon));
     if (nothing && !daemon->conf->clustered &&
         (found || (result == 0 && !had_quota_before(daemon)))) {
-        make_workers_wait_for_bridge(daemon, 1);
+        checkpoint_make_workers_await_bridge(daemon, 1);
     }
     if (last == NULL) {
         return result == STATE_DAMAGED ? 0 : result;
@@ -292,11 +285,12 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
     /* Without this line, workers have waited only for a window. */
     const uint64_t waited = strncmp(last->text, "boot ", 5) == 0 ? GONE_S : 0;
     if (alone) {
-        make_workers_wait_for_bridge(daemon, 0); /* or none is remembered */
+        checkpoint_make_workers_await_bridge(daemon, 0); /* or none is remembered */
     }
     read_records(daemon, &file, found);
     if (alone) {
-        make_workers_wait_for_bridge(daemon, age + SLACK_S > waited ? age + SLACK_S - waited : 1);
+        checkpoint_make_workers_await_bridge(daemon,
+                                             age + SLACK_S > waited ? age + SLACK_S - waited : 1);
     }
     state_records_free(&file);
     return 0;
