@@ -429,8 +429,7 @@ void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_n
 }
 
 void daemon_audit_note_pushed_config(struct daemon *daemon) {
-    const struct config_version *later = &daemon->configs.queued;
-    const struct config_version *file = later->conf != NULL ? later : daemon_latest_config(daemon);
+    const struct config_version *file = daemon_last_loaded_config(daemon);
     if (daemon->auditor != NULL) {
         (void)store_audit_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }

@@ -15,11 +15,8 @@ enum { AGAIN_MS = 2000, CONTACT_MS = 3000, COPIES = 3, NODE_BITS = 20, SENT_NONE
 
 /* ---- sending ---- */
 
-/* Return the hash of the file that was loaded last, which may wait for a promised one. */
 static uint64_t hash_of_last_loaded_file(const struct daemon *daemon) {
-    const struct config_version *later = &daemon->configs.queued;
-    const struct config_version *loaded =
-        later->conf != NULL ? later : daemon_latest_config(daemon);
+    const struct config_version *loaded = daemon_last_loaded_config(daemon);
     return name_hash(loaded->text, loaded->file_size);
 }
 
