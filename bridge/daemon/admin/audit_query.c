@@ -48,12 +48,12 @@ static struct change_status status_of_uncommitted_change(const struct listing *l
 
 static void add_active_change_to_listing(struct listing *listing, json_t *entry,
                                          struct change_status change_status) {
-    (void)json_object_set_new(entry, "state", json_string(change_status.state));
-    (void)json_object_set_new(entry, "note", text_to_json_string(change_status.note));
+    set_field(entry, "state", json_string(change_status.state));
+    set_field(entry, "note", text_to_json_string(change_status.note));
     if (field_equals(entry, "state", CHANGE_IN_FORCE)) {
         (void)json_object_set(listing->covered, field_text(entry, "of"), entry);
     }
-    (void)json_object_set_new(listing->live, field_text(entry, "id"), entry);
+    set_field(listing->live, field_text(entry, "id"), entry);
 }
 
 static bool changes_contain_override(const struct conf_changes *changes,
@@ -111,7 +111,7 @@ static void add_live_throttles(struct listing *listing) {
         if (throttle_is_effective(one, control_counter_limit(daemon->control, one->counter))) {
             json_t *entry = audit_override_entry(daemon, one);
             if (back_off_is_provisional(one)) { /* the audit log has no entry for it */
-                (void)json_object_set_new(entry, "from", json_integer(one->lowered.goal));
+                set_field(entry, "from", json_integer(one->lowered.goal));
             }
             add_active_change_to_listing(
                 listing, entry,
@@ -296,8 +296,7 @@ static json_t *make_output_row(const json_t *entry, const struct change_status *
                             field_text(entry, "node"), "state", change_status->state, "note",
                             text_json_if_nonempty(change_status->note));
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
-        (void)json_object_set_new(row, texts[i],
-                                  text_json_if_nonempty(field_text(entry, texts[i])));
+        set_field(row, texts[i], text_json_if_nonempty(field_text(entry, texts[i])));
     }
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         json_t *number = json_object_get(entry, numbers[i]);

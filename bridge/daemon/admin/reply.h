@@ -3,11 +3,6 @@
 /** The JSON replies of the admin socket that show the state of the bridge. */
 #include "bridge/daemon/internal.h"
 
-/** Set a field, and take ownership of the value. value: NULL: set nothing */
-static inline void set_field(json_t *object, const char *key, json_t *value) {
-    (void)json_object_set_new(object, key, value);
-}
-
 static inline json_t *hex_json(uint64_t number) {
     return json_string(text_hex(number).text);
 }

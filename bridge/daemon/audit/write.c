@@ -32,10 +32,6 @@ enum {
 
 /* ---- entries ---- */
 
-static void set_json_field(json_t *entry, const char *key, json_t *value) {
-    (void)json_object_set_new(entry, key, value); /* NULL sets nothing */
-}
-
 static void set_author_and_reason(json_t *entry, const struct conf_note *note) {
     if (note != NULL) {
         (void)json_object_update_new(entry, override_user_and_reason_json(note));
@@ -80,13 +76,13 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
         conf_override_format_target(override, of), node,
         version != 0 ? version : override->until << 21 ^ (uint32_t) override->limit);
     format_counter_name(override, counter);
-    set_json_field(entry, "counter", text_json_if_nonempty(counter));
-    set_json_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
+    set_field(entry, "counter", text_json_if_nonempty(counter));
+    set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
     set_author_and_reason(entry, &override->note);
     if (!override->over) {
-        set_json_field(entry, "to", json_integer(override->limit));
-        set_json_field(entry, "until", json_integer((json_int_t) override->until));
-        set_json_field(entry, "reply", reply ? text_to_json_string(override->lowered.reply) : NULL);
+        set_field(entry, "to", json_integer(override->limit));
+        set_field(entry, "until", json_integer((json_int_t) override->until));
+        set_field(entry, "reply", reply ? text_to_json_string(override->lowered.reply) : NULL);
     }
     return entry;
 }
@@ -96,7 +92,7 @@ json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *no
     const uint64_t version = node->last.version;
     json_t *entry = make_audit_entry(
         kind, node->name, version != 0 ? node->last.author : daemon->conf->node, version);
-    set_json_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
+    set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
     set_author_and_reason(entry, &node->note);
     return entry;
 }
@@ -145,7 +141,7 @@ static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
 static void append_audit_entry(struct daemon *daemon, json_t *entry) {
     struct auditor *auditor = daemon->auditor;
     if (auditor != NULL) {
-        set_json_field(entry, "at_ms", json_integer(next_entry_timestamp_ms(&auditor->audit_log)));
+        set_field(entry, "at_ms", json_integer(next_entry_timestamp_ms(&auditor->audit_log)));
     }
     if (auditor != NULL && audit_log_add(&auditor->audit_log, entry)) {
         auditor->audit_log.differs = true;
@@ -216,8 +212,8 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
     for (uint32_t i = 0; i < new->overrides &&i < AUDIT_LOG_KEPT / 2; i++) {
         const struct conf_override *old = conf_override_find(before, &new->override[i]);
         json_t *entry = audit_override_entry(daemon, &new->override[i]);
-        set_json_field(entry, "from",
-                       limit_json(new->override[i].over &&old != NULL ? old->limit : from));
+        set_field(entry, "from",
+                  limit_json(new->override[i].over &&old != NULL ? old->limit : from));
         append_audit_entry(daemon, entry);
     }
     for (uint32_t i = 0; i < new->nodes; i++) {
@@ -251,7 +247,7 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
     if (!throttle->over && !back_off_is_provisional(throttle) &&
         throttle->last.version + RECENT_S >= (uint64_t)time(NULL)) {
         json_t *entry = audit_override_entry(daemon, throttle);
-        set_json_field(entry, "from", json_integer(throttle->lowered.before));
+        set_field(entry, "from", json_integer(throttle->lowered.before));
         append_audit_entry(daemon, entry);
     }
 }
@@ -307,9 +303,9 @@ static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
     json_t *fields = json_copy(loaded->fields);
     loaded->left--;
     counter_name_of_section(limit->scope, limit->binding, limit->name, limit->option, counter);
-    set_json_field(fields, "counter", text_json_if_nonempty(counter));
-    set_json_field(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
-    set_json_field(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
+    set_field(fields, "counter", text_json_if_nonempty(counter));
+    set_field(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
+    set_field(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
     if (conf_is_per_node(limit->option)) {
         (void)json_object_del(fields, "epoch");
     }
@@ -374,7 +370,7 @@ static void record_config_difference(struct daemon *daemon, json_t *fields, stru
     apply_member_changes(daemon, new);
     audit_changed_limits(daemon, &loaded, old, new);
     if (conf_describe_differences(old, new, rest, sizeof rest) > 0) {
-        set_json_field(fields, "what", text_to_json_string(rest));
+        set_field(fields, "what", text_to_json_string(rest));
         append_entry_with_generated_id(daemon, "file", "", json_incref(fields));
     }
 }
@@ -413,12 +409,12 @@ void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_n
     json_t *fields = json_pack("{s:o*}", "how", text_json_if_nonempty(how));
     set_author_and_reason(fields, note);
     if (configs->queued.conf != NULL) { /* after the commit of another one */
-        set_json_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
+        set_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
         audit_config_file_changes(daemon, &configs->queued, fields);
     } else if (daemon->conf->clustered) {
-        set_json_field(fields, "epoch",
-                       configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1)
-                                                     : NULL);
+        set_field(fields, "epoch",
+                  configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1)
+                                                : NULL);
         audit_config_file_changes(daemon, daemon_latest_config(daemon), fields);
     } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
@@ -484,11 +480,11 @@ static void record_override_set(struct daemon *daemon, const struct conf_overrid
     json_t *entry = audit_override_entry(daemon, override);
     struct ruleset_match match;
     if (old != NULL && old->ms > daemon->now) {
-        set_json_field(entry, "from", json_integer(old->limit));
+        set_field(entry, "from", json_integer(old->limit));
     } else if (ruleset_resolve_counter(&rules, field_text(entry, "counter"), &match) ==
                    SLOTSHARE_OK &&
                match.base >= 0) {
-        set_json_field(entry, "from", json_integer(match.base));
+        set_field(entry, "from", json_integer(match.base));
     }
     append_audit_entry(daemon, entry);
 }

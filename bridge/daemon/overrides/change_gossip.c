@@ -582,10 +582,8 @@ bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request,
     if (good) {
         const int32_t from =
             apply_local_changes(daemon, &new, "requested by an operator on this host", outcome);
-        (void)json_object_set_new(reply, "from",
-                                  !clears && from != LIMIT_UNKNOWN ? json_integer(from) : NULL);
-        (void)json_object_set_new(reply, "version",
-                                  json_integer((json_int_t)daemon->changes.now.version));
+        set_field(reply, "from", !clears && from != LIMIT_UNKNOWN ? json_integer(from) : NULL);
+        set_field(reply, "version", json_integer((json_int_t)daemon->changes.now.version));
     }
     conf_changes_free(&new);
     return good;

@@ -304,8 +304,8 @@ void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, jso
     }
     conf_set_user_and_reason(&note, field_text(request, "user"), field_text(request, "reason"));
     daemon_audit_stated_usage(daemon, &quota, (int32_t)used, &note);
-    (void)json_object_set_new(reply, "id", json_string(text_hex(id).text));
-    (void)json_object_set_new(reply, "limit", json_integer(limit_in_use(daemon, &quota)));
+    set_field(reply, "id", json_string(text_hex(id).text));
+    set_field(reply, "limit", json_integer(limit_in_use(daemon, &quota)));
 }
 
 void stated_usage_answer_result(struct daemon *daemon, const json_t *request, json_t *reply) {
@@ -327,10 +327,9 @@ void stated_usage_answer_result(struct daemon *daemon, const json_t *request, js
             state = "running";
         }
     }
-    (void)json_object_set_new(reply, "state", json_string(state));
-    (void)json_object_set_new(reply, "set_aside", json_integer(statement->set_aside));
+    set_field(reply, "state", json_string(state));
+    set_field(reply, "set_aside", json_integer(statement->set_aside));
     if (awaited != 0) {
-        (void)json_object_set_new(reply, "awaited",
-                                  text_to_json_string(daemon_member_name(daemon, awaited)));
+        set_field(reply, "awaited", text_to_json_string(daemon_member_name(daemon, awaited)));
     }
 }

@@ -80,11 +80,10 @@ static json_t *silent_members_json(const struct daemon *daemon) {
         const bool never = each->contact == CONTACT_NEVER;
         const uint64_t last = never ? each->member->added : each->protocol.received;
         if (status_is_silent(each)) {
-            (void)json_object_set_new(out, each->member->name,
-                                      json_pack("{s:s, s:I, s:I, s:b}", "url", each->member->url,
-                                                "ms", (json_int_t)(daemon->now - last), "since",
-                                                (json_int_t)daemon_wall_time(last), "never",
-                                                never));
+            set_field(out, each->member->name,
+                      json_pack("{s:s, s:I, s:I, s:b}", "url", each->member->url, "ms",
+                                (json_int_t)(daemon->now - last), "since",
+                                (json_int_t)daemon_wall_time(last), "never", never));
         }
     }
     return out;
