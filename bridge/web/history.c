@@ -453,14 +453,12 @@ static int compare_by_refusals(const void *one, const void *other) {
 
 json_t *history_json(struct history *history, unsigned hours, const char *counter) {
     struct sum *sum = history != NULL ? calloc(HISTORY_COUNTERS, sizeof *sum) : NULL;
+    if (sum == NULL) {
+        return NULL;
+    }
     const bool one = counter != NULL && *counter != '\0';
     json_t *list = json_array();
     json_t *by_hour = one ? json_array() : NULL;
-    if (sum == NULL) {
-        json_decref(list);
-        json_decref(by_hour);
-        return NULL;
-    }
     (void)pthread_mutex_lock(&history->lock);
     const uint64_t last = history->now / HOUR_S;
     const uint64_t known = history->since / HOUR_S;

@@ -56,7 +56,7 @@ static int start_listening(struct admin *admin) {
 }
 
 int admin_open(struct admin **out, const char *segment_path, char *error, size_t error_size) {
-    const int stem = (int)strlen(segment_path) - (int)strlen(".seg");
+    char path[PATH_MAX];
     struct admin *admin = calloc(1, sizeof *admin);
     *out = admin;
     if (admin == NULL) {
@@ -67,14 +67,13 @@ int admin_open(struct admin **out, const char *segment_path, char *error, size_t
     }
     admin->at.sun_family = AF_UNIX;
     admin->epoll = admin->listener = -1;
-    const int length =
-        snprintf(admin->at.sun_path, sizeof admin->at.sun_path, "%.*s.admin", stem, segment_path);
+    path_beside_segment(segment_path, "admin", path);
+    const int length = snprintf(admin->at.sun_path, sizeof admin->at.sun_path, "%s", path);
     const bool fits = length < (int)sizeof admin->at.sun_path;
     if (fits && start_listening(admin) == 0) {
         return 0;
     }
-    (void)snprintf(error, error_size, "%.*s.admin: cannot listen for 'slotshare status': %s", stem,
-                   segment_path,
+    (void)snprintf(error, error_size, "%s: cannot listen for 'slotshare status': %s", path,
                    fits ? strerror(errno)
                         : "the path is too long for a socket; choose a shorter directory in "
                           "[node]");

@@ -194,9 +194,8 @@ static void add_problem_if_ca_host_is_silent(const struct daemon *daemon,
 }
 
 static bool node_is_witness(const struct daemon *daemon) {
-    const struct conf *committed = daemon->configs.committed.conf;
     const struct conf_member *self =
-        committed != NULL ? conf_member_find(committed, daemon->conf->node) : NULL;
+        conf_member_find(daemon->configs.committed.conf, daemon->conf->node);
     return self != NULL && self->witness;
 }
 
