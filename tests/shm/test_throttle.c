@@ -370,7 +370,7 @@ PLACE_TEST(from_members, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n")
                                      .until = 1,
                                      .last = {rows[i].version, "mta2"}};
         assert_true(conf_override_set_counter(&sent, "host:mx"));
-        control_add_throttle(control, &sent);
+        control_add_throttle(control, &sent, false);
         assert_int_equal(stat_of(handle, "host:mx").limit, rows[i].then);
     }
 }

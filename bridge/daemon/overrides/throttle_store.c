@@ -71,7 +71,7 @@ void daemon_throttles_restore(struct daemon *daemon) {
         struct conf_override *throttle = &list.override[i];
         if (throttle->limit >= 0 && apply_elapsed_throttle_recovery_steps(throttle, passed_ms)) {
             throttle->ms += daemon->now;
-            control_restore_throttle(daemon->control, throttle);
+            control_add_throttle(daemon->control, throttle, true);
         }
     }
     conf_changes_free(&list);
