@@ -4,5 +4,5 @@
 #include "shm/api/handle.h"
 
 /** On a single host any process may change the limits, so exclude them as reload.c does.
- * @return false: the time is over */
-bool convert_lock_limits(slotshare *handle);
+ * @return SLOTSHARE_OK; otherwise the time is over, and error says so */
+int convert_lock_limits(slotshare *handle, const struct error_text *error);

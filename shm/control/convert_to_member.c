@@ -28,17 +28,18 @@ bool control_is_single_host_segment(const struct control *control) {
     return single;
 }
 
-bool convert_lock_limits(slotshare *handle) {
+int convert_lock_limits(slotshare *handle, const struct error_text *error) {
     const struct timespec pause = {.tv_nsec = 1000000};
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= LOCK_WAIT_MS; waited++) {
         if (liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
                                              &segment->header->changing, handle->leader)) {
-            return true;
+            return SLOTSHARE_OK;
         }
         (void)nanosleep(&pause, NULL);
     }
-    return false;
+    errno = ETIMEDOUT;
+    return segment_describe_errno(segment->lock_path, "change limits", error);
 }
 
 static void copy_runtime_changes(const struct segment *segment, struct conf_changes *out) {
@@ -89,12 +90,10 @@ int control_convert_to_member(struct control *control, const struct conf *conf,
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (convert_lock_limits(handle)) {
+    result = convert_lock_limits(handle, &error);
+    if (result == SLOTSHARE_OK) {
         result = convert_to_member(handle, conf, changes, &error);
         liveness_unlock_singleton_task(&handle->segment.header->changing);
-    } else {
-        errno = ETIMEDOUT;
-        result = segment_describe_errno(handle->segment.lock_path, "change limits", &error);
     }
     slotshare_close(handle);
     /* If the rules do not fit, control_open_member_segment() replaces the segment when it is

@@ -4,7 +4,6 @@
  *
  * The flag changes first, because a clustered segment needs a rule set that has members. So the
  * rule set tells whether a conversion is complete, and the next one finishes one that is not. */
-#include <errno.h>
 #include <string.h>
 #include <time.h>
 
@@ -113,9 +112,9 @@ int control_convert_to_single_host(struct control *control, struct conf *conf, b
         return result;
     }
     control->me = control->handle->leader;
-    if (!convert_lock_limits(control->handle)) {
-        errno = ETIMEDOUT;
-        return segment_describe_errno(control->paths.lock_path, "change limits", &error);
+    result = convert_lock_limits(control->handle, &error);
+    if (result != SLOTSHARE_OK) {
+        return result;
     }
     result = convert_to_single_host(control, conf, usage_known, &error);
     liveness_unlock_singleton_task(&control->handle->segment.header->changing);
