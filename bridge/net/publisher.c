@@ -378,7 +378,7 @@ void publisher_close(struct net *net) {
 /* ---- another address ---- */
 
 static bool is_loopback(const char *address) {
-    return strncmp(address, "127.", 4) == 0 || strcmp(address, "::1") == 0;
+    return address_kind_of_host(address) == ADDRESS_LOOPBACK;
 }
 
 /* Listen on one of these addresses, unless the listener serves one already. Do not follow a name to

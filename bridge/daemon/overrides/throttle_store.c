@@ -6,12 +6,6 @@
 
 enum { STORE_MS = 1000 };
 
-static uint64_t segment_incarnation_id(const struct daemon *daemon) {
-    struct slotshare_segment_stat stat = {.incarnation = 0};
-    (void)slotshare_stat_segment(daemon->own.handle, &stat);
-    return stat.incarnation | 1;
-}
-
 static void log_failure(struct daemon *daemon, const char *event, const char *error) {
     log_event(daemon->log, LOG_LEVEL_WARNING, event, "reason", error, "note",
               "counters that replies or operators have lowered do not survive a boot of all hosts",
@@ -35,7 +29,7 @@ void daemon_throttles_store(struct daemon *daemon) {
     state->unstored =
         text == NULL ||
         state_store(daemon->state, STATE_THROTTLES, (uint64_t)time(NULL),
-                    segment_incarnation_id(daemon), text, strlen(text), error, sizeof error) != 0;
+                    checkpoint_segment_id(daemon), text, strlen(text), error, sizeof error) != 0;
     state->store_next = daemon->now + (state->unstored ? COMPLAIN_MS : STORE_MS);
     if (state->unstored) {
         log_failure(daemon, "lowerings_not_stored", error);
@@ -60,7 +54,7 @@ void daemon_throttles_restore(struct daemon *daemon) {
     struct conf_changes list = {0};
     char error[1024] = "the stored list is invalid";
     const int found = state_load(daemon->state, STATE_THROTTLES, &saved, error, sizeof error);
-    if (found < 0 || (found > 0 && saved.digest != segment_incarnation_id(daemon) &&
+    if (found < 0 || (found > 0 && saved.digest != checkpoint_segment_id(daemon) &&
                       conf_changes_parse(saved.text, saved.size, &list) != 0)) {
         log_failure(daemon, "lowerings_not_restored", error);
     }
