@@ -67,15 +67,6 @@ struct history {
 
 /* ---- readings ---- */
 
-struct history *history_create(void) {
-    struct history *history = calloc(1, sizeof *history);
-    if (history != NULL) {
-        (void)pthread_mutex_init(&history->storing, NULL);
-        (void)pthread_mutex_init(&history->lock, NULL);
-    }
-    return history;
-}
-
 /* Rank what a limit did. Delaying mail weighs more than any number of connections. */
 static uint64_t retention_score(uint64_t held_back, uint64_t sent) {
     return (held_back << 32) + sent;
@@ -298,7 +289,7 @@ char *history_serialize(struct history *history) {
     return text;
 }
 
-void history_restore(struct history *history, const char *text) {
+static void restore_from_text(struct history *history, const char *text) {
     struct series *series = NULL;
     for (const char *end; (end = strchr(text, '\n')) != NULL; text = end + 1) {
         uint64_t number[5] = {0};
@@ -344,10 +335,12 @@ void history_store(struct history *history) {
 }
 
 struct history *history_open(struct history_storage storage) {
-    struct history *history = history_create();
+    struct history *history = calloc(1, sizeof *history);
     if (history != NULL) {
+        (void)pthread_mutex_init(&history->storing, NULL);
+        (void)pthread_mutex_init(&history->lock, NULL);
         history->storage = storage;
-        history_restore(history, storage.text != NULL ? storage.text : "");
+        restore_from_text(history, storage.text != NULL ? storage.text : "");
     }
     return history;
 }

@@ -68,14 +68,10 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
 json_t *history_recent_json(struct history *history, const struct snapshot *snapshot,
                             const char *counter);
 
-/* For tests, with a clock of their own. Then free() it. */
-
-struct history *history_create(void);
+/* For tests, with a clock of their own. They free() the history. */
 
 /** Write the hours of all limits. @return free() it; NULL: out of memory */
 char *history_serialize(struct history *history);
-/** Load a text from history_serialize() into a new history. */
-void history_restore(struct history *history, const char *text);
 
 /** Begin a sample. Then call history_add() for each counter. */
 void history_begin_sample(struct history *history, uint64_t now_s);

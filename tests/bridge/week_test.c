@@ -44,7 +44,7 @@ static void full_below_the_limit(void **state) {
                                           .in_use = 40,
                                           .cluster_in_use = 163,
                                           .takes = 40};
-    struct history *history = history_create();
+    struct history *history = history_open((struct history_storage){0});
     (void)state;
     for (uint64_t i = 0; i <= 12; i++) {
         history_begin_sample(history, BEGIN + 5 * i);
@@ -57,7 +57,7 @@ static void full_below_the_limit(void **state) {
 
 static void sums(void **state) {
     (void)state;
-    struct history *history = history_create();
+    struct history *history = history_open((struct history_storage){0});
     history_begin_sample(history, BEGIN);
     add(history, "old", 1000, 10, 5); /* from before the bridge has started */
     expect(history, 24, "old", 0, 0, 0);
@@ -95,7 +95,7 @@ static void sums(void **state) {
 /* Of too many limits, one that is used replaces one that is not. */
 static void bounded(void **state) {
     (void)state;
-    struct history *history = history_create();
+    struct history *history = history_open((struct history_storage){0});
     char name[16];
     history_begin_sample(history, BEGIN);
     history_begin_sample(history, BEGIN + 5);
@@ -118,7 +118,7 @@ static void bounded(void **state) {
  * limit that becomes busy later replaces one of them. */
 static void keeps_the_busiest(void **state) {
     (void)state;
-    struct history *history = history_create();
+    struct history *history = history_open((struct history_storage){0});
     const uint64_t at[] = {0, 5, 10, 1795, 1800, 1805, 1810};
     for (uint64_t i = 0; i < sizeof at / sizeof *at; i++) {
         history_begin_sample(history, BEGIN + at[i]);
@@ -139,7 +139,7 @@ static void keeps_the_busiest(void **state) {
 /* The last readings are known of every counter, the hours only of limits. */
 static void without_limit(void **state) {
     (void)state;
-    struct history *history = history_create();
+    struct history *history = history_open((struct history_storage){0});
     struct counter_row row = {.stat = {.name = "free", .limit = -1, .takes = 1, .in_use = 1}};
     const struct snapshot snapshot = {.counter = &row, .counters = 1};
     for (uint64_t i = 0; i < 3; i++) {
@@ -164,7 +164,7 @@ static void without_limit(void **state) {
 /* A host starts with a clock that is a year ahead, until NTP sets it. */
 static void clock_set_back(void **state) {
     (void)state;
-    struct history *history = history_create();
+    struct history *history = history_open((struct history_storage){0});
     for (uint64_t i = 0; i <= 2; i++) {
         history_begin_sample(history, BEGIN + (uint64_t)365 * 24 * HOUR + 5 * i);
         add(history, "mx", 10 * i, 0, 5);
@@ -183,7 +183,7 @@ static void clock_set_back(void **state) {
 /* The bridge ends for five minutes, while the limit stays full, and then for eight days. */
 static void kept_over_a_restart(void **state) {
     (void)state;
-    struct history *history = history_create();
+    struct history *history = history_open((struct history_storage){0});
     for (uint64_t i = 0; i <= 2; i++) {
         history_begin_sample(history, BEGIN + 5 * i);
         add(history, "mx", 10 * i, i, 5);
@@ -192,8 +192,7 @@ static void kept_over_a_restart(void **state) {
     char *text = history_serialize(history);
     free(history);
     for (uint64_t days = 0; days <= 8; days += 8) {
-        history = history_create();
-        history_restore(history, text);
+        history = history_open((struct history_storage){.text = text});
         char *again = history_serialize(history);
         assert_string_equal(again, text);
         free(again);
