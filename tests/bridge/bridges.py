@@ -15,14 +15,13 @@ import tempfile
 import time
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from members import cluster_section, free_ports  # noqa: E402, found there
+from members import PATIENCE, Bridge, free_ports, member_config  # noqa: E402, found there
 from polling import poll  # noqa: E402
 
 BUILD = os.environ["SLOTSHARE_BUILD"]
 BRIDGE = os.path.join(BUILD, "bin", "slotshare-bridge")
 SLOTSHARE = os.path.join(BUILD, "bin", "slotshare")
 HOLDER = os.path.join(BUILD, "tests", "bridge_holder")
-PATIENCE = 180.0
 BAD_CONFIG = 78  # exit status
 
 
@@ -107,39 +106,36 @@ class Worker:
         self.held = 0
 
 
-class Node:
+class Node(Bridge):
+    """A bridge of the build, whose files are in the cluster's directory."""
+
     def __init__(self, cluster, name, url):
+        base = os.path.join(cluster.directory, name)
+        super().__init__(base + ".ini", base + ".log")
         self.cluster, self.name, self.url = cluster, name, url
         self.segment = name
-        self.directory = os.path.join(cluster.directory, name)
-        self.config = os.path.join(cluster.directory, name + ".ini")
-        self.log_file = os.path.join(cluster.directory, name + ".log")
-        self.state = os.path.join(cluster.directory, name + ".state")
-        self.process = None
+        self.directory, self.state = base, base + ".state"
         self.program, self.holder = BRIDGE, HOLDER
-        self.prefix = []  # of the bridge's command, to start it elsewhere
+        self.shmstat = (os.path.join(BUILD, "bin", "shmstat"), "--name", self.segment, "--directory", self.directory)
         self.level = "debug"
         os.mkdir(self.directory, 0o700)
         os.mkdir(self.state, 0o700)
 
-    def write_config(self, text):
-        with open(self.config + ".new", "w", encoding="ascii") as out:
-            out.write(text)
-        os.replace(self.config + ".new", self.config)  # so that a bridge never reads a part
+    def places(self):
+        """Return the lines of [node] that say where its files are."""
+        return f"segment = {self.segment}\ndirectory = {self.directory}\nstate = {self.state}\n"
 
-    def run(self, *options, **popen_options):
-        with open(self.log_file, "ab") as log:
-            self.process = subprocess.Popen(
-                [*self.prefix, self.program, "--config", self.config,
-                 *(["--log-level", self.level] if self.level else []),
-                 *options],
-                stderr=log, stdin=subprocess.DEVNULL, **popen_options)
+    def launch(self, found=True):
+        """Start it without waiting. found: start a new cluster, if the node has no stored state."""
+        self.run(*(["--found"] if found and not os.listdir(self.state) else []))
+
+    def await_start(self, says="event=started"):
+        wait_for(f"start of {self.name}", lambda: self.says(says) or self.ended())
+        assert not self.ended(), f"{self.name} did not start: {self.log()}"
 
     def start(self, found=True, says="event=started"):
-        """found: start a new cluster, if the node has no stored state."""
-        self.run(*(["--found"] if found and not os.listdir(self.state) else []))
-        wait_for(f"start of {self.name}", lambda: self.says(says) or self.ended())
-        assert not self.ended(), self.log()
+        self.launch(found)
+        self.await_start(says)
         return self
 
     def reload(self, text):
@@ -166,9 +162,6 @@ class Node:
         """Return the epochs that this bridge has committed."""
         return [int(n) for n in re.findall(r"event=config_committed epoch=(\d+)", self.log())]
 
-    def ended(self):
-        return self.process.poll() is not None
-
     def log(self):
         with open(self.log_file, encoding="utf-8", errors="replace") as log:
             return log.read()
@@ -176,14 +169,9 @@ class Node:
     def says(self, text):
         return text in self.log()
 
-    def kill(self, number=signal.SIGKILL):
-        """End the bridge. @return its exit status."""
-        self.process.send_signal(number)
-        return self.wait()
-
     def wait(self):
         """Wait until the bridge has ended, and put its log aside. @return its exit status."""
-        status = self.process.wait(timeout=PATIENCE)
+        status = super().wait()
         os.rename(self.log_file, f"{self.log_file}.{time.monotonic_ns()}")
         return status
 
@@ -218,10 +206,10 @@ class Cluster:
     def config_of(self, node, limits=None, members=None):
         base = os.path.join(self.directory, node.name)
         tls = {"certificate": f"{base}.pem", "key": f"{base}.key", "ca": f"{self.directory}/ca.pem"}
-        cluster = cluster_section({n.name: n.url for n in members or self.nodes}, **(tls if node.url.startswith("tls") else {}))
-        return (f"[node]\nname = {node.name}\nsegment = {node.segment}\n"
-                f"directory = {node.directory}\nstate = {node.state}\ncounters = 1024\n"
-                f"slots = 4096\nowners = {self.owners}\n{cluster}{self.options}{limits or self.limits}")
+        head = member_config(node.name, {n.name: n.url for n in members or self.nodes},
+                             f"{node.places()}counters = 1024\nslots = 4096\nowners = {self.owners}\n",
+                             **(tls if node.url.startswith("tls") else {}))
+        return f"{head}{self.options}{limits or self.limits}"
 
     def make_certificates(self):
         pki = [SLOTSHARE, "pki", "--directory", self.directory]
@@ -265,9 +253,7 @@ class Cluster:
         for worker in self.workers:
             worker.close()
         for node in self.nodes:
-            if node.process is not None and not node.ended():
-                node.process.kill()
-                node.process.wait()
+            node.stop()
         if kind is not None:
             for name in sorted(os.listdir(self.directory)):
                 if ".log" in name:

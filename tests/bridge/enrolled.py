@@ -34,8 +34,7 @@ class Member(Node):
         self.port, self.enroll_port = (str(one) for one in free_ports(2))
         self.port = port or self.port
         self.service = None
-        self.write_config(f"[node]\nname = {name}\nsegment = {self.segment}\ndirectory = {self.directory}\nstate = {self.state}\n"
-                          f"counters = 64\nslots = 64\nowners = 16\n{limits}")
+        self.write_config(f"[node]\nname = {name}\n{self.places()}counters = 64\nslots = 64\nowners = 16\n{limits}")
         cluster.nodes.append(self)
 
     def command(self, *words, **options):
@@ -66,9 +65,7 @@ class Member(Node):
             self.service.wait()
 
     def start_bridge(self):
-        self.run()
-        wait_for(f"a session of {self.name}", lambda: self.says("event=session") or self.ended())
-        assert not self.ended(), self.log()
+        self.start(found=False, says="event=session")
 
     def members(self):
         return sorted(one["name"] for one in self.status()["members"] if one["member_now"] or one["member_then"])

@@ -129,10 +129,6 @@ class Demo:
             return self.open_on(nodes) * (1 - FULL) >= more * FULL
         return enough
 
-    def session(self, node):
-        stat = node.stat()
-        return bool(stat) and stat["segment"]["session"]
-
     def coordinator(self):
         """The node that moves the shares now."""
         for node in self.nodes:
@@ -168,7 +164,7 @@ class Demo:
 
     def story(self):
         self.start()
-        self.measure("all nodes have a session", lambda: all(map(self.session, self.nodes)))
+        self.measure("all nodes have a session", lambda: all(node.has_session() for node in self.nodes))
         names = [node.name for node in self.nodes]
         began = self.now()
         for node in self.nodes:
@@ -235,7 +231,7 @@ class Demo:
                    f"{self.open_on(n.name for n in self.nodes if n is not node)}")
         node.start_bridge()
         self.event(f"bridge of {node.name} started again")
-        self.measure(f"{node.name} has a session again", lambda: self.session(node))
+        self.measure(f"{node.name} has a session again", node.has_session)
         self.measure("nearly all slots are in use after the bridge's return",
                      self.in_use_by([n.name for n in self.nodes], 0), SETTLE)
 
@@ -272,7 +268,7 @@ class Demo:
     def move_demand(self, node):
         node.start_bridge()
         self.event(f"{node.name} is up again, with a new segment")
-        self.measure(f"{node.name} has a session", lambda: self.session(node))
+        self.measure(f"{node.name} has a session", node.has_session)
         for other in self.nodes:
             if other is not node:
                 other.ask_workers_to_stop()

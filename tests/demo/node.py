@@ -99,10 +99,3 @@ class Node(bridges.Node):
         self.workers = []
         self.kill_bridge()
         self.reboot()
-
-    def stat(self):
-        """What `shmstat --json` says; None while there is no segment."""
-        done = subprocess.run([os.path.join(self.bin, "shmstat"), "--json", "--idle", "--name", self.name,
-                               "--directory", self.directory],
-                              stdout=subprocess.PIPE, stderr=subprocess.PIPE, check=False)
-        return json.loads(done.stdout) if done.returncode == 0 else None

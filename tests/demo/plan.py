@@ -8,7 +8,7 @@ manual; the witness gets addresses and numbers and nothing else.
 import datetime
 from dataclasses import dataclass
 
-from members import cluster_section
+from members import member_config
 from receiver import Server
 
 NODES = ("mta1", "mta2", "mta3")
@@ -162,18 +162,7 @@ def _watch(name, limit, counter, nodes):
 
 def config(node, nodes, page, limits=LIMITS):
     """The config file of one node. All but [node] is the same on all of them."""
-    cluster = cluster_section({member.name: member.url for member in nodes},
-                              session=f"{SESSION:g}", drain=f"{DRAIN:g}", reserve=f"{RESERVE:.0%}")
-    return f"""\
-[node]
-name = {node.name}
-segment = {node.segment}
-directory = {node.directory}
-state = {node.state}
-http = {page}
-counters = 1024
-owners = 1024
-slots = 4096
-
-{cluster}
-{limits}"""
+    head = member_config(node.name, {member.name: member.url for member in nodes},
+                         f"{node.places()}http = {page}\ncounters = 1024\nowners = 1024\nslots = 4096\n",
+                         session=f"{SESSION:g}", drain=f"{DRAIN:g}", reserve=f"{RESERVE:.0%}")
+    return f"{head}\n{limits}"

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from case import MX, Case, burst, limit
 from internet import PATIENCE, enter, eventually, replace_file
+from members import cluster_section
 
 
 class Advice(Case):
@@ -45,8 +46,8 @@ class Advice(Case):
         eventually("it has a slot", lambda: self.counter()["in_use"] == 1 and not self.problems("without-slot"))
 
     def test_slots_without_connections(self):
-        self.host.configure("[cluster]\ntls = off\nreplicate = outbound_domains\nmember one = tcp://127.0.0.1:7946\n"
-                            f"session = 1.5\ndrain = 1\n{limit(1)}", f"name = one\nstate = {self.host.folder}")
+        self.host.configure(cluster_section({"one": "tcp://127.0.0.1:7946"}, session=1.5, drain=1) + limit(1),
+                            f"name = one\nstate = {self.host.folder}")
         self.host.start("slotshare-bridge", "--config", self.host.config, "--found", stderr=subprocess.DEVNULL)
         eventually("the segment", lambda: self.host.call("slotshare", "status")[0] == 0)
         hangs = self.host.start("slotshare", "run", "--host", MX, "--wait", "forever", "cat", stdin=subprocess.PIPE)

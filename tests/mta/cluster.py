@@ -13,7 +13,7 @@ import time
 
 import receiver
 import world
-from members import cluster_section  # where `world` has added tests/lib to the path
+from members import member_config  # where `world` has added tests/lib to the path
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PATIENCE = 60  # seconds until something that must happen counts as never happening
@@ -30,12 +30,6 @@ def mixed(kinds, count):
     while len(kinds) % step == 0:
         step += 1
     return [kinds[i * step % len(kinds)] for i in range(count)]
-
-
-def node_config(name, members, limits):
-    """What a bridge is configured with."""
-    urls = {member: f"tcp://127.0.0.1:{port}" for member, port in members}
-    return f"[node]\nname = {name}\n{cluster_section(urls, session=SESSION, drain=DRAIN)}{limits}"
 
 
 class Cluster:
@@ -152,21 +146,19 @@ class Cluster:
     # ---- the nodes ----
 
     def configure(self, limits, native=""):
-        members = [(node.name, 7900 + node.number) for node in self.nodes]
+        """limits: text for slotshare; None: the mail server runs alone, with the settings `native`."""
+        urls = {node.name: f"tcp://127.0.0.1:{7900 + node.number}" for node in self.nodes}
         for node in self.nodes:
-            node.configure(limits, members, native)
+            if limits is not None:
+                node.bridge.write_config(member_config(node.name, urls, session=SESSION, drain=DRAIN) + limits)
+            node.configure(limits, native)
 
     def start_bridges(self):
         for node in self.nodes:
-            node.start_bridge()
-        self.until("all nodes have a session", lambda: all(map(self.session, self.nodes)))
+            node.bridge.run()
+        self.until("all nodes have a session", lambda: all(node.bridge.has_session() for node in self.nodes))
         for node in self.nodes:
             node.start_service()
-
-    @staticmethod
-    def session(node):
-        stat = node.stat()
-        return bool(stat) and stat["segment"]["session"]
 
     def fill_queues(self, total, mail=None, prefix=""):
         for node, part in zip(self.nodes, self.plan.SKEW):

@@ -8,7 +8,6 @@ import time
 from typing import Any, Iterable
 
 import overlay
-from cluster import node_config
 from host import Host, write
 from unpack import Missing, run
 
@@ -41,7 +40,6 @@ class Node(Host):
     """A host with Haraka."""
 
     programs = ("node",)
-    bridge_program, config = "/usr/sbin/slotshare-bridge", "/etc/slotshare/slotshare.ini"
 
     def __init__(self, number: int, where: str, plan: Any) -> None:
         super().__init__(number, where, plan)
@@ -51,8 +49,7 @@ class Node(Host):
         overlay.make(self.folder, plan.unpacked, plan.build)
         os.makedirs(self.path("var/lib/slotshare"), exist_ok=True)
 
-    def configure(self, limits: str | None = None, members: Iterable[tuple[str, int]] = (),
-                  concurrency: int | None = None) -> None:
+    def configure(self, limits: str | None = None, concurrency: int | None = None) -> None:
         """limits: text for slotshare; None: Haraka alone, with so many deliveries at once."""
         shutil.rmtree(self.path("haraka"), ignore_errors=True)
         modules = self.path("haraka/node_modules")
@@ -67,8 +64,6 @@ class Node(Host):
                 "plugins/test.js": TEST_PLUGIN}.items():
             write(self.path("haraka", name), text)
         shutil.copy(self.path("node_modules/Haraka/config/connection.ini"), self.path("haraka/config"))
-        if limits:
-            write(self.path(self.config[1:]), node_config(self.name, members, limits))
 
     def start_service(self) -> None:
         self.service = self.inside("/usr/bin/slotshare-socket")
@@ -98,7 +93,7 @@ class Node(Host):
         return sum(len(files) for _, _, files in os.walk(self.path("haraka/queue")))
 
     def own(self) -> list[Any]:
-        return super().own() + [p for p in (self.haraka, self.service) if p]
+        return [p for p in (self.haraka, self.service) if p]
 
     def stop(self) -> None:
         super().stop()

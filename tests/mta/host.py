@@ -2,13 +2,13 @@
 """One host of a cluster: a root directory with a bridge and a mail server."""
 
 import glob
-import json
 import os
 import signal
 import subprocess
 import time
 
 import world
+from members import Bridge  # where `world` has added tests/lib to the path
 
 
 def write(path, text, mode="w"):
@@ -21,14 +21,14 @@ class Host:
     """The part that is the same for all mail servers."""
 
     programs: tuple[str, ...] = ()  # names of the mail server's programs; the first one delivers
-    bridge_program, config = "/usr/bin/slotshare-bridge", "/etc/slotshare.conf"
+    config = "/etc/slotshare/slotshare.ini"
 
     def __init__(self, number, where, plan):
         """plan: options of the command line, and paths."""
         self.number, self.plan = number, plan
         self.name = f"mta{number}"
         self.folder = os.path.join(where, self.name)
-        self.bridge = None
+        self.bridge = Bridge(self.config, self.path("complaints"), ["chroot", self.folder], self.folder)
 
     def path(self, *parts):
         return os.path.join(self.folder, *parts)
@@ -41,9 +41,6 @@ class Host:
 
     def errors(self):
         return open(self.path("complaints"), "ab")  # closed with its process
-
-    def start_bridge(self):
-        self.bridge = self.inside(self.bridge_program, "--config", self.config)
 
     def pids(self, *names):
         """Find processes of these programs in this root directory, or in one below it."""
@@ -97,24 +94,18 @@ class Host:
             time.sleep(0.01)
 
     def own(self):
-        """Return the child processes that must be waited for."""
-        return [self.bridge] if self.bridge else []
+        """Return the child processes that must be waited for, besides the bridge."""
+        return []
 
     def stop(self):
         self.kill_mail_server()
+        self.bridge.stop()
         for process in self.own():
             self.kill(process)
         self.kill_programs("slotshare-socket")  # its keeper
-        self.bridge = None
 
     def lose(self):
         """Kill the host. After the reboot, /run is empty, but the queue is not."""
         self.stop()
         for name in glob.glob(self.path("run/slotshare/*")):
             os.unlink(name)
-
-    def stat(self):
-        """Return the output of shmstat --json; None: there is no segment."""
-        done = subprocess.run(["chroot", self.folder, "/usr/bin/shmstat", "--json", "--idle"],
-                              stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, check=False)
-        return json.loads(done.stdout) if done.returncode == 0 else None

@@ -8,7 +8,6 @@ import sys
 from typing import Any, Iterable
 
 import overlay
-from cluster import node_config
 from host import Host, write
 
 PORT = 6379
@@ -18,8 +17,6 @@ SENDER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "sender.py")
 class Node(Host):
     """A host with the sender, and with slotshare-socket or a Redis server."""
 
-    bridge_program, config = "/usr/sbin/slotshare-bridge", "/etc/slotshare/slotshare.ini"
-
     def __init__(self, number: int, where: str, plan: Any) -> None:
         super().__init__(number, where, plan)
         self.sender: Any = None
@@ -28,11 +25,10 @@ class Node(Host):
         overlay.make(self.folder, plan.unpacked, plan.build)
         os.makedirs(self.path("var/lib/slotshare"), exist_ok=True)
 
-    def configure(self, limits: str | None = None, members: Iterable[tuple[str, int]] = (), leases: int = 0) -> None:
+    def configure(self, limits: str | None = None, leases: int = 0) -> None:
         """limits: text for slotshare; None: so many leases, in the Redis server of the first node."""
         shutil.rmtree(self.path("mail"), ignore_errors=True)
         if limits:
-            write(self.path(self.config[1:]), node_config(self.name, members, limits))
             self.lease = (f"unix://{self.path('run/slotshare/redis')}",
                           f"slotshare binding=leases host={self.plan.receiver.host}", 100000)
         else:
@@ -56,7 +52,7 @@ class Node(Host):
         return len(os.listdir(self.path("mail")))
 
     def own(self) -> list[Any]:
-        return super().own() + [p for p in (self.sender, self.service) if p]
+        return [p for p in (self.sender, self.service) if p]
 
     def stop(self) -> None:
         super().stop()

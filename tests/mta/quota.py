@@ -26,7 +26,7 @@ def text_for(recipients: Sequence[str]) -> str:
 
 
 def counted(cluster: Cluster, host: str) -> int:
-    return sum(counter["in_use"] for node in cluster.nodes for counter in node.stat()["counters"]
+    return sum(counter["in_use"] for node in cluster.nodes for counter in node.bridge.stat()["counters"]
                if counter["name"] == f"host:{host},recipients")
 
 

@@ -2,7 +2,6 @@
 """Install another build of slotshare over the running one, as its packages do, while new mail comes in all the time."""
 
 import random
-import signal
 import subprocess
 import time
 
@@ -13,15 +12,15 @@ PATIENCE = 1800  # seconds; mail that was put off comes again after minutes
 STOP = 10  # seconds that systemd gives a bridge
 
 
-def restart_bridge(node):
+def restart_bridge(bridge):
     """What the package's script has systemd do."""
-    if node.bridge:
-        node.bridge.send_signal(signal.SIGTERM)
+    if bridge.process:
+        bridge.process.terminate()
         try:
-            node.bridge.wait(STOP)
+            bridge.process.wait(STOP)
         except subprocess.TimeoutExpired:
-            node.kill(node.bridge)
-        node.start_bridge()
+            bridge.kill()
+        bridge.run()
 
 
 class Upgrade:
@@ -51,8 +50,8 @@ class Upgrade:
             nonlocal looked
             self.feed()
             for node in self.nodes:
-                if node.bridge and node.bridge.poll() is not None:
-                    raise Problem(f"the bridge of {node.name} ended with status {node.bridge.returncode}")
+                if node.bridge.process and node.bridge.ended():
+                    raise Problem(f"the bridge of {node.name} ended with status {node.bridge.wait()}")
             if time.monotonic() - looked < 1:
                 return False
             looked = time.monotonic()
@@ -72,10 +71,10 @@ class Upgrade:
         for node in self.nodes:
             began = time.monotonic()
             node.install(build)
-            restart_bridge(node)
+            restart_bridge(node.bridge)
             cluster.log(f"{node.name}: the next version is installed")
-            self.until(f"{node.name} has a segment of the next version", lambda node=node: bool(node.stat()) and (
-                not node.bridge or cluster.session(node)))
+            self.until(f"{node.name} has a segment of the next version",
+                       node.bridge.has_session if node.bridge.process else node.bridge.stat)
             cluster.log(f"{node.name}: it has its segment after {time.monotonic() - began:.0f} s")
             self.until(f"new mail of {node.name} arrives", self.arrived(node, 30))
             cluster.log(f"{node.name}: new mail arrives after {time.monotonic() - began:.0f} s")

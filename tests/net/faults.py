@@ -107,7 +107,7 @@ class Faults:
             return None
         self.away.add(i)
         self.cluster.nodes[i].kill()
-        return lambda: self.back(i, lambda i: self.cluster.restart(self.cluster.nodes[i]))
+        return lambda: self.back(i, lambda i: self.cluster.nodes[i].start())
 
     def coordinator_killed(self):
         return self.bridge_killed(True)
@@ -152,11 +152,11 @@ class Faults:
         node.reboot()
         wait_for("the end of its bridge", node.ended)
         node.kill()
-        self.cluster.launch(node)
+        node.launch()
 
         def begin_again(i):
             self.cluster.fire(i)
-            self.cluster.started(node)
+            node.await_start()
             self.cluster.hire(i)
             self.emptied.discard(i)
         return lambda: self.back(i, begin_again)
@@ -167,7 +167,7 @@ class Faults:
                 status = node.kill(signal.SIGTERM)
                 assert status in (0, STUCK), f"{node.name}: status {status} after SIGTERM"
                 self.stuck += status == STUCK
-                self.cluster.restart(node)
+                node.start()
 
     # The configuration. The operator does one thing after another: the next file is loaded when the
     # last one is committed.
@@ -271,7 +271,7 @@ class Faults:
                 assert node.process.returncode > 0, f"{node.name}'s bridge died: {node.log()}"
                 assert node.says("event=network_stuck"), f"{node.name} ended: {node.log()}"
                 os.rename(node.log_file, f"{node.log_file}.{now()}")
-                self.cluster.restart(node)
+                node.start()
                 self.stuck += 1
         self.operate()
 

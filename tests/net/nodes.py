@@ -46,9 +46,9 @@ class NetCluster(Cluster):
             node.prefix, node.level = host.prefix(), "info"
             node.write_config(self.config_of(node, members=first))
         for node in first:
-            self.launch(node)
+            node.launch()  # without waiting, so that all start together
         for node in first:
-            self.started(node)
+            node.await_start()
         wait_for("a coordinator", self.coordinator)
         for i in range(len(first)):
             self.hire(i)
@@ -63,20 +63,6 @@ class NetCluster(Cluster):
 
     def reserve(self, counter):
         return RESERVE * self.limit_list[counter] // 100 // len(self.nodes)
-
-    def launch(self, node):
-        """Start a bridge without waiting for it, so that all start together."""
-        node.run(*([] if os.listdir(node.state) else ["--found"]))
-
-    @staticmethod
-    def started(node):
-        wait_for(f"start of {node.name}", lambda: node.says("event=started") or node.ended())
-        if node.ended():
-            raise AssertionError(f"{node.name} did not start: {node.log()}")
-
-    def restart(self, node):
-        self.launch(node)
-        self.started(node)
 
     # Workers.
 
@@ -145,7 +131,7 @@ class NetCluster(Cluster):
         return at
 
     def boot(self, i):
-        self.restart(self.nodes[i])
+        self.nodes[i].start()
         self.hire(i)
 
     def join(self, indexes):
@@ -153,7 +139,7 @@ class NetCluster(Cluster):
         for i in indexes:
             self.nodes[i].run()
         for i in indexes:
-            self.started(self.nodes[i])
+            self.nodes[i].await_start()
             self.hire(i)
 
     def leave(self, indexes):

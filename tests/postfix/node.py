@@ -8,8 +8,7 @@ import subprocess
 import time
 
 import overlay
-from cluster import node_config
-from host import Host, write
+from host import Host
 from server_postfix import Postfix
 from unpack import Missing
 
@@ -40,8 +39,6 @@ IMPATIENT = {"minimal_backoff_time": "2s", "maximal_backoff_time": "4s", "queue_
 class Node(Host):
     """A host with Postfix."""
 
-    bridge_program, config = "/usr/sbin/slotshare-bridge", "/etc/slotshare/slotshare.ini"
-
     def __init__(self, number, where, plan):
         super().__init__(number, where, plan)
         self.address = f"127.0.0.{number + 1}"
@@ -65,8 +62,8 @@ class Node(Host):
         os.utime(self.path("etc/postfix/main.cf"), (old, old))
         return done.stdout
 
-    def configure(self, limits=None, members=(), _native=""):
-        """limits: text for slotshare; None: there will be no segment."""
+    def configure(self, _limits=None, _native=""):
+        """Postfix has the same configuration with and without limits. Without them, there will be no segment."""
         settings = {**SETTINGS, **IMPATIENT, "myhostname": f"{self.name}.test.example",
                     "smtp_bind_address": f"198.19.{self.number}.1"}
         self.run("postconf", "-e", *(f"{name}={value}" for name, value in settings.items()))
@@ -74,8 +71,6 @@ class Node(Host):
         listen = f"{self.address}:smtp"
         self.run("postconf", "-M", f"{listen}/inet={listen} inet n - y - - smtpd",
                  "tlsproxy/unix=tlsproxy unix - - y - 0 tlsproxy")
-        if limits is not None:
-            write(self.path(self.config[1:]), node_config(self.name, members, limits))
         self.run("slotshare", "postfix", "on")
 
     def stop(self):

@@ -16,6 +16,8 @@ import socket
 import time
 
 import fates
+from members import Bridge
+from namespaces import ENVIRONMENT
 
 CONFIG = "/etc/slotshare/slotshare.ini"
 SEGMENT = "/run/slotshare/slotshare.seg"
@@ -33,6 +35,8 @@ class MailServer:
         self.net = host.addresses[0].rpartition(".")[0]  # replaces {net} in a site's settings
         self.config_option = ["--config", CONFIG] if options.nodes == 1 else []  # in a cluster, the bridge reads it
         self.service = None
+        as_its_user = host.command("setpriv", "--reuid=slotshare", "--regid=slotshare", "--init-groups")
+        self.bridge = Bridge(CONFIG, host.path(OUTPUT), as_its_user, host.root, env=ENVIRONMENT, start_new_session=True)
 
     @staticmethod
     def install(root):
@@ -54,10 +58,6 @@ class MailServer:
         self.service.wait()
         self.host.run("sh", "-ec", meanwhile)
         self.start_service()
-
-    def start_bridge(self, *options):
-        self.host.start("setpriv", "--reuid=slotshare", "--regid=slotshare", "--init-groups", "slotshare-bridge",
-                        "--config", CONFIG, *options, log=OUTPUT)
 
     def is_ready(self):
         with self.host.network(), socket.socket() as probe:

@@ -84,7 +84,7 @@ class KumoMTA(MailServer):
         """before, after: Lua around the lines of slotshare; path: more for make_egress_path. site: `campaigns` gives each
         message a queue of its own, which queue commands need; `webhook` adds a log hook whose queue calls records();
         `tenants` takes the tenant from the envelope sender; `bridge` starts one on a single host."""
-        self.before, self.after, self.bridge = before, after, site.get("bridge")
+        self.before, self.after, self.needs_bridge = before, after, site.get("bridge")
         queue = {"retry_interval": "3s" if quick_retries else "10m", "max_retry_interval": "3s" if quick_retries else "1h",
                  "max_age": max_age, "egress_pool": "pool", "timerwheel_tick_interval": "1s",
                  **({"protocol": {"smtp": {"mx_list": [relay]}}} if relay else {})}
@@ -106,8 +106,8 @@ class KumoMTA(MailServer):
     def turn_on(self):
         self.host.write(f"{HOME}/init.lua", POLICY + self.before + WITH + self.after)
         self.host.write(OUTPUT, self.host.run(*self.command(), "--validate"), "a")  # without the service
-        if self.bridge and self.options.nodes == 1:
-            self.start_bridge()
+        if self.needs_bridge and self.options.nodes == 1:
+            self.bridge.run()
         self.start_service()
 
     @staticmethod

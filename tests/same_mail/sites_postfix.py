@@ -3,6 +3,7 @@
 
 import hashlib
 import re
+import signal
 import ssl
 import time
 
@@ -935,9 +936,8 @@ def upgraded(t):
         overlay.replace_files(server.host.path("/next"), server.host.root)
         server.run("ldconfig")
         if len(t.servers) > 1:
-            server.host.run("sh", "-c", f"kill {server.host.processes(lambda name: name == 'slotshare-bridg')[0]}")
-            t.until("the bridge has ended", lambda host=server.host: not host.processes(lambda name: name == "slotshare-bridg"))
-            server.start_bridge()
+            server.bridge.kill(signal.SIGTERM)
+            server.bridge.run()
         server.run("slotshare", "postfix", "upgrade")
         t.until("the next version has its segment", lambda server=server: re.search(
             '"session": ?true' if len(t.servers) > 1 else '"segment"', server.run("shmstat", "--json", check=False)))

@@ -102,13 +102,12 @@ def cluster_in_trouble(t):
     after(0.35)
     second.kill_slotshare()
     after(0.4)
-    first.host.kill(lambda name: name == "slotshare-bridg")
+    first.bridge.stop()
     more = t.send(to("free.example", 16))
     release(t)
     t.until_arrived(more, "Postfix continues without its bridge")
     if t.with_slotshare:
-        t.until("the bridge has ended", lambda: not first.host.processes(lambda name: name == "slotshare-bridg"))
-        first.start_bridge()
+        first.bridge.run()
     after(0.6)
     with t.killing():
         second.kill_all()
