@@ -13,23 +13,12 @@ import unittest
 import urllib.request
 
 from support import BUILD, CONFIG, SLOTSHARE, Case, eventually, own_network
+from fake_receiver import Receiver  # where `support` has added tests/lib to the path
+from members import member_config
 
 SOURCE = os.environ["SLOTSHARE_SOURCE"]
 BRIDGE = os.path.join(BUILD, "bin", "slotshare-bridge")
 SANITIZED = not os.path.exists(os.path.join(BUILD, "tests", "complaints.so"))
-
-RECEIVER = """
-import contextlib, socket, sys, threading
-server = socket.create_server((sys.argv[1], 25), backlog=500)
-print("ready", flush=True)
-def serve(client):
-    with client, contextlib.suppress(ConnectionError):
-        client.sendall(b"220 receiver\\r\\n")
-        while client.recv(100):
-            pass
-while True:
-    threading.Thread(target=serve, args=(server.accept()[0],), daemon=True).start()
-"""
 
 # Connects again and again, and says so after the first time.
 LOOP = """
@@ -71,6 +60,9 @@ class WithoutSlot(Case):
         self.assertEqual(process.stdout.readline(), b"ready\n")
         return process
 
+    def receive(self, address, port=25):
+        self.addCleanup(Receiver(port=port).listen(address).close)
+
     def found(self):
         status, out, errors = self.call(SLOTSHARE, "status", "--json")
         self.assertEqual((status, errors), (0, ""))
@@ -78,7 +70,7 @@ class WithoutSlot(Case):
 
     def test_a_loop_is_named(self):
         self.make_segment()
-        self.python(RECEIVER, "127.0.0.2")
+        self.receive("127.0.0.2")
         self.assertEqual(self.found(), {"count": 0, "connections": 0, "slots": 0, "local": 0, "holders": []})
         loop = self.python(LOOP, "127.0.0.2")
         # On a busy machine, a connection can end before its process is found.
@@ -96,7 +88,7 @@ class WithoutSlot(Case):
     def test_a_slot_of_any_segment(self):
         """A connection with a slot is none of these, whichever segment of the directory has the slot."""
         self.make_segment()
-        self.python(RECEIVER, "127.0.0.2")
+        self.receive("127.0.0.2")
         code = LOOP.replace("time.sleep(0.5)", "sys.stdin.read()")
         status, _, errors = self.call(SLOTSHARE, "run", "--name", "other", "--config", self.config(), "--host", "x",
                                       "true")
@@ -113,15 +105,15 @@ class WithoutSlot(Case):
 
     def test_all_ports_that_are_limited(self) -> None:
         self.make_segment()
-        for port in ("465", "587", "2525", "588"):
-            self.python(RECEIVER.replace(", 25)", f", {port})"), "127.0.0.2")
+        for port in (465, 587, 2525, 588):
+            self.receive("127.0.0.2", port)
             self.python(LOOP.replace(", 25)", f", {port})").replace("time.sleep(0.5)", "sys.stdin.read()"), "127.0.0.2")
         self.assertEqual(self.found()["count"], 3)
 
     def test_a_port_that_another_program_limits(self) -> None:
         self.make_segment()
         code = LOOP.replace(", 25)", ", 588)").replace("time.sleep(0.5)", "sys.stdin.read()")
-        self.python(RECEIVER.replace(", 25)", ", 588)"), "127.0.0.2")
+        self.receive("127.0.0.2", 588)
         bypass = self.python(code, "127.0.0.2")
         for name in ("0.port", "65536.port", "x.port", "25.port"):
             with open(self.path(name), "w", encoding="ascii"):
@@ -139,7 +131,7 @@ class WithoutSlot(Case):
     def test_networks_to_ignore(self):
         self.make_segment(CONFIG.replace("[node]\n", "[node]\nignore_connections_to = 127.0.0.8/29, ::2\n", 1))
         for address in ("127.0.0.15", "127.0.0.16"):
-            self.python(RECEIVER, address)
+            self.receive(address)
             self.python(LOOP.replace("time.sleep(0.5)", "sys.stdin.read()"), address)
         self.let_go(self.hold())  # the counter of a limit names the file
         found = self.found()
@@ -147,7 +139,7 @@ class WithoutSlot(Case):
 
     def test_mail_for_the_own_mail_server(self):
         self.make_segment()
-        self.python(RECEIVER, "127.0.0.1")
+        self.receive("127.0.0.1")
         self.python(LOOP.replace("time.sleep(0.5)", "sys.stdin.read()"), "127.0.0.1")
         found = self.found()
         self.assertEqual((found["count"], found["connections"], found["local"]), (0, 0, 1))
@@ -155,11 +147,10 @@ class WithoutSlot(Case):
     def test_the_bridge(self):
         """It finds them alone, and tells by its log, its status, the metrics and the page."""
         port = 7947
-        config = self.write("bridge.ini", (
-            f"[node]\nname = mta1\ndirectory = {self.folder}\nstate = {self.folder}\ncounters = 64\nowners = 64\n"
-            f"slots = 256\nhttp = http://127.0.0.1:{port}\n"
-            "[cluster]\ntls = off\nreplicate = outbound_domains\nsession = 1.5\ndrain = 2\n"
-            "member mta1 = tcp://127.0.0.1:7946\n[global]\ncluster_max_outbound_connections = 30\n"))
+        head = member_config("mta1", {"mta1": "tcp://127.0.0.1:7946"},
+                             f"directory = {self.folder}\nstate = {self.folder}\ncounters = 64\nowners = 64\n"
+                             f"slots = 256\nhttp = http://127.0.0.1:{port}\n", session=1.5, drain=2)
+        config = self.write("bridge.ini", f"{head}[global]\ncluster_max_outbound_connections = 30\n")
         log = self.path("log")
         with open(log, "wb") as errors:
             self.start(BRIDGE, "--config", config, "--found", stderr=errors)
@@ -168,7 +159,7 @@ class WithoutSlot(Case):
             with open(log, encoding="utf-8") as text:
                 return text.read()
         eventually("a session", lambda: "event=session " in read_log())
-        self.python(RECEIVER, "127.0.0.2")
+        self.receive("127.0.0.2")
         eventually("the first look", lambda: self.found().get("count") == 0)
         if not SANITIZED:  # other programs cannot load a sanitized library
             workers = self.python(WORKERS, "127.0.0.2", self.folder,
