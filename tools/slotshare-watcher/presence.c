@@ -29,8 +29,9 @@ const char *presence_missing_shim_warning(void) {
 void presence_warn_if_shim_is_missing(void) {
     static int64_t began_at;
     began_at = began_at != 0 ? began_at : now;
-    const bool is_overdue = now - began_at >= PATIENCE_MS && postfix_was_running_at(time(NULL));
-    if (!has_seen_shim && (!settings->loads_shim || is_overdue)) {
+    const bool is_overdue =
+        !has_seen_shim && now - began_at >= PATIENCE_MS && postfix_was_running_at(time(NULL));
+    if (is_overdue || (!has_seen_shim && !settings->loads_shim)) {
         problem_set(PROBLEM_PRESENCE,
                     "Postfix runs without slotshare, so mail leaves without limits: run 'slotshare "
                     "postfix on' before each start of Postfix, and restart it now");
