@@ -18,6 +18,7 @@
 
 #include <jansson.h>
 
+#include "conf/base/array.h"
 #include "shm/util/json_fields.h"
 #include "tools/slotshare-watcher/queue/census.h"
 #include "tools/slotshare-watcher/watcher.h"
@@ -149,17 +150,15 @@ static struct destination *find_destination(const char *service, const char *sen
 
 static void append_entry(const char *queue_id, struct parked entry) {
     enum { ENTRIES_MAX = 1000000 };
-    if (entry_count == entry_room && entry_room < ENTRIES_MAX) {
-        struct parked *more = reallocarray(entries, 2 * entry_room + 64, sizeof *entries);
-        entries = more != NULL ? more : entries;
-        entry_room = more != NULL ? 2 * entry_room + 64 : entry_room;
-    }
-    if (entry_count == entry_room || entry.destination == NULL) {
+    const bool fits = entry_count < ENTRIES_MAX && entry.destination != NULL;
+    struct parked *added =
+        fits ? array_add(&entries, &entry_count, &entry_room, sizeof *entries) : NULL;
+    if (added == NULL) {
         is_overflowing = true;
         return;
     }
-    (void)snprintf(entry.queue_id, sizeof entry.queue_id, "%s", queue_id);
-    entries[entry_count++] = entry;
+    *added = entry;
+    (void)snprintf(added->queue_id, sizeof added->queue_id, "%s", queue_id);
     entry.destination->has_entries = true;
     is_unsorted = true;
 }
@@ -390,9 +389,7 @@ static void sort_entries_round_robin(void) {
         }
     }
     entry_count = kept;
-    if (kept > 0) {
-        qsort(entries, entry_count, sizeof *entries, compare_by_round_robin_order);
-    }
+    array_sort(entries, entry_count, sizeof *entries, compare_by_round_robin_order);
     is_unsorted = false;
 }
 
@@ -415,9 +412,7 @@ static void apply_queue_listing(bool succeeded) {
         }
     }
     entry_count = kept;
-    if (kept > 0) {
-        qsort(entries, entry_count, sizeof *entries, compare_by_arrival);
-    }
+    array_sort(entries, entry_count, sizeof *entries, compare_by_arrival);
     if (segment_limits_depend_on_sender()) {
         sort_entries_round_robin();
     }
