@@ -45,7 +45,8 @@ static inline ssize_t fd_passing_receive(int from, void *data, size_t size, int 
     const ssize_t received = recvmsg(from, &message, flags | MSG_CMSG_CLOEXEC);
     const struct cmsghdr *head = received >= 0 ? CMSG_FIRSTHDR(&message) : NULL;
     *fd = -1;
-    if (head != NULL && head->cmsg_type == SCM_RIGHTS && head->cmsg_len == CMSG_LEN(sizeof *fd)) {
+    if (head != NULL && head->cmsg_level == SOL_SOCKET && head->cmsg_type == SCM_RIGHTS &&
+        head->cmsg_len == CMSG_LEN(sizeof *fd)) {
         memcpy(fd, CMSG_DATA(head), sizeof *fd);
     }
     return received;

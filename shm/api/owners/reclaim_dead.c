@@ -27,9 +27,7 @@ bool owner_belongs_to_process(const struct segment *segment, uint32_t index, uin
     return owner_kind(state) != OWNER_FREE && owner_leader(state) == leader;
 }
 
-/* Release a slot, if its word is still `word`. @return the number of released slots */
-static uint32_t reclaim_slot(const struct segment *segment, uint32_t me, uint32_t index,
-                             uint64_t word) {
+uint32_t reclaim_slot(const struct segment *segment, uint32_t me, uint32_t index, uint64_t word) {
     struct counter *counter;
     if (slot_state(word) != SLOT_HELD ||
         slot_release(segment, me, index, word, &counter) != SLOTSHARE_OK) {

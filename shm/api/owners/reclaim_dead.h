@@ -26,6 +26,9 @@ struct reaping_pass run_reaping_pass(slotshare *handle, uint64_t min_ms);
  * @return the number of released slots */
 uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, bool dead);
 
+/** Release a slot, if its word is still `word`. @return the number of released slots */
+uint32_t reclaim_slot(const struct segment *segment, uint32_t me, uint32_t index, uint64_t word);
+
 /** Release the slots that are held in one chunk of slot records. @return their number */
 uint32_t reclaim_slots_in_chunk(const struct segment *segment, uint32_t leader, uint32_t chunk);
 

@@ -10,34 +10,11 @@
  */
 #include <errno.h>
 #include <stdlib.h>
-#include <string.h>
-#include <sys/socket.h>
 #include <sys/stat.h>
-#include <unistd.h>
 
 #include "shm/api/owners/owner.h"
+#include "shm/api/owners/reclaim_dead.h"
 #include "shm/table/slot.h"
-
-/* Return a copy of the lock file's descriptor that is in flight in `kept` (lock_keep_in_socket());
- * -1: there is none. */
-static int peek_lock_descriptor(int kept, uint32_t *leader) {
-    _Alignas(struct cmsghdr) char room[CMSG_SPACE(sizeof(int))];
-    uint32_t note = 0;
-    struct iovec part = {&note, sizeof note};
-    struct msghdr message = {.msg_iov = &part,
-                             .msg_iovlen = 1,
-                             .msg_control = room,
-                             .msg_controllen = CMSG_LEN(sizeof(int))};
-    int fd = -1;
-    const ssize_t size = recvmsg(kept, &message, MSG_PEEK | MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
-    const struct cmsghdr *head = size >= 0 ? CMSG_FIRSTHDR(&message) : NULL;
-    if (head != NULL && head->cmsg_level == SOL_SOCKET && head->cmsg_type == SCM_RIGHTS &&
-        head->cmsg_len == CMSG_LEN(sizeof fd)) {
-        memcpy(&fd, CMSG_DATA(head), sizeof fd);
-    }
-    *leader = size == (ssize_t)sizeof note ? note : 0;
-    return fd;
-}
 
 static bool is_same_file(int one, int other) {
     struct stat a, b;
@@ -45,15 +22,9 @@ static bool is_same_file(int one, int other) {
            a.st_ino == b.st_ino;
 }
 
-/* relaxed: a chunk gets and loses the state of a living leader only in its own process */
-static bool owns_slot_record(const slotshare *handle, uint32_t record) {
-    return atomic_load_explicit(&handle->segment.chunks[record / SLOTS_PER_CHUNK],
-                                memory_order_relaxed) == handle->state;
-}
-
 static bool process_has_slots(const slotshare *handle) {
     for (uint32_t i = 0; i < slot_count(&handle->segment); i++) {
-        if (owns_slot_record(handle, i) &&
+        if (handle_owns_slot_record(handle, i) &&
             slot_state(atomic_load_explicit(&handle->segment.slots[i].word,
                                             memory_order_relaxed)) != SLOT_FREE) {
             return true;
@@ -67,7 +38,7 @@ static bool process_has_slots(const slotshare *handle) {
 static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, bool *is_wanted,
                                uint32_t records) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
-    if (slot.record >= records || !owns_slot_record(handle, (uint32_t)slot.record) ||
+    if (slot.record >= records || !handle_owns_slot_record(handle, (uint32_t)slot.record) ||
         slot_find_all_of_connection(&handle->segment, slot, record) != SLOTSHARE_OK ||
         is_wanted[record[0]]) {
         return false;
@@ -84,20 +55,17 @@ static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, boo
 static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uint32_t records) {
     const struct segment *segment = &handle->segment;
     for (uint32_t i = 0; i < records; i++) {
-        struct counter *counter;
-        if (is_wanted[i] || !owns_slot_record(handle, i)) {
+        if (is_wanted[i] || !handle_owns_slot_record(handle, i)) {
             continue;
         }
         /* acquire: as for a reaper, the slot's counter was stored before its word */
         const uint64_t word = atomic_load_explicit(&segment->slots[i].word, memory_order_acquire);
-        if (slot_release(segment, handle->leader, i, word, &counter) == SLOTSHARE_OK) {
-            wait_wake_one(segment, counter);
-        }
+        (void)reclaim_slot(segment, handle->leader, i, word);
         handle_push_shared_free_slot(handle, i);
     }
 }
 
-/* lock: from peek_lock_descriptor() */
+/* lock: from lock_copy_fd_kept_in_socket() */
 static int adopt_slots_of_predecessor(slotshare *handle, uint32_t leader, int lock) {
     if (leader == 0 || leader >= owner_count(&handle->segment) || leader == handle->leader ||
         process_has_slots(handle)) {
@@ -110,15 +78,12 @@ static int adopt_slots_of_predecessor(slotshare *handle, uint32_t leader, int lo
     const int result = is_same_file(own, lock)
                            ? handle_adopt_exited_process(handle, leader, lock, own)
                            : SLOTSHARE_ESTALE;
-    const int why = errno;
-    (void)close(own);
-    errno = why;
+    close_keeping_errno(own);
     return result;
 }
 
 int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t count) {
     struct thread *self;
-    uint32_t leader;
     if (handle == NULL || fd < 0 || (slots == NULL && count > 0)) {
         return SLOTSHARE_EINVAL;
     }
@@ -131,7 +96,8 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
     if (is_wanted == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
-    const int lock = peek_lock_descriptor(fd, &leader);
+    const uint32_t leader = lock_read_value_kept_in_socket(fd);
+    const int lock = lock_copy_fd_kept_in_socket(fd);
     pthread_mutex_lock(&handle->mutex);
     result = lock >= 0 ? adopt_slots_of_predecessor(handle, leader, lock) : SLOTSHARE_EINVAL;
     const int why = errno;
@@ -146,9 +112,7 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
         release_unmarked_slots(handle, is_wanted, records);
     }
     pthread_mutex_unlock(&handle->mutex);
-    if (lock >= 0) {
-        (void)close(lock);
-    }
+    close_keeping_errno(lock);
     free(is_wanted);
     errno = why;
     return result;

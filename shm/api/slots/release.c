@@ -6,17 +6,6 @@
 #include "shm/api/slots/all_or_nothing.h"
 #include "shm/wait/wait.h"
 
-/* Does this process have the slot record? Otherwise a copied handle of another process would
- * miscount. */
-static bool owns_slot_record(const slotshare *handle, uint64_t record) {
-    const struct segment *segment = &handle->segment;
-    if (record >= slot_count(segment) || !handle->leader) {
-        return false;
-    }
-    return atomic_load_explicit(&segment->chunks[record / SLOTS_PER_CHUNK], memory_order_relaxed) ==
-           handle->state;
-}
-
 /* Find the other slots of a connection that has several, before releasing the first one. While its
  * word has the tag, the others are held, too. If two threads release the connection, only the one
  * that releases the first slot releases the others. */
@@ -28,7 +17,7 @@ static int find_linked_slots(const slotshare *handle, slotshare_slot slot,
         others->record[others->count] = record[i];
         others->tag[others->count++] =
             atomic_load_explicit(&handle->segment.slots[record[i]].word, memory_order_relaxed);
-        if (!owns_slot_record(handle, record[i])) { /* another thread has released it, or damage */
+        if (!handle_owns_slot_record(handle, record[i])) { /* released meanwhile, or damage */
             result = slot_is_held(&handle->segment, slot) ? SLOTSHARE_EDAMAGED : SLOTSHARE_ESTALE;
         }
     }
@@ -41,7 +30,7 @@ __attribute__((noinline)) static int release_slow_path(slotshare *handle, slotsh
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (!owns_slot_record(handle, slot.record)) {
+    if (!handle_owns_slot_record(handle, slot.record)) {
         return SLOTSHARE_ESTALE;
     }
     struct acquired_slots others = {.count = 0};
