@@ -14,10 +14,6 @@
 
 /* ---- what a thread has found before ---------------------------------------------------------- */
 
-static slotshare_counters *counter_lookup_cache_entry(struct thread *self, uint64_t key) {
-    return &self->found[key % (sizeof self->found / sizeof *self->found)];
-}
-
 /* Are these names the same, under the same limits, and are all counters still in the table? */
 static bool cache_entry_is_valid(const struct segment *segment, const slotshare_counters *known,
                                  const slotshare_counters *wanted) {
@@ -124,7 +120,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     }
     const bool whole = pack_connection_names(connection, counters);
     counters->key = message ? ~counters->key : counters->key;
-    slotshare_counters *known = counter_lookup_cache_entry(self, counters->key);
+    slotshare_counters *known = &self->found[counters->key % FOUND];
     if (whole && cache_entry_is_valid(&handle->segment, known, counters)) {
         counters->count = known->count;
         counters->rates = known->rates;

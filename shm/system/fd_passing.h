@@ -12,17 +12,16 @@ union fd_passing_buffer {
     size_t align; /**< as struct cmsghdr */
 };
 
-/** Add 1 to FD_PASSING_MAX descriptors to a message, which needs `room` until it is sent. */
+/** Add a descriptor to a message, which needs `room` until it is sent. */
 static inline void fd_passing_attach(struct msghdr *message, union fd_passing_buffer *room,
-                                     const int *fds, size_t count) {
-    const size_t size = count * sizeof *fds;
+                                     int fd) {
     const struct cmsghdr head = {
-        .cmsg_len = CMSG_LEN(size), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
+        .cmsg_len = CMSG_LEN(sizeof fd), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
     memset(room, 0, sizeof *room);
     memcpy(room->bytes, &head, sizeof head);
-    memcpy(room->bytes + CMSG_LEN(0), fds, size);
+    memcpy(room->bytes + CMSG_LEN(0), &fd, sizeof fd);
     message->msg_control = room->bytes;
-    message->msg_controllen = CMSG_SPACE(size);
+    message->msg_controllen = CMSG_SPACE(sizeof fd);
 }
 
 /** Send data with one descriptor. @return as sendmsg() */
@@ -30,7 +29,7 @@ static inline ssize_t fd_passing_send(int to, void *data, size_t size, int fd, i
     struct iovec part = {data, size};
     struct msghdr message = {.msg_iov = &part, .msg_iovlen = 1};
     union fd_passing_buffer room;
-    fd_passing_attach(&message, &room, &fd, 1);
+    fd_passing_attach(&message, &room, fd);
     return sendmsg(to, &message, flags);
 }
 

@@ -28,7 +28,7 @@ static void send_to_service_manager(const char *state, int fd, int flags) {
                              .msg_iov = &part,
                              .msg_iovlen = 1};
     if (fd >= 0) {
-        fd_passing_attach(&message, &rights, &fd, 1);
+        fd_passing_attach(&message, &rights, fd);
     }
     const int manager = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     (void)sendmsg(manager, &message, MSG_NOSIGNAL | flags);

@@ -173,9 +173,9 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
 }
 
 /* A message that is too large for now has no priority over those that fit. */
-static void register_priority_demand(const slotshare *handle, const struct thread *self,
-                                     const slotshare_counters *counters, uint32_t at,
-                                     uint32_t recipients, bool listed) {
+void waiter_register_priority(const slotshare *handle, const struct thread *self,
+                              const slotshare_counters *counters, uint32_t at, uint32_t recipients,
+                              bool listed) {
     if (at < count_connection_limits(counters) || recipients <= 1 ||
         counter_admits_now(handle, self, counters, at, recipients) ||
         !counter_admits_now(handle, self, counters, at, 1)) {
@@ -183,12 +183,6 @@ static void register_priority_demand(const slotshare *handle, const struct threa
     } else {
         priority_withdraw_waiter(counter_entry_at(handle, counters, at), listed, false);
     }
-}
-
-void waiter_register_priority(const slotshare *handle, const struct thread *self,
-                              const slotshare_counters *counters, const struct waiter *waiter,
-                              bool listed) {
-    register_priority_demand(handle, self, counters, waiter->at, waiter->recipients, listed);
 }
 
 /* A caller that only tries does not come back to withdraw its priority. So it has none while
@@ -273,7 +267,7 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     if (listed ? !is_blocked_by_other_limit(handle, self, counters, waiter)
                : priority_load_state(counter_entry_at(handle, counters, waiter->refused)) != 0) {
-        register_priority_demand(handle, self, counters, waiter->refused, waiter->recipients,
+        waiter_register_priority(handle, self, counters, waiter->refused, waiter->recipients,
                                  listed);
     }
 }

@@ -22,7 +22,7 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
  * waiter.first. */
 uint32_t find_priority_counters(const slotshare *handle, const slotshare_counters *counters);
 
-/** Announce that the waiter wants the next slot of the counter that it waits on (priority.h). */
+/** Announce that a caller wants the next slot of counter number `at` (priority.h). */
 void waiter_register_priority(const slotshare *handle, const struct thread *self,
-                              const slotshare_counters *counters, const struct waiter *waiter,
+                              const slotshare_counters *counters, uint32_t at, uint32_t recipients,
                               bool listed);

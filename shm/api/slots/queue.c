@@ -56,9 +56,8 @@ struct group {
     struct waiter waiter; /* the waiting state of the first request */
     uint32_t came; /* wait_current_round() since when the first request waits at its counter */
     uint32_t next; /* when the group last set WAIT_NEXT there, as wait_register() has returned */
-    uint32_t
-        /* The turn of the request that was served last: [0] without priority, [1] with it. */
-        last_turn[2];
+    /* The turn of the request that was served last: [0] without priority, [1] with it. */
+    uint32_t last_turn[2];
 };
 
 struct slotshare_queue {
@@ -318,8 +317,9 @@ static struct request *find_next_request(slotshare_queue *queue, const struct th
         return best[best[0] == NULL];
     }
     /* Only one of them is tried for, but both wait. */
-    waiter_register_priority(queue->handle, self, &group->counters, &group->waiter, true);
-    waiter_register_priority(queue->handle, self, &group->counters, &group->waiter, false);
+    const uint32_t at = group->waiter.at;
+    waiter_register_priority(queue->handle, self, &group->counters, at, group->weight, true);
+    waiter_register_priority(queue->handle, self, &group->counters, at, group->weight, false);
     return best[priority_whose_turn(awaited_counter(queue, group)) != PRIORITY_OTHERS];
 }
 
