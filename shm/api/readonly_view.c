@@ -102,6 +102,14 @@ uint32_t readonly_counters_used(const struct segment *segment) {
     return used > INT32_MAX ? 0 : used < count ? used : count;
 }
 
+uint32_t readonly_owners_used(const struct segment *segment, uint32_t first) {
+    uint32_t used = 0;
+    for (uint32_t i = first; i < owner_count(segment); i++) {
+        used += owner_kind(READ(segment->owners[i].state)) != OWNER_FREE;
+    }
+    return used;
+}
+
 int readonly_table_growth_errno(const struct segment *segment) {
     struct statvfs disk;
     const int why = (int)READ(segment->header->grow_errno);

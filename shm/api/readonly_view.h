@@ -48,6 +48,9 @@ void readonly_get_limit_details(const struct segment *segment, const struct rule
  * entries takes milliseconds. */
 uint32_t readonly_counters_used(const struct segment *segment);
 
+/** Return the number of owner records in use, from number `first` on. */
+uint32_t readonly_owners_used(const struct segment *segment, uint32_t first);
+
 /** Return why a table could not grow when that was last necessary: an errno. If there is room on
  * the disk meanwhile, the next attempt will succeed, so it is 0. */
 int readonly_table_growth_errno(const struct segment *segment);

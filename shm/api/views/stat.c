@@ -20,13 +20,15 @@
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 
+static uint64_t elapsed_ms(uint64_t now, uint64_t then) {
+    return then != 0 && now > then ? now - then : 0;
+}
+
 /* ---- who waits ------------------------------------------------------------------------------- */
 
 /* Return how long this owner has waited. */
 static int64_t owner_wait_time_ms(const struct owner *owner) {
-    uint64_t since = atomic_load_explicit(&owner->waits_since, memory_order_relaxed);
-    uint64_t now = clock_boot();
-    return since != 0 && now > since ? (int64_t)(now - since) : 0;
+    return (int64_t)elapsed_ms(clock_boot(), READ(owner->waits_since));
 }
 
 /* The owners that wait for a slot of a counter. */
@@ -58,10 +60,6 @@ static void copy_text(char *to, size_t size, const char *from) {
     *stpncpy(to, from, size - 1) = '\0';
 }
 
-static uint64_t elapsed_ms(uint64_t now, uint64_t then) {
-    return then != 0 && now > then ? now - then : 0;
-}
-
 /* Count the connections with slots, of all processes or of one leader. A connection with several
  * counters has a slot of each. */
 static uint32_t count_held_connections(const struct segment *segment, uint64_t leader_state) {
@@ -79,14 +77,6 @@ static uint32_t count_held_connections(const struct segment *segment, uint64_t l
         }
     }
     return held > 0 ? (uint32_t)held : 0;
-}
-
-static uint32_t count_owners(const struct segment *segment) {
-    uint32_t used = 0;
-    for (uint32_t i = 1; i < owner_count(segment); i++) {
-        used += owner_kind(READ(segment->owners[i].state)) != OWNER_FREE;
-    }
-    return used;
 }
 
 static void fill_cluster_stat(const struct segment *segment, const struct ruleset *rules,
@@ -117,7 +107,7 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
                                            .counters_used = readonly_counters_used(segment),
                                            .counters_room = counter_count(segment),
                                            .counters_max = segment->counter_max,
-                                           .owners_used = count_owners(segment),
+                                           .owners_used = readonly_owners_used(segment, 1),
                                            .owners_max = segment->owner_max - 1,
                                            .slots_used = count_held_connections(segment, 0),
                                            .slots_max = segment->chunk_max * SLOTS_PER_CHUNK,
@@ -136,8 +126,7 @@ int slotshare_file(slotshare *handle, char *path, size_t size) {
     if (handle == NULL || path == NULL || size == 0) {
         return SLOTSHARE_EINVAL;
     }
-    uint64_t generation;
-    const struct ruleset rules = segment_rules(&handle->segment, &generation);
+    const struct ruleset rules = segment_rules(&handle->segment, NULL);
     copy_text(path, size, ruleset_summary(&rules).file);
     return SLOTSHARE_OK;
 }

@@ -23,14 +23,6 @@ static uint32_t count_allocated_slot_records(const struct segment *segment) {
     return chunks * SLOTS_PER_CHUNK;
 }
 
-static uint32_t count_worker_records(const struct segment *segment) {
-    uint32_t used = 0;
-    for (uint32_t i = 1 + OWNERS_BRIDGE; i < owner_count(segment); i++) {
-        used += owner_kind(READ(segment->owners[i].state)) != OWNER_FREE;
-    }
-    return used;
-}
-
 static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
     const uint64_t now = (uint64_t)time(NULL);
     struct compiled compiled;
@@ -81,7 +73,7 @@ int slotshare_stat_table(slotshare *handle, enum slotshare_table table, uint32_t
         return set_used_and_max(used, max, count_allocated_slot_records(segment),
                                 segment->chunk_max * SLOTS_PER_CHUNK);
     case SLOTSHARE_TABLE_OWNERS:
-        return set_used_and_max(used, max, count_worker_records(segment),
+        return set_used_and_max(used, max, readonly_owners_used(segment, 1 + OWNERS_BRIDGE),
                                 segment->owner_max - 1 - OWNERS_BRIDGE);
     case SLOTSHARE_TABLE_OVERRIDES:
         return set_used_and_max(used, max, count_overrides(segment), CONF_OVERRIDES_MAX);
