@@ -214,12 +214,6 @@ static uint64_t count_acquires_at_full_limits(const slotshare *handle, const str
     return sum;
 }
 
-static uint64_t rate_window_ms(const slotshare *handle, const slotshare_counters *counters,
-                               uint32_t at) {
-    return conf_padded_window_ms(
-        (uint32_t)rate_packed_window_length(&handle->segment, counters->counter[at].index));
-}
-
 /* Follow a large message that a rate limit has refused. A thread that only tries can do so for
  * many messages in turn, and follows the largest one. */
 static void track_refused_large_message(const slotshare *handle, const struct thread *self,
@@ -236,13 +230,14 @@ static void track_refused_large_message(const slotshare *handle, const struct th
         return;
     }
     const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
-    rate_claim_on_refusal(claim, entry, weight, pause, rate_window_ms(handle, counters, at),
+    rate_claim_on_refusal(claim, entry, weight, pause,
+                          rate_window_ms(&handle->segment, counters->counter[at].index),
                           count_acquires_at_full_limits(handle, self, counters));
     /* Its other rate limits must have capacity at the same moment, which takes up to their window.
      */
     for (uint32_t i = count_connection_limits(counters); i < counters->count; i++) {
         if (i != at && rate_cost_of_message(handle, counters, i, weight) > 1 &&
-            pause <= rate_window_ms(handle, counters, i) + RATE_CLAIM_MS) {
+            pause <= rate_window_ms(&handle->segment, counters->counter[i].index) + RATE_CLAIM_MS) {
             rate_claim_on_further_counter(claim, counter_entry_at(handle, counters, i));
         }
     }
