@@ -188,11 +188,6 @@ static bool change_keeps_rate_shares(const struct computed *now, const struct co
     return now->part.seconds != 0 && next->part.seconds != 0 && next->part.limit >= 0;
 }
 
-/* Compare limits. As unsigned, "unlimited" is the highest one. */
-static bool limit_is_lower(int32_t limit, int32_t than) {
-    return (uint32_t)limit < (uint32_t)than;
-}
-
 /* Set counter_setup.ceiling: what the third rule set lowers this counter to. If that is an
  * override, set its end. */
 static void find_locally_lowered_limit(const struct segment *segment, const char *name,

@@ -33,9 +33,8 @@ bool throttle_read(const struct segment *segment, uint32_t index, struct conf_ov
 
 /** Return whether a throttle has an effect under this limit. An operator's always has. */
 static inline bool throttle_is_effective(const struct conf_override *throttle, int32_t limit) {
-    /* as unsigned, "unlimited" is the highest limit */
     return !throttle->over &&
-           (!conf_override_is_back_off(throttle) || (uint32_t)throttle->limit < (uint32_t)limit);
+           (!conf_override_is_back_off(throttle) || limit_is_lower(throttle->limit, limit));
 }
 
 /** Return whether the counter has a throttle, and therefore must not be evicted. */
