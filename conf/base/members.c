@@ -32,22 +32,15 @@ bool conf_has_other_sending_member(const struct conf *conf, const char *name) {
     return others;
 }
 
-static bool member_url_has_changed(const struct conf_changes *changes, const char *name) {
-    for (uint32_t i = 0; i < changes->nodes; i++) {
-        if (strcmp(changes->node[i].name, name) == 0) {
-            return changes->node[i].moved;
-        }
-    }
-    return false;
-}
-
 void conf_copy_node_settings(struct conf *to, const struct conf *from) {
     const size_t first = offsetof(struct conf, segment);
     memcpy((char *)to + first, (const char *)from + first,
            offsetof(struct conf, clustered) - first);
     for (uint32_t i = 0; i < to->members; i++) {
         const struct conf_member *member = conf_member_find(from, to->member[i].name);
-        if (member != NULL && !member_url_has_changed(&to->changes, member->name)) {
+        const struct conf_node *change =
+            array_find(to->changes.node, to->changes.nodes, sizeof *change, to->member[i].name);
+        if (member != NULL && (change == NULL || !change->moved)) {
             memcpy(to->member[i].url, member->url, sizeof to->member[i].url);
         }
     }

@@ -4,10 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define XXH_INLINE_ALL
-#include <xxhash.h>
-
 #include "conf/base/array.h"
+#include "conf/base/hash.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/excess.h"
 #include "shm/segment/atomic_copy.h"
@@ -221,9 +219,7 @@ static bool find_missing_slots(struct pass *pass) {
             return false;
         }
     }
-    if (pass->misses > 0) {
-        qsort(pass->miss, pass->misses, sizeof *pass->miss, compare_by_counter_then_age);
-    }
+    array_sort(pass->miss, pass->misses, sizeof *pass->miss, compare_by_counter_then_age);
     return true;
 }
 

@@ -8,9 +8,7 @@
 
 #include <string.h>
 
-#define XXH_INLINE_ALL
-#include <xxhash.h>
-
+#include "conf/base/hash.h"
 #include "shm/limits/caps.h"
 #include "shm/table/rate_window.h"
 #include "shm/table/slot.h"
