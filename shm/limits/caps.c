@@ -11,7 +11,6 @@
 #include "shm/limits/excess.h"
 #include "shm/limits/recount.h"
 #include "shm/table/rate_window.h"
-#include "shm/table/slot.h"
 #include "shm/table/throttle.h"
 #include "shm/wait/wait.h"
 

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/limits/excess.h"
 
-#include "shm/limits/caps.h"
-#include "shm/limits/recount.h"
 #include "shm/table/counter.h"
 
 enum { OVER_MS = 100 }; /* unit of counter.over, so that 32 bits last for 13 years */

@@ -9,7 +9,6 @@
 #include <string.h>
 
 #include "conf/base/hash.h"
-#include "shm/limits/caps.h"
 #include "shm/table/rate_window.h"
 #include "shm/table/slot.h"
 

@@ -4,7 +4,6 @@
 #include "shm/api/owners/owner.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
