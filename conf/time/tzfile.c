@@ -17,15 +17,14 @@ static int64_t start_of_month(int year, int month) {
     return timegm(&(struct tm){.tm_year = year - 1900, .tm_mon = month - 1, .tm_mday = 1});
 }
 
-/* Append a step. One before the first year replaces the first step. at and the offset are in
- * seconds */
-static void add_transition(struct zone *zone, int64_t at, int64_t utc_offset_min) {
+/* Append a step. One before the first year replaces the first step. at: in seconds */
+static void add_transition(struct zone *zone, int64_t at, int64_t utc_offset_s) {
     if (at < start_of_month(YEAR_FIRST, 1)) {
-        zone->step[0].utc_offset_min = (int32_t)(utc_offset_min / 60);
+        zone->step[0].utc_offset_min = (int32_t)(utc_offset_s / 60);
     } else if (at < start_of_month(YEAR_LAST + 1, 1) && zone->steps < ZONE_STEPS &&
                at / 60 > zone->step[zone->steps - 1].minute) {
         zone->step[zone->steps++] =
-            (struct zone_step){(uint32_t)(at / 60), (int32_t)(utc_offset_min / 60)};
+            (struct zone_step){(uint32_t)(at / 60), (int32_t)(utc_offset_s / 60)};
     }
 }
 
@@ -79,19 +78,19 @@ static int64_t transition_time_in_year(const struct yearly *rule, int year) {
 /* Add the steps of summer time after the last one that the file lists. */
 static void add_future_dst_transitions(struct zone *zone, const char *text, int64_t last) {
     struct yearly change[2];
-    int64_t utc_offset_min[2]; /* before each change */
+    int64_t utc_offset_s[2]; /* before each change */
     skip_zone_abbreviation(&text);
-    utc_offset_min[0] = -parse_time(&text, 0);
+    utc_offset_s[0] = -parse_time(&text, 0);
     skip_zone_abbreviation(&text);
-    utc_offset_min[1] = -parse_time(&text, -utc_offset_min[0] - 3600);
+    utc_offset_s[1] = -parse_time(&text, -utc_offset_s[0] - 3600);
     if (!parse_yearly_rule(&text, &change[0]) || !parse_yearly_rule(&text, &change[1])) {
         return;
     }
     for (int i = 2 * (YEAR_FIRST - 1); i < 2 * (YEAR_LAST + 1); i++) {
         const int which = (i + (change[0].month > change[1].month ? 1 : 0)) % 2;
-        const int64_t at = transition_time_in_year(&change[which], i / 2) - utc_offset_min[which];
+        const int64_t at = transition_time_in_year(&change[which], i / 2) - utc_offset_s[which];
         if (at > last) {
-            add_transition(zone, at, utc_offset_min[1 - which]);
+            add_transition(zone, at, utc_offset_s[1 - which]);
         }
     }
 }
@@ -135,13 +134,13 @@ static bool parse_tzfile(const unsigned char *file, size_t size, struct zone *ou
     int64_t at = INT64_MIN;
     for (uint64_t i = 0; i <= times; i++) { /* type 0 applies before the first time */
         const size_t which = i > 0 ? time[8 * times + i - 1] : 0;
-        const int32_t utc_offset_min =
+        const int32_t utc_offset_s =
             which < types ? (int32_t)read_big_endian(type + 6 * which, 4) : DAY_S;
-        if (utc_offset_min <= -DAY_S || utc_offset_min >= DAY_S) {
+        if (utc_offset_s <= -DAY_S || utc_offset_s >= DAY_S) {
             return false;
         }
         at = i > 0 ? (int64_t)read_big_endian(time + 8 * (i - 1), 8) : at;
-        add_transition(out, at, utc_offset_min);
+        add_transition(out, at, utc_offset_s);
     }
     add_future_dst_transitions(out, (const char *)file + end + 1, at);
     return true;

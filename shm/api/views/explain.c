@@ -249,7 +249,7 @@ static void format_decision_reason(const struct segment *segment,
                                    const struct slotshare_limit *limit,
                                    const struct decisive *decisive,
                                    struct slotshare_explanation *out) {
-    const bool cap_generation = out->clustered && !decisive->of_node;
+    const bool is_shared = out->clustered && !decisive->of_node;
     const bool room = decisive->room;
     char *text = out->reason;
     size_t size = sizeof out->reason;
@@ -278,9 +278,9 @@ static void format_decision_reason(const struct segment *segment,
         (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
                        limit->in_use, limit->share,
                        limit->observed ? "; the limit is only observed (enforce = no)" : "");
-    } else if (!cap_generation && limit->limit == 1) {
+    } else if (!is_shared && limit->limit == 1) {
         (void)snprintf(text, size, "the only slot of the limit is in use on this host");
-    } else if (!cap_generation) {
+    } else if (!is_shared) {
         (void)snprintf(text, size, "all %d slots of the limit are in use on this host",
                        limit->limit);
     } else if (!out->session && limit->share < limit->reserve) {
