@@ -518,6 +518,17 @@ class WatcherTest(WatcherCase):
         self.assertEqual([first.recv(9), first.recv(9)], [b"s", b"y"])
         self.assertEqual([self.connect(first)[0], first.recv(999)[:1]], ["s", b"d"])
 
+    def test_urgent_mail_that_stood_behind_a_campaign_is_not_deferred(self):
+        """But a backlog of it is, or other senders would wait for all of that."""
+        self.begin(ONE + "[defaults]\nfirst = sender:app\n")
+        self.connected()
+        due = int(time.time()) - 2
+        late = [self.job(name=f"L{n} {due} 1 {due} app") for n in range(2)]
+        self.assertTrue(all(map(self.is_waiting, late)) or time.time() > due + 10)
+        backlog = self.job(name=f"OLD {due} 1 1 app")
+        self.assertEqual([backlog.recv(9), backlog.recv(9)], [b"s", b"y"])
+        self.assertEqual([self.connect(backlog)[0], backlog.recv(999)[:1]], ["s", b"d"])
+
     def test_an_unknown_sender_is_a_problem_if_limits_need_it(self):
         """Without a count of recipients, the shim has not understood the queue manager's request."""
         self.begin(ONE + '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n')

@@ -160,13 +160,17 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
             (job->state == JOB_WAITING || count_jobs_at_slow_limits(job->service) < processes / 2));
 }
 
-/* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
+/* Postfix runs only a few deliveries for a destination. Would this one keep other senders out?
+ * Mail that has stood behind a campaign is late, too. With `first`, it gets the next slots, so a
+ * deferral would only delay it further. */
 static bool job_would_block_other_senders(const struct job *job, const struct route *route) {
-    enum { OVERDUE_S = 1 };
+    enum { OVERDUE_S = 1, FIRST_OVERDUE_S = 10 };
     if (service_is_in_defer_transports(job->service)) {
         return false; /* the operator has flushed it, and the watcher would not retry it */
     }
-    const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > OVERDUE_S;
+    const int overdue_s =
+        route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST) ? FIRST_OVERDUE_S : OVERDUE_S;
+    const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > overdue_s;
     return route_sender_is_over_own_limit(route) || backlog_has_mail_for(route) ||
            (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
 }
