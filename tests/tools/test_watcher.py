@@ -529,6 +529,14 @@ class WatcherTest(WatcherCase):
         self.assertEqual([backlog.recv(9), backlog.recv(9)], [b"s", b"y"])
         self.assertEqual([self.connect(backlog)[0], backlog.recv(999)[:1]], ["s", b"d"])
 
+    def test_urgent_mail_may_wait_while_a_campaign_has_half_of_the_processes(self):
+        """But a quarter of them stays free."""
+        self.begin(ONE + "[defaults]\nfirst = sender:app\n")
+        self.connected()
+        due = int(time.time()) + 3600  # never overdue
+        for sender, waits in (*[("news", True)] * 4, ("news", False), ("app", True), ("app", True), ("app", False)):
+            self.assertEqual(self.is_waiting(self.job(name=f"A1 {int(time.time())} 1 {due} {sender}")), waits)
+
     def test_an_unknown_sender_is_a_problem_if_limits_need_it(self):
         """Without a count of recipients, the shim has not understood the queue manager's request."""
         self.begin(ONE + '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n')

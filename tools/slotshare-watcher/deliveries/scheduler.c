@@ -94,9 +94,13 @@ static bool has_too_many_waiters(const struct job *job) {
     if (waiting == 0 || (waiting < processes / 2 && busy < processes - processes / 10)) {
         return false;
     }
-    /* The first message for a limit need not go through the queue because of another's backlog. */
+    /* The first message for a limit need not go through the queue because of another's backlog. Nor
+     * need that of a sender with priority, who shares its service with the campaign. */
+    const struct route *route = &job->candidate[0].route;
+    const bool is_urgent =
+        route->sender[0] != '\0' && route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST);
     return waiting >= processes - processes / 4 ||
-           has_other_waiters(job, &job->candidate[0].route, WAITERS_ALL);
+           (!is_urgent && has_other_waiters(job, route, WAITERS_ALL));
 }
 
 /* A retry has waited in the deferred queue already. */
