@@ -13,7 +13,7 @@ enum {
     IN_A_ROW = 4 * WAITS,
     ROW_FULL = 3 * IN_A_ROW,
     TIME_SHIFT = 20,
-    TIME_MS = 16, /* so the time repeats after 65 s: see priority_drop_abandoned_note() */
+    TIME_MS = 16, /* so the time repeats after 65 s. An old word is cleared when it is seen */
     WANTED_MS = 1000,
 };
 _Static_assert(4 * IN_A_ROW == 1 << TIME_SHIFT, "the fields have no gaps");
@@ -84,38 +84,7 @@ static bool swap_priority_state(struct counter *counter, uint32_t *word, uint32_
                                                  memory_order_relaxed);
 }
 
-/* counter.length: {when a priority caller was last refused:16, the length of the name:16}
- * That time is odd, and repeats after six days; 0: unknown. Earlier versions do not store it. */
-enum { REFUSED_SHIFT = 16, REFUSED_UNIT_MS = 8192 };
-
-static uint16_t current_refusal_time(void) {
-    return (uint16_t)(clock_coarse() / REFUSED_UNIT_MS | 1);
-}
-
-/* If this fails, another caller has just stored a time, or the entry has another name now. */
-static void set_refusal_time(struct counter *counter, uint16_t time) {
-    uint32_t word = atomic_load_explicit(&counter->length, memory_order_relaxed);
-    atomic_compare_exchange_strong_explicit(&counter->length, &word,
-                                            (uint32_t)time << REFUSED_SHIFT | (uint16_t)word,
-                                            memory_order_relaxed, memory_order_relaxed);
-}
-
-bool priority_drop_abandoned_note(struct counter *counter) {
-    const uint32_t refused =
-        atomic_load_explicit(&counter->length, memory_order_relaxed) >> REFUSED_SHIFT;
-    if (refused == 0 ||
-        (uint16_t)(current_refusal_time() - refused) <= 2) { /* now, or just before */
-        return false;
-    }
-    set_refusal_time(counter, 0);
-    atomic_store_explicit(&counter->first, 0, memory_order_relaxed);
-    return true;
-}
-
 void priority_note_refused(struct counter *counter, bool listed) {
-    if (listed) {
-        set_refusal_time(counter, current_refusal_time());
-    }
     for (uint32_t word = priority_load_state(counter);
          (listed || word != 0) &&
          !swap_priority_state(counter, &word, priority_state_after_refusal(word, listed));) {

@@ -33,10 +33,6 @@ static inline bool priority_must_yield(enum priority_turn turn, bool listed) {
     return turn != PRIORITY_ANYBODY && listed != (turn == PRIORITY_LISTED);
 }
 
-/** Call this before yielding. On an idle counter, an old note looks new again every 65 s. Remove it
- * if the last refusal of a priority caller was long ago. @return true: it is removed */
-bool priority_drop_abandoned_note(struct counter *counter);
-
 /** Note that a caller was refused. */
 void priority_note_refused(struct counter *counter, bool listed);
 

@@ -9,19 +9,13 @@
 #include "tests/shm/run_with_mutants.h"
 #include "tests/shm/support.h"
 
-static _Atomic uint64_t clock_offset;  /* ms */
-static _Atomic uint64_t coarse_stands; /* the time at which clock_coarse() stands; 0: it runs */
+static _Atomic uint64_t clock_offset; /* ms */
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): names of the linker's --wrap */
 uint64_t __real_clock_boot(void);
 uint64_t __wrap_clock_boot(void);
 uint64_t __wrap_clock_boot(void) {
     return __real_clock_boot() + clock_offset;
-}
-uint64_t __real_clock_coarse(void);
-uint64_t __wrap_clock_coarse(void);
-uint64_t __wrap_clock_coarse(void) {
-    return coarse_stands != 0 ? coarse_stands : __real_clock_coarse();
 }
 /* NOLINTEND(bugprone-reserved-identifier) */
 
@@ -153,31 +147,6 @@ PLACE_TEST(a_caller_that_only_tries_has_no_priority_while_another_limit_is_full,
     assert_int_equal(send_now(handle, &tx, 1), SLOTSHARE_FULL);
     release(handle, slot);
     assert_int_equal(send_now(handle, &bulk, 1), SLOTSHARE_OK);
-}
-
-/* Return what other mail gets at an empty limit, so long after that has refused tx. */
-static int send_after_refusal(slotshare *handle, uint64_t at_ms, uint64_t later_ms) {
-    const slotshare_slot slot = hold(handle, &bulk);
-    coarse_stands = at_ms;
-    const int refused = send_now(handle, &tx, 1);
-    release(handle, slot);
-    coarse_stands += later_ms;
-    const int result = send_now(handle, &bulk, 1);
-    coarse_stands = 0;
-    assert_int_equal(refused, SLOTSHARE_FULL);
-    assert_int_equal(send_now(handle, &tx, 1), SLOTSHARE_OK);
-    return result;
-}
-
-/* The time in counter.first repeats after 65,536 ms. */
-PLACE_TEST(priority_does_not_come_back, ALL MAX "1\n") {
-    skip_with_mutant();
-    slotshare *handle = open_aged(place);
-    for (uint64_t at_ms = 65536 - 50; at_ms < 200000; at_ms += 8192) {
-        assert_int_equal(send_after_refusal(handle, at_ms, 65536), SLOTSHARE_OK);
-        assert_int_equal(send_after_refusal(handle, at_ms, UINT64_C(1000) * 65536), SLOTSHARE_OK);
-    }
-    assert_int_equal(send_after_refusal(handle, 65536 - 50, 100), SLOTSHARE_FULL);
 }
 
 PLACE_TEST(a_full_limit_delays_nobody_else, ALL MAX "2\n" TX MAX "1\n") {

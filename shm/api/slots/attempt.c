@@ -42,9 +42,6 @@ static bool must_yield_to_priority(const slotshare *handle, const slotshare_coun
                              waiter_has_priority(handle, counters, waiter, at))) {
         return false;
     }
-    if (priority_drop_abandoned_note(entry)) {
-        return false;
-    }
     if (waiter->woken && at == waiter->at && at < count_connection_limits(counters) &&
         wait_free_slot_is_claimed(entry)) {
         wait_end_and_wake_next(&handle->segment, entry, waiter->seen,
