@@ -458,7 +458,9 @@ static void list_mail_queue_if_due(void) {
     static const struct listing_handlers handlers = {record_message_in_listing,
                                                      add_deferral_from_listing};
     const int64_t quiet = now - refused_at;
-    const bool may_grow = quiet < settings->backoff_ms + SCAN_MAX_MS;
+    /* With senders, Postfix suspends nothing, so the watcher has seen each deferral itself. */
+    const bool may_grow =
+        !segment_limits_depend_on_sender() && quiet < settings->backoff_ms + SCAN_MAX_MS;
     int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS + 4 * (int64_t)entry_count;
     pause = may_grow && pause > SCAN_MAX_MS ? SCAN_MAX_MS : pause;
     const bool may_clog = pressure == PRESSURE_ACUTE || now - waited_at < SCAN_MIN_MS;
