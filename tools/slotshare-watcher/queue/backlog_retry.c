@@ -91,6 +91,7 @@ static json_t *tried; /* "QUEUE_ID DOMAIN": when its last delivery began */
  */
 static json_t *refused;
 static pid_t commands[COMMANDS_MAX];
+static int64_t allowed_until; /* a command has lately shown that authorized_flush_users admits us */
 static int64_t
     refused_at; /* last; the start counts as one, for the deferrals of an earlier watcher */
 static int64_t scan_began_at, scan_ended_at;
@@ -672,6 +673,7 @@ static pid_t *find_free_postqueue_process_entry(void) {
         bool succeeded = false;
         if (commands[i] < 0 || (commands[i] > 0 && child_has_ended(commands[i], &succeeded))) {
             commands[i] = 0;
+            allowed_until = succeeded ? now + SCAN_MAX_MS : 0;
             if (succeeded) {
                 problem_clear(PROBLEM_RETRY);
             } else {
@@ -693,7 +695,10 @@ static void start_retry(struct parked *entry, pid_t *command) {
                             .recipients = entry->recipients,
                             .expires_at = now + ARRIVAL_MS};
     memcpy(retry->queue_id, entry->queue_id, sizeof retry->queue_id);
-    *command = child_start((const char *const[]){"postqueue", "-i", entry->queue_id, NULL}, NULL);
+    if (now >= allowed_until || !flush_request_retry(entry->queue_id)) {
+        *command =
+            child_start((const char *const[]){"postqueue", "-i", entry->queue_id, NULL}, NULL);
+    }
     recent_facts_set(RECENT_RETRIED, entry->queue_id, true);
     entry->destination->turn->served_at = now;
     is_unsorted = true;
