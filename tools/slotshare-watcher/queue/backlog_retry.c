@@ -28,7 +28,7 @@ enum {
         700, /* Postfix takes about so long at most to move a message to its deferred queue */
     ARRIVAL_MS = 5000, /* a retry that has not reached smtp(8) by then is no longer expected */
     RETRIES_MAX = 128,
-    COMMANDS_MAX = 8, /* of postqueue -i at once; one line gets half of them */
+    COMMANDS_MAX = 8, /* of postqueue -i at once */
     FEED_EVERY_MS = 20,
     FULL_PAUSE_MS = 250, /* before a route whose limits are exhausted is looked at again */
     WAITED_MS = 3000, /* a line that deferred mail has waited in counts as not empty for so long */
@@ -522,7 +522,7 @@ void backlog_on_retry_end(const char *queue_id, const char *service, const char 
 
 /* The retries that are on their way to one line. */
 struct ahead {
-    int weight, count, started_now;
+    int weight, count;
 };
 
 static struct ahead count_running_retries_for_limit(uint64_t line, const struct bound *bound) {
@@ -531,7 +531,6 @@ static struct ahead count_running_retries_for_limit(uint64_t line, const struct 
         if (route_is_in_wait_queue(&retries[i].route, line)) {
             ahead.weight += bound_cost_of_message(bound, retries[i].recipients);
             ahead.count++;
-            ahead.started_now += retries[i].expires_at == now + ARRIVAL_MS;
         }
     }
     return ahead;
@@ -591,12 +590,11 @@ static bool route_admits_retry(const struct bound *bound, unsigned recipients, s
 
 /* Retries may wait even if their service is crowded, so they get at most half of its processes. The
  * second quarter is for lines that have few, so that the oldest backlog does not starve the others.
- */
+ * A sender's limit is no such line, because all receivers of its campaign share it. */
 static bool retry_fits_process_budget(const struct bound *bound, struct ahead ahead,
                                       unsigned processes) {
-    return ahead.started_now < COMMANDS_MAX / 2 &&
-           (retry_count < processes / 4 || ahead.count == 0 ||
-            (ahead.count < bound->share && (unsigned)ahead.count < processes / 8));
+    return bound_is_by_sender(bound) || retry_count < processes / 4 || ahead.count == 0 ||
+           (ahead.count < bound->share && (unsigned)ahead.count < processes / 8);
 }
 
 /* The lines that an older message waits in, in this pass. */
