@@ -2,7 +2,9 @@
 /* Retry the messages that slotshare has deferred as soon as their limits admit them, oldest first,
  * with `postqueue -i`. Mail that a receiver has deferred keeps Postfix's own back-off.
  *
- * Where limits depend on senders, these take turns, each with its oldest message.
+ * A message waits in the *lane* of its sender and of the line that has last refused its route. Only
+ * the first message of a lane is looked at, and lanes take turns. So the work does not depend on
+ * the size of the backlog.
  *
  * The watcher knows the messages that it has refused. But after a few refusals, Postfix suspends
  * the destination and defers further mail for it without asking, for up to minimal_backoff_time. So
@@ -32,9 +34,7 @@ enum {
     FEED_EVERY_MS = 20,
     FULL_PAUSE_MS = 250, /* before a route whose limits are exhausted is looked at again */
     WAITED_MS = 3000, /* a line that deferred mail has waited in counts as not empty for so long */
-    SNAPSHOTS_MAX = 100, /* in one pass, so that 10,000 routes do not block the loop */
-    SORT_EVERY_MS = 250,
-    TURNS = 4096,
+    SNAPSHOTS_MAX = 100,      /* in one pass, so that 10,000 routes do not block the loop */
     DESTINATIONS_MAX = 50000, /* beyond that, a new one must have no sender */
     SCAN_MIN_MS = 1000,
     SCAN_MAX_MS = 10000,
@@ -42,22 +42,22 @@ enum {
     SCAN_DUTY = 10 /* the pause after a listing is so many times as long as the listing */
 };
 
-/* A sender's place at one limit. Those with the same hash share one. */
-static struct turn {
-    int64_t served_at;
-    unsigned entries; /* so far, while they are being sorted */
-} turns[TURNS];
+struct lane {
+    uint64_t key; /* of the line, the sender and the service */
+    uint64_t line;
+    TAILQ_ENTRY(lane) link;
+    int64_t look_at;           /* none of its mail is retried before this time */
+    size_t count, first, last; /* its entries */
+};
 
 struct destination {
     struct route route; /* without a snapshot until it is needed */
     LIST_ENTRY(destination) link;
-    int64_t look_at;          /* no mail for it is retried before this time */
+    uint64_t line;            /* that has last refused a retry; 0: none */
     int64_t aborted_at;       /* when it was last refused within a session; 0: never */
     int64_t refused_at;       /* when it was last refused in any way; 0: never */
     struct equal_hosts equal; /* the equal MX hosts at that refusal */
-    struct turn *turn;
-    bool has_entries; /* since they were last sorted by turn */
-    bool is_used;
+    size_t entries;           /* in all lanes */
 };
 
 struct parked {
@@ -66,7 +66,7 @@ struct parked {
     int64_t arrival;                 /* when the message came, in seconds since 1970 */
     int64_t noted_at, due_at;
     unsigned recipients;
-    unsigned round; /* in which its sender's turn comes to it */
+    unsigned next; /* in its lane */
     bool is_listed;
     bool is_copy; /* for an equal host */
 };
@@ -83,6 +83,9 @@ static size_t retry_count;
 static LIST_HEAD(, destination) destinations;
 static void *by_names; /* a tree of them, for tsearch() */
 static int64_t destination_count;
+static TAILQ_HEAD(, lane) lanes = TAILQ_HEAD_INITIALIZER(lanes); /* the last one served is last */
+static void *by_key;
+static int64_t lane_count;
 static struct parked *entries;
 static size_t entry_count, entry_room;
 static json_t *tried; /* "QUEUE_ID DOMAIN": when its last delivery began */
@@ -98,7 +101,7 @@ static int64_t scan_began_at, scan_ended_at;
 static int64_t active;    /* messages in that queue, in the present or last listing */
 static int64_t waited_at; /* when mail last waited in an smtp process */
 static enum pressure pressure;
-static bool is_scanning, is_overflowing, is_unsorted;
+static bool is_scanning, is_overflowing;
 
 /* The lines in which deferred mail has lately waited. A direct-mapped cache. */
 static struct {
@@ -122,8 +125,42 @@ static int compare_by_route(const void *one, const void *other) {
     return order != 0 ? order : strcmp(a->service, b->service);
 }
 
-static struct turn *find_senders_round_robin_entry(const char *sender, uint64_t line) {
-    return &turns[(limits_hash_name(sender) ^ line) % TURNS];
+static int compare_by_key(const void *one, const void *other) {
+    return memcmp(one, other, sizeof(uint64_t));
+}
+
+static void join_lane(size_t index) {
+    struct destination *destination = entries[index].destination;
+    const uint64_t key = destination->line + 3 * limits_hash_name(destination->route.sender) +
+                         5 * limits_hash_name(destination->route.service);
+    struct lane **found = tfind(&key, &by_key, compare_by_key);
+    struct lane *lane = found != NULL ? *found : malloc(sizeof *lane);
+    if (found == NULL && lane != NULL) {
+        *lane = (struct lane){.key = key, .line = destination->line};
+        (void)tsearch(lane, &by_key, compare_by_key);
+        TAILQ_INSERT_TAIL(&lanes, lane, link);
+        lane_count++;
+    }
+    if (lane == NULL) {
+        entries[index].destination = NULL; /* the next listing finds it again */
+        return;
+    }
+    if (lane->count++ == 0) {
+        lane->first = index;
+    } else {
+        entries[lane->last].next = (unsigned)index;
+    }
+    lane->last = index;
+    destination->entries++;
+}
+
+/* @return the entry that was its first */
+static size_t leave_lane(struct lane *lane) {
+    const size_t index = lane->first;
+    lane->first = entries[index].next;
+    lane->count--;
+    entries[index].destination->entries--;
+    return index;
 }
 
 static struct destination *find_destination(const char *service, const char *sender,
@@ -136,7 +173,6 @@ static struct destination *find_destination(const char *service, const char *sen
     (void)snprintf(wanted->route.domain, sizeof wanted->route.domain, "%s", domain);
     (void)snprintf(wanted->route.host, sizeof wanted->route.host, "%s", host);
     (void)snprintf(wanted->route.sender, sizeof wanted->route.sender, "%s", sender);
-    wanted->turn = find_senders_round_robin_entry(sender, 0);
     const bool has_room = destination_count < DESTINATIONS_MAX || sender[0] == '\0';
     struct destination **found = has_room ? tsearch(wanted, &by_names, compare_by_route)
                                           : tfind(wanted, &by_names, compare_by_route);
@@ -160,8 +196,7 @@ static void append_entry(const char *queue_id, struct parked entry) {
     }
     *added = entry;
     (void)snprintf(added->queue_id, sizeof added->queue_id, "%s", queue_id);
-    entry.destination->has_entries = true;
-    is_unsorted = true;
+    join_lane(entry_count - 1);
 }
 
 /* The message waits for each equal host, too. The first retry makes its other entries void. */
@@ -230,18 +265,7 @@ enum pressure backlog_is_waiting_for_route(const struct route *route) {
 
 bool backlog_has_mail_for(const struct route *route) {
     struct destination *const *found = tfind(route, &by_names, compare_by_route);
-    return found != NULL && (*found)->has_entries;
-}
-
-/* Return the turn of the route's sender at the first limit that refuses. */
-static struct turn *round_robin_entry_at_full_limit(const struct route *route) {
-    for (unsigned i = 0; i < route->limits.count; i++) {
-        if (!route->limits.bound[i].admits) {
-            return find_senders_round_robin_entry(
-                route->sender, route_wait_queue_id(route, &route->limits.bound[i]));
-        }
-    }
-    return find_senders_round_robin_entry(route->sender, 0);
+    return found != NULL && (*found)->entries > 0;
 }
 
 void backlog_add(const char *queue_id, const struct route *route, const struct equal_hosts *equal,
@@ -253,7 +277,6 @@ void backlog_add(const char *queue_id, const struct route *route, const struct e
         destination->refused_at = now;
         destination->aborted_at = is_aborted ? now : destination->aborted_at;
         destination->equal = *equal;
-        destination->turn = round_robin_entry_at_full_limit(route);
     }
     if (queue_id[0] == '\0' || destination == NULL) {
         return;
@@ -347,13 +370,11 @@ static void free_unused_destinations(void) {
         /* Only a later listing may find the mail that Postfix has suspended after the refusal. */
         const bool is_expected = (destination->aborted_at != 0 || destination->equal.count > 0) &&
                                  now - destination->refused_at <= settings->backoff_ms;
-        if (!destination->is_used && !is_expected) {
+        if (destination->entries == 0 && !is_expected) {
             (void)tdelete(destination, &by_names, compare_by_route);
             LIST_REMOVE(destination, link);
             destination_count--;
             free(destination);
-        } else {
-            destination->is_used = false;
         }
     }
 }
@@ -365,35 +386,6 @@ static bool deferral_is_stale(const struct parked *entry) {
                entry->noted_at;
 }
 
-static int compare_by_round_robin_order(const void *one, const void *other) {
-    const struct parked *a = one, *b = other;
-    const int64_t first = a->destination->turn->served_at, second = b->destination->turn->served_at;
-    if (a->round != b->round) {
-        return a->round > b->round ? 1 : -1;
-    }
-    return first != second ? (first > second) - (first < second) : compare_by_arrival(a, b);
-}
-
-/* Drop the void entries. Put the first entry of each sender before the second one of any other. */
-static void sort_entries_round_robin(void) {
-    struct destination *destination;
-    size_t kept = 0;
-    LIST_FOREACH(destination, &destinations, link) {
-        destination->has_entries = false;
-        destination->turn->entries = 0;
-    }
-    for (size_t i = 0; i < entry_count; i++) {
-        if (!deferral_is_stale(&entries[i])) {
-            entries[i].destination->has_entries = true;
-            entries[i].round = entries[i].destination->turn->entries++;
-            entries[kept++] = entries[i];
-        }
-    }
-    entry_count = kept;
-    array_sort(entries, entry_count, sizeof *entries, compare_by_round_robin_order);
-    is_unsorted = false;
-}
-
 static int64_t active_queue_high_water_mark(void) {
     return settings->active_limit - settings->active_limit / 4;
 }
@@ -403,19 +395,24 @@ static void apply_queue_listing(bool succeeded) {
     const int64_t oldest = scan_began_at - ARRIVAL_MS;
     size_t kept = 0;
     int64_t deferred = 0;
+    struct lane *lane;
+    TAILQ_FOREACH(lane, &lanes, link) {
+        while (lane->count > 0) {
+            (void)leave_lane(lane);
+        }
+    }
     for (size_t i = 0; i < entry_count; i++) {
         const struct parked *entry = &entries[i];
         if (!deferral_is_stale(entry) &&
             (!succeeded || entry->noted_at >= (entry->is_listed ? scan_began_at : oldest))) {
-            entry->destination->is_used = true;
             deferred += !entry->is_copy;
             entries[kept++] = *entry;
         }
     }
     entry_count = kept;
     array_sort(entries, entry_count, sizeof *entries, compare_by_arrival);
-    if (segment_limits_depend_on_sender()) {
-        sort_entries_round_robin();
+    for (size_t i = 0; i < entry_count; i++) {
+        join_lane(i);
     }
     free_unused_destinations();
     json_object_clear(tried);
@@ -601,9 +598,9 @@ static bool retry_fits_process_budget(const struct bound *bound, struct ahead ah
 static uint64_t full[SNAPSHOTS_MAX];
 static size_t full_count;
 
-static bool route_has_full_limit(const struct route *route) {
+static bool line_is_full(uint64_t line) {
     for (size_t i = 0; i < full_count; i++) {
-        if (route_is_in_wait_queue(route, full[i])) {
+        if (full[i] == line) {
             return true;
         }
     }
@@ -616,19 +613,28 @@ static void mark_limit_full(uint64_t line) {
     waited[row].at = now;
 }
 
-/* The pause for an exhausted limit grows by a millisecond for each destination. Otherwise, the
- * snapshots of all passes would go to the oldest few hundred of them. */
-static bool may_retry(struct parked *entry) {
-    struct destination *destination = entry->destination;
-    struct route *route = &destination->route;
+/* `postqueue -i` overrides defer_transports, for all recipients of the message. Only a listing
+ * shows whether it has some on another transport. */
+static bool transport_is_deferred(const struct parked *entry) {
+    return settings->paused[0] != '\0' &&
+           (!entry->is_listed || service_is_in_defer_transports(entry->destination->route.service));
+}
+
+/* Return the line that refuses a retry, and that of the lane if several do; 0: none.
+ * The pause for an exhausted limit grows by a millisecond for each lane. Otherwise, the snapshots
+ * of all passes would go to the first few hundred of them. */
+static uint64_t find_refusing_line(struct lane *lane, struct parked *entry, unsigned processes) {
+    struct route *route = &entry->destination->route;
     const struct route names = *route;
-    const unsigned processes = settings_find_service(route->service)->processes;
-    if (next_hop_is_paused(next_hop_id(route->service, route->domain))) {
-        destination->look_at = now + FULL_PAUSE_MS + destination_count;
-        return false;
-    }
+    const uint64_t next_hop = next_hop_id(route->service, route->domain);
+    uint64_t refusing = 0;
     route_init_and_read_limits(route, names.service, names.sender, names.domain, names.host,
                                entry->recipients);
+    if (next_hop_is_paused(next_hop) || transport_is_deferred(entry) ||
+        (route->result != SLOTSHARE_OK && !segment_is_absent())) {
+        lane->look_at = lane->line == next_hop ? now + FULL_PAUSE_MS + lane_count : 0;
+        return next_hop;
+    }
     if (route_max_recipients(route, entry->recipients) < entry->recipients) {
         entry->recipients = route_max_recipients(route, entry->recipients);
         route_refresh_limits(route, entry->recipients, 0);
@@ -637,31 +643,21 @@ static bool may_retry(struct parked *entry) {
         const struct bound *bound = &route->limits.bound[i];
         const uint64_t line = route_wait_queue_id(route, bound);
         const struct ahead ahead = count_running_retries_for_limit(line, bound);
-        if (!route_admits_retry(bound, entry->recipients, ahead) ||
-            !retry_fits_process_budget(bound, ahead, processes)) {
-            if (ahead.count == 0 && retry_needs_larger_share(bound) &&
-                !route_has_full_limit(route)) {
+        if (!line_is_full(line) && route_admits_retry(bound, entry->recipients, ahead) &&
+            retry_fits_process_budget(bound, ahead, processes)) {
+            continue;
+        }
+        refusing = line;
+        if (line == lane->line) {
+            if (ahead.count == 0 && retry_needs_larger_share(bound)) {
                 request_larger_share(route, bound, entry->recipients);
             }
             mark_limit_full(line);
-            destination->look_at =
-                now + (ahead.count == 0 ? FULL_PAUSE_MS + destination_count : FEED_EVERY_MS);
-            return false;
+            lane->look_at = now + (ahead.count == 0 ? FULL_PAUSE_MS + lane_count : FEED_EVERY_MS);
+            break;
         }
     }
-    if ((route->result != SLOTSHARE_OK && !segment_is_absent()) || route_has_full_limit(route) ||
-        (retry_count > 0 && retry_count >= processes / 2)) {
-        destination->look_at = now + FEED_EVERY_MS;
-        return false;
-    }
-    return true;
-}
-
-/* `postqueue -i` overrides defer_transports, for all recipients of the message. Only a listing
- * shows whether it has some on another transport. */
-static bool transport_is_deferred(const struct parked *entry) {
-    return settings->paused[0] != '\0' &&
-           (!entry->is_listed || service_is_in_defer_transports(entry->destination->route.service));
+    return refusing;
 }
 
 /* @return NULL: too many commands are running */
@@ -698,11 +694,36 @@ static void start_retry(struct parked *entry, pid_t *command) {
             child_start((const char *const[]){"postqueue", "-i", entry->queue_id, NULL}, NULL);
     }
     recent_facts_set(RECENT_RETRIED, entry->queue_id, true);
-    entry->destination->turn->served_at = now;
-    is_unsorted = true;
     entry->destination = NULL;
     backlog_expect_more_deferrals(); /* if Postfix still had it in delivery, only a listing finds it
                                         again */
+}
+
+/* @return true: the first message of the lane may be retried now */
+static bool advance_lane(struct lane *lane, size_t *snapshots) {
+    while (lane->count > 0 && now >= lane->look_at && *snapshots < SNAPSHOTS_MAX &&
+           !line_is_full(lane->line)) {
+        struct parked *entry = &entries[lane->first];
+        struct destination *destination = entry->destination;
+        const struct route *route = &destination->route;
+        const unsigned processes = settings_find_service(route->service)->processes;
+        if (destination->line != lane->line) {
+            join_lane(leave_lane(lane));
+        } else if (now < entry->due_at || (retry_count > 0 && retry_count >= processes / 2)) {
+            break;
+        } else if (deferral_is_stale(entry) ||
+                   find_running_retry(entry->queue_id, route->service, route->domain) != NULL) {
+            entries[leave_lane(lane)].destination = NULL;
+        } else {
+            const uint64_t line = find_refusing_line(lane, entry, processes);
+            ++*snapshots;
+            if (line == 0) {
+                return true;
+            }
+            destination->line = line;
+        }
+    }
+    return false;
 }
 
 static void retry_mail_that_limits_admit(void) {
@@ -712,31 +733,27 @@ static void retry_mail_that_limits_admit(void) {
     if (entry_count == 0 || settings_are_stale()) {
         return;
     }
-    for (size_t i = 0; i < entry_count && command != NULL && retry_count < RETRIES_MAX &&
-                       snapshots < SNAPSHOTS_MAX;
-         i++) {
-        struct parked *entry = &entries[i];
-        struct destination *destination = entry->destination;
-        if (destination == NULL || now < entry->due_at || now < destination->look_at ||
-            transport_is_deferred(entry)) {
-            continue;
-        }
-        if (route_has_full_limit(&destination->route) &&
-            now - destination->route.read_at < SCAN_MAX_MS) {
-            destination->look_at = now + 1;
-        } else if (deferral_is_stale(entry) ||
-                   find_running_retry(entry->queue_id, destination->route.service,
-                                      destination->route.domain) != NULL) {
-            entry->destination = NULL;
-        } else if (snapshots++, may_retry(entry)) {
-            start_retry(entry, command);
+    for (struct lane *lane = TAILQ_FIRST(&lanes), *next;
+         lane != NULL && command != NULL && retry_count < RETRIES_MAX; lane = next) {
+        const bool goes = advance_lane(lane, &snapshots);
+        next = TAILQ_NEXT(lane, link);
+        if (goes) {
+            start_retry(&entries[leave_lane(lane)], command);
             command = find_free_postqueue_process_entry();
+            TAILQ_REMOVE(&lanes, lane, link);
+            TAILQ_INSERT_TAIL(&lanes, lane, link);
+            next = next != NULL ? next : lane;
+        } else if (lane->count == 0) {
+            (void)tdelete(lane, &by_key, compare_by_key);
+            TAILQ_REMOVE(&lanes, lane, link);
+            lane_count--;
+            free(lane);
         }
     }
 }
 
 bool backlog_tick(void) {
-    static int64_t next, next_sort;
+    static int64_t next;
     if (refused_at == 0) {
         backlog_expect_more_deferrals();
     }
@@ -746,13 +763,9 @@ bool backlog_tick(void) {
                 retries[i] = retries[--retry_count];
             }
         }
-        if (is_unsorted && now >= next_sort && segment_limits_depend_on_sender()) {
-            sort_entries_round_robin();
-            next_sort = now + SORT_EVERY_MS + (int64_t)(entry_count / 25);
-        }
         retry_mail_that_limits_admit();
         list_mail_queue_if_due();
-        next = now + FEED_EVERY_MS + (int64_t)(entry_count / 2000);
+        next = now + FEED_EVERY_MS + lane_count / 2000;
     }
     return entry_count > 0;
 }
