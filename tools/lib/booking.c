@@ -48,10 +48,26 @@ void booking_reserve(struct booking *booking, const struct limits_view *limits,
         const struct bound *bound = &limits->bound[i];
         if (bound_counts_messages(bound)) {
             booking->part[booking->count++] = (struct booked){
-                (uint16_t)(bound->id % BUCKETS), bound->unit == SLOTSHARE_UNIT_RECIPIENTS};
+                (uint16_t)(bound->id % BUCKETS), bound->unit == SLOTSHARE_UNIT_RECIPIENTS,
+                bound_counts_accepted(bound)};
         }
     }
     adjust_reserved_totals(booking, 1);
+}
+
+void booking_keep_quotas(struct booking *booking) {
+    struct booking kept = {.key = booking->key, .recipients = booking->recipients};
+    for (unsigned i = 0; i < booking->count; i++) {
+        if (booking->part[i].counts_accepted) {
+            kept.part[kept.count++] = booking->part[i];
+        }
+    }
+
+    booking_cancel(booking);
+    if (kept.count > 0) {
+        *booking = kept;
+        adjust_reserved_totals(booking, 1);
+    }
 }
 
 void booking_cancel(struct booking *booking) {

@@ -12,6 +12,11 @@
  * Example: 10 messages a minute, and a host with an unreachable IPv6 address. Each message takes a
  * slot for IPv6, fails, connects by IPv4, and is counted there. So 10 messages leave, and not 5.
  *
+ * A holder that sees the replies to RCPT TO counts in two stages, so that retries use up no quota.
+ * Before MAIL FROM, it counts with SLOTSHARE_COUNT_ATTEMPT and calls booking_keep_quotas(). Before
+ * the content leaves, it counts the accepted recipients with SLOTSHARE_COUNT_ACCEPTED, and cancels.
+ * If that count is refused, the content must not leave.
+ *
  * Reservations are private to the process, which must use them from one thread. Another process can
  * take the capacity meanwhile. That can cost a connection, but exceeds no limit.
  */
@@ -24,7 +29,7 @@ struct booking {
     unsigned count;
     struct booked {
         uint16_t bucket; /**< where the reservations of its limit are added up */
-        bool counts_recipients;
+        bool counts_recipients, counts_accepted;
     } part[SLOTSHARE_LIMITS_MAX];
 };
 
@@ -38,6 +43,10 @@ const struct bound *booking_find_exhausted_limit(const struct booking *own,
 /** Reserve a message with at least one recipient, in place of what the booking has had. */
 void booking_reserve(struct booking *booking, const struct limits_view *limits,
                      unsigned recipients);
+
+/** The attempt is counted: keep only the reservations in limits that count accepted mail. Without
+ * such a limit, nothing stays reserved. */
+void booking_keep_quotas(struct booking *booking);
 
 /** End the reservation, if there is one. */
 void booking_cancel(struct booking *booking);

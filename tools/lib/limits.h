@@ -82,6 +82,11 @@ static inline bool bound_counts_messages(const struct bound *bound) {
     return bound->unit == SLOTSHARE_UNIT_MESSAGES || bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
 }
 
+/** Does it count only what a receiver accepts? See SLOTSHARE_COUNT_ACCEPTED. */
+static inline bool bound_counts_accepted(const struct bound *bound) {
+    return bound_counts_messages(bound) && bound->window_ms > 60000;
+}
+
 static inline bool bound_is_by_sender(const struct bound *bound) {
     return (bound->flags & SLOTSHARE_DETAIL_BY_SENDER) != 0;
 }

@@ -52,6 +52,10 @@ static void add_queue_statistics_to_row(json_t *row, const struct mail_figures *
     if (mail->idle_s != 0 && (known_idle_s == 0 || mail->idle_s < known_idle_s)) {
         set_number(row, "idle_s", mail->idle_s);
     }
+
+    struct mail_outcomes outcomes = mail_outcomes_read(row);
+    mail_outcomes_add(&outcomes, &mail->outcomes);
+    mail_outcomes_write(row, &outcomes);
 }
 
 /* After its start, a host waits out a short window, because it does not know what it has sent. */
@@ -293,11 +297,9 @@ static bool append_first_rows(json_t *limits, json_t *rows, bool are_minor, size
 struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms) {
     enum { LEAST_MS = 5000 };
     const int64_t span_ms = now_ms - meter->sending_since;
-    struct mail_figures mail = {0};
+    struct mail_figures mail = {.outcomes = sent_meter_read(meter, now_ms)};
     mail.idle_s = meter->sent_at != 0 ? (now_ms - meter->sent_at) / 1000 + 1 : 0;
-    for (int64_t at = meter->sent_at / 1000; at > 0 && at > now_ms / 1000 - METER_S; at--) {
-        mail.sent += meter->sent[at % METER_S];
-    }
+    mail.sent = mail.outcomes.minute[MAIL_ACCEPTED];
     if (span_ms >= LEAST_MS) { /* a few seconds of sending are too few for a forecast */
         mail.pace = span_ms < MINUTE_MS ? mail.sent * MINUTE_MS / span_ms : mail.sent;
     }
@@ -307,9 +309,12 @@ struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_
 /* ---- the report ---- */
 
 json_t *mail_report_create(const char *server, json_t *warnings, bool is_listed) {
-    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:[]}", "format", MAIL_REPORT_FORMAT, "server",
-                     server, "time", (json_int_t)time(NULL), "warnings", warnings, "listed",
-                     is_listed, "limits");
+    const struct mail_outcomes outcomes = sent_meter_read_all();
+    json_t *report = json_pack("{s:i, s:s, s:I, s:o, s:b, s:[]}", "format", MAIL_REPORT_FORMAT,
+                               "server", server, "time", (json_int_t)time(NULL), "warnings",
+                               warnings, "listed", is_listed, "limits");
+    mail_outcomes_write(report, &outcomes);
+    return report;
 }
 
 void mail_report_add_rows(json_t *report, json_t *rows) {

@@ -14,9 +14,10 @@
 /** The mail of one class, named as in the report. */
 struct mail_figures {
     int64_t queued, recipients, sent, pace, oldest_s, stuck_s, idle_s;
+    struct mail_outcomes outcomes;
 };
 
-/** Return figures that have only `sent`, `pace` and `idle_s`. */
+/** Return figures that have only `sent`, `pace`, `idle_s` and `outcomes`. */
 struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms);
 
 /** A class, and a snapshot of its limits. */

@@ -13,6 +13,23 @@
 #include "shm/limits/recount.h"
 #include "shm/table/rate_window.h"
 
+enum { STAGES = SLOTSHARE_COUNT_ATTEMPT | SLOTSHARE_COUNT_ACCEPTED };
+
+/* Leave out the rate limits that count at the other stage of a message. */
+static void keep_only_limits_of_stages(const slotshare *handle, unsigned stages,
+                                       slotshare_counters *counters) {
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < counters->count; i++) {
+        const bool is_short = rate_window_ms(&handle->segment, counters->counter[i].index) <=
+                              conf_padded_window_ms(CONF_SECONDS_STORED);
+        if ((stages & (is_short ? SLOTSHARE_COUNT_ATTEMPT : SLOTSHARE_COUNT_ACCEPTED)) != 0) {
+            counters->counter[kept++] = counters->counter[i];
+        }
+    }
+    counters->count = kept;
+    counters->rates = (uint16_t)kept;
+}
+
 /* Leave out the rate limits that count messages. */
 static void keep_only_recipient_limits(const slotshare *handle, slotshare_counters *counters) {
     uint32_t kept = 0;
@@ -57,6 +74,7 @@ static int keep_only_sender_limits(slotshare *handle, const struct slotshare_con
 static int try_count_message(slotshare *handle, const struct slotshare_connection *connection,
                              uint32_t recipients, enum slotshare_counting what,
                              uint64_t *retry_ms) {
+    const unsigned stages = (unsigned)what & STAGES, kind = (unsigned)what - stages;
     slotshare_counters counters;
     slotshare_slot none = {0};
     struct waiter waiter = {.recipients = recipients};
@@ -65,9 +83,12 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     if (result == SLOTSHARE_OK) {
         result = find_message_counters(handle, connection, recipients, &counters);
     }
-    if (result == SLOTSHARE_OK && what == SLOTSHARE_COUNT_RECIPIENTS) {
+    if (result == SLOTSHARE_OK && stages != 0) {
+        keep_only_limits_of_stages(handle, stages, &counters);
+    }
+    if (result == SLOTSHARE_OK && kind == SLOTSHARE_COUNT_RECIPIENTS) {
         keep_only_recipient_limits(handle, &counters);
-    } else if (result == SLOTSHARE_OK && what == SLOTSHARE_COUNT_FOR_SENDER) {
+    } else if (result == SLOTSHARE_OK && kind == SLOTSHARE_COUNT_FOR_SENDER) {
         result = keep_only_sender_limits(handle, connection, &counters);
     }
     if (result != SLOTSHARE_OK || counters.count == 0) {
@@ -117,7 +138,7 @@ int slotshare_count(slotshare *handle, const struct slotshare_connection *connec
     uint64_t retry = 0;
     int result = SLOTSHARE_ESTALE;
     if (handle == NULL || connection == NULL || !rate_count_is_valid(recipients) ||
-        (unsigned)what > SLOTSHARE_COUNT_FOR_SENDER) {
+        ((unsigned)what & ~(unsigned)STAGES) > SLOTSHARE_COUNT_FOR_SENDER) {
         return SLOTSHARE_EINVAL;
     }
     for (int i = 0; result == SLOTSHARE_ESTALE && i < ACQUIRE_TRIES; i++) {

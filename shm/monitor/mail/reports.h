@@ -15,12 +15,14 @@
  *     untried     messages whose limits are not known, because none like them was tried yet
  *     untried_stuck_s  for how long none of those has left; 0: they are not stuck
  *     left_out    whether further limits have queued mail
+ *     outcomes    of all its mail, also that without a limit (outcomes.h); absent: none is known
  *     limits      an array, the longest backlog first. Then, likewise, some minor ones, and each
  *                 sender whose own limit is full; its mail is also in the row MAIL_ROW_OF_SENDERS:
  *       name        that of its counters, without the part that names an option
  *       rank        an enum mail_rank
  *       queued, recipients, oldest_s
- *       sent        messages in the last minute
+ *       sent        messages accepted in the last minute; without `outcomes`, those attempted
+ *       outcomes    of the row's mail
  *       pace        messages per minute since sending began, if that was less than a minute ago
  *       idle_s      since the last message was sent; 0: unknown
  *       stuck_s     for how long no limit has explained why nothing is sent; 0: mail is not stuck

@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * What receivers did with some mail: the object "outcomes" of a report or of one of its rows
+ * (reports.h). It has the fields of struct mail_outcomes, and its arrays are in the order of enum
+ * mail_outcome. Thread-safe.
+ */
+#include <jansson.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+/** The end of one attempt to deliver a message. One that a limit has deferred has no outcome. */
+enum mail_outcome {
+    MAIL_ACCEPTED,    /**< for at least one recipient */
+    MAIL_DEFERRED,    /**< by a reply 4xx, or by a session that broke off */
+    MAIL_REJECTED,    /**< by a reply 5xx */
+    MAIL_UNREACHABLE, /**< no connection came about */
+    MAIL_OUTCOMES
+};
+
+enum { MAIL_RECENT_MINUTES = 15, MAIL_REPLY_BYTES = 200 };
+
+/** All 0: nothing is known. Times are in seconds since 1970, and 0 means never. */
+struct mail_outcomes {
+    int64_t minute[MAIL_OUTCOMES]; /**< attempts in the last minute */
+    int64_t recent[MAIL_OUTCOMES]; /**< attempts in the last MAIL_RECENT_MINUTES */
+    /** Attempts since the holder started. In a row, they fall when it forgets idle mail. */
+    int64_t total[MAIL_OUTCOMES];
+    int64_t accepted_at;          /**< the last accepted message */
+    int64_t failures;             /**< attempts since accepted_at; in a sum, a lower bound */
+    int64_t failing_since;        /**< the first of those */
+    int64_t reply_at;             /**< the time of `reply` */
+    char reply[MAIL_REPLY_BYTES]; /**< the last deferral or rejection, in printable ASCII */
+};
+
+/** Return the sum of one of the arrays. */
+int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]);
+
+/** Store the beginning of a reply, which can have any bytes. */
+void mail_outcomes_set_reply(struct mail_outcomes *outcomes, const char *reply, int64_t at);
+
+/** Add the outcomes of other mail. The later reply stays. */
+void mail_outcomes_add(struct mail_outcomes *sum, const struct mail_outcomes *more);
+
+/** Read the outcomes of a report or row, which is not trusted. Holders before 0.5.0 write none. */
+struct mail_outcomes mail_outcomes_read(const json_t *parent);
+
+/** Set the outcomes of a report or row, unless there are none. */
+void mail_outcomes_write(json_t *parent, const struct mail_outcomes *outcomes);

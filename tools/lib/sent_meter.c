@@ -1,0 +1,89 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lib/sent_meter.h"
+
+#include <string.h>
+#include <time.h>
+
+#include "shm/system/clock.h"
+
+enum { SECOND_MS = 1000, MINUTE_MS = 60000 };
+
+static struct sent_meter all_mail; /* on CLOCK_MONOTONIC */
+
+/* `last` and `now` are in the ring's unit of time. */
+static void ring_count(uint32_t ring[][MAIL_OUTCOMES], int64_t size, int64_t last, int64_t now,
+                       enum mail_outcome outcome) {
+    for (int64_t at = now; at > last && at > now - size; at--) {
+        memset(ring[at % size], 0, sizeof *ring);
+    }
+    ring[now % size][outcome]++;
+}
+
+static void ring_sum(const uint32_t ring[][MAIL_OUTCOMES], int64_t size, int64_t last, int64_t now,
+                     int64_t sum[MAIL_OUTCOMES]) {
+    for (int64_t at = last; at >= 0 && at > now - size; at--) {
+        for (size_t i = 0; i < MAIL_OUTCOMES; i++) {
+            sum[i] += ring[at % size][i];
+        }
+    }
+}
+
+static void count(struct sent_meter *meter, enum mail_outcome outcome, int64_t now_ms) {
+    const int64_t last = meter->recorded_at;
+    ring_count(meter->seconds, METER_S, last / SECOND_MS, now_ms / SECOND_MS, outcome);
+    ring_count(meter->minutes, MAIL_RECENT_MINUTES, last / MINUTE_MS, now_ms / MINUTE_MS, outcome);
+    meter->recorded_at = now_ms;
+    if (outcome != MAIL_ACCEPTED) {
+        return;
+    }
+
+    if (meter->sent_at == 0 || now_ms / SECOND_MS - meter->sent_at / SECOND_MS >= METER_S) {
+        meter->sending_since = now_ms;
+    }
+    meter->sent_at = now_ms;
+}
+
+static void record(struct sent_meter *meter, enum mail_outcome outcome, const char *reply,
+                   int64_t now_ms) {
+    struct mail_outcomes *lasting = &meter->lasting;
+    count(meter, outcome, now_ms);
+    lasting->total[outcome]++;
+
+    if (outcome == MAIL_ACCEPTED) {
+        lasting->accepted_at = time(NULL);
+        lasting->failures = 0;
+        lasting->failing_since = 0;
+        return;
+    }
+
+    if (lasting->failures++ == 0) {
+        lasting->failing_since = time(NULL);
+    }
+    if (reply != NULL && *reply != '\0') {
+        mail_outcomes_set_reply(lasting, reply, time(NULL));
+    }
+}
+
+void sent_meter_record(struct sent_meter *meter, enum mail_outcome outcome, const char *reply,
+                       int64_t now_ms) {
+    record(&all_mail, outcome, reply, clock_read_ms(CLOCK_MONOTONIC));
+    if (meter != NULL) {
+        record(meter, outcome, reply, now_ms);
+    }
+}
+
+void sent_meter_count(struct sent_meter *meter, int64_t now_ms) {
+    count(meter, MAIL_ACCEPTED, now_ms);
+}
+
+struct mail_outcomes sent_meter_read(const struct sent_meter *meter, int64_t now_ms) {
+    const int64_t last = meter->recorded_at;
+    struct mail_outcomes out = meter->lasting;
+    ring_sum(meter->seconds, METER_S, last / SECOND_MS, now_ms / SECOND_MS, out.minute);
+    ring_sum(meter->minutes, MAIL_RECENT_MINUTES, last / MINUTE_MS, now_ms / MINUTE_MS, out.recent);
+    return out;
+}
+
+struct mail_outcomes sent_meter_read_all(void) {
+    return sent_meter_read(&all_mail, clock_read_ms(CLOCK_MONOTONIC));
+}
