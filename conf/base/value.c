@@ -60,13 +60,16 @@ int64_t value_parse_unit(const char *text) {
     static const struct {
         const char *name[5];
         int seconds;
-    } units[] = {{{"s", "sec", "second", "seconds"}, 1},
-                 {{"m", "min", "minute", "minutes"}, 60},
-                 {{"h", "hr", "hour", "hours"}, 3600},
-                 {{"d", "day", "days"}, 86400}};
+    } units[] = {{{"s", "sec", "second", "seconds"}, 1}, {{"m", "min", "minute", "minutes"}, 60},
+                 {{"h", "hr", "hour", "hours"}, 3600},   {{"d", "day", "days"}, 86400},
+                 {{"week", "weeks"}, 7 * 86400},         {{"month", "months"}, 31 * 86400}};
+    if (strcmp(text, "M") == 0) {
+        return 0; /* months to systemd and others: as minutes, a monthly quota would not hold */
+    }
+
     for (size_t i = 0; i < sizeof units / sizeof *units; i++) {
         for (const char *const *name = units[i].name; *name != NULL; name++) {
-            if (strcmp(text, *name) == 0) {
+            if (strcasecmp(text, *name) == 0) {
                 return units[i].seconds;
             }
         }

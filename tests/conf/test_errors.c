@@ -264,10 +264,10 @@ TEST(rates) {
     ": write N/S for N in any S seconds, such as 100/60, 500/1h or 3000/31d (N up to 1000000, S "  \
     "up "                                                                                          \
     "to 31 days), or -1 for none\n"
-    static const char *const bad[] = {"x",     "1.5",     "1/0",  "1/2678401", "1000001", "-2",
-                                      "-1/5",  "1/2/3",   "/5",   "5/",        "0/5",     "5/1M",
-                                      "5/32d", "5/month", "5/0h", "5/1mo",     "5/h1",    "5 60",
-                                      "+5",    "1/-1",    "1/2.5"};
+    static const char *const bad[] = {"x",     "1.5",       "1/0",  "1/2678401", "1000001", "-2",
+                                      "-1/5",  "1/2/3",     "/5",   "5/",        "0/5",     "5/1M",
+                                      "5/32d", "5/2months", "5/0h", "5/1mo",     "5/h1",    "5 60",
+                                      "+5",    "1/-1",      "1/2.5"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
         char text[100];
         char errors[300];
@@ -293,6 +293,10 @@ TEST(rates) {
     assert_int_equal(support_conf("[global]\n" THROTTLE "5 / 60\n")->limit[0].seconds, 60);
     assert_int_equal(support_conf("[global]\n" THROTTLE "5/2h\n")->limit[0].seconds, 7200);
     assert_int_equal(support_conf("[global]\n" THROTTLE "5/31d\n")->limit[0].seconds, 2678400);
+    assert_int_equal(support_conf("[global]\n" THROTTLE "5/H\n")->limit[0].seconds, 3600);
+    assert_int_equal(support_conf("[global]\n" THROTTLE "5/MIN\n")->limit[0].seconds, 60);
+    assert_int_equal(support_conf("[global]\n" THROTTLE "5/2 Weeks\n")->limit[0].seconds, 1209600);
+    assert_int_equal(support_conf("[global]\n" THROTTLE "5/month\n")->limit[0].seconds, 2678400);
 }
 
 TEST(count_per) {
