@@ -51,6 +51,12 @@ class Reply(Case):
                               "other     250 ok\n"
                               "other     ?[31m\n")
 
+    def test_a_very_long_line_is_cut(self):
+        log = self.write("log", "421 too many connections " + 1_000_000 * "x" + "\n450 too much mail")
+        status, out, _ = self.call("sh", "-c", f"{SLOTSHARE} reply <{log}")
+        self.assertEqual((status, [line.split()[0] for line in out.splitlines()]), (0, ["too_many", "too_fast"]))
+        self.assertLess(len(out), 70_000)
+
     def test_real_logs(self):
         plain, packed = self.write("mail.log", MIXED), self.path("mail.log.gz")
         with gzip.open(packed, "wt") as file:

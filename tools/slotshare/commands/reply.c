@@ -89,16 +89,23 @@ static void read_line(const struct reader *reader, const char *text) {
     json_decref(entry);
 }
 
+/* Of a very long line, only the beginning is read. */
 static void read_lines(const struct reader *reader, FILE *log) {
-    char *line = NULL;
-    size_t size = 0;
-    while (getline(&line, &size, log) >= 0) {
-        line[strcspn(line, "\r\n")] = '\0';
+    static char line[64 * 1024];
+    for (int c = 0; c != EOF;) {
+        size_t length = 0;
+        while ((c = getc_unlocked(log)) != EOF && c != '\n') {
+            if (length < sizeof line - 1) {
+                line[length++] = (char)c;
+            }
+        }
+        line[length] = '\0';
+
+        line[strcspn(line, "\r")] = '\0';
         if (*line != '\0') {
             read_line(reader, line);
         }
     }
-    free(line);
 }
 
 /* A compressed log, and the program that unpacks it. */
@@ -290,7 +297,7 @@ const struct command command_reply = {
         "  too_many   too many connections are open: back_off lowers their limit\n"
         "  too_fast   connections or messages come too fast: back_off lowers their rate\n"
         "  blocked    the receiver refuses all mail of this sender: lowers nothing\n"
-        "  ignored    about one recipient, message or connection: lowers nothing\n"
+        "  ignored    about one recipient, message, connection or sender's domain: lowers nothing\n"
         "  other      anything else: lowers nothing\n"
         "\n"
         "To change a meaning, add a line to [defaults] in slotshare.ini: see slotshare.ini(5).",
