@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/ruleset/format.h"
 
 enum {
@@ -151,6 +152,55 @@ static void extract_reply_words(struct reply *reply) {
     }
 }
 
+static bool is_host_name_char(char c) {
+    return isalnum((unsigned char)c) || c == '.' || c == '-' || c == '_' || c == '+';
+}
+
+/* Return where the local part before this '@' begins. It can have spaces if it is in quotes, or
+ * in angle brackets, where Postfix repeats it without its quotes. */
+static char *start_of_local_part(char *text, char *sign, bool in_brackets) {
+    char *bracket = in_brackets ? memrchr(text, '<', (size_t)(sign - text)) : NULL;
+    bool quoted = false;
+    char *at = sign;
+
+    while (at > text && (quoted || (!is_space(at[-1]) && at[-1] != '<'))) {
+        at--;
+        if (*at == '"' && at[-1] != '\\') {
+            quoted = !quoted;
+        }
+    }
+    return bracket != NULL && bracket < at ? bracket + 1 : at;
+}
+
+/* Reduce each mail address to its '@'. Whoever sent the message has chosen those words.
+ * @param text  what follows the code of a reply */
+static void drop_addresses(char *text) {
+    for (char *sign = strchr(text, '@'); sign != NULL; sign = strchr(sign + 1, '@')) {
+        const char *end = sign + 1;
+        while (is_host_name_char(*end) && (*end != '.' || is_host_name_char(end[1]))) {
+            end++;
+        }
+
+        sign = start_of_local_part(text, sign, *end == '>');
+        *sign = '@';
+        memmove(sign + 1, end, strlen(end) + 1);
+    }
+}
+
+/* @param text  begins with a code */
+static void read_reply(struct reply *reply, const char *text, bool keep_addresses) {
+    *reply = (struct reply){0};
+    memcpy(reply->raw, text, strnlen(text, REPLY_READ));
+    memcpy(reply->code, text, 3);
+    to_lower_case(reply->raw);
+
+    if (!keep_addresses) {
+        drop_addresses(reply->raw + 4);
+    }
+    reply->raw_length = strlen(reply->raw);
+    extract_reply_words(reply);
+}
+
 /* ---- whether a line fits ---- */
 
 static const char *end_of_sentence(const char *at, const char *end) {
@@ -168,52 +218,67 @@ static bool is_at_word_start(const char *at) {
     return !isalpha((unsigned char)at[0]) || !isalpha((unsigned char)at[-1]);
 }
 
-static bool is_host_name_char(char c) {
-    return isalnum((unsigned char)c) || c == '.' || c == '-' || c == '_' || c == '+';
+/* The text has a space before its first letter, and ends with a NUL. */
+static bool is_inside_host_name(const char *at) {
+    while (is_host_name_char(at[-1])) {
+        at--;
+    }
+    for (const char *next = at; is_host_name_char(*next); next++) {
+        if (next > at && *next == '.' && isalpha((unsigned char)next[1])) {
+            return true;
+        }
+    }
+    return false;
 }
 
-/* Is this place in a mail address, a host name or a URL? The text has a space before its first
- * letter, and ends with a NUL. */
-static bool is_inside_address_or_url(const char *at) {
-    const char *first = at, *word = at, *last;
-    bool dotted = false;
-    while (is_host_name_char(first[-1])) {
-        first--;
-    }
+static bool is_inside_url(const char *at) {
+    const char *word = at;
     while (word[-1] != ' ') {
         word--;
     }
-    for (last = first; is_host_name_char(*last); last++) {
-        dotted = dotted || (last > first && *last == '.' && isalpha((unsigned char)last[1]));
-    }
-    return dotted || *last == '@' || memmem(word, (size_t)(at - word), "://", 3) != NULL;
+    return memmem(word, (size_t)(at - word), "://", 3) != NULL;
 }
 
-/* Where the words of a line can begin. */
+/* Where the words of a line can begin. Each includes the conditions of those before it. */
 enum anchor {
     ANYWHERE,
-    AT_WORD, /* so that "rate" is not in "corporate" */
-    IN_PROSE /* the same, and "daily" is not in <news@daily.example> */
+    AT_WORD,       /* so that "rate" is not in "corporate" */
+    OUTSIDE_NAMES, /* "daily" is not in daily.example */
+    IN_PROSE       /* nor in https://example.com/daily */
 };
 
-/* Return whether the words are in the text. " * " stands for any others of the same sentence. */
-static bool text_contains_phrase(const char *at, const char *end, const char *words, size_t length,
-                                 int gaps, enum anchor anchor) {
+static bool is_anchored(const char *at, enum anchor anchor) {
+    return (anchor < AT_WORD || is_at_word_start(at)) &&
+           (anchor < OUTSIDE_NAMES || !is_inside_host_name(at)) &&
+           (anchor < IN_PROSE || !is_inside_url(at));
+}
+
+/* Return whether the words are in the text. " * " stands for any others of the same sentence, and
+ * divides the words into parts. A part "{a|b}" stands for either. */
+static bool text_contains_phrase(const char *text, const char *end, const char *words,
+                                 size_t length, int gaps, enum anchor anchor) {
+    if (length == 0) {
+        return true;
+    }
+
     const char *gap = gaps < GAPS_MAX ? memmem(words, length, " * ", 3) : NULL;
-    const size_t first = gap != NULL ? (size_t)(gap - words) : length;
-    while (at <= end) {
-        const char *found = memmem(at, (size_t)(end - at), words, first);
-        if (found == NULL) {
-            return false;
+    const size_t part = gap != NULL ? (size_t)(gap - words) : length;
+    const bool list = words[0] == '{' && words[part - 1] == '}' && memchr(words, '|', part) != NULL;
+    const char *last = list ? words + part - 1 : words + part;
+
+    for (const char *choice = list ? words + 1 : words; choice < last;) {
+        const char *bar = list ? memchr(choice, '|', (size_t)(last - choice)) : NULL;
+        const size_t size = (size_t)((bar != NULL ? bar : last) - choice);
+        const char *at = size > 0 ? memmem(text, (size_t)(end - text), choice, size) : NULL;
+        for (; at != NULL; at = memmem(at + 1, (size_t)(end - at - 1), choice, size)) {
+            if (is_anchored(at, anchor) &&
+                (gap == NULL ||
+                 text_contains_phrase(at + size, end_of_sentence(at + size, end), gap + 3,
+                                      length - part - 3, gaps + 1, MAX(anchor, AT_WORD)))) {
+                return true;
+            }
         }
-        const char *after = found + first;
-        if ((anchor == ANYWHERE || is_at_word_start(found)) &&
-            (anchor != IN_PROSE || !is_inside_address_or_url(found)) &&
-            (gap == NULL || text_contains_phrase(after, end_of_sentence(after, end), gap + 3,
-                                                 length - first - 3, gaps + 1, AT_WORD))) {
-            return true;
-        }
-        at = found + 1;
+        choice += size + 1;
     }
     return false;
 }
@@ -249,7 +314,7 @@ static bool begins_with_plain_word(const char *line, size_t length) {
     while (i < length && (isalpha((unsigned char)line[i]) || line[i] == '-')) {
         i++;
     }
-    return i > 0 && (i == length || line[i] == ' ');
+    return i == length || line[i] == ' ' || line[i] == '{';
 }
 
 /* Return whether a line "[CODE] [STATUS] WORDS" fits. */
@@ -261,7 +326,7 @@ static bool rule_matches_reply(const struct reply *reply, const char *line, size
     }
     return text_contains_phrase(
         reply->words, reply->words + reply->length, line, length, 0,
-        anchor == IN_PROSE && !begins_with_plain_word(line, length) ? AT_WORD : anchor);
+        anchor == IN_PROSE && !begins_with_plain_word(line, length) ? OUTSIDE_NAMES : anchor);
 }
 
 /* Return whether a line of a rule set fits. */
@@ -278,9 +343,12 @@ static bool rule_line_matches(const struct reply *reply, const char *line, size_
             memmem(reply->raw, reply->raw_length, words, length - WORDS) != NULL);
 }
 
-static enum reply_meaning match_configured_rules(const struct ruleset *rules,
+static enum reply_meaning match_configured_rules(const struct ruleset *rules, const char *text,
                                                  const struct reply *reply,
                                                  struct reply_rule *rule) {
+    struct reply with_addresses; /* for a line that names one */
+    read_reply(&with_addresses, text, true);
+
     struct compiled compiled;
     uint32_t left = 0;
     const char *line = compiled_rule_set_open(rules, &compiled)
@@ -294,7 +362,8 @@ static enum reply_meaning match_configured_rules(const struct ruleset *rules,
     while (line != NULL && left > 0) {
         const char *end = memchr(line, '\n', left);
         const size_t size = end != NULL ? (size_t)(end - line) : left;
-        if (rule_line_matches(reply, line, size)) {
+        if (rule_line_matches(memchr(line, '@', size) != NULL ? &with_addresses : reply, line,
+                              size)) {
             const size_t skip = line[CODE] == ' ' || line[CODE] == NEW[0] ? WORDS : CODE;
             *rule = (struct reply_rule){.text = line + skip, .length = size - skip};
             const char *kind = memchr(kinds + 1, line[KIND], sizeof kinds - 1);
@@ -308,21 +377,21 @@ static enum reply_meaning match_configured_rules(const struct ruleset *rules,
 
 enum reply_meaning reply_classify(const struct ruleset *rules, const char *text,
                                   struct reply_rule *rule) {
-    struct reply reply = {.raw_length = strnlen(text, REPLY_READ)};
+    struct reply reply;
     struct reply_rule unused;
     rule = rule != NULL ? rule : &unused;
-    memcpy(reply.raw, text, reply.raw_length);
-    if (!starts_with_error_code(reply.raw)) {
+    if (!starts_with_error_code(text)) {
         return REPLY_UNKNOWN;
     }
-    to_lower_case(reply.raw);
-    memcpy(reply.code, reply.raw, 3);
-    extract_reply_words(&reply);
+
+    read_reply(&reply, text, false);
     enum reply_meaning meaning =
-        rules != NULL ? match_configured_rules(rules, &reply, rule) : REPLY_UNKNOWN;
+        rules != NULL ? match_configured_rules(rules, text, &reply, rule) : REPLY_UNKNOWN;
     for (size_t i = BUILT_IN; i > 0 && meaning == REPLY_UNKNOWN; i--) {
         /* Block lists are known by their host names. */
-        const enum anchor anchor = built_in[i - 1].meaning == REPLY_BLOCKED ? AT_WORD : IN_PROSE;
+        const bool list_name = built_in[i - 1].meaning == REPLY_BLOCKED &&
+                               strchr(built_in[i - 1].rule.text, ' ') == NULL;
+        const enum anchor anchor = list_name ? AT_WORD : IN_PROSE;
         if (rule_matches_reply(&reply, built_in[i - 1].rule.text, built_in[i - 1].rule.length,
                                anchor)) {
             *rule = built_in[i - 1].rule;

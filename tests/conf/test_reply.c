@@ -34,7 +34,7 @@ TEST(built_in) {
          REPLY_TOO_MANY},
         {"421 \x01\xff\x80 TOO MANY SESSIONS", REPLY_TOO_MANY},
         {"452 4.3.2 Connection rate limit exceeded", REPLY_TOO_FAST},
-        {"550 No such user daily@example.com", REPLY_UNKNOWN},
+        {"550 Not here: daily@example.com", REPLY_UNKNOWN},
         {"550 SPF check failed for hourlyjobs.example", REPLY_UNKNOWN},
         {"554 Rejected, see https://example.com/rate-limits", REPLY_UNKNOWN},
         {"421 mx.inbox.example Rate limit exceeded", REPLY_TOO_FAST},
@@ -125,7 +125,7 @@ TEST(built_in) {
         {"550 5.2.1 The recipient's limit per hour is reached", REPLY_IGNORED},
         {"452 Number of recipients has exceeded a limit", REPLY_IGNORED},
         /* "rate" is a word */
-        {"451 4.3.0 The length exceeds the corporate maximum", REPLY_UNKNOWN},
+        {"451 4.3.0 The width exceeds the corporate maximum", REPLY_UNKNOWN},
         {"451 could not generate a reply: time exceeded", REPLY_UNKNOWN},
         /* the last line of a reply */
         {"421 4.7.28 review our guidelines.", REPLY_TOO_FAST},
@@ -218,6 +218,90 @@ TEST(one_recipient_lowers_nothing) {
     }
 }
 
+TEST(a_senders_domain_slows_nobody_else) {
+    static const struct row rows[] = {
+        {"421-4.7.28 An unusual rate of mail from your DKIM\r\n421 4.7.28 domain [a.example 15]",
+         REPLY_IGNORED},
+        {"421 4.7.28 An unusual rate of mail from your SPF domain. It was rate limited.",
+         REPLY_IGNORED},
+        {"421 4.7.28 An unusual rate of mail containing one of your URL domains", REPLY_IGNORED},
+        {"451 Rate limit for DKIM signer a.example exceeded", REPLY_IGNORED},
+        {"421 4.7.0 Suspicious due to the very low reputation of the sending domain",
+         REPLY_IGNORED},
+        {"450 4.7.1 Sender address [a@b.example] blocked using dbl.spamhaus.org", REPLY_IGNORED},
+        {"421 4.7.28 An unusual rate of mail from your IP Netblock", REPLY_TOO_FAST},
+    };
+    EXPECT(NULL, rows);
+}
+
+TEST(repeated_addresses_are_not_words) {
+    static const struct row rows[] = {
+        {"550 <rl000001@a.example>: no", REPLY_UNKNOWN},
+        {"550 rl000001@a.example... no", REPLY_UNKNOWN},
+        {"550-a=hl:ifc=b@a.example: no", REPLY_UNKNOWN},
+        {"550 <a@spamhaus.example>: no", REPLY_UNKNOWN},
+        {"550 <too many connections x@a.example>: no", REPLY_UNKNOWN},
+        {"550 <too many connections @ x@a.example>: no", REPLY_UNKNOWN},
+        {"550 \"too many connections \\\" x\"@a.example: no", REPLY_UNKNOWN},
+        {"550 <\"too many connections < x\"@a.example>: no", REPLY_UNKNOWN},
+        {"550 No mail of rl000001.example", REPLY_UNKNOWN},
+        {"550 @", REPLY_UNKNOWN},
+        {"550 <a> too many connections <b@a.example>: User unknown", REPLY_IGNORED},
+        {"450 <this recipient@a.example>: rate limit exceeded", REPLY_TOO_FAST},
+        {"450 <mx> rate limit exceeded, ask <a@b.example>", REPLY_TOO_FAST},
+    };
+    EXPECT(NULL, rows);
+}
+
+TEST(limits_of_an_account) {
+    static const struct row rows[] = {
+        {"550 You (ann) have reached your message limit", REPLY_TOO_FAST},
+        {"450 Your account reached its email quota limit", REPLY_TOO_FAST},
+        {"554 You've used all of your allowance", REPLY_TOO_FAST},
+        {"554 Email limit reached", REPLY_TOO_FAST},
+        {"550 Trial accounts are limited to 100 recipients", REPLY_TOO_FAST},
+        {"550 Not enough credits", REPLY_TOO_FAST},
+        {"451 Authentication failed: Maximum credits exceeded", REPLY_TOO_FAST},
+        {"550 Account has exceeded its sending threshold", REPLY_TOO_FAST},
+        {"550 At most 500 recipients in 24 hours", REPLY_TOO_FAST},
+        {"450 4.7.1 message count quota exceeded", REPLY_TOO_FAST},
+        {"552 Your message exceeds the size limit of your plan", REPLY_IGNORED},
+        {"552 Message header limit exceeded", REPLY_IGNORED},
+        {"554 Mail hop limit reached", REPLY_IGNORED},
+        {"552 5.2.2 Mail quota exceeded", REPLY_IGNORED},
+        {"552 The user you are trying to reach is over quota", REPLY_IGNORED},
+        {"550 You have exceeded the limit of recipients in one message", REPLY_IGNORED},
+        {"550 You have exceeded the limit for this recipient", REPLY_IGNORED},
+    };
+    EXPECT(NULL, rows);
+}
+
+TEST(blocks) {
+    static const struct row rows[] = {
+        {"554 Sorry, we do not accept connections from your IP", REPLY_BLOCKED},
+        {"554 You are not allowed to connect", REPLY_BLOCKED},
+        {"554 Too much spam from this IP", REPLY_BLOCKED},
+        {"550 Your server is banned", REPLY_BLOCKED},
+        {"550 Connections from 192.0.2.1 are not allowed", REPLY_BLOCKED},
+        {"421 Your reverse DNS entry does not resolve", REPLY_BLOCKED},
+        {"450 Your IP is rejected for now: greylisted", REPLY_IGNORED},
+        {"554 5.7.1 Relay access denied", REPLY_UNKNOWN},
+        {"550 This message was blocked", REPLY_UNKNOWN},
+    };
+    EXPECT(NULL, rows);
+}
+
+TEST(an_operators_lists_and_addresses) {
+    static const struct row rows[] = {
+        {"450 red light", REPLY_TOO_FAST},          {"450 dark amber traffic lamp", REPLY_TOO_FAST},
+        {"450 green light", REPLY_UNKNOWN},         {"450 <red-light@a.example>", REPLY_UNKNOWN},
+        {"550 Ask abuse@a.example", REPLY_BLOCKED}, {"550 Ask help@a.example", REPLY_UNKNOWN},
+    };
+    const struct ruleset rules = support_rules(
+        "[defaults]\ntoo_fast = {red||dark amber} * {light|lamp}\nblocked = ask abuse@a.example\n");
+    EXPECT(&rules, rows);
+}
+
 /* An operator's line wins, also over the operator's earlier lines. */
 TEST(of_the_operator) {
     static const struct row rows[] = {
@@ -286,6 +370,10 @@ TEST(each_line_counts) {
         const char *words = rule.text + (strncmp(rule.text, "4xx ", 4) == 0 ? 4 : 0);
         size_t length = 4;
         for (; *words != '\0' && length < sizeof reply - 1; words++) {
+            words += *words == '|' ? strcspn(words, "}") : 0; /* the first of a list */
+            if (*words == '{' || *words == '}') {
+                continue;
+            }
             const bool number = *words == 'x' && words[1] == '.';
             reply[length++] = (char)(number ? '4' : *words == '*' ? '-' : *words);
         }
@@ -293,7 +381,6 @@ TEST(each_line_counts) {
         if (reply[length - 1] == 'x' && reply[length - 2] == '.') {
             reply[length - 1] = '1';
         }
-        struct reply_rule found;
-        assert_int_equal(reply_classify(NULL, reply, &found), meaning);
+        expect(NULL, &(struct row){reply, meaning}, 1);
     }
 }

@@ -6,8 +6,9 @@
 #include "conf/backoff/classify_reply.h"
 #include "tests/fuzz/input.h"
 
-static const char lines[] = "[defaults]\ntoo_many = 421 a * b * c\ntoo_fast = 4xx 4.7.x later\n"
-                            "blocked = no\nignored = x.x.1\nignored = 5xx * *\n";
+static const char lines[] =
+    "[defaults]\ntoo_many = 421 a * b * c\ntoo_fast = 4xx 4.7.x later\n"
+    "blocked = {no||@} * {a|}\nblocked = no\nignored = x.x.1\nignored = 5xx * *\n";
 
 static struct ruleset compile(void) {
     struct conf *conf = NULL;
