@@ -92,9 +92,11 @@ class Authority:
             store(self.members / name, {**record, "certificates": issued, "last": certificate})
         return certificate
 
-    def bundle(self, members: dict[str, Message]) -> str:
+    def bundle(self, *joining: str) -> str:
         """Return what the members need in ca.pem."""
         with self.host.certificates_lock():
+            # Within the lock, or a host that has joined meanwhile would count as removed.
+            members = self.current_members() | {name: {} for name in joining}
             if not self.lacking(members, "uses"):
                 self.earlier.unlink(missing_ok=True)
             revoked = load(self.revoked)
@@ -176,7 +178,7 @@ class Authority:
                 store(self.members / name, {**record, **progress})
         issue = self.issue if message.get("now") else self.reissue
         return {"certificate": issue(request, name) if request else "", "ready": not self.lacking(members, "trusts"),
-                "ca": self.bundle(self.current_members())}
+                "ca": self.bundle()}
 
     def join(self, channel: Channel, message: Message, log: Callable[[str], None]) -> None:
         """Never wait for the client or its port while holding the lock, because all other joins would wait, too."""
@@ -203,7 +205,7 @@ class Authority:
                         self.host.move_member(name, url)
                     log(f"{name} joins at {url}" if listed else f"{name} is enrolled again")
                     answer = {"secret": self.enroll(name, is_new), "certificate": self.register(certificate, name),
-                              "ca": self.bundle(self.current_members() | {name: {}}), "ready": is_new,
+                              "ca": self.bundle(name), "ready": is_new,
                               **self.configuration(listed, is_new)}
                     self.last_join = name, time.monotonic()
                     break
