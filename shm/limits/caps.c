@@ -267,6 +267,11 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
     find_locally_lowered_limit(segment, match->counter, &set, setup);
     find_throttle_ceiling(segment, match, setup);
     struct ruleset pending = segment_rules_of_generation(segment, setup->pending);
+    if (setup->pending != 0 && setup->ceiling == 0 && !ruleset_summary(&set).drained &&
+        !ruleset_summary(&pending).drained && ruleset_drops_override(&pending, match)) {
+        setup->now.observed = true;
+        return SLOTSHARE_OK;
+    }
     /* If the pending set does not have this counter, no connection will acquire its slots. Until
      * then, it stays as it is. */
     if (setup->pending == 0 ||

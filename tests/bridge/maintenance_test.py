@@ -2,10 +2,11 @@
 # SPDX-License-Identifier: MIT
 """Limits survive what operators do to a cluster: renames, reboots, and hosts that are down."""
 import signal
+import subprocess
 import time
 import unittest
 
-from bridges import Cluster, wait_for
+from bridges import SLOTSHARE, Cluster, wait_for
 from quota_test import FULL, HOST, finish, in_use, limit, send, stored
 from warm_up_test import in_days, set_day
 
@@ -32,6 +33,44 @@ class Maintenance(unittest.TestCase):
             for node in cluster.nodes[:2]:
                 node.reload(cluster.config_of(node, Cluster.LIMITS))
             wait_for("five slots", lambda: worker.take_all(5) == 5)
+
+    def test_a_pause_ends_while_a_host_is_down(self):
+        """The file has no limit for that domain, and its limit for the MX host still holds."""
+        with Cluster(drain="1000") as cluster:
+            node = cluster.nodes[0]
+
+            def sends():
+                return node.ask("run", "--domain", "far.example", "--host", "mx.example.com", "true")[0] == 0
+
+            def pause():
+                node.ask("override", "set", "0", "--domain", "far.example", "--for", "1h")
+                wait_for("the pause", lambda: not sends())
+
+            worker = cluster.worker(0)
+            cluster.wait_sessions([worker, cluster.worker(1), cluster.worker(2)])
+            pause()
+            wait_for("the commit", lambda: all(each.status()["epoch"] == 2 for each in cluster.nodes))
+            cluster.nodes[2].kill()
+            for again in True, False:
+                node.ask("override", "clear", "--domain", "far.example")
+                wait_for("the end of the pause", sends)
+                if again:
+                    pause()
+            self.assertLessEqual(worker.take(20), 8)
+            worker.give_back()
+            cluster.nodes[2].start()
+            wait_for("the next commit", lambda: all(each.status()["epoch"] > 2 for each in cluster.nodes))
+            wait_for("mail", sends)
+
+    def test_providers_on_a_member_that_uses_a_sent_file(self):
+        with Cluster() as cluster:
+            sender, other, _ = cluster.nodes
+            sender.write_config(cluster.config_of(sender, Cluster.LIMITS.replace("12", "15")))
+            sender.ask("reload", "--all")
+            wait_for("the sent file", lambda: other.status().get("adopted"))
+            done = subprocess.run([SLOTSHARE, "providers", "--config", other.config, "on"], capture_output=True, text=True, check=False)
+            self.assertEqual((done.returncode, done.stdout), (78, ""))
+            self.assertIn("reload --all", done.stderr)
 
     def test_a_quota_warms_up_without_one_node(self):
         """Its host is down, or it has another file, as a member or as the coordinator."""

@@ -97,6 +97,12 @@ static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const
     }
     const struct core_limit pending = look_up_limit(&pending_rules, name, now);
     now = now.slots >= 0 ? now : pending;
+
+    struct ruleset_match match;
+    if (pending_rules.size != 0 && ruleset_resolve_counter(&rules, name, &match) == SLOTSHARE_OK &&
+        ruleset_drops_override(&pending_rules, &match)) {
+        now.observed = true;
+    }
     if (!core_counter_define(keys->core, key, hash, &now, &pending)) {
         return false;
     }

@@ -170,7 +170,8 @@ static int exec_reload_if_config_is_active(const struct command *self, const str
     find_active_config_path(&ask, in_force, sizeof in_force);
     if (realpath(in_force, real[0]) == NULL || realpath(plan->path, real[1]) == NULL ||
         strcmp(real[0], real[1]) != 0) {
-        print_line(stdout, "%s is not in force yet, so nothing is reloaded", plan->path);
+        print_line(stdout, "%s is not in force yet. Next: sudo slotshare postfix on (or exim on)",
+                   plan->path);
         return EX_OK;
     }
     if (plan->new->clustered) {
@@ -181,6 +182,22 @@ static int exec_reload_if_config_is_active(const struct command *self, const str
                 plan->list == NULL ? "--no-limits" : NULL, (char *)NULL);
     print_line(stderr, "%s: cannot run 'slotshare reload': %s", self->program, strerror(errno));
     return EX_OSERR;
+}
+
+/* Return whether this host uses a file from `reload --all` of another member instead of its own. */
+static bool uses_file_of_other_member(const struct command *self, const struct plan *plan) {
+    struct ask ask = {.name = plan->new->segment, .directory = plan->new->directory};
+    char path[PATH_MAX];
+    if (!plan->new->clustered || realpath(plan->path, path) == NULL) {
+        return false;
+    }
+
+    init_bridge_client(&ask, self);
+    json_t *status = ask_bridge_status_quietly(&ask);
+    const bool adopted =
+        field_equals(status, "file", path) && *field_text(status, "adopted") != '\0';
+    json_decref(status);
+    return adopted;
 }
 
 static int print_diff_and_apply_plan(const struct command *self, const struct plan *plan,
@@ -236,8 +253,15 @@ static int run_providers(const struct command *self, int argc, char **argv) {
     }
     int status = plan_provider_list_change(&plan, on, &errors);
     print_conf_errors(&errors);
-    if (status == EX_OK) {
-        status = print_diff_and_apply_plan(self, &plan, first < argc && !settings.dry_run);
+    const bool applies = first < argc && !settings.dry_run;
+    if (status == EX_OK && uses_file_of_other_member(self, &plan)) {
+        print_line(stderr,
+                   "%s: this host uses the limits that another member has sent, not %s. Run this "
+                   "command on that member, and then: slotshare reload --all",
+                   self->program, plan.path);
+        status = applies ? EX_CONFIG : EX_OK;
+    } else if (status == EX_OK) {
+        status = print_diff_and_apply_plan(self, &plan, applies);
     } else {
         print_line(stderr, "%s: nothing was changed%s", self->program,
                    status == EX_OSERR ? ": out of memory" : "");
@@ -263,12 +287,13 @@ const struct command command_providers = {
         "would change: '-' before each limit that goes, and '+' before each that comes.",
     .options = option_rows,
     .operands = "on off",
-    .exits = "  0      done\n"
-             "  64     wrong usage\n"
-             "  69     the file is written, but the reload has failed\n"
-             "  71     an error of the operating system\n"
-             "  73     a file cannot be written\n"
-             "  75     in a cluster: other members do not have the same limits yet\n"
-             "  78     the configuration has errors, or would have",
+    .exits =
+        "  0      done\n"
+        "  64     wrong usage\n"
+        "  69     the file is written, but the reload has failed\n"
+        "  71     an error of the operating system\n"
+        "  73     a file cannot be written\n"
+        "  75     in a cluster: other members do not have the same limits yet\n"
+        "  78     the configuration has errors, or would have; or that of another member applies",
     .run = run_providers,
 };
