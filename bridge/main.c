@@ -74,7 +74,7 @@ static const struct command command = {
         "on without the bridge, so the stored usage stays valid while the host is off.\n"
         "SIGUSR1, SIGUSR2: ignored.\n"
         "\n"
-        "If FILE has errors, a member of a cluster starts with the text that it has loaded last,\n"
+        "If FILE has errors, the bridge starts with the text that was loaded last,\n"
         "and reports that as a problem.\n"
         "\n"
         "If this host's address, its name or port, or the time of its certificate is not "

@@ -17,6 +17,7 @@
 #include "shm/api/config_source.h"
 #include "shm/api/handle.h"
 #include "shm/api/override_counter.h"
+#include "shm/api/own_config.h"
 #include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/liveness.h"
@@ -495,6 +496,9 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
         result = (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0
                      ? compile_previewed_change(&change, &rules, &size)
                      : change_single_host_limits(&change, LOCK_WAIT_MS);
+    }
+    if (result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_DRY_RUN) == 0) {
+        own_config_remove_marks(&handle->segment);
     }
     free(rules);
     conf_free(change.file);

@@ -150,6 +150,59 @@ class Alone(unittest.TestCase):
         with reporting(segment):
             wait_for("its end", lambda: not waits())
 
+    def test_a_boot_with_errors_in_the_file(self):
+        """The limits that a command has loaded last apply."""
+        node = self.node
+        self.configure("[global]\nconnections = 2\n")
+        node.start(found=False)
+        self.configure("[global]\nconnections = 3\n")
+        self.assertEqual(node.ask("reload", node.config)[0], 0)
+        wait_for("the record", lambda: "connections = 3" in Path(node.state, f"{node.segment}.recorded").read_text(encoding="utf-8"))
+        node.kill()
+        worker = self.boot("[global]\nconections = 4\n")
+        self.assertEqual(worker.take(5), 3)
+        self.assertEqual(node.ask("status", "--check")[0], 1)
+        self.configure("[global]\nconnections = 4\n")
+        self.assertEqual(node.ask("reload", node.config)[0], 0)
+        self.assertEqual(worker.take(5), 1)
+        wait_for("the end of the warning", lambda: "file-refused" not in node.ask("status", "--json")[1])
+
+    def test_a_program_with_its_own_file(self):
+        """The first program decides, unless the bridge's file needs the bridge."""
+        node = self.node
+        own = Path(self.cluster.directory, "own.ini")
+        own.write_text("[global]\nconnections = 2\n", encoding="ascii")
+
+        def warns_after_run(config):
+            self.assertEqual(node.ask("run", "--config", str(config), "--host", "other.example", "true")[0], 0)
+            return "two-files" in node.ask("status", "--json")[1]
+
+        worker = self.boot("[global]\nconnections = 4\n")
+        self.assertFalse(warns_after_run(own))
+        self.assertTrue(warns_after_run(node.config))
+        self.assertEqual(worker.take(5), 2)
+        self.assertEqual(node.ask("reload", str(own))[0], 0)
+        self.assertFalse(warns_after_run(own))
+        node.kill()
+        worker = self.boot('[global]\nconnections = 4\n' + DAY.replace(HOST, "relay.example"))
+        self.assertTrue(warns_after_run(own))
+        self.assertEqual(worker.take(5), 4)
+
+    @unittest.skipUnless(os.geteuid() == 0, "needs root")
+    def test_a_file_that_the_services_cannot_read(self):
+        node = self.node
+        node.config = os.path.join(self.cluster.directory, "etc/slotshare/slotshare.ini")
+        os.makedirs(os.path.dirname(node.config))
+        worker = self.boot("[global]\nconnections = 2\n")
+        os.chown(os.path.join(node.directory, f"{node.segment}.admin"), 65534, 65534)
+        self.configure("[global]\nconnections = 3\n")
+        code, _, errors = node.ask("reload")
+        self.assertEqual((code, worker.take(5)), (78, 2))
+        self.assertIn("Permission denied", errors)
+        subprocess.run(["chmod", "-R", "o+rX", os.path.join(self.cluster.directory, "etc")], check=True)
+        os.chmod(self.cluster.directory, 0o755)
+        self.assertEqual((node.ask("reload")[0], worker.take(5)), (0, 1))
+
     def test_workers_need_no_bridge(self):
         self.configure('[host "' + HOST + '"]\ncluster_max_outbound_connections = 2\n')
         self.node.start(found=False)

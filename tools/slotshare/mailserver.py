@@ -143,6 +143,19 @@ def usual_config() -> str:
     return next(filter(os.path.exists, CONFIGS), "")
 
 
+def start_with_last_good_limits(config: str) -> bool:
+    """After a boot with errors in the usual file, only the bridge can create the segment. Return whether it has done so now."""
+    if has_systemd() or config != usual_config() or not os.path.exists(f"{STATE}/slotshare.recorded") or not segment_problem():
+        return False
+    if os.path.exists(f"{STATE}/slotshare.committed"):  # the operator starts a member's bridge
+        return False
+    try:
+        run_bridge_in_background(config)
+    except (OSError, KeyError):
+        return False
+    return not segment_problem()
+
+
 def single_host_config() -> str:
     """Return the usual file with the limits, if this is a single host. While a segment is in use, errors in the file
     are only a warning."""
@@ -160,7 +173,9 @@ def load_limits(config: str, *segment: str) -> None:
         status, text = call("slotshare", "run", f"--config={config}", *segment, "--host", "none.invalid", "true")
         if status in (0, FULL):
             status, text = call("slotshare", "reload", f"--config={config}", *segment)
-        if status != 0:
+        if status == os.EX_CONFIG and start_with_last_good_limits(config):
+            print(f"warning: {text}\nThe last good limits apply. Correct the file, and run: slotshare reload", file=sys.stderr)
+        elif status != 0:
             raise Failure(status, text)
 
 

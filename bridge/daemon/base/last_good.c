@@ -68,13 +68,16 @@ void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *e
 
 /* ---- a start with a wrong file ---- */
 
-/* Parse a stored text as the file. A committed one may be that of another member. */
+/* Parse a stored text as the file. A committed one may be that of another member. On a single
+ * host, commands load the file, so the last text in force is the one that the audit has stored. */
 static bool parse_stored_text(const struct state *state, enum state_file which, const char *path,
                               struct config_version *out) {
     struct state_saved saved;
     const bool good = state_load(state, which, &saved, NULL, 0) == 1 &&
                       config_version_parse(out, path, saved.text, saved.size) == 0 &&
-                      out->conf->clustered && strcmp(out->conf->node, saved.node) == 0;
+                      (which == STATE_AUDITED_FILE
+                           ? !out->conf->clustered
+                           : out->conf->clustered && strcmp(out->conf->node, saved.node) == 0);
     free(saved.whole);
     if (!good) {
         config_version_free(out);
@@ -120,7 +123,8 @@ bool daemon_restore_last_good_config(const struct daemon_options *options,
                    options->name != NULL ? options->name : place.conf->segment, "", "", NULL,
                    0) == 0 &&
         (parse_stored_text(state, STATE_LOADED, options->config, out) ||
-         parse_stored_text(state, STATE_COMMITTED, options->config, out)) &&
+         parse_stored_text(state, STATE_COMMITTED, options->config, out) ||
+         parse_stored_text(state, STATE_AUDITED_FILE, options->config, out)) &&
         (place.conf->line.name == 0 || strcmp(place.conf->node, out->conf->node) == 0);
     if (!good) {
         config_version_free(out);

@@ -16,7 +16,7 @@ void daemon_store_last_good_config(struct daemon *daemon);
 void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *errors);
 /** Find the last good text of a file that has errors.
  * @param out  must be empty
- * @return false: there is none, because the node is new or a single host, or [node] does not say
+ * @return false: there is none, because the node is new, or [node] does not say
  * where its state is */
 bool daemon_restore_last_good_config(const struct daemon_options *options,
                                      struct config_version *out);

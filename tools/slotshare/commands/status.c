@@ -5,6 +5,7 @@
 #include <poll.h>
 #include <stddef.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sysexits.h>
 #include <time.h>
 #include <unistd.h>
@@ -233,6 +234,40 @@ static void warn_if_file_differs_from_segment(const struct settings *settings,
     }
 }
 
+/* A program has named another file than the one in force: shm/api/own_config.h. */
+static void warn_if_program_names_other_file(const struct settings *settings,
+                                             const struct segment_reader *source,
+                                             struct problem_list *out) {
+    const char *admin = settings->ask.path;
+    const char *suffix = strrchr(admin, '.');
+    char mark[PATH_MAX], ignored[PATH_MAX] = "", in_force[PATH_MAX];
+    char command[PROBLEM_PART_MAX];
+
+    if (suffix == NULL ||
+        snprintf(mark, sizeof mark, "%.*s.seg.ignored", (int)(suffix - admin), admin) >= PATH_MAX) {
+        return;
+    }
+    struct stat file;
+    if (readlink(mark, ignored, sizeof ignored - 1) < 0 || stat(ignored, &file) != 0 ||
+        !S_ISREG(file.st_mode)) {
+        return;
+    }
+    find_active_config_path(&settings->ask, in_force, sizeof in_force);
+    if (strcmp(ignored, in_force) == 0 ||
+        slotshare_reload_with(source->handle, ignored,
+                              SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT, NULL, 0) <= 0) {
+        return;
+    }
+
+    const struct problem_facts facts = {.kind = "two-files",
+                                        .level = PROBLEM_WARNING,
+                                        .cost = "a segment has the limits of only one file",
+                                        .advice = "name the same file everywhere, then",
+                                        .command = command};
+    problem_write_reload_command(in_force, command);
+    problem_add(out, &facts, "a program names %s, but %s is in force", ignored, in_force);
+}
+
 /* Add the overrides whose mail has not had a counter yet, as a bridge would. */
 static void add_override_notes(const struct segment_reader *source, struct problem_list *out) {
     struct conf_changes changes = {0};
@@ -356,6 +391,7 @@ static int show_status(const struct settings *settings, const struct segment_rea
     }
     if (single) {
         warn_if_file_differs_from_segment(settings, source, &problems);
+        warn_if_program_names_other_file(settings, source, &problems);
     } else {
         known = known || problems.count > 0;
     }
