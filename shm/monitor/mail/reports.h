@@ -16,11 +16,18 @@
  *     untried_stuck_s  for how long none of those has left; 0: they are not stuck
  *     left_out    whether further limits have queued mail
  *     outcomes    of all its mail, also that without a limit (outcomes.h); absent: none is known
+ *     lifetime_s  after which the server bounces mail that a limit holds; 0: never, or unknown
+ *     unreachable_s  for how long no receiver has been reachable (tools/lib/receiver_health.h)
+ *     refusing    large receivers that refuse nearly all mail: [{"name", "for_s", "reply"}]. The
+ *                 name "" stands for all receivers together
  *     limits      an array, the longest backlog first. Then, likewise, some minor ones, and each
  *                 sender whose own limit is full; its mail is also in the row MAIL_ROW_OF_SENDERS:
  *       name        that of its counters, without the part that names an option
  *       rank        an enum mail_rank
- *       queued, recipients, oldest_s
+ *       queued, recipients  what its limit still has to admit
+ *       elsewhere   the part of `queued` that another row holds, or that repeats a message
+ *       oldest_s    of the other part
+ *       retrying, retrying_recipients  of a sender: mail that receivers have deferred
  *       sent        messages accepted in the last minute; without `outcomes`, those attempted
  *       outcomes    of the row's mail
  *       pace        messages per minute since sending began, if that was less than a minute ago
@@ -49,6 +56,7 @@ enum {
     MAIL_REPORT_FORMAT = 1,
     MAIL_REPORT_LIMITS = 20,  /**< rows of a report or table, and as many for senders */
     MAIL_REPORT_STALE_S = 60, /**< a holder that has not written for so long hangs */
+    MAIL_MANY_MESSAGES = 20,  /**< a receiver with fewer is too small for an alarm */
     MAIL_REPORTS_MAX = 16     /**< of one segment */
 };
 
