@@ -24,6 +24,8 @@
 #include "tools/lib/keeper.h"
 #include "tools/lib/postfix_starter.h"
 #include "tools/lib/service.h"
+#include "tools/slotshare-watcher/base/child.h"
+#include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 const char service_program[] = "slotshare-watcher";

@@ -4,7 +4,11 @@
 #include <stdio.h>
 #include <time.h>
 
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/presence.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 /* The watcher's first listing of the queue starts a daemon. With the shim, that daemon runs the
  * starter, whose watcher replaces this one long before this time is over. */

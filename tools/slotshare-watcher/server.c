@@ -19,7 +19,18 @@
 
 #include "shm/system/fd_passing.h"
 #include "tools/lib/service.h"
+#include "tools/slotshare-watcher/base/child.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/keeper.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
+#include "tools/slotshare-watcher/deliveries/scheduler.h"
+#include "tools/slotshare-watcher/presence.h"
 #include "tools/slotshare-watcher/queue/census.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 enum { URGENT_MS = 10, BUSY_MS = 50, QUIET_MS = 1000 };

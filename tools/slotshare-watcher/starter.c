@@ -26,6 +26,10 @@
 
 #include "shm/system/clock.h"
 #include "tools/lib/postfix_starter.h"
+#include "tools/slotshare-watcher/base/child.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/presence.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 #define USER "slotshare"

@@ -13,7 +13,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/child.h"
 
 /* The standard error of all commands. It is a file, so that none of them blocks on it. */
 static int errors = -1;

@@ -4,7 +4,7 @@
 #include <unistd.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
 
 int64_t now;
 static int epoll = -1;

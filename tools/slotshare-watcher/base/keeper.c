@@ -5,10 +5,14 @@
 #include <poll.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <unistd.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/lib/keeper.h"
+#include "tools/lib/safe_call.h"
+#include "tools/slotshare-watcher/base/keeper.h"
+#include "tools/slotshare-watcher/base/problems.h"
 
 enum { KEPT_MAX = 65536, POLL_MS = 50 };
 

@@ -11,7 +11,9 @@
 #include <unistd.h>
 
 #include "shm/util/text.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/settings.h"
 
 enum { REPEAT_MS = 5 * 60 * 1000 };
 

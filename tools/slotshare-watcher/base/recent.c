@@ -8,7 +8,8 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/recent.h"
 
 enum { ROWS = 8192, KEPT_MS = 60000, RETRIED_MS = 10000 };
 

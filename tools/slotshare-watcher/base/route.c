@@ -9,7 +9,10 @@
 
 #include "conf/base/sender.h"
 #include "shm/util/text.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
 
 struct slotshare_connection route_connection_names(const struct route *route) {
     return (struct slotshare_connection){route->identity,

@@ -7,7 +7,11 @@
 #include <sys/epoll.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/keeper.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
 
 enum { CLAIM_MS = 1100 }; /* a claim lapses a second after its message was last refused */
 

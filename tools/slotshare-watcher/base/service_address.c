@@ -12,7 +12,7 @@
 
 #include "conf/base/default_address.h"
 #include "shm/system/ip.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/settings.h"
 
 enum { VALUE_BYTES = 1024 };
 static const char separators[] = ", \t[]";

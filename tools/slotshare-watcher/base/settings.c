@@ -14,7 +14,8 @@
 
 #include "shm/system/smtp_ports.h"
 #include "tools/lib/key_value.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/child.h"
+#include "tools/slotshare-watcher/base/settings.h"
 
 static struct settings *loaded;
 const struct settings *settings;

@@ -15,7 +15,14 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/deliveries/idle.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
+#include "tools/slotshare-watcher/deliveries/rates.h"
 
 enum {
     TURN_MS = 1000,

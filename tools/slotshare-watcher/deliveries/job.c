@@ -2,7 +2,7 @@
 /*
  * A *job* is one delivery of an smtp(8) process, as the watcher sees it. This file keeps the state
  * of each job, and handles the shim's notifications. scheduler.c answers the requests that may have
- * to wait. The states are drawn at enum job_state in watcher.h.
+ * to wait. The states are drawn in job.h.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,8 +10,16 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/recent.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/queue/census.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 struct jobs jobs = TAILQ_HEAD_INITIALIZER(jobs);
 

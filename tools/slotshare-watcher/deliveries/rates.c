@@ -11,7 +11,14 @@
  * while it counts them as they are sent. */
 #include <stdio.h>
 
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/recent.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
+#include "tools/slotshare-watcher/deliveries/rates.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 enum {
     BLOCKED_MAX = 256,

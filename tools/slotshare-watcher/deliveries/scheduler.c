@@ -32,7 +32,18 @@
 #include <slotshare/stat.h>
 
 #include "shm/system/smtp_ports.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/recent.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/deliveries/idle.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
+#include "tools/slotshare-watcher/deliveries/rates.h"
+#include "tools/slotshare-watcher/deliveries/scheduler.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 enum {
     SNAPSHOT_MS = 100,

@@ -22,8 +22,15 @@
 
 #include "conf/base/array.h"
 #include "shm/util/json_fields.h"
+#include "tools/slotshare-watcher/base/child.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/recent.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/queue/census.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 enum {
     DEFER_MS =

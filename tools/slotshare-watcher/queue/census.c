@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare-watcher/queue/census.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
 
 #include <ctype.h>
 #include <search.h>

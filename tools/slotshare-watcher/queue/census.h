@@ -9,8 +9,10 @@
  * Postfix knows where it will go. So it is counted in the class of the last delivery that had the
  * same domains of sender and recipient.
  */
+#include <sys/queue.h>
+
 #include "tools/lib/sent_meter.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/route.h"
 
 struct tally {
     int64_t messages, recipients;

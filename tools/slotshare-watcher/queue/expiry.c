@@ -24,7 +24,9 @@
 #include <jansson.h>
 
 #include "shm/util/text.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 enum { MARGIN_S = 60 }; /* Postfix decides when it has tried the other recipients, too */
 

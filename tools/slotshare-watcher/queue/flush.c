@@ -7,7 +7,8 @@
 #include <sys/epoll.h>
 #include <sys/un.h>
 
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 struct flush {
     struct event_source source;

@@ -11,7 +11,9 @@
 
 #include "shm/util/text.h"
 #include "tools/lib/children.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 static struct queue_manager {
     pid_t pid; /* 0: none is known, so main.cf applies */

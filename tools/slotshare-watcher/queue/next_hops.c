@@ -9,7 +9,9 @@
  *
  * Losing an entry costs only a few connections, so the table is direct-mapped.
  */
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 enum {
     ROWS = 8192,

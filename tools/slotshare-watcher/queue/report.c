@@ -10,6 +10,12 @@
 
 #include "shm/system/clock.h"
 #include "tools/lib/mail_rows.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/queue/census.h"
 
 enum {

@@ -16,7 +16,14 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/keeper.h"
+#include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
 
 enum {
     RESET_GRACE_MS = 250, /* a receiver has this time to notice that our side has reset it */

@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The watcher's one segment. */
+#include <stdbool.h>
+
+#include "tools/lib/supervisor.h"
+
+/** It is never closed. When it retires, this watcher finishes its connections and exits. */
+extern struct supervisor segment;
+
+const char *segment_directory(void);
+
+/** Open the segment if it is not open, and look at its health. */
+void segment_open_or_check_health(void);
+
+/** Does this host have no limits, so that mail leaves without slots? */
+bool segment_is_absent(void);
+
+/** Does a limit or `first` in force depend on the sender? */
+bool segment_limits_depend_on_sender(void);
+
+/** Note the result of a call of the library. @return result */
+int segment_note_result(int result);
+
+/** As segment_note_result(), for a call that counts a message with so many recipients. */
+int segment_note_message_result(int result, unsigned recipients);
+
+/** May the library have claimed capacity for a large message of this watcher (rate_claim.h)? A
+ * snapshot then refuses other messages, but the watcher's own calls pass the claim. */
+bool segment_may_hold_our_rate_claim(void);

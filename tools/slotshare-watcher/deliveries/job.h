@@ -1,0 +1,132 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Deliveries. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/queue.h>
+
+#include "tools/lib/booking.h"
+#include "tools/slotshare-watcher/base/request.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/queue/queue.h"
+
+/** A route for which a job can get a slot. */
+struct candidate {
+    struct job *job;
+    struct route route;
+    bool is_queued; /**< it waits in segment.queue */
+};
+
+/**
+ * The states of a job. Its smtp process asks for its turn, for each connection and for each
+ * message, and is blocked until it has the answer. job->request says what it has asked.
+ *
+ *                request             the scheduler has             no slot or
+ *                                    chosen its candidates         no capacity
+ *    WORKING ---------------> ASKING ------------------> TRYING -------------> WAITING
+ *     ^   HAS_TURN ------------^ |                          |                     |
+ *     |      ^                   |                          |                     |
+ *     +------+-------------------+--------------------------+---------------------+
+ *       the answer: HAS_TURN if the request was for its turn, and otherwise WORKING
+ */
+enum job_state {
+    JOB_WORKING,  /**< smtp(8) is at work, and needs no answer */
+    JOB_HAS_TURN, /**< the same, between its turn and its first connection, while it looks up hosts
+                   */
+    JOB_ASKING,   /**< its request is open. One for a message or a reuse stays in this state */
+    JOB_TRYING,   /**< it may get a slot that is free now, but stands in no line */
+    JOB_WAITING   /**< it stands in line, and blocks one of the processes that may wait */
+};
+
+/** How a job is treated when too much mail waits. It leaves the first value at most once. */
+enum standing {
+    STANDING_NEW,    /**< it may wait if its service has processes to spare */
+    STANDING_WAITER, /**< it has waited before, and keeps that right */
+    STANDING_BEHIND  /**< deferred mail goes first, so it gets no connection */
+};
+
+/** A delivery of one smtp process. */
+struct job {
+    TAILQ_ENTRY(job) link; /**< in the order in which they are served */
+    int client;            /**< the socket to its smtp process */
+    enum job_state state;
+    enum standing standing;
+
+    /* The message */
+    char service[SERVICE_BYTES], queue_id[QUEUE_ID_BYTES];
+    char sender[SENDER_BYTES]; /**< as the shim has named it; see job_sender() */
+    int64_t due_at; /**< when this attempt could have begun, in seconds since 1970; 0: unknown */
+    char retried_for[NAME_BYTES]; /**< the domain for which the watcher has retried it; "": none */
+    bool was_put_off;      /**< a receiver has deferred it, so the watcher does not retry it */
+    unsigned recipients;   /**< recipients of this delivery, as far as they are known; at least 1 */
+    unsigned announced;    /**< recipients that its next session will have; 0: unknown */
+    int64_t born_at;       /**< when the message was queued, in seconds since 1970 */
+    bool is_original;      /**< its queue file is no copy, so its lifetime began at born_at */
+    bool is_last_attempt;  /**< its lifetime is over, so a deferral would bounce it */
+    int64_t deadline;      /**< when it is deferred if it still waits; all its waits count */
+    int64_t last_deadline; /**< the later deadline that applies if a deferral would bounce mail */
+
+    /* The request */
+    struct request request; /**< the request that awaits an answer; verb VERB_NONE: there is none */
+    int64_t asked_at;       /**< when `request` came */
+    int64_t turn_at;        /**< when the state JOB_HAS_TURN began */
+    int64_t next_try;       /**< when it may next ask an exhausted rate limit, to show its demand */
+    int64_t detour_at;      /**< when the scheduler last looked for another host for it */
+    struct candidate candidate[CANDIDATES_MAX];
+    unsigned candidates;
+
+    /* The next hop */
+    uint64_t next_hop; /**< next_hop_id() of the delivery's first next hop; 0: not known yet */
+    char domain[NAME_BYTES];
+    struct mx_host host[MX_HOSTS_MAX];
+    bool was_tried[MX_HOSTS_MAX];    /**< Postfix has called connect() for this host */
+    bool was_admitted[MX_HOSTS_MAX]; /**< a connect() to host[i] has got a slot */
+    bool is_equal[MX_HOSTS_MAX]; /**< Postfix could have chosen host[i] for the last connect() */
+    unsigned hosts;
+    unsigned connects; /**< calls of connect() so far */
+    /** The route that the job was turned away from, to try another host; host "": none, or the
+     * mail was sent since. */
+    struct route detour;
+    /** The MX host of equal preference with capacity that the job was sent on to; NULL: none. */
+    const struct mx_host *sent_to;
+
+    /* What it holds for its next connection */
+    bool has_slot;
+    slotshare_slot slot;
+    struct route slot_route; /**< the route for which the slot was acquired */
+    int64_t slot_at;         /**< when `slot` was acquired */
+    struct booking booking;  /**< the reservation of its message in the rate limits */
+    unsigned prepaid;        /**< recipients that were counted together with a slot */
+    uint64_t prepaid_key; /**< the key of the limits that have counted the `prepaid` recipients */
+    unsigned counted;     /**< recipients that are counted for the present session */
+};
+TAILQ_HEAD(jobs, job);
+extern struct jobs jobs;
+
+/** @return NULL: no memory */
+struct job *job_begin(int client, const struct request *request);
+void job_end(struct job *job);
+
+/** Return its sender; "": it has none, or the limits do not depend on senders. */
+const char *job_sender(const struct job *job);
+
+/** Handle a request that belongs to a job. copy: an attached descriptor, which this closes */
+void job_handle_request(struct job *job, const struct request *request, int copy);
+
+void job_send_verdict(struct job *job, enum verdict verdict, const char *text);
+
+/** Defer the message because of the limits of this route. */
+void job_refuse(struct job *job, const struct route *route);
+
+/** As job_refuse(), with another reason. */
+void job_defer(struct job *job, const struct route *route, const char *reason);
+
+/** Give up its requests in segment.queue, or the slot that it holds for its next connect(). */
+void job_cancel_slot_requests(struct job *job);
+void job_release_slot(struct job *job);
+void job_hold_slot(struct job *job, slotshare_slot slot, const struct route *route);
+
+/** Return the idle connection that is promised to it; NULL: none. */
+struct connection *job_find_promised_idle_connection(const struct job *job);
+void job_drop_promised_idle_connection(struct job *job);
