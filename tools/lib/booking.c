@@ -7,8 +7,10 @@
  * until another one has been counted. */
 enum { BUCKETS = 8192 };
 static int64_t reserved[BUCKETS];
+static int64_t reservations;
 
 static void adjust_reserved_totals(const struct booking *booking, int64_t sign) {
+    reservations += sign * booking_is_reserved(booking);
     for (unsigned i = 0; i < booking->count; i++) {
         const struct booked *part = &booking->part[i];
         reserved[part->bucket] += sign * (part->counts_recipients ? booking->recipients : 1);
@@ -73,4 +75,8 @@ void booking_keep_quotas(struct booking *booking) {
 void booking_cancel(struct booking *booking) {
     adjust_reserved_totals(booking, -1);
     *booking = (struct booking){0};
+}
+
+int64_t booking_count(void) {
+    return reservations;
 }

@@ -51,6 +51,9 @@ void booking_keep_quotas(struct booking *booking);
 /** End the reservation, if there is one. */
 void booking_cancel(struct booking *booking);
 
+/** Return how many bookings of this process are reserved, for a check that none has leaked. */
+int64_t booking_count(void);
+
 static inline bool booking_is_reserved(const struct booking *booking) {
     return booking->recipients != 0;
 }

@@ -28,6 +28,7 @@
 #include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/deliveries/scheduler.h"
+#include "tools/slotshare-watcher/invariants.h"
 #include "tools/slotshare-watcher/presence.h"
 #include "tools/slotshare-watcher/queue/census.h"
 #include "tools/slotshare-watcher/queue/queue.h"
@@ -99,8 +100,7 @@ static bool handle_request(struct client *client, const struct request *request)
     return client->job != NULL || request->verb == VERB_DONE;
 }
 
-static void read_request(struct event_source *source) {
-    struct client *client = (struct client *)source;
+static void read_request(struct client *client) {
     char packet[PACKET_BYTES];
     struct request request;
     int copy;
@@ -132,12 +132,17 @@ static void read_request(struct event_source *source) {
     }
 }
 
+static void on_client_readable(struct event_source *source) {
+    read_request((struct client *)source);
+    watcher_check_invariants();
+}
+
 static void accept_client(struct event_source *source) {
     (void)source;
     const int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
     struct client *client = fd >= 0 ? calloc(1, sizeof *client) : NULL;
     if (client != NULL && events_add(fd, EPOLLIN, &client->source)) {
-        client->source.handle = read_request;
+        client->source.handle = on_client_readable;
         client->fd = fd;
         LIST_INSERT_HEAD(&clients, client, link);
         return;
@@ -282,6 +287,7 @@ int server_run(int fd, pid_t master, int starter) {
         const bool is_closing = connections_sweep();
         const bool is_waiting = scheduler_run();
         const bool has_backlog = listener >= 0 && backlog_tick();
+        watcher_check_invariants();
         timeout_ms = is_closing || is_waiting                    ? URGENT_MS
                      : has_backlog || !TAILQ_EMPTY(&connections) ? BUSY_MS
                                                                  : QUIET_MS;

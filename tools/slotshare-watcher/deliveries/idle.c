@@ -281,7 +281,6 @@ static void swap_promised_connections(struct job *job, const struct connection *
         other->slot_at = job->slot_at;
         job->has_slot = false;
     }
-    job_release_slot(job);
 }
 
 void idle_try_to_grant_reuse(struct job *job) {

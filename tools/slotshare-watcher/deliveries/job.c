@@ -58,10 +58,53 @@ struct connection *job_find_promised_idle_connection(const struct job *job) {
     return connection;
 }
 
-void job_drop_promised_idle_connection(struct job *job) {
+static void job_drop_promise(struct job *job) {
     struct connection *connection = job_find_promised_idle_connection(job);
     if (connection != NULL) {
         connection->promised_to = NULL;
+    }
+}
+
+bool job_may_hold(const struct job *job, enum holding holding) {
+    static const unsigned allowed[] = {
+        [JOB_WORKING] = HOLDS_PROMISE | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_HAS_TURN] = HOLDS_PROMISE | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_STALLED] = 0,
+        [JOB_CONNECTED] = HOLDS_BOOKING,
+        [JOB_REFUSED] = 0,
+        [JOB_ASKING] = HOLDS_REQUEST | HOLDS_PROMISE | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_TRYING] = HOLDS_REQUEST | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_WAITING] = HOLDS_REQUEST | HOLDS_PLACE | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_PARKED] = HOLDS_REQUEST,
+        [JOB_ENDED] = 0,
+    };
+    return (allowed[job->state] & holding) != 0;
+}
+
+void job_enter_state(struct job *job, enum job_state state) {
+    if (job->state == state) {
+        return;
+    }
+
+    job->state = state;
+    if (state == JOB_HAS_TURN) {
+        job->turn_at = now;
+    }
+
+    if (!job_may_hold(job, HOLDS_REQUEST)) {
+        job->request.verb = VERB_NONE;
+    }
+    if (!job_may_hold(job, HOLDS_PLACE)) {
+        job_cancel_slot_requests(job);
+    }
+    if (!job_may_hold(job, HOLDS_PROMISE)) {
+        job_drop_promise(job);
+    }
+    if (!job_may_hold(job, HOLDS_SLOT)) {
+        job_release_slot(job);
+    }
+    if (!job_may_hold(job, HOLDS_BOOKING)) {
+        booking_cancel(&job->booking);
     }
 }
 
@@ -69,7 +112,22 @@ const char *job_sender(const struct job *job) {
     return segment_limits_depend_on_sender() ? job->sender : "";
 }
 
+static enum job_state state_after_verdict(enum verb verb, enum verdict verdict) {
+    switch (verdict) {
+    case VERDICT_DEFER:
+    case VERDICT_NEVER:
+        return JOB_REFUSED;
+    case VERDICT_NOT_THIS:
+    case VERDICT_EQUAL_HOST:
+        return JOB_WORKING;
+    default:
+        return verb == VERB_TURN ? JOB_HAS_TURN : JOB_CONNECTED;
+    }
+}
+
 void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
+    job_enter_state(job, state_after_verdict(job->request.verb, verdict));
+
     char packet[1024];
     if (job->due_at != 0 && segment_limits_depend_on_sender()) {
         (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -77,10 +135,6 @@ void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
     (void)snprintf(packet, sizeof packet, "%c%s", verdict, text);
     /* A client that does not read its answers only blocks itself. */
     (void)send(job->client, packet, strlen(packet), MSG_DONTWAIT | MSG_NOSIGNAL);
-    job_cancel_slot_requests(job);
-    job->state = job->request.verb == VERB_TURN ? JOB_HAS_TURN : JOB_WORKING;
-    job->turn_at = now;
-    job->request.verb = VERB_NONE;
 }
 
 /* An equal host is a reason for a retry if it has limits of its own, and has not just failed. */
@@ -109,8 +163,6 @@ void job_defer(struct job *job, const struct route *route, const char *reason) {
     }
     add_to_backlog(job, route, job->request.verb == VERB_SEND);
     job->detour.host[0] = '\0';
-    booking_cancel(&job->booking);
-    job_release_slot(job);
     job_send_verdict(job, VERDICT_DEFER, reason);
 }
 
@@ -197,10 +249,8 @@ void job_end(struct job *job) {
         }
         add_to_backlog(job, &job->detour, false);
     }
-    job_drop_promised_idle_connection(job);
-    job_cancel_slot_requests(job);
-    job_release_slot(job);
-    booking_cancel(&job->booking);
+
+    job_enter_state(job, JOB_ENDED);
     backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
     TAILQ_REMOVE(&jobs, job, link);
     free(job);
@@ -215,6 +265,8 @@ static void on_connect_failed(struct job *job, struct connection *connection) {
     const bool has_timed_out = now - connection->opened_at >= TIMEOUT_MS;
     recent_facts_set(RECENT_DEAD, connection->host, true);
     recent_facts_set(RECENT_DEAD, connection->path.text, has_timed_out);
+
+    job_enter_state(job, JOB_WORKING);
     job_hold_slot(job, connection->slot, &connection->route);
     job->slot_at = connection->opened_at;
     connection_forget(connection);
@@ -230,7 +282,7 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
         (job->counted > 0 && !job->was_put_off && ending != ENDING_OTHER)) {
         census_note_sent(&connection->route);
     }
-    if (job->counted > 0) {
+    if (job->counted > 0 || ending == ENDING_OPAQUE) {
         booking_cancel(&job->booking);
     }
     if (ending == ENDING_OPAQUE) {
@@ -240,7 +292,6 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
             "TLS connection counts as one message with one recipient, and its replies lower no "
             "limit: set smtp_tls_connection_reuse = yes");
         (void)slotshare_message(segment.handle, connection->slot, NULL);
-        booking_cancel(&job->booking);
     }
     connection_on_smtp_client_close(connection, ending, copy);
 }
@@ -258,18 +309,18 @@ static void note_next_hop(struct job *job, const char *domain) {
 
 static void begin_waiting_for_verdict(struct job *job, const struct request *request) {
     enum { SLOW_LOOKUPS_MS = 250 };
-    if (job->state == JOB_HAS_TURN) {
+    if (job->state == JOB_HAS_TURN || job->state == JOB_STALLED) {
         recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, now - job->turn_at >= SLOW_LOOKUPS_MS);
         job->deadline += now - job->turn_at; /* that was no wait for a limit */
     }
     if (request->verb == VERB_TURN || request->verb == VERB_CONNECT) {
         note_next_hop(job, request->domain);
     }
-    job_cancel_slot_requests(job);
+
+    job_enter_state(job, JOB_ASKING);
     job->request = *request;
     job->asked_at = now;
     job->next_try = 0;
-    job->state = JOB_ASKING;
     job->candidates = 0;
     if (request->verb == VERB_TURN) {
         memcpy(job->domain, request->domain, sizeof job->domain);

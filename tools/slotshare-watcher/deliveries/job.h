@@ -1,6 +1,33 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Deliveries. */
+/**
+ * A *job* is one delivery of an smtp(8) process. That process asks for its turn, for each
+ * connection and for each message, and is blocked until it has the answer.
+ *
+ *             request         candidates         no slot or capacity
+ *  any state --------> ASKING ---------> TRYING --------------------> WAITING
+ *                                          ^                             |
+ *                                          +--------> PARKED <-----------+
+ *
+ * The answer leads from these four to HAS_TURN, CONNECTED, WORKING or REFUSED.
+ *
+ * What a job may hold in each state (enum holding):
+ *
+ *              request  place  promise  slot  booking
+ *   WORKING       -       -       x      x       x
+ *   HAS_TURN      -       -       x      x       x
+ *   STALLED       -       -       -      -       -
+ *   CONNECTED     -       -       -      -       x
+ *   REFUSED       -       -       -      -       -
+ *   ASKING      always    -       x      x       x
+ *   TRYING      always    -       -      x       x
+ *   WAITING     always    x       -      x       x
+ *   PARKED      always    -       -      -       -
+ *   ENDED         -       -       -      -       -
+ *
+ * Only job_enter_state() changes the state, and it releases all that the new one may not hold.
+ * invariants.c checks the table.
+ */
 #include <stdbool.h>
 #include <stdint.h>
 #include <sys/queue.h>
@@ -18,25 +45,25 @@ struct candidate {
     bool is_queued; /**< it waits in segment.queue */
 };
 
-/**
- * The states of a job. Its smtp process asks for its turn, for each connection and for each
- * message, and is blocked until it has the answer. job->request says what it has asked.
- *
- *                request             the scheduler has             no slot or
- *                                    chosen its candidates         no capacity
- *    WORKING ---------------> ASKING ------------------> TRYING -------------> WAITING
- *     ^   HAS_TURN ------------^ |                          |                     |
- *     |      ^                   |                          |                     |
- *     +------+-------------------+--------------------------+---------------------+
- *       the answer: HAS_TURN if the request was for its turn, and otherwise WORKING
- */
 enum job_state {
-    JOB_WORKING,  /**< smtp(8) is at work, and needs no answer */
-    JOB_HAS_TURN, /**< the same, between its turn and its first connection, while it looks up hosts
-                   */
-    JOB_ASKING,   /**< its request is open. One for a message or a reuse stays in this state */
-    JOB_TRYING,   /**< it may get a slot that is free now, but stands in no line */
-    JOB_WAITING   /**< it stands in line, and blocks one of the processes that may wait */
+    JOB_WORKING,   /**< smtp(8) is on its way to its turn, or to another address */
+    JOB_HAS_TURN,  /**< it looks up hosts, between its turn and its first connection */
+    JOB_STALLED,   /**< those lookups take too long to keep anything for it */
+    JOB_CONNECTED, /**< it has got a connection, which owns the slot */
+    JOB_REFUSED,   /**< its message is deferred */
+    JOB_ASKING,    /**< its request is new. One for a message or a reuse stays in this state */
+    JOB_TRYING,    /**< it may get a slot that is free now, but stands in no line */
+    JOB_WAITING,   /**< it stands in line, and blocks one of the processes that may wait */
+    JOB_PARKED,    /**< another job finds out whether its address answers */
+    JOB_ENDED      /**< it is about to be freed */
+};
+
+enum holding {
+    HOLDS_REQUEST = 1 << 0, /**< a request that awaits its answer */
+    HOLDS_PLACE = 1 << 1,   /**< a place in segment.queue */
+    HOLDS_PROMISE = 1 << 2, /**< the promise of an idle connection */
+    HOLDS_SLOT = 1 << 3,    /**< a slot for its next connection */
+    HOLDS_BOOKING = 1 << 4  /**< capacity for its message in the rate limits */
 };
 
 /** How a job is treated when too much mail waits. It leaves the first value at most once. */
@@ -108,12 +135,17 @@ extern struct jobs jobs;
 struct job *job_begin(int client, const struct request *request);
 void job_end(struct job *job);
 
+/** Change its state, and release all that it may not hold there. */
+void job_enter_state(struct job *job, enum job_state state);
+bool job_may_hold(const struct job *job, enum holding holding);
+
 /** Return its sender; "": it has none, or the limits do not depend on senders. */
 const char *job_sender(const struct job *job);
 
 /** Handle a request that belongs to a job. copy: an attached descriptor, which this closes */
 void job_handle_request(struct job *job, const struct request *request, int copy);
 
+/** Answer its request, and enter the state that follows from the answer. */
 void job_send_verdict(struct job *job, enum verdict verdict, const char *text);
 
 /** Defer the message because of the limits of this route. */
@@ -129,4 +161,3 @@ void job_hold_slot(struct job *job, slotshare_slot slot, const struct route *rou
 
 /** Return the idle connection that is promised to it; NULL: none. */
 struct connection *job_find_promised_idle_connection(const struct job *job);
-void job_drop_promised_idle_connection(struct job *job);

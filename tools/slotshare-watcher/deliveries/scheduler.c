@@ -231,7 +231,7 @@ static bool job_may_wait_for_route(const struct job *job, const struct route *ro
 static void queue_job_for_limit(struct job *job, struct candidate *candidate,
                                 const struct bound *lack) {
     const struct slotshare_connection names = route_connection_names(&candidate->route);
-    job->state = JOB_WAITING;
+    job_enter_state(job, JOB_WAITING);
     job->standing = STANDING_WAITER;
     if (lack != NULL) {
         if (candidate->is_queued) {
@@ -335,7 +335,7 @@ static bool must_defer_behind_backlog(const struct job *job) {
 static void try_to_admit_job(struct job *job) {
     const struct bound *lack[CANDIDATES_MAX] = {NULL};
     if (job->state == JOB_ASKING) {
-        job->state = JOB_TRYING;
+        job_enter_state(job, JOB_TRYING);
         choose_candidate_hosts(job);
         for (unsigned i = 0; i < job->candidates; i++) {
             idle_on_new_delivery(&job->candidate[i].route);
@@ -398,9 +398,8 @@ static void reclaim_slot_of_stalled_job(struct job *job) {
          job_find_promised_idle_connection(job) == NULL)) {
         return;
     }
-    job_release_slot(job);
-    job_drop_promised_idle_connection(job);
-    booking_cancel(&job->booking);
+
+    job_enter_state(job, JOB_STALLED);
     recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, true);
     TAILQ_FOREACH(other, &jobs, link) {
         if (other->request.verb == VERB_TURN && other->state != JOB_ASKING &&
@@ -487,9 +486,8 @@ static enum verdict find_alternative_host(struct job *job) {
 }
 
 static void prepare_connect(struct job *job) {
-    job->state = JOB_TRYING;
+    job_enter_state(job, JOB_TRYING);
     job->connects++;
-    job_drop_promised_idle_connection(job);
     add_candidate_host(job, job->request.domain, job->request.host[0].name);
     for (unsigned i = 0; i < job->hosts; i++) {
         job->was_tried[i] |= strcmp(job->host[i].name, job->request.host[0].name) == 0;
@@ -518,10 +516,8 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
     if (state != ADDRESS_SILENT) {
         return state == ADDRESS_CALLED;
     }
-    job_cancel_slot_requests(job);
-    job_release_slot(job);
-    booking_cancel(&job->booking);
-    job->state = JOB_TRYING;
+
+    job_enter_state(job, JOB_PARKED);
     job->deadline = now + settings->wait_ms; /* this is no wait for a limit */
     if (recent_facts_contain(RECENT_DEAD, path.text) && !deferral_could_bounce(job)) {
         job->detour = *route;
@@ -534,7 +530,6 @@ static void try_to_admit_connect(struct job *job) {
     struct candidate *candidate = &job->candidate[0];
     struct route *route = &candidate->route;
     if (segment_is_absent() || !address_needs_slot(job->request.address, job->request.port)) {
-        job_release_slot(job);
         job_send_verdict(job, VERDICT_UNCOUNTED, "");
         return;
     }
@@ -554,6 +549,10 @@ static void try_to_admit_connect(struct job *job) {
     if (!stands_back && wait_for_address_to_answer(job, route)) {
         return;
     }
+    if (job->state == JOB_PARKED) {
+        job_enter_state(job, JOB_TRYING);
+    }
+
     const struct bound *lack = stands_back ? NULL : rates_reserve_for_message(job, route);
     const bool is_ready = route->result == SLOTSHARE_OK && lack == NULL && !stands_back;
     if (is_ready && !can_use_slot(job, route) && job->state != JOB_WAITING) {
