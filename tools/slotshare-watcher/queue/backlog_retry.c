@@ -16,6 +16,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/queue.h>
 #include <time.h>
 
 #include <jansson.h>
@@ -359,7 +360,13 @@ static void add_deferral_from_listing(const struct deferral *deferral) {
     const int64_t most = settings->recipient_limit; /* in one delivery */
     entry.recipients = (unsigned)(recipients < most ? recipients : most);
     if (entry.destination != NULL) {
-        census_note_deferral(&entry.destination->route, deferral);
+        const struct route *route = &entry.destination->route;
+        struct deferral named = *deferral;
+        memcpy(named.service, route->service, sizeof named.service);
+        memcpy(named.sender, route->sender, sizeof named.sender);
+        memcpy(named.domain, route->domain, sizeof named.domain);
+        memcpy(named.host, route->host, sizeof named.host);
+        census_note_deferral(&named);
     }
     add_deferred_message(deferral->queue_id, entry);
 }

@@ -6,13 +6,13 @@
 #include "tools/slotshare-watcher/deliveries/job.h"
 
 #include <ctype.h>
-#include <search.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <jansson.h>
 
+#include "base/macros.h"
 #include "shm/util/json_fields.h"
 
 enum {
@@ -25,17 +25,28 @@ enum {
 #define ANY "*"
 
 struct census census;
-static void *by_key; /* a tree of the classes, for tsearch() */
-static size_t class_count;
 static int64_t messages_in_listing, messages_in_last_listing;
 
-/* "SENDER_DOMAIN RECIPIENT_DOMAIN", either of which can be ANY: the key of a class; 0: no limits */
-static json_t *learned;
+struct known_class {
+    struct keyed keyed;
+    uint64_t class_key; /* 0: no limits */
+};
+static struct table learned;       /* by the domains of sender and recipient; either can be ANY */
+static struct table listed_routes; /* by the names of a route, during one listing */
 
-/* The messages of this listing that name no route. They are placed at its end, when most is known.
- * "SENDER_DOMAIN RECIPIENT_DOMAIN...": [messages, first arrival, recipients of each domain...] */
-static json_t *groups;
-enum { GROUP_MESSAGES, GROUP_ARRIVAL, GROUP_RECIPIENTS };
+/* Messages of this listing that name no route, and have the same domains. They are placed at its
+ * end, when most is known. */
+struct group {
+    struct keyed keyed;
+    struct tally mail;
+    uint64_t sender; /* the hash of its domain */
+    size_t domains;
+    struct {
+        uint64_t hash;
+        int64_t recipients;
+    } domain[];
+};
+static struct table groups;
 
 /* The message that is being listed. */
 static struct {
@@ -48,35 +59,25 @@ static struct {
 
 /* ---- classes ---- */
 
-static int compare_keys(const void *one, const void *other) {
-    const uint64_t a = *(const uint64_t *)one, b = *(const uint64_t *)other;
-    return (a > b) - (a < b);
-}
-
 /* The key of the limits omits those for senders, but these decide whether mail waits, too. */
 static uint64_t class_key(const struct route *route) {
     return route->limits.key + route->limits.message_key;
 }
 
 static struct mail_class *find_class(uint64_t key) {
-    char **found = tfind(&key, &by_key, compare_keys);
-    return found != NULL ? (void *)(*found - offsetof(struct mail_class, key)) : NULL;
+    return table_find(&census.classes, key);
 }
 
 static struct mail_class *make_class(const struct route *route) {
-    struct mail_class *class = class_count < CLASSES_MAX ? calloc(1, sizeof *class) : NULL;
-    if (class == NULL) {
+    if (table_count(&census.classes) >= CLASSES_MAX) {
         return NULL;
     }
-    class->route = *route;
-    class->key = class_key(route);
-    class->explained_at = now;
-    if (tsearch(&class->key, &by_key, compare_keys) == NULL) {
-        free(class);
-        return NULL;
+
+    struct mail_class *class = table_find_or_add(&census.classes, class_key(route), sizeof *class);
+    if (class != NULL) {
+        class->route = *route;
+        class->explained_at = now;
     }
-    LIST_INSERT_HEAD(&census.classes, class, link);
-    class_count++;
     return class;
 }
 
@@ -91,34 +92,28 @@ struct mail_class *census_class_of(const struct route *route) {
     return class;
 }
 
-static void remove_class(struct mail_class *class) {
-    (void)tdelete(&class->key, &by_key, compare_keys);
-    LIST_REMOVE(class, link);
-    class_count--;
-    free(class);
-}
-
 /* ---- which class a message will be in ---- */
 
-struct pair {
-    char text[2 * NAME_BYTES];
-};
+static void remember_class(struct table *table, uint64_t key, const struct route *route) {
+    if (table_count(table) >= NAMES_MAX) {
+        table_clear(table);
+    }
 
-static struct pair make_sender_domain_key(const char *sender, const char *domain) {
-    struct pair pair;
-    (void)snprintf(pair.text, sizeof pair.text, "%.255s %.255s", sender, domain);
-    return pair;
+    struct known_class *known = table_find_or_add(table, key, sizeof *known);
+    if (known != NULL) {
+        known->class_key = class_key(route);
+    }
+}
+
+static uint64_t key_of_domains(uint64_t sender, uint64_t recipient) {
+    return 3 * sender + recipient;
 }
 
 static void remember_class_of_sender_domain(const char *sender, const char *domain,
                                             const struct route *route) {
-    learned = learned != NULL ? learned : json_object();
-    if (json_object_size(learned) >= NAMES_MAX) {
-        (void)json_object_clear(learned);
-    }
     (void)census_class_of(route);
-    (void)json_object_set_new_nocheck(learned, make_sender_domain_key(sender, domain).text,
-                                      json_integer((json_int_t)class_key(route)));
+    remember_class(&learned, key_of_domains(limits_hash_name(sender), limits_hash_name(domain)),
+                   route);
 }
 
 /* A next hop that is not the domain of a recipient is a relay. Postfix tries each next hop soon, so
@@ -138,14 +133,15 @@ static void learn_class_from_listed_message(const struct route *route) {
     remember_class_of_sender_domain(ANY, ANY, route);
 }
 
-/* @return the key of a class, as in `learned`; NULL: unknown */
-static const json_t *guess_mail_class_key(const char *sender, const char *domain) {
-    const char *const order[][2] = {{sender, domain}, {ANY, domain}, {sender, ANY}, {ANY, ANY}};
-    const json_t *key = NULL;
-    for (size_t i = 0; i < sizeof order / sizeof *order && key == NULL; i++) {
-        key = json_object_get(learned, make_sender_domain_key(order[i][0], order[i][1]).text);
+/* @return NULL: unknown */
+static const struct known_class *guess_class(uint64_t sender, uint64_t domain) {
+    const uint64_t any = limits_hash_name(ANY);
+    const uint64_t order[][2] = {{sender, domain}, {any, domain}, {sender, any}, {any, any}};
+    const struct known_class *known = NULL;
+    for (size_t i = 0; i < ARRAY_SIZE(order) && known == NULL; i++) {
+        known = table_find(&learned, key_of_domains(order[i][0], order[i][1]));
     }
-    return key;
+    return known;
 }
 
 /* ---- mail that leaves ---- */
@@ -189,12 +185,12 @@ static void count_message_once_per_class(struct mail_class *class, struct tally 
     }
 }
 
-/* Write the domain of an address as one word in lower case; "-": it has none. */
+/* Write the domain of an address in lower case; "-": it has none. */
 static void copy_domain(const char *address, char out[NAME_BYTES]) {
     const char *at = strrchr(address, '@');
     (void)snprintf(out, NAME_BYTES, "%s", at != NULL && at[1] != '\0' ? at + 1 : "-");
     for (char *c = out; *c != '\0'; c++) {
-        *c = (char)(*c == ' ' ? '_' : tolower((unsigned char)*c));
+        *c = (char)tolower((unsigned char)*c);
     }
 }
 
@@ -221,35 +217,27 @@ static void read_sender_and_rcpt_domains(const json_t *line) {
     }
 }
 
-static int64_t get_group_counter(const json_t *group, size_t index) {
-    return json_integer_value(json_array_get(group, index));
-}
-
-static void add_to_group_counter(json_t *group, size_t index, int64_t more) {
-    if (index == json_array_size(group)) {
-        (void)json_array_append_new(group, json_integer(0));
-    }
-    (void)json_integer_set(json_array_get(group, index), get_group_counter(group, index) + more);
-}
-
 static void add_current_message_to_group(int64_t arrival) {
-    char name[(DOMAINS_MAX + 1) * NAME_BYTES];
-    char *end = stpcpy(name, current.sender);
+    uint64_t key = table_key(0, current.sender);
     for (size_t i = 0; i < current.domains; i++) {
-        *end++ = ' ';
-        end = stpcpy(end, current.domain[i]);
+        key = table_key(key, current.domain[i]);
     }
-    groups = groups != NULL ? groups : json_object();
-    if (json_object_get(groups, name) == NULL) {
-        (void)json_object_set_new_nocheck(groups, name, json_pack("[iI]", 0, (json_int_t)arrival));
+
+    struct group *group =
+        table_find_or_add(&groups, key, sizeof *group + current.domains * sizeof *group->domain);
+    if (group == NULL) {
+        return;
     }
-    json_t *group = json_object_get(groups, name);
-    add_to_group_counter(group, GROUP_MESSAGES, 1);
-    if (arrival < get_group_counter(group, GROUP_ARRIVAL)) {
-        (void)json_integer_set(json_array_get(group, GROUP_ARRIVAL), arrival);
+    if (group->mail.messages == 0) {
+        group->sender = limits_hash_name(current.sender);
+        group->domains = current.domains;
     }
-    for (size_t i = 0; i < current.domains; i++) {
-        add_to_group_counter(group, GROUP_RECIPIENTS + i, current.recipients[i]);
+
+    track_oldest_arrival_time(&group->mail, arrival);
+    group->mail.messages++;
+    for (size_t i = 0; i < group->domains; i++) {
+        group->domain[i].hash = limits_hash_name(current.domain[i]);
+        group->domain[i].recipients += current.recipients[i];
     }
 }
 
@@ -284,53 +272,52 @@ void census_note_message(const struct listed_message *message) {
     }
 }
 
-/* A snapshot for each message would double the cost of a listing, so keep the last few. */
-static const struct route *cached_route_with_limits(const struct route *names) {
-    enum { KEPT = 64, MAX_AGE_MS = 1000 };
-    static struct route kept[KEPT];
-    struct route *route = &kept[limits_hash_name(names->domain) % KEPT];
-    if (now - route->read_at >= MAX_AGE_MS || strcmp(route->host, names->host) != 0 ||
-        strcmp(route->domain, names->domain) != 0 || strcmp(route->service, names->service) != 0 ||
-        strcmp(route->sender, names->sender) != 0) {
-        route_init_and_read_limits(route, names->service, names->sender, names->domain, names->host,
-                                   1);
+/* A snapshot for each message would double the cost of a listing, so take one for each route. */
+static struct mail_class *learn_class_of_deferral(const struct deferral *deferral) {
+    const uint64_t origin = table_key(table_key(0, deferral->service), deferral->sender);
+    const uint64_t key = table_key(table_key(origin, deferral->domain), deferral->host);
+    const struct known_class *known = table_find(&listed_routes, key);
+    if (known != NULL) {
+        return find_class(known->class_key);
     }
-    return route;
+
+    struct route route;
+    route_init_and_read_limits(&route, deferral->service, deferral->sender, deferral->domain,
+                               deferral->host, 1);
+    remember_class(&listed_routes, key, &route);
+
+    struct mail_class *class = census_class_of(&route);
+    if (class != NULL && class->being_listed.messages == 0) {
+        learn_class_from_listed_message(&route);
+    }
+    return class;
 }
 
-void census_note_deferral(const struct route *route, const struct deferral *deferral) {
-    route = cached_route_with_limits(route);
-    struct mail_class *class = census_class_of(route);
-    if (class == NULL) {
-        return;
+void census_note_deferral(const struct deferral *deferral) {
+    struct mail_class *class = learn_class_of_deferral(deferral);
+    if (class != NULL) {
+        count_message_once_per_class(class,
+                                     (struct tally){1, deferral->recipients, deferral->arrival});
     }
-    if (class->being_listed.messages == 0) {
-        learn_class_from_listed_message(route);
-    }
-    count_message_once_per_class(class, (struct tally){1, deferral->recipients, deferral->arrival});
 }
 
-static void add_group_to_mail_classes(const char *name, const json_t *group) {
-    char words[(DOMAINS_MAX + 1) * NAME_BYTES];
-    (void)snprintf(words, sizeof words, "%s", name);
-    char *rest = words;
-    const char *sender = strsep(&rest, " ");
+static void add_group_to_mail_classes(const struct group *group) {
+    struct tally mail = group->mail;
     bool is_known = false;
     current.classes = 0;
-    for (size_t i = GROUP_RECIPIENTS; rest != NULL; i++) {
-        const json_t *key = guess_mail_class_key(sender, strsep(&rest, " "));
-        struct mail_class *class = find_class((uint64_t)json_integer_value(key));
-        is_known |= class != NULL || (key != NULL && json_integer_value(key) == 0);
+    for (size_t i = 0; i < group->domains; i++) {
+        const struct known_class *known = guess_class(group->sender, group->domain[i].hash);
+        struct mail_class *class = known != NULL ? find_class(known->class_key) : NULL;
+        is_known |= class != NULL || (known != NULL && known->class_key == 0);
         if (class != NULL) {
-            count_message_once_per_class(class,
-                                         (struct tally){get_group_counter(group, GROUP_MESSAGES),
-                                                        get_group_counter(group, i),
-                                                        get_group_counter(group, GROUP_ARRIVAL)});
+            mail.recipients = group->domain[i].recipients;
+            count_message_once_per_class(class, mail);
         }
     }
+
     if (!is_known) {
-        track_oldest_arrival_time(&census.untried, get_group_counter(group, GROUP_ARRIVAL));
-        census.untried.messages += get_group_counter(group, GROUP_MESSAGES);
+        track_oldest_arrival_time(&census.untried, mail.first_arrival);
+        census.untried.messages += mail.messages;
     }
 }
 
@@ -346,32 +333,30 @@ static void learn_classes_from_next_hops(void) {
 }
 
 void census_end_listing(bool succeeded, int64_t began_at) {
-    const char *name;
-    json_t *group;
     /* Outsiders choose the senders, each of which can have classes of its own. */
-    const int64_t forget_ms = class_count < CLASSES_MAX / 2 ? FORGET_MS : 0;
+    const int64_t forget_ms = table_count(&census.classes) < CLASSES_MAX / 2 ? FORGET_MS : 0;
     const struct tally untried = census.untried;
     messages_in_last_listing = messages_in_listing;
     messages_in_listing = 0;
     census.untried = (struct tally){0};
     census.listed_at = succeeded ? began_at : 0;
-    for (struct mail_class *class = LIST_FIRST(&census.classes); class != NULL;
-         class = LIST_NEXT(class, link)) {
+
+    TABLE_FOREACH(struct mail_class, class, &census.classes) {
         class->deferred = class->being_listed;
     }
     learn_classes_from_next_hops();
-    json_object_foreach(groups, name, group) {
-        add_group_to_mail_classes(name, group);
+    TABLE_FOREACH(struct group, group, &groups) {
+        add_group_to_mail_classes(group);
     }
-    json_decref(groups);
-    groups = NULL;
+    table_clear(&groups);
+    table_clear(&listed_routes);
+
     if (untried.messages == 0 || census.untried.messages < untried.messages ||
         census.untried.first_arrival != untried.first_arrival || !TAILQ_EMPTY(&jobs)) {
         census.untried_moved_at = now;
     }
-    for (struct mail_class *class = LIST_FIRST(&census.classes), *next; class != NULL;
-         class = next) {
-        next = LIST_NEXT(class, link);
+
+    TABLE_FOREACH(struct mail_class, class, &census.classes) {
         if (class->queued.messages == 0) {
             class->explained_at = now;
         }
@@ -382,7 +367,7 @@ void census_end_listing(bool succeeded, int64_t began_at) {
         if (class->queued.messages > 0) {
             class->used_at = now;
         } else if (now - class->used_at > forget_ms) {
-            remove_class(class);
+            table_delete(&census.classes, class);
         }
     }
 }

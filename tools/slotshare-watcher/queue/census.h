@@ -9,10 +9,9 @@
  * Postfix knows where it will go. So it is counted in the class of the last delivery that had the
  * same domains of sender and recipient.
  */
-#include <sys/queue.h>
-
 #include "tools/lib/sent_meter.h"
 #include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/queue/table.h"
 
 struct tally {
     int64_t messages, recipients;
@@ -20,9 +19,8 @@ struct tally {
 };
 
 struct mail_class {
-    LIST_ENTRY(mail_class) link;
+    struct keyed keyed; /**< by the limits of its route when the class was made */
     struct route route; /**< one of the routes that have this class's limits */
-    uint64_t key;       /**< identifies the limits of that route when the class was made */
     struct tally queued, being_listed;
     struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
     int64_t listed_messages; /**< the number of its messages in the last listing */
@@ -33,10 +31,9 @@ struct mail_class {
     int64_t explained_at; /**< when it last was empty, sent mail, or had a reason not to */
     int64_t used_at;
 };
-LIST_HEAD(mail_classes, mail_class);
 
 struct census {
-    struct mail_classes classes;
+    struct table classes; /**< of struct mail_class */
     struct tally untried; /**< messages of no known class */
     /** When `untried` messages last left the queue, or Postfix was busy with others. */
     int64_t untried_moved_at;
@@ -54,10 +51,9 @@ void census_note_sent(const struct route *route);
  * @param took_ms  the time of the last listing */
 int64_t census_max_listing_interval_ms(int64_t took_ms);
 
-/** Note each message of a listing, after it each of its deferrals by the watcher, and the end.
- * @param route  needs no snapshot */
+/** Note each message of a listing, after it each of its deferrals by the watcher, and the end. */
 void census_note_message(const struct listed_message *message);
-void census_note_deferral(const struct route *route, const struct deferral *deferral);
+void census_note_deferral(const struct deferral *deferral);
 void census_end_listing(bool succeeded, int64_t began_at);
 
 /* ---- report.c ---- */

@@ -21,18 +21,20 @@
 #include <sys/stat.h>
 #include <time.h>
 
-#include <jansson.h>
-
 #include "shm/util/text.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/queue/queue.h"
+#include "tools/slotshare-watcher/queue/table.h"
 
 enum { MARGIN_S = 60 }; /* Postfix decides when it has tried the other recipients, too */
 
-/* Queue ID: the arrival and the lifetime of the message. Only those that are near the shorter
- * lifetime are noted. */
-static json_t *listed, *being_listed;
+/* A listed message that is near the shorter lifetime. */
+struct old_message {
+    struct keyed keyed; /* by its queue ID */
+    int64_t arrival, lifetime_s;
+};
+static struct table listed, being_listed;
 
 /* In the present listing: the mail to warn of, and which of it expires first. */
 static struct endangered {
@@ -71,10 +73,12 @@ void expiry_note_queued_message(const struct listed_message *message) {
         memcpy(endangered.queue_id, message->queue_id, sizeof endangered.queue_id);
     }
     if (age + MARGIN_S + AHEAD_S >= lifetime_of_bounces_s()) {
-        being_listed = being_listed != NULL ? being_listed : json_object();
-        (void)json_object_set_new_nocheck(
-            being_listed, message->queue_id,
-            json_pack("[II]", (json_int_t)message->arrival, (json_int_t)lifetime));
+        struct old_message *old =
+            table_find_or_add(&being_listed, table_key(0, message->queue_id), sizeof *old);
+        if (old != NULL) {
+            old->arrival = message->arrival;
+            old->lifetime_s = lifetime;
+        }
     }
 }
 
@@ -93,9 +97,9 @@ void expiry_on_queue_listing_end(void) {
                     command_to_extend_lifetimes(time(NULL) - endangered.first_arrival).text);
     }
     endangered.count = 0;
-    json_decref(listed);
+    table_clear(&listed);
     listed = being_listed;
-    being_listed = NULL;
+    being_listed = (struct table){0};
 }
 
 bool postfix_was_running_at(int64_t time_s) {
@@ -104,13 +108,17 @@ bool postfix_was_running_at(int64_t time_s) {
 }
 
 bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_original) {
-    const json_t *known = json_object_get(being_listed, queue_id);
-    known = known != NULL ? known : json_object_get(listed, queue_id);
+    const uint64_t key = table_key(0, queue_id);
+    const struct old_message *known = table_find(&being_listed, key);
+    if (known == NULL) {
+        known = table_find(&listed, key);
+    }
+
     if (known == NULL) {
         return time(NULL) + MARGIN_S >= born_at + lifetime_of_bounces_s();
     }
-    const int64_t began_at = is_original ? born_at : json_integer_value(json_array_get(known, 0));
-    return time(NULL) + MARGIN_S >= began_at + json_integer_value(json_array_get(known, 1));
+    const int64_t began_at = is_original ? born_at : known->arrival;
+    return time(NULL) + MARGIN_S >= began_at + known->lifetime_s;
 }
 
 void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t born_at) {

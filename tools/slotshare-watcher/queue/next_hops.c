@@ -7,38 +7,51 @@
  * blocked us would get one connection for each waiting message. The watcher therefore counts the
  * same failures, as smtp(8) reports them to the queue manager, and pauses for the same time.
  *
- * Losing an entry costs only a few connections, so the table is direct-mapped.
+ * Losing an entry costs only a few connections, so a full table drops its oldest one.
  */
 #include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/queue/queue.h"
+#include "tools/slotshare-watcher/queue/table.h"
 
 enum {
-    ROWS = 8192,
+    HOPS_MAX = 8192,
     FAILURES_MAX = 5 /* Postfix's default for initial_destination_concurrency */
 };
 
-static struct failing_hop {
-    uint64_t id;
-    unsigned failures; /* the number of failures in a row */
-    int64_t failed_at; /* when the last one happened */
-} rows[ROWS];
+struct failing_hop {
+    struct keyed keyed; /* by next_hop_id() */
+    unsigned failures;  /* the number of failures in a row */
+    int64_t failed_at;  /* when the last one happened */
+};
+static struct table hops;
 
 uint64_t next_hop_id(const char *service, const char *domain) {
     return limits_hash_name(service) * 3 + limits_hash_name(domain);
 }
 
+static void count_failure(uint64_t id) {
+    struct failing_hop *hop = table_find_or_add(&hops, id, sizeof *hop);
+    if (hop != NULL) {
+        hop->failures++;
+        hop->failed_at = now;
+    }
+    if (table_count(&hops) > HOPS_MAX) {
+        table_delete(&hops, hops.head);
+    }
+}
+
 void next_hops_note_outcome(uint64_t id, enum outcome outcome) {
-    struct failing_hop *row = &rows[id % ROWS];
+    struct failing_hop *hop = table_find(&hops, id);
     if (outcome == OUTCOME_FAILED) {
-        *row = (struct failing_hop){id, row->id == id ? row->failures + 1 : 1, now};
-    } else if (outcome == OUTCOME_SERVED && row->id == id) {
-        row->failures = 0;
+        count_failure(id);
+    } else if (outcome == OUTCOME_SERVED && hop != NULL) {
+        table_delete(&hops, hop);
     }
 }
 
 bool next_hop_is_paused(uint64_t id) {
-    const struct failing_hop *row = &rows[id % ROWS];
-    return row->id == id && row->failures >= FAILURES_MAX &&
-           now - row->failed_at < settings->backoff_ms;
+    const struct failing_hop *hop = table_find(&hops, id);
+    return hop != NULL && hop->failures >= FAILURES_MAX &&
+           now - hop->failed_at < settings->backoff_ms;
 }

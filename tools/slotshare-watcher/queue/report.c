@@ -84,9 +84,8 @@ static void add_mail_class_to_rows(json_t *rows, json_t *senders, struct mail_cl
 
 static json_t *report_json(void) {
     json_t *rows = json_object(), *senders = json_object();
-    struct mail_class *class;
     note_open_connections();
-    LIST_FOREACH(class, &census.classes, link) {
+    TABLE_FOREACH(struct mail_class, class, &census.classes) {
         if (class->queued.messages > 0 || now - class->used_at < MINUTE_MS) {
             add_mail_class_to_rows(rows, senders, class);
         }
