@@ -5,7 +5,7 @@
  * which connection belongs to a lease. So it keeps all slots while any connection is open that can
  * be one of them.
  */
-#include "tools/slotshare-socket/service.h"
+#include "tools/slotshare-socket/base/service.h"
 
 /** Call this once, before the first slot is given. It starts a keeper for a descriptor from
  * systemd.

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-socket/backlog.h"
+#include "tools/slotshare-socket/base/backlog.h"
 
 #include <stdio.h>
 
 #include "tools/lib/service.h"
-#include "tools/slotshare-socket/line_protocol.h"
+#include "tools/slotshare-socket/line/line_protocol.h"
 
 enum {
     MESSAGES = 1 << 18,

@@ -3,7 +3,7 @@
  * The line protocol of slotshare-socket: parse each request of a client, and answer it at once or
  * when a slot is free. docs/reference/socket-protocol.md describes the requests.
  */
-#include "tools/slotshare-socket/line_protocol.h"
+#include "tools/slotshare-socket/line/line_protocol.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -17,8 +17,8 @@
 #include "tools/lib/key_value.h"
 #include "tools/lib/safe_call.h"
 #include "tools/lib/sender_word.h"
-#include "tools/slotshare-socket/backlog.h"
-#include "tools/slotshare-socket/exim.h"
+#include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/exim/exim.h"
 
 /* ---- parse a line ---- */
 

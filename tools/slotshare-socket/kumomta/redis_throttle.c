@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-socket/redis_throttle.h"
+#include "tools/slotshare-socket/kumomta/redis_throttle.h"
 
 #include <math.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "tools/lib/key_value.h"
-#include "tools/slotshare-socket/redis_names.h"
-#include "tools/slotshare-socket/redis_ready_queue.h"
-#include "tools/slotshare-socket/redis_reply.h"
+#include "tools/slotshare-socket/kumomta/redis_names.h"
+#include "tools/slotshare-socket/kumomta/redis_ready_queue.h"
+#include "tools/slotshare-socket/kumomta/redis_reply.h"
 
 static double now_ms(void) {
     return (double)service_clock();

@@ -15,7 +15,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "tools/slotshare-socket/exim_delivery.h"
+#include "tools/slotshare-socket/exim/delivery.h"
 
 struct name {
     struct name *next;

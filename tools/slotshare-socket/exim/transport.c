@@ -5,8 +5,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "tools/slotshare-socket/backlog.h"
-#include "tools/slotshare-socket/exim_delivery.h"
+#include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/exim/delivery.h"
 
 enum { WAIT_MS = 60000, GREETED_MS = 5000, RENEWED_MS = 10000, ADDRESSES = 4096 };
 

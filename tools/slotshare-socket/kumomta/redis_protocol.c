@@ -12,13 +12,13 @@
 #include "shm/system/clock.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/safe_call.h"
-#include "tools/slotshare-socket/redis_names.h"
-#include "tools/slotshare-socket/redis_pending_lease.h"
-#include "tools/slotshare-socket/redis_ready_queue.h"
-#include "tools/slotshare-socket/redis_reply.h"
-#include "tools/slotshare-socket/redis_slow_start.h"
-#include "tools/slotshare-socket/redis_throttle.h"
-#include "tools/slotshare-socket/service.h"
+#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/kumomta/redis_names.h"
+#include "tools/slotshare-socket/kumomta/redis_pending_lease.h"
+#include "tools/slotshare-socket/kumomta/redis_ready_queue.h"
+#include "tools/slotshare-socket/kumomta/redis_reply.h"
+#include "tools/slotshare-socket/kumomta/redis_slow_start.h"
+#include "tools/slotshare-socket/kumomta/redis_throttle.h"
 
 enum { WORDS_MAX = 8 };
 

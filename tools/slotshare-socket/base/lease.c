@@ -9,8 +9,8 @@
 #include <unistd.h>
 
 #include "shm/system/syscalls.h"
-#include "tools/slotshare-socket/exim.h"
-#include "tools/slotshare-socket/service.h"
+#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/exim/exim.h"
 
 enum {
     SWEEP_MS = 1000,

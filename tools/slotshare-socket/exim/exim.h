@@ -5,14 +5,14 @@
  * a delivery stands, in the request "exim". The answer is "ok", or "no" and a reason for the log.
  *
  * A delivery has a *parent*, which forks a *transport* for each batch of addresses. The parent can
- * postpone a batch without consequences, so it waits for the slot, and reserves it (exim_parent.c).
+ * postpone a batch without consequences, so it waits for the slot, and reserves it (parent.c).
  * To Exim, a refusal in the transport is a failure of the host, so that is the last resort
- * (exim_transport.c), and a retry rule must undo it (exim_retry_rule.c). Invariant: mail without a
+ * (transport.c), and a retry rule must undo it (retry_rule.c). Invariant: mail without a
  * slot neither bounces nor reaches a later host. If in doubt, Exim retries too early instead.
  *
  * Line numbers in these files are those of Exim 4.96.
  */
-#include "tools/slotshare-socket/service.h"
+#include "tools/slotshare-socket/base/service.h"
 
 /** Answer the request "exim". */
 void exim_answer(struct service *service, struct client *client, char *words);

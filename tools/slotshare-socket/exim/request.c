@@ -10,8 +10,8 @@
 #include "conf/base/sender.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/sender_word.h"
-#include "tools/slotshare-socket/backlog.h"
-#include "tools/slotshare-socket/exim_delivery.h"
+#include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/exim/delivery.h"
 
 #define AT(field) offsetof(struct facts, field)
 static const struct key_value_row rows[] = {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* What the parent and the transports of a delivery have in common. */
-#include "tools/slotshare-socket/exim_delivery.h"
+#include "tools/slotshare-socket/exim/delivery.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -8,7 +8,7 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-#include "tools/slotshare-socket/backlog.h"
+#include "tools/slotshare-socket/base/backlog.h"
 
 enum { PARTS = 1 << 15, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
 

@@ -11,8 +11,8 @@
  * while the plugin still reports, so the mail of a Haraka that hangs or has ended stays.
  */
 #include "tools/lib/sent_meter.h"
-#include "tools/slotshare-socket/cache.h"
-#include "tools/slotshare-socket/service.h"
+#include "tools/slotshare-socket/base/cache.h"
+#include "tools/slotshare-socket/base/service.h"
 
 enum { BACKLOG_CLASSES = 1024 };
 

@@ -6,8 +6,8 @@
 #include <unistd.h>
 
 #include "shm/util/text.h"
-#include "tools/slotshare-socket/backlog.h"
-#include "tools/slotshare-socket/exim_delivery.h"
+#include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/exim/delivery.h"
 
 enum {
     /* Exim forks a transport only when one of its processes is free (deliver.c:4621), which is

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-socket/redis_ready_queue.h"
+#include "tools/slotshare-socket/kumomta/redis_ready_queue.h"
 
 #include <search.h>
 #include <stdio.h>

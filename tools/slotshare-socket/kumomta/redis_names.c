@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-socket/redis_names.h"
+#include "tools/slotshare-socket/kumomta/redis_names.h"
 
 #include <stdio.h>
 #include <stdlib.h>

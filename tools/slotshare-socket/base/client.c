@@ -13,7 +13,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "tools/slotshare-socket/service.h"
+#include "tools/slotshare-socket/base/service.h"
 
 void client_append(struct client *client, const char *format, ...) {
     va_list arguments;

@@ -8,7 +8,7 @@
  * the whole queue within seconds. So each refusal takes one connection from that queue. It gets one
  * back after 1 s, three after 2 s, and so on.
  */
-#include "tools/slotshare-socket/redis_names.h"
+#include "tools/slotshare-socket/kumomta/redis_names.h"
 
 /** Note that the receiver has refused a connection of this queue. */
 void reduce_queue_connections(struct service *service, const char *binding, const char *site);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-socket/redis_pending_lease.h"
+#include "tools/slotshare-socket/kumomta/redis_pending_lease.h"
 
 #include <limits.h>
 #include <stdio.h>
@@ -9,9 +9,9 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-#include "tools/slotshare-socket/redis_ready_queue.h"
-#include "tools/slotshare-socket/redis_reply.h"
-#include "tools/slotshare-socket/redis_slow_start.h"
+#include "tools/slotshare-socket/kumomta/redis_ready_queue.h"
+#include "tools/slotshare-socket/kumomta/redis_reply.h"
+#include "tools/slotshare-socket/kumomta/redis_slow_start.h"
 
 enum { TURN_MS = 5000 };
 enum {

@@ -2,7 +2,7 @@
 #pragma once
 /** The steps of the line protocol, for code that builds on it (exim.h). Those named answer_* take
  * client->request, and either append an answer or make the client wait. */
-#include "tools/slotshare-socket/service.h"
+#include "tools/slotshare-socket/base/service.h"
 
 static inline const char *empty_if_null(const char *text) {
     return text != NULL ? text : "";

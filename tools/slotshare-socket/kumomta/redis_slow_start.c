@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-socket/redis_slow_start.h"
+#include "tools/slotshare-socket/kumomta/redis_slow_start.h"
 
 #include <math.h>
 

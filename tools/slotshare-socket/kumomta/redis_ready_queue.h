@@ -21,7 +21,7 @@
  * the queue. At 23:00, a message for a.example comes. One connection is opened for it, and flushes
  * the queue. The message returns 2 s later and leaves, and the other 300 wait outside.
  */
-#include "tools/slotshare-socket/redis_names.h"
+#include "tools/slotshare-socket/kumomta/redis_names.h"
 
 /** How long a queue with mail can be silent: after a request for a lease, which can have ended with
  * an error, and after any other request. */

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** What the service knows of Exim's deliveries (exim_delivery.c), and the steps of one: see exim.h.
+/** What the service knows of Exim's deliveries (delivery.c), and the steps of one: see exim.h.
  */
-#include "tools/slotshare-socket/cache.h"
-#include "tools/slotshare-socket/exim.h"
-#include "tools/slotshare-socket/line_protocol.h"
+#include "tools/slotshare-socket/base/cache.h"
+#include "tools/slotshare-socket/exim/exim.h"
+#include "tools/slotshare-socket/line/line_protocol.h"
 
 /** The words of a request. */
 struct facts {
@@ -52,7 +52,7 @@ struct exim_process {
     struct parent {
         /** Hash of the ID of the message that it delivers; 0: this process is no parent. */
         uint64_t message;
-        /** List of the hosts and domains that got no slot (exim_retry_rule.c). */
+        /** List of the hosts and domains that got no slot (retry_rule.c). */
         struct name *names;
         bool is_incomplete; /**< `names` may lack some */
         /** One of its batches has waited for a slot and got none, so the others do not wait. */
@@ -86,7 +86,7 @@ struct host_notes {
     bool has_alias;  /**< it is Debian's smarthost */
 };
 
-/* ---- exim_delivery.c ---- */
+/* ---- delivery.c ---- */
 
 /** @param text  NULL: "" */
 uint64_t exim_hash(const char *text, uint64_t seed);
@@ -126,14 +126,14 @@ void answer_no_slot(struct service *service, struct client *client, int result);
 /** Must mail wait after this result? */
 bool result_defers_mail(const struct request *request, int result);
 
-/* ---- exim_parent.c ---- */
+/* ---- parent.c ---- */
 
 void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts);
 void exim_answer_after_routing(struct service *service, struct client *client,
                                const struct facts *facts, struct parent *parent);
 
-/* ---- exim_transport.c ---- */
+/* ---- transport.c ---- */
 
 void exim_answer_before_trying_host(struct service *service, struct client *client,
                                     const struct facts *facts, struct process *process);
@@ -143,7 +143,7 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
                                      const struct facts *facts, struct transport *transport);
 void exim_handle_tcp_close_event(struct service *service, struct process *process);
 
-/* ---- exim_retry_rule.c ---- */
+/* ---- retry_rule.c ---- */
 
 bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind, const char *text);
 
