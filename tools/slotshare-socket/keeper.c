@@ -10,6 +10,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "tools/slotshare-socket/kumomta/kumomta.h"
+
 enum {
     SAMPLE_MS = 5000, /* between two checks of the connections, to know their age */
     CONNECT_MS = 500, /* a client that has just got a slot connects within this time */
@@ -36,7 +38,7 @@ static void run_keeper(struct service *service, int keep,
     slotshare_close(service->segment.handle);
     close_other_descriptors((const int[]){keep, line}, 2); /* clients must notice the end */
     do {
-        (void)outgoing_table_read(&service->outgoing_table, service_clock());
+        (void)outgoing_table_read(&service->kumomta->outgoing_table, service_clock());
     } while (!keeper_wait_for_lifeline_close(&service->keeper, SAMPLE_MS));
     const bool killed = read(line, &byte, 1) != 1;
     if (killed && holdings->leases > 0) {
@@ -50,10 +52,10 @@ static void run_keeper(struct service *service, int keep,
         stand_in(service);
     } else if (holdings->leases > 0) {
         (void)poll(NULL, 0, CONNECT_MS);
-        open_connections_snapshot(&candidates, &service->outgoing_table, service_clock(),
+        open_connections_snapshot(&candidates, &service->kumomta->outgoing_table, service_clock(),
                                   holdings->users, holdings->since);
         candidates.known = candidates.known && !holdings->other_netns;
-        wait_until_connections_end(&candidates, &service->outgoing_table);
+        wait_until_connections_end(&candidates, &service->kumomta->outgoing_table);
     }
 }
 
@@ -70,12 +72,12 @@ struct holdings *keeper_open(struct service *service) {
     /* Nothing is known about its clients. So wait for the mail connections of all users. */
     struct candidates candidates;
     struct keeper heir = {0};
-    open_connections_snapshot(&candidates, &service->outgoing_table, service_clock(), UINT64_MAX,
-                              INT64_MAX);
+    open_connections_snapshot(&candidates, &service->kumomta->outgoing_table, service_clock(),
+                              UINT64_MAX, INT64_MAX);
     const pid_t child = keeper_fork(&heir);
     if (child == 0) {
         redirect_stdio_to_null();
-        wait_until_connections_end(&candidates, &service->outgoing_table);
+        wait_until_connections_end(&candidates, &service->kumomta->outgoing_table);
         _exit(0);
     }
     free(candidates.row);

@@ -4,7 +4,6 @@
 #include <stdio.h>
 
 #include "tools/lib/service.h"
-#include "tools/slotshare-socket/line/line_protocol.h"
 
 enum {
     MESSAGES = 1 << 18,

@@ -12,7 +12,7 @@
  */
 #include "tools/lib/sent_meter.h"
 #include "tools/slotshare-socket/base/cache.h"
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/base/request.h"
 
 enum { BACKLOG_CLASSES = 1024 };
 

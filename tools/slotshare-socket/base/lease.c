@@ -1,16 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * A lease is the slot that slotshare-socket holds on behalf of a client. This file creates leases,
- * and releases each one once its process or its TCP connection has ended.
- */
+#include "tools/slotshare-socket/base/lease.h"
+
 #include <poll.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
 #include <unistd.h>
 
+#include "base/invariant.h"
+#include "base/macros.h"
 #include "shm/system/syscalls.h"
-#include "tools/slotshare-socket/base/service.h"
-#include "tools/slotshare-socket/exim/exim.h"
 
 enum {
     SWEEP_MS = 1000,
@@ -54,7 +52,9 @@ static void forget_exited_processes(struct service *service) {
             link = &process->next;
         } else {
             *link = process->next;
-            exim_free_process_state(process->exim);
+            if (process->exim != NULL) {
+                process->free_exim(process->exim);
+            }
             free(process);
         }
     }
@@ -62,15 +62,17 @@ static void forget_exited_processes(struct service *service) {
 
 /* ---- leases ---- */
 
-struct lease *lease_add(struct service *service, struct lease **list, const struct client *client,
-                        bool until_exit) {
-    struct lease *lease = calloc(1, sizeof *lease);
+struct lease *lease_add(struct service *service, struct lease **list, const struct lease_kind *kind,
+                        const struct client *client, bool until_exit) {
+    struct lease *lease = calloc(1, kind->size);
     const struct process *process =
         until_exit ? watch_for_process_exit(service, client->pid) : NULL;
     if (lease == NULL || (until_exit && process == NULL)) {
         free(lease);
         return NULL;
     }
+
+    lease->kind = kind;
     lease->client = until_exit ? NULL : client;
     lease->process = process;
     lease->user = client->user;
@@ -95,27 +97,46 @@ void lease_set_slots(struct service *service, struct lease *lease, const struct 
     holdings->leases++;
 }
 
-void lease_end(struct lease *lease) {
-    lease->check_at = service_clock();
-    lease->over_at = lease->over ? lease->over_at : lease->check_at;
-    lease->over = true;
-    booking_cancel(&lease->booking);
-    lease->process = NULL; /* forget_exited_processes() frees it */
-}
-
-static bool lease_connection_has_ended(const struct lease *lease, int64_t now) {
-    return lease->until <= now || (lease->process != NULL && lease->process->pidfd < 0);
-}
-
-/* The same for a lease of KumoMTA: could its connection still count? */
-static bool kumomta_connection_may_be_open(struct service *service, struct lease *lease,
-                                           int64_t now) {
-    if (lease->search == CANDIDATES_LATER) {
-        lease->search = CANDIDATES_FOUND;
-        find_candidate_connections(&lease->candidates, &service->outgoing_table, now, lease->user,
-                                   lease->since, now - lease->used_at);
+static void release_slots(struct service *service, struct lease *lease) {
+    if (lease->segment == service->segment.generation && service->segment.handle != NULL) {
+        site_release(service->segment.handle, &lease->slots);
+        service->try_at = 0;
     }
-    return any_candidate_is_still_open(&lease->candidates, &service->outgoing_table, now);
+    service->holdings->leases -= lease->segment != 0;
+}
+
+static void lease_enter_state(struct service *service, struct lease *lease,
+                              enum lease_state state) {
+    INVARIANT(state >= lease->state && lease_is_over(lease) == (state == LEASE_RELEASED));
+    lease->state = state;
+
+    if (state == LEASE_RELEASED) {
+        release_slots(service, lease);
+        if (lease->kind->free_own_fields != NULL) {
+            lease->kind->free_own_fields(lease);
+        }
+    } else if (lease_is_over(lease)) {
+        booking_cancel(&lease->booking);
+        lease->client = NULL;
+        lease->process = NULL;
+        lease->over_at = service_clock();
+    }
+}
+
+void lease_tie(struct service *service, struct lease *lease, const struct connection_ends *ends) {
+    lease->ends = *ends;
+    lease_enter_state(service, lease, LEASE_TIED);
+}
+
+void lease_end(struct service *service, struct lease *lease) {
+    if (!lease_is_over(lease)) {
+        lease_enter_state(service, lease, lease_is_tied(lease) ? LEASE_CLOSING : LEASE_ENDED);
+    }
+    lease->check_at = lease->over_at;
+}
+
+static bool lease_has_expired(const struct lease *lease, int64_t now) {
+    return lease->until <= now || (lease->process != NULL && lease->process->pidfd < 0);
 }
 
 /* Does the connection of a lease that is over still count? At the receiver it counts until the
@@ -123,15 +144,29 @@ static bool kumomta_connection_may_be_open(struct service *service, struct lease
  * CLOSE_MS. */
 static bool receiver_still_counts_connection(struct service *service, struct lease *lease,
                                              int64_t now) {
-    const int64_t past = now - lease->over_at;
-    /* Most receivers close at once, and then another connection can use the slot. */
-    lease->check_at = now + (past < 16 ? 1 : past / 16 < POLL_MS ? past / 16 : POLL_MS);
-    if (lease->search != CANDIDATES_NONE) {
-        return past < CLOSE_MS && kumomta_connection_may_be_open(service, lease, now);
+    const bool is_recent = now - lease->over_at < CLOSE_MS;
+    if (lease->state == LEASE_ENDED) {
+        return is_recent && lease->kind->may_be_connected != NULL &&
+               lease->kind->may_be_connected(service, lease, now);
     }
-    const enum connection_state state =
-        lease->tied ? connection_state(&lease->ends) : CONNECTION_GONE;
-    return state == CONNECTION_CLOSING ? past < CLOSE_MS : state != CONNECTION_GONE;
+    const enum connection_state state = connection_state(&lease->ends);
+    return state == CONNECTION_CLOSING ? is_recent : state != CONNECTION_GONE;
+}
+
+static void advance_lease(struct service *service, struct lease *lease, int64_t now) {
+    if (!lease_is_over(lease) && lease_has_expired(lease, now)) {
+        lease_end(service, lease);
+    }
+    if (!lease_is_over(lease) || lease->check_at > now) {
+        return;
+    }
+
+    if (receiver_still_counts_connection(service, lease, now)) {
+        /* Most receivers close at once, and then another connection can use the slot. */
+        lease->check_at = now + MAX(1, MIN((now - lease->over_at) / 16, POLL_MS));
+    } else {
+        lease_enter_state(service, lease, LEASE_RELEASED);
+    }
 }
 
 unsigned lease_sweep(struct service *service, struct lease **list) {
@@ -139,34 +174,27 @@ unsigned lease_sweep(struct service *service, struct lease **list) {
     unsigned count = 0;
     for (struct lease **link = list; *link != NULL;) {
         struct lease *lease = *link;
-        if (!lease->over && lease_connection_has_ended(lease, now)) {
-            lease_end(lease);
-        }
-        if (!lease->over || lease->check_at > now ||
-            receiver_still_counts_connection(service, lease, now)) {
-            if (lease->over && lease->check_at < service->sweep_at) {
-                service->sweep_at = lease->check_at;
-            }
-            if (lease->segment != 0 && lease->since < service->oldest) {
-                service->oldest = lease->since;
-            }
-            link = &lease->next;
-            count++;
+        advance_lease(service, lease, now);
+        if (lease->state == LEASE_RELEASED) {
+            *link = lease->next;
+            free(lease);
             continue;
         }
-        *link = lease->next;
-        if (lease->segment == service->segment.generation && service->segment.handle != NULL) {
-            site_release(service->segment.handle, &lease->slots);
-            service->try_at = 0; /* KumoMTA may wait for them */
+
+        if (lease_is_over(lease)) {
+            service->sweep_at = MIN(service->sweep_at, lease->check_at);
         }
-        service->holdings->leases -= lease->segment != 0;
-        free(lease->candidates.row);
-        free(lease);
+        if (lease->segment != 0) {
+            service->oldest = MIN(service->oldest, lease->since);
+        }
+        link = &lease->next;
+        count++;
     }
     return count;
 }
 
-int lease_sweep_all(struct service *service, bool process_ended) {
+int lease_sweep_all(struct service *service, bool process_ended,
+                    void (*sweep_others)(struct service *)) {
     const int64_t now = service_clock();
     int64_t next = now + SWEEP_MS;
     const bool all = process_ended || now >= service->sweep_at;
@@ -178,10 +206,10 @@ int lease_sweep_all(struct service *service, bool process_ended) {
     service->oldest = now;
     (void)lease_sweep(service, &service->leases);
     if (all) {
-        redis_sweep_leases_and_names(service);
+        sweep_others(service);
         service->holdings->since = service->oldest;
-        forget_exited_processes(service); /* only leases that are over refer to them */
+        forget_exited_processes(service); /* their leases are over */
     }
-    next = service->sweep_at < next ? service->sweep_at : next;
+    next = MIN(next, service->sweep_at);
     return next > now ? (int)(next - now) : 0;
 }

@@ -102,9 +102,9 @@ uint64_t hash_limits_of_request(struct service *service, const struct request *r
 
 void record_limits_in_lease(struct service *service, const struct client *client,
                             struct lease *lease) {
-    lease->exim.limits = hash_limits_of_request(service, &client->request);
-    lease->exim.message_key = client->limits.message_key;
-    lease->exim.recipients = client->request.recipients;
+    line_lease_of(lease)->exim.limits = hash_limits_of_request(service, &client->request);
+    line_lease_of(lease)->exim.message_key = client->limits.message_key;
+    line_lease_of(lease)->exim.recipients = client->request.recipients;
 }
 
 /* ---- refusals ---- */

@@ -12,7 +12,7 @@
  *
  * Line numbers in these files are those of Exim 4.96.
  */
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/base/lease.h"
 
 /** Answer the request "exim". */
 void exim_answer(struct service *service, struct client *client, char *words);

@@ -69,7 +69,7 @@ static void on_slot_reserved(struct service *service, const struct client *clien
         limits_any_enforced_with_unit(&client->limits, SLOTSHARE_UNIT_CONNECTIONS) ||
         (client->limits.message_key != 0 && client->counting == COUNT_NOW);
     record_limits_in_lease(service, client, lease);
-    lease->exim.part = part_of(&client->request)->cached.key;
+    line_lease_of(lease)->exim.part = part_of(&client->request)->cached.key;
     lease->until = service_clock() + (is_counted ? COUNTED_MS : RESERVED_MS);
 }
 

@@ -157,6 +157,7 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
     struct process *process = watch_for_process_exit(service, client->pid);
     if (process != NULL && process->exim == NULL) {
         process->exim = calloc(1, sizeof *process->exim);
+        process->free_exim = exim_free_process_state;
     }
     if (process == NULL || process->exim == NULL) {
         client_append(client, "no mail waits: slotshare-socket cannot see this process. Run it in "

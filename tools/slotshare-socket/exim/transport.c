@@ -58,13 +58,14 @@ static void claim_reservation(struct service *service, const struct request *req
                    limits = hash_limits_of_request(service, request);
     struct lease *best = NULL;
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
-        if (!lease->over && lease->exim.part == part &&
-            (best == NULL || best->exim.limits != limits || lease->exim.limits == limits)) {
+        if (!lease_is_over(lease) && line_lease_of(lease)->exim.part == part &&
+            (best == NULL || line_lease_of(best)->exim.limits != limits ||
+             line_lease_of(lease)->exim.limits == limits)) {
             best = lease;
         }
     }
     if (best != NULL) {
-        best->exim.part = 0;
+        line_lease_of(best)->exim.part = 0;
         best->process = process;
     }
 }
@@ -111,38 +112,38 @@ static void end_leases(struct service *service, struct process *process) {
         if (lease->process != process) {
             continue;
         }
-        if (lease->exim.message_key != 0 && !booking_is_reserved(&lease->booking) &&
+        if (line_lease_of(lease)->exim.message_key != 0 && !booking_is_reserved(&lease->booking) &&
             lease->until > service_clock()) {
             (void)snprintf(transport->counted, sizeof transport->counted, "%" PRIx64,
-                           lease->exim.message_key);
+                           line_lease_of(lease)->exim.message_key);
         }
-        lease_end(lease);
+        lease_end(service, lease);
     }
     (void)lease_sweep(service, &service->leases);
 }
 
 /* Count the message of a lease, unless that has been done. */
-static void count_message(struct service *service, struct client *client,
-                          const struct lease *lease) {
+static void count_message(struct service *service, struct client *client, struct lease *lease) {
     if (lease == NULL || !booking_is_reserved(&lease->booking)) {
         client_append(client, "ok\n");
         return;
     }
     memcpy(client->lease_id, lease->id, sizeof client->lease_id);
     client->request.id = client->lease_id;
-    client->request.recipients = lease->exim.recipients;
+    client->request.recipients = line_lease_of(lease)->exim.recipients;
     client->request.hooks = &delivery_hooks;
     client->deadline = service_clock() + GREETED_MS;
     answer_send_request(service, client);
 }
 
 /* Is this the reservation for such a connection, or the slot of an unreachable address? */
-static bool lease_matches_connection(struct service *service, const struct lease *lease,
+static bool lease_matches_connection(struct service *service, struct lease *lease,
                                      const struct request *request) {
     return lease != NULL && lease->until > service_clock() &&
            lease->segment == service->segment.generation &&
-           lease->exim.recipients >= request->recipients && lease->exim.limits != 0 &&
-           lease->exim.limits == hash_limits_of_request(service, request);
+           line_lease_of(lease)->exim.recipients >= request->recipients &&
+           line_lease_of(lease)->exim.limits != 0 &&
+           line_lease_of(lease)->exim.limits == hash_limits_of_request(service, request);
 }
 
 /* Can the message be counted at the greeting? With TLS on connect, that has no event. If Exim
@@ -185,7 +186,7 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
     transport->step = TRANSPORT_CONNECTING;
     if (lease_matches_connection(service, lease, request)) {
         lease->until = INT64_MAX;
-        lease->exim.recipients = request->recipients;
+        line_lease_of(lease)->exim.recipients = request->recipients;
         count_message(service, client, request->sends ? lease : NULL);
         return;
     }
@@ -196,12 +197,12 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
 }
 
 /* Without this, the slot lasts until tcp:close, or until the process ends. */
-static void tie_lease_to_tcp_connection(struct lease *lease, const char *text) {
+static void tie_lease_to_tcp_connection(struct service *service, struct lease *lease,
+                                        const char *text) {
     struct connection_ends ends;
     if (lease != NULL && text != NULL && connection_parse_endpoints(&ends, text) &&
         connection_state(&ends) != CONNECTION_UNKNOWN) {
-        lease->tied = true;
-        lease->ends = ends;
+        lease_tie(service, lease, &ends);
     }
 }
 
@@ -219,10 +220,10 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
     } else {
         struct probe *probe = &part_of(&client->request)->probe;
         probe->host = probe->transport == client->pid ? 0 : probe->host;
-        if (lease != NULL && !lease->tied) {
+        if (lease != NULL && !lease_is_tied(lease)) {
             backlog_note_sent(service, &client->request);
         }
-        tie_lease_to_tcp_connection(lease, client->request.ends);
+        tie_lease_to_tcp_connection(service, lease, client->request.ends);
         count_message(service, client, lease);
     }
 }

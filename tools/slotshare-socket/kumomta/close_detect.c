@@ -10,6 +10,7 @@
 #include "shm/system/clock.h"
 #include "shm/system/smtp_ports.h"
 #include "shm/system/sock_diag.h"
+#include "tools/slotshare-socket/base/service.h"
 
 enum {
     SLACK_MS = 1000, /* longest time that KumoMTA needs between two steps */

@@ -68,11 +68,6 @@ void candidates_on_lease_extension(struct candidates *candidates, int64_t now);
 bool any_candidate_is_still_open(struct candidates *candidates, struct outgoing_table *all,
                                  int64_t now);
 
-/** Return the bit of a user in a set of users. Several users have the same bit. */
-static inline uint64_t user_bit(uid_t user) {
-    return UINT64_C(1) << user % 64;
-}
-
 /**
  * Find the connections that can be those of any lease, after the service has ended: those of its
  * clients' users that lead to a port for mail, or are not older than all leases.

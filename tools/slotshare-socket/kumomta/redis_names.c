@@ -28,7 +28,7 @@ static const char *key_of_name(const char *name, char room[KEY_BYTES]) {
 struct limited **find_lease_name_entry(struct service *service, const char *name) {
     char room[KEY_BYTES];
     const char *key = key_of_name(name, room);
-    struct limited **link = &service->limited[limits_hash_name(key) % NAME_HASHES];
+    struct limited **link = &service->kumomta->limited[limits_hash_name(key) % NAME_HASHES];
     while (*link != NULL && strcmp((*link)->name, key) != 0) {
         link = &(*link)->next;
     }
@@ -40,10 +40,10 @@ struct limited *find_or_add_lease_name_entry(struct service *service, const char
     char room[KEY_BYTES];
     const char *key = key_of_name(name, room);
     const size_t length = strlen(key);
-    if (*link == NULL && service->limited_count < NAMES_MAX && length <= NAME_LENGTH_MAX &&
+    if (*link == NULL && service->kumomta->limited_count < NAMES_MAX && length <= NAME_LENGTH_MAX &&
         (*link = calloc(1, sizeof **link + length + 1)) != NULL) {
         memcpy((*link)->name, key, length);
-        service->limited_count++;
+        service->kumomta->limited_count++;
     }
     return *link;
 }

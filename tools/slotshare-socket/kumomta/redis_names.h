@@ -4,7 +4,7 @@
  * A hash table of the lease and throttle names that KumoMTA has asked about, with the state of
  * each. It also logs, at a limited rate, why mail under a name has to wait.
  */
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/kumomta/kumomta.h"
 #include "tools/slotshare-socket/kumomta/lease_name.h"
 
 enum { NAMES_MAX = 100000 };

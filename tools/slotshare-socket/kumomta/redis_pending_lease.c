@@ -18,11 +18,30 @@ enum {
     OUTDATED = INT_MAX
 }; /* a result besides those of the library: see request_waits_for_skipped_host() */
 
+static bool connection_may_be_open(struct service *service, struct lease *lease, int64_t now) {
+    struct kumomta_lease *own = kumomta_lease_of(lease);
+    struct outgoing_table *all = &service->kumomta->outgoing_table;
+    if (own->search == CANDIDATES_LATER) {
+        own->search = CANDIDATES_FOUND;
+        find_candidate_connections(&own->candidates, all, now, lease->user, lease->since,
+                                   now - own->used_at);
+    }
+    return own->search != CANDIDATES_NONE &&
+           any_candidate_is_still_open(&own->candidates, all, now);
+}
+
+static void free_candidates(struct lease *lease) {
+    free(kumomta_lease_of(lease)->candidates.row);
+}
+
+static const struct lease_kind lease_kind = {sizeof(struct kumomta_lease), connection_may_be_open,
+                                             free_candidates};
+
 void grant_redis_lease(struct service *service, struct client *client, const char *name,
                        const char *id, int64_t lasts, struct site_slots *slots) {
     struct limited *limited = find_or_add_lease_name_entry(service, name);
     struct lease *lease =
-        limited != NULL ? lease_add(service, &limited->leases, client, true) : NULL;
+        limited != NULL ? lease_add(service, &limited->leases, &lease_kind, client, true) : NULL;
     if (lease == NULL) {
         append_error(client,
                      "too many names, out of memory, or the client's process is not visible here");
@@ -32,10 +51,12 @@ void grant_redis_lease(struct service *service, struct client *client, const cha
         lease_set_slots(service, lease, slots);
         slots->count = 0;
     }
+
+    struct kumomta_lease *own = kumomta_lease_of(lease);
     memcpy(lease->id, id, sizeof lease->id);
-    lease->used_at = service_clock();
-    lease->until = lease->used_at + lasts;
-    lease->turn_until = lease->since < limited->shared_until ? lease->since + TURN_MS : 0;
+    own->used_at = service_clock();
+    lease->until = own->used_at + lasts;
+    own->turn_until = lease->since < limited->shared_until ? lease->since + TURN_MS : 0;
     client_append(client, "+OK\r\n");
 }
 
@@ -76,7 +97,7 @@ static bool another_client_may_wait(const struct service *service, pid_t pid) {
 }
 
 static struct pending_lease **find_hash_chain(struct service *service, const char *name) {
-    return &service->pending_by_name[limits_hash_name(name) % NAME_HASHES];
+    return &service->kumomta->pending_by_name[limits_hash_name(name) % NAME_HASHES];
 }
 
 /* Return the pending lease of a client that was refused, or a new one. NULL: out of memory. */
@@ -90,9 +111,9 @@ static struct pending_lease *find_or_add_pending_lease(struct service *service, 
     if (*link == NULL && (*link = calloc(1, sizeof **link + strlen(name) + 1)) != NULL) {
         struct pending_lease *added = *link;
         memcpy(added->name, name, strlen(name));
-        added->older = service->newest_pending_lease;
-        *(added->older != NULL ? &added->older->newer : &service->pending_leases) = added;
-        service->newest_pending_lease = added;
+        added->older = service->kumomta->newest_pending_lease;
+        *(added->older != NULL ? &added->older->newer : &service->kumomta->pending_leases) = added;
+        service->kumomta->newest_pending_lease = added;
     }
     return *link;
 }
@@ -104,8 +125,8 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
         link = &(*link)->next_with_hash;
     }
     *link = pending_lease->next_with_hash;
-    *(newer != NULL ? &newer->older : &service->newest_pending_lease) = older;
-    *(older != NULL ? &older->newer : &service->pending_leases) = newer;
+    *(newer != NULL ? &newer->older : &service->kumomta->newest_pending_lease) = older;
+    *(older != NULL ? &older->newer : &service->kumomta->pending_leases) = newer;
     if (pending_lease->segment == service->segment.generation && service->segment.handle != NULL) {
         site_release(service->segment.handle, &pending_lease->slots);
     }
@@ -129,8 +150,8 @@ static void list_blocking_hosts(slotshare *handle, const struct lease_name *name
 uint32_t hash_requests_awaiting_closed_host(struct service *service, pid_t pid) {
     slotshare *handle = service->segment.handle;
     uint32_t hash = 0;
-    for (const struct pending_lease *at = service->pending_leases; at != NULL && handle != NULL;
-         at = at->newer) {
+    for (const struct pending_lease *at = service->kumomta->pending_leases;
+         at != NULL && handle != NULL; at = at->newer) {
         char closed[HOST_BYTES];
         struct lease_name name;
         (void)kumomta_parse_lease_name(&name, at->name);
@@ -183,7 +204,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending_le
 
 static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending_lease,
                                      int wanted) {
-    int result = service->end_at != 0 ? SLOTSHARE_FULL : SLOTSHARE_EGONE;
+    int result = service->kumomta->end_at != 0 ? SLOTSHARE_FULL : SLOTSHARE_EGONE;
     for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
         result = service_ensure_segment_open(service);
         result = result == SLOTSHARE_OK ? try_acquire(service, pending_lease, wanted) : result;
@@ -250,7 +271,7 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
     if (pending_lease->client != NULL &&
         (result != SLOTSHARE_FULL || now >= pending_lease->until)) {
         struct slotshare_explanation why;
-        if (result != SLOTSHARE_OK && result != OUTDATED && service->end_at == 0) {
+        if (result != SLOTSHARE_OK && result != OUTDATED && service->kumomta->end_at == 0) {
             log_why_mail_waits(service, pending_lease->name,
                                explain_refusal(service, result, &why));
         }
@@ -262,12 +283,13 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
 
 int redis_retry_pending_leases(struct service *service) {
     const int64_t now = service_clock();
-    if (service->pending_leases == NULL) {
+    if (service->kumomta->pending_leases == NULL) {
         return INT_MAX;
     }
     if (now >= service->try_at) {
         unsigned refused = 0;
-        for (struct pending_lease *at = service->pending_leases, *newer; at != NULL; at = newer) {
+        for (struct pending_lease *at = service->kumomta->pending_leases, *newer; at != NULL;
+             at = newer) {
             const bool is_tried = at->client != NULL || refused++ < REFUSED_MAX;
             const bool stays = is_tried ? try_pending_lease(service, at) : now < at->until;
             newer = at->newer;
@@ -282,14 +304,14 @@ int redis_retry_pending_leases(struct service *service) {
 
 void redis_cancel_pending_lease(struct service *service, struct client *client, bool impatient) {
     const int64_t now = service_clock();
-    struct pending_lease *pending_lease = service->pending_leases;
+    struct pending_lease *pending_lease = service->kumomta->pending_leases;
     while (pending_lease->client != client) {
         pending_lease = pending_lease->newer;
     }
     if (impatient) { /* response_timeout, which is an error for KumoMTA, so answer earlier */
         const int64_t half = (now - pending_lease->since) / 2;
-        service->wait_ms = half > IMPATIENT_MS ? half : IMPATIENT_MS;
-        service->patient_at = now + HOUR_MS;
+        service->kumomta->wait_ms = half > IMPATIENT_MS ? half : IMPATIENT_MS;
+        service->kumomta->patient_at = now + HOUR_MS;
     }
     answer_pending_lease(service, pending_lease, SLOTSHARE_FULL);
     forget_pending_lease(service, pending_lease);
@@ -299,20 +321,21 @@ bool redis_drain_before_exit(struct service *service) {
     enum { END_MS = 10000 };
     bool found = false;
     const int64_t now = service_clock();
-    if (service->end_at == 0) {
-        service->end_at = now + END_MS;
+    if (service->kumomta->end_at == 0) {
+        service->kumomta->end_at = now + END_MS;
         service->try_at = 0;
-        for (struct pending_lease *pending_lease = service->pending_leases; pending_lease != NULL;
-             pending_lease = pending_lease->newer) {
+        for (struct pending_lease *pending_lease = service->kumomta->pending_leases;
+             pending_lease != NULL; pending_lease = pending_lease->newer) {
             pending_lease->until = now;
         }
     }
     for (size_t i = 0; i < NAME_HASHES && !found; i++) {
-        for (const struct limited *at = service->limited[i]; at != NULL && !found; at = at->next) {
+        for (const struct limited *at = service->kumomta->limited[i]; at != NULL && !found;
+             at = at->next) {
             found = at->leases != NULL && at->leases->segment != 0;
         }
     }
-    return found && now < service->end_at;
+    return found && now < service->kumomta->end_at;
 }
 
 void acquire_slots(struct service *service, struct client *client, const char *name, const char *id,
@@ -325,9 +348,11 @@ void acquire_slots(struct service *service, struct client *client, const char *n
     pending_lease->client = client;
     pending_lease->pid = client->pid;
     pending_lease->since = service_clock();
-    service->wait_ms = pending_lease->since < service->patient_at ? service->wait_ms : WAIT_MS;
-    pending_lease->until = pending_lease->since +
-                           (another_client_may_wait(service, client->pid) ? service->wait_ms : 0);
+    service->kumomta->wait_ms =
+        pending_lease->since < service->kumomta->patient_at ? service->kumomta->wait_ms : WAIT_MS;
+    pending_lease->until =
+        pending_lease->since +
+        (another_client_may_wait(service, client->pid) ? service->kumomta->wait_ms : 0);
     pending_lease->lasts = lasts;
     memcpy(pending_lease->id, id, sizeof pending_lease->id);
     if (!try_pending_lease(service, pending_lease)) {

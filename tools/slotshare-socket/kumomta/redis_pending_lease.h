@@ -6,7 +6,7 @@
  * them. So the service delays its answer while it waits for the slot, and goes on trying even after
  * it has refused the request.
  */
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/kumomta/kumomta.h"
 
 /** Give a lease with these slots; KumoMTA's own limits have none. */
 void grant_redis_lease(struct service *service, struct client *client, const char *name,

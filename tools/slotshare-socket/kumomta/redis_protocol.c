@@ -12,7 +12,7 @@
 #include "shm/system/clock.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/safe_call.h"
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/kumomta/kumomta.h"
 #include "tools/slotshare-socket/kumomta/redis_names.h"
 #include "tools/slotshare-socket/kumomta/redis_pending_lease.h"
 #include "tools/slotshare-socket/kumomta/redis_ready_queue.h"
@@ -23,7 +23,8 @@
 enum { WORDS_MAX = 8 };
 
 void redis_sweep_leases_and_names(struct service *service) {
-    for (struct limited **hash = service->limited; hash < service->limited + NAME_HASHES; hash++) {
+    for (struct limited **hash = service->kumomta->limited;
+         hash < service->kumomta->limited + NAME_HASHES; hash++) {
         for (struct limited **link = hash; *link != NULL;) {
             struct limited *limited = *link;
             ready_queue_expire_old_entries(service, limited);
@@ -35,7 +36,7 @@ void redis_sweep_leases_and_names(struct service *service) {
                 continue;
             }
             *link = limited->next;
-            service->limited_count--;
+            service->kumomta->limited_count--;
             free(limited);
         }
     }
@@ -64,7 +65,7 @@ static void answer_acquire(struct service *service, struct client *client, char 
         log_why_mail_waits(service, name, advice);
         append_error(client, advice);
     } else if ((limited != NULL && lease_sweep(service, &limited->leases) >= limit) ||
-               (kind == NAME_SLOT && service->end_at != 0)) {
+               (kind == NAME_SLOT && service->kumomta->end_at != 0)) {
         append_number(client, 1);
     } else if (kind == NAME_SLOT) {
         acquire_slots(service, client, name, id, lasts);
@@ -82,7 +83,7 @@ static struct lease *find_lease(struct service *service, const char *name, const
     (void)lease_sweep(service, &limited->leases);
     struct lease *lease = limited->leases;
     while (lease != NULL &&
-           (lease->over || strcmp(lease->id, id) != 0 ||
+           (lease_is_over(lease) || strcmp(lease->id, id) != 0 ||
             (lease->segment != 0 && lease->segment != service->segment.generation))) {
         lease = lease->next;
     }
@@ -97,16 +98,17 @@ static bool lease_must_be_given_up(const struct service *service, struct limited
                                    struct lease *lease) {
     enum { SHARED_MS = 60000 };
     const int64_t now = service_clock();
-    bool excess = service->end_at != 0 && lease->slots.count > 0;
+    struct kumomta_lease *own = kumomta_lease_of(lease);
+    bool excess = service->kumomta->end_at != 0 && lease->slots.count > 0;
     for (unsigned i = 0; i < lease->slots.count && !excess; i++) {
         uint64_t deadline = UINT64_MAX;
         excess = slotshare_excess(service->segment.handle, lease->slots.slot[i], &deadline) ==
                  SLOTSHARE_EXCESS;
         if (excess && deadline != UINT64_MAX) {
             const int64_t latest = now + ((int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME)) / 3;
-            lease->turn_until = latest < lease->turn_until ? latest : lease->turn_until;
+            own->turn_until = latest < own->turn_until ? latest : own->turn_until;
             limited->shared_until = now + SHARED_MS;
-            excess = now >= lease->turn_until;
+            excess = now >= own->turn_until;
         }
     }
     return excess;
@@ -135,15 +137,19 @@ static void answer_lease_extension(struct service *service, struct client *clien
     struct limited *limited = *find_lease_name_entry(service, word[1]);
     if (lease != NULL) {
         for (struct lease *other = limited->leases; other != NULL; other = other->next) {
-            if (other->over) {
-                candidates_on_lease_extension(&other->candidates, service_clock());
+            if (lease_is_over(other)) {
+                candidates_on_lease_extension(&kumomta_lease_of(other)->candidates,
+                                              service_clock());
             }
         }
-        lease->used_at = service_clock();
-        lease->until = lease->used_at + (int64_t)(expires * 1000) - clock_read_ms(CLOCK_REALTIME);
-        lease->search = lease->segment == 0                         ? CANDIDATES_NONE
-                        : lease->same_netns && lease->slots.limited ? CANDIDATES_LATER
-                                                                    : CANDIDATES_FOUND;
+
+        struct kumomta_lease *own = kumomta_lease_of(lease);
+        own->used_at = service_clock();
+        lease->until = own->used_at + (int64_t)(expires * 1000) - clock_read_ms(CLOCK_REALTIME);
+        if (lease->segment != 0) {
+            own->search =
+                lease->same_netns && lease->slots.limited ? CANDIDATES_LATER : CANDIDATES_FOUND;
+        }
     }
     append_number(client, lease != NULL && !lease_must_be_given_up(service, limited, lease) &&
                               slots_cover_ready_queue_domains(
@@ -156,8 +162,8 @@ static void answer_release(struct service *service, struct client *client, char 
     struct lease *lease = find_lease(service, word[1], word[2]);
     if (lease != NULL) {
         (void)record_queue_activity(service, client, word[1]);
-        lease_end(lease);
-        service->outgoing_table.at = 0; /* read them again, even in the same millisecond */
+        lease_end(service, lease);
+        service->kumomta->outgoing_table.at = 0; /* read them again, even in the same millisecond */
         (void)lease_sweep(service, &(*find_lease_name_entry(service, word[1]))->leases);
     }
     append_number(client, lease != NULL);
@@ -243,7 +249,7 @@ static bool is_throttled_by_reply(struct service *service, const struct slotshar
 
 /* Answer REPORT SITE QUEUE PEER RESPONSE, which are fields of a log record, with the number of
  * receivers' replies in it. The record names no peer if all hosts have refused the connection. */
-static void answer_smtp_reply_report(struct service *service, struct client *client, char **word) {
+static void answer_log_record(struct service *service, struct client *client, char **word) {
     struct slotshare_connection to;
     char host[HOST_BYTES], reply[REASON_BYTES];
     const char *rest = word[4];
@@ -319,7 +325,7 @@ static const struct {
                 {"START", 1, 1, answer_kumod_started, NULL},
                 {"CLOSED", 5, 5, answer_closed_hosts_query, NULL},
                 {"BLOCKED", 1, 1, answer_blocked_requests_query, NULL},
-                {"REPORT", 5, 5, answer_smtp_reply_report, NULL}};
+                {"REPORT", 5, 5, answer_log_record, NULL}};
 
 void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {
     char *words[WORDS_MAX + 1] = {0}; /* ends with NULL */

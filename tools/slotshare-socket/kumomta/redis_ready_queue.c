@@ -89,13 +89,13 @@ static void forget_oldest_domain(struct service *service, struct site *site) {
     site->oldest = domain->newer;
     *(domain->newer != NULL ? &domain->newer->older : &site->newest) = NULL;
     (void)tdelete(domain, &site->tree, compare_names);
-    service->domain_count--;
+    service->kumomta->domain_count--;
     free(domain);
 }
 
 static struct mail_domain *add_domain(struct service *service, struct site *site,
                                       const char *name) {
-    if (service->domain_count >= DOMAINS_MAX && site->oldest != NULL) {
+    if (service->kumomta->domain_count >= DOMAINS_MAX && site->oldest != NULL) {
         log_rate_limited_per_name(
             service, "\ndomains",
             "KumoMTA has mail for more than 200,000 domains, so the oldest are forgotten: a "
@@ -111,7 +111,7 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
         free(domain);
         return NULL;
     }
-    service->domain_count++;
+    service->kumomta->domain_count++;
     return domain;
 }
 
@@ -327,7 +327,7 @@ static struct ready_queue *find_or_add_queue(struct service *service, struct sit
     while (queue != NULL && (queue->pid != pid || strcmp(queue->binding, binding) != 0)) {
         queue = queue->next;
     }
-    if (queue == NULL && service->limited_count < NAMES_MAX &&
+    if (queue == NULL && service->kumomta->limited_count < NAMES_MAX &&
         (queue = calloc(1, sizeof *queue)) != NULL) {
         const bool is_unknown = name->idle_s > 0 &&
                                 service_clock() < service->started_at + RESTART_MS &&
@@ -341,7 +341,7 @@ static struct ready_queue *find_or_add_queue(struct service *service, struct sit
                                       .marked_at = service_clock()};
         (void)snprintf(queue->binding, sizeof queue->binding, "%s", binding);
         site->queues = queue;
-        service->limited_count++;
+        service->kumomta->limited_count++;
     }
     return queue;
 }
@@ -351,7 +351,7 @@ static int count_connections(const struct ready_queue *queue, const struct lease
                              bool stale) {
     int count = 0;
     for (const struct lease *at = leases; at != NULL; at = at->next) {
-        count += !at->over && at->process->pid == queue->pid &&
+        count += !lease_is_over(at) && at->process->pid == queue->pid &&
                  (!stale || at->slots.domains != queue->version);
     }
     return count;
@@ -483,7 +483,7 @@ void ready_queue_expire_old_entries(struct service *service, struct limited *lim
         while (queue->counted != NULL) {
             stop_counting_domain(&queue->counted);
         }
-        service->limited_count--;
+        service->kumomta->limited_count--;
         free(queue);
     }
     while (site->oldest != NULL && site->oldest->until <= horizon) {

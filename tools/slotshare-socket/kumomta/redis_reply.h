@@ -3,7 +3,7 @@
 /**
  * Format replies in RESP, the wire protocol of Redis.
  */
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/kumomta/kumomta.h"
 
 static inline void append_number(struct client *client, double value) {
     client_append(client, ":%.0f\r\n", value);

@@ -32,7 +32,7 @@ bool queue_is_in_slow_start(struct service *service, const char *text,
     double open = 0;
     for (const struct lease *at = limited != NULL ? limited->leases : NULL; at != NULL;
          at = at->next) {
-        open += !at->over;
+        open += !lease_is_over(at);
     }
     queue->most = queue->was_refused ? fmin(queue->most, open) : queue->most;
     queue->was_refused = false;

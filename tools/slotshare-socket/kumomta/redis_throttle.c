@@ -56,7 +56,7 @@ static const struct lease *find_counting_lease(const struct service *service,
         if (at->segment != service->segment.generation) {
             continue;
         }
-        if (!at->over && at->process->pid == pid) {
+        if (!lease_is_over(at) && at->process->pid == pid) {
             return at;
         }
         other = other != NULL ? other : at;

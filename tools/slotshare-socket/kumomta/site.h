@@ -12,18 +12,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-enum {
-    SITE_PARTS_MAX = 64 /**< slots of one connection. Each has SLOTSHARE_COUNTERS_MAX counters */
-};
-
-/** The slots of a connection. */
-struct site_slots {
-    bool limited;     /**< a limit applies to the connection */
-    uint64_t domains; /**< for the caller: which other domains it counts for */
-    unsigned count;
-    unsigned counting; /**< a message is counted with each of the first so many slots */
-    slotshare_slot slot[SITE_PARTS_MAX];
-};
+#include "tools/slotshare-socket/base/slots.h"
 
 /** A domain with a limit, in a list of those that share a site. */
 struct site_domain {
@@ -82,6 +71,3 @@ uint64_t site_limits_generation(slotshare *handle, const struct slotshare_connec
 
 /** Remove ":PORT" from "NAME:PORT", "[ADDRESS]:PORT" or "[IPV4:PORT]". */
 void site_drop_port(char *host);
-
-/** Release the slots. */
-void site_release(slotshare *handle, struct site_slots *slots);

@@ -18,7 +18,6 @@
 #include "tools/lib/safe_call.h"
 #include "tools/lib/sender_word.h"
 #include "tools/slotshare-socket/base/backlog.h"
-#include "tools/slotshare-socket/exim/exim.h"
 
 /* ---- parse a line ---- */
 
@@ -63,19 +62,6 @@ static const char *parse_request_line(struct request *request, char *line) {
     request->verb = strsep(&line, blanks);
     return request->verb[0] != '\0' ? key_value_parse(rows, request, line, blanks)
                                     : "an empty line";
-}
-
-static unsigned count_recipients(const struct request *request) {
-    return request->recipients != 0 ? (unsigned)request->recipients : 1;
-}
-
-struct slotshare_connection names_for_limits(struct service *service,
-                                             const struct request *request) {
-    struct slotshare_connection to = request->to;
-    if (request->alias != NULL && service_ensure_segment_open(service) == SLOTSHARE_OK) {
-        use_host_alias_if_it_has_limits(service->segment.handle, &to, request->alias);
-    }
-    return to;
 }
 
 /* ---- waits ---- */
@@ -166,15 +152,6 @@ static int count_clients_waiting_for_limit(const struct service *service,
     return limit->waiting > count ? limit->waiting : count;
 }
 
-static int explain_connection(struct service *service, struct slotshare_connection *to,
-                              unsigned recipients, struct slotshare_explanation *why,
-                              struct limits_view *limits) {
-    const int result = service_ensure_segment_open(service);
-    return result == SLOTSHARE_OK
-               ? limits_read(service->segment.handle, to, recipients, why, limits)
-               : result;
-}
-
 /* Count the clients that wait for a counter, and have their turns together with this request. */
 static int count_waiters_with_same_turn(const struct service *service,
                                         const struct request *request, const char *counter) {
@@ -218,13 +195,6 @@ static int check_availability(struct service *service, struct slotshare_connecti
     const bool in_vain =
         request->wait_ms > 0 && limits_find_futile(&limits, request->wait_ms) != NULL;
     return in_vain || has_too_many_waiters(service, request, &why) ? SLOTSHARE_FULL : result;
-}
-
-int read_limits_of_request(struct service *service, const struct request *request,
-                           struct slotshare_explanation *why, struct limits_view *limits) {
-    struct slotshare_connection to = names_for_limits(service, request);
-    return explain_connection(service, &to, clamp_recipient_count(count_recipients(request)), why,
-                              limits);
 }
 
 int check_slot_availability(struct service *service, const struct request *request) {
@@ -272,10 +242,11 @@ static void answer_recipient_count(struct service *service, struct client *clien
 }
 
 static void grant_lease(struct service *service, struct client *client, slotshare_slot slot) {
+    static const struct lease_kind kind = {.size = sizeof(struct line_lease)};
     const struct site_slots slots = {.count = 1, .slot = {slot}};
     struct refusal *awaited = find_awaited_host(service, &client->request);
     struct lease *lease =
-        lease_add(service, &service->leases, client, client->request.until_exit != 0);
+        lease_add(service, &service->leases, &kind, client, client->request.until_exit != 0);
     if (awaited != NULL && !client->request.equal) {
         awaited->recipient = 0; /* if the host is down, the next one can get the mail */
     }
@@ -286,9 +257,10 @@ static void grant_lease(struct service *service, struct client *client, slotshar
     }
     lease_set_slots(service, lease, &slots);
     const struct slotshare_connection to = names_for_limits(service, &client->request);
-    memcpy(lease->binding, identity_split(to.binding).binding, sizeof lease->binding);
-    (void)snprintf(lease->domain, sizeof lease->domain, "%s", empty_if_null(to.domain));
-    (void)snprintf(lease->host, sizeof lease->host, "%s", empty_if_null(to.host));
+    struct line_lease *own = line_lease_of(lease);
+    memcpy(own->binding, identity_split(to.binding).binding, sizeof own->binding);
+    (void)snprintf(own->domain, sizeof own->domain, "%s", empty_if_null(to.domain));
+    (void)snprintf(own->host, sizeof own->host, "%s", empty_if_null(to.host));
     (void)snprintf(lease->id, sizeof lease->id, "%llu", (unsigned long long)++service->last_id);
     client_append(client, "ok %s", lease->id);
     if (client->counting == COUNT_LATER) {
@@ -499,7 +471,8 @@ struct lease *find_own_lease(const struct service *service, const struct client 
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         const bool own = lease->client == client ||
                          (lease->process != NULL && lease->process->pid == client->pid);
-        if (!lease->over && own && (id != NULL ? strcmp(lease->id, id) == 0 : !lease->tied)) {
+        if (!lease_is_over(lease) && own &&
+            (id != NULL ? strcmp(lease->id, id) == 0 : !lease_is_tied(lease))) {
             return lease;
         }
     }
@@ -532,8 +505,7 @@ static void answer_tie_slot_to_connection(struct service *service, struct client
     } else if (connection_state(&ends) == CONNECTION_UNKNOWN) {
         client_append(client, "error cannot ask the kernel for connections: %s\n", strerror(errno));
     } else {
-        lease->tied = true;
-        lease->ends = ends;
+        lease_tie(service, lease, &ends);
         client_append(client, "ok\n");
     }
 }
@@ -543,7 +515,8 @@ static void answer_tie_slot_to_connection(struct service *service, struct client
 static struct lease *find_lease_of_connection(const struct service *service, const char *text) {
     struct connection_ends ends;
     struct lease *lease = connection_parse_endpoints(&ends, text) ? service->leases : NULL;
-    while (lease != NULL && (!lease->tied || memcmp(&lease->ends, &ends, sizeof ends) != 0)) {
+    while (lease != NULL &&
+           (!lease_is_tied(lease) || memcmp(&lease->ends, &ends, sizeof ends) != 0)) {
         lease = lease->next;
     }
     return lease;
@@ -559,7 +532,7 @@ static void answer_release_slot(struct service *service, struct client *client) 
         return;
     }
     while (lease != NULL) {
-        lease_end(lease);
+        lease_end(service, lease);
         lease = request->untied ? find_own_lease(service, client) : NULL;
     }
     (void)lease_sweep(service, &service->leases);
@@ -609,11 +582,11 @@ void answer_smtp_reply_report(struct service *service, struct client *client) {
 }
 
 /* Count a message for the sender of the request, or else for that of the slot. */
-static int count_message(slotshare *handle, const struct lease *lease,
+static int count_message(slotshare *handle, const struct line_lease *lease,
                          const struct request *request, unsigned recipients, uint64_t *retry_ms) {
     char identity[SLOTSHARE_BINDING_MAX + 1];
     if (request->sender == NULL) {
-        return slotshare_message_for(handle, lease->slots.slot[0], recipients, retry_ms);
+        return slotshare_message_for(handle, lease->lease.slots.slot[0], recipients, retry_ms);
     }
     struct slotshare_connection to = {sender_word_join(lease->binding, request->sender, identity),
                                       lease->domain, lease->host};
@@ -636,15 +609,15 @@ void answer_send_request(struct service *service, struct client *client) {
     const bool is_due = booking_is_reserved(&lease->booking);
     const unsigned recipients =
         request->recipients == 0 && is_due ? lease->booking.recipients : count_recipients(request);
-    const int result =
-        count_message(service->segment.handle, lease, request, recipients, &retry_ms);
+    const int result = count_message(service->segment.handle, line_lease_of(lease), request,
+                                     recipients, &retry_ms);
     if (result == SLOTSHARE_FULL &&
         (retry_ms == UINT64_MAX || retry_ms <= (uint64_t)ms_until_deadline(client)) &&
         schedule_request_retry(service, client, answer_send_request)) {
         return;
     }
     if (result != SLOTSHARE_OK && request->hooks != NULL) {
-        lease_end(lease);
+        lease_end(service, lease);
         request->hooks->refused(service, client, result);
         return;
     }
@@ -734,10 +707,6 @@ void dispatch_line_request(struct service *service, struct client *client) {
                  {"waits", answer_whether_recipient_waits},
                  {"looks", answer_recipient_count},
                  {"haraka", answer_backlog_of_haraka}};
-    if (strncmp(client->line, "exim ", strlen("exim ")) == 0) {
-        exim_answer(service, client, client->line + strlen("exim "));
-        return;
-    }
     const char *wrong = parse_request_line(&client->request, client->line);
     if (wrong != NULL) {
         client_append(client, "error invalid: %.200s\n", wrong);

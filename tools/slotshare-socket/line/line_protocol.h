@@ -2,10 +2,23 @@
 #pragma once
 /** The steps of the line protocol, for code that builds on it (exim.h). Those named answer_* take
  * client->request, and either append an answer or make the client wait. */
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/base/lease.h"
 
-static inline const char *empty_if_null(const char *text) {
-    return text != NULL ? text : "";
+/** A lease in service->leases. */
+struct line_lease {
+    struct lease lease;
+    /* The names of its connection, for a message of another sender. */
+    char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
+    struct {
+        uint64_t part;        /**< key of the mail whose transport has yet to claim it; 0: none */
+        uint64_t limits;      /**< hash_limits_of_request() when it began */
+        uint64_t message_key; /**< as in struct limits_view */
+        int64_t recipients;   /**< the number of recipients of its message */
+    } exim;
+};
+
+static inline struct line_lease *line_lease_of(struct lease *lease) {
+    return (struct line_lease *)lease;
 }
 
 /** What becomes of a request that the service has made up for a client. */
@@ -24,14 +37,6 @@ void answer_smtp_reply_report(struct service *service, struct client *client);
 bool schedule_request_retry(struct service *service, struct client *client,
                             void (*resume)(struct service *, struct client *));
 
-/** Return the names that the limits apply to. */
-struct slotshare_connection names_for_limits(struct service *service,
-                                             const struct request *request);
-
-/** Read the limits of a request. @return as limits_read() */
-int read_limits_of_request(struct service *service, const struct request *request,
-                           struct slotshare_explanation *why, struct limits_view *limits);
-
 /** Is a slot for this request free, or worth waiting for? @return as slotshare_acquire() */
 int check_slot_availability(struct service *service, const struct request *request);
 
@@ -42,3 +47,14 @@ int check_any_host_has_slot(struct service *service, struct client *client);
 /** Find a lease of this client or its process. Without an id in the request, that is the newest one
  * that is not tied. @return NULL: none */
 struct lease *find_own_lease(const struct service *service, const struct client *client);
+
+/** Answer client->line. */
+void dispatch_line_request(struct service *service, struct client *client);
+
+/** End the wait of a client. result: SLOTSHARE_OK: it gets the slot */
+void finish_waiting_request(struct service *service, struct client *client, int result,
+                            slotshare_slot slot);
+
+/** Try again for the clients that wait for capacity in a rate limit outside of the library's queue.
+ * @return the milliseconds until the next call */
+int retry_waiting_requests(struct service *service);
