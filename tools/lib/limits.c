@@ -103,6 +103,7 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
         if (is_limited) {
             out->key += bound_is_by_sender(&bound) ? 0 : bound.id;
             out->units |= 1U << bound.unit;
+            out->has_quota |= bound_counts_accepted(&bound);
         }
         if (!limit->observed || !limit->would_admit) {
             out->bound[out->count++] = bound;

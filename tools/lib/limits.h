@@ -34,6 +34,7 @@ struct limits_view {
     uint64_t key;
     uint64_t message_key; /**< identifies the bounds for messages and recipients; 0: none */
     unsigned units;       /**< has bit 1 << unit for each limit, also for an observed one */
+    bool has_quota; /**< bound_counts_accepted() is true of a limit, also of an observed one */
     /** A message can be counted after its connection has opened (booking.h): each bound for
      * messages has capacity, and nobody waits for it. */
     bool can_count_later;

@@ -87,6 +87,7 @@ static bool handle_request(struct client *client, const struct request *request)
     }
     if (client->job != NULL) {
         next_hops_note_outcome(client->job->next_hop, request->outcome);
+        result_record_failure(client->job, request);
     }
     presence_note_shim_is_loaded();
     end_job(client);

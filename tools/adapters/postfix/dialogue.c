@@ -15,7 +15,9 @@ static void track_smtp_command(struct dialogue *dialogue) {
     } else if (line_starts_with(dialogue, "MAIL FROM:")) {
         dialogue->has_mail = true;
     } else if (line_starts_with(dialogue, "RCPT TO:")) {
-        dialogue->recipients++;
+        if (dialogue->recipients++ == 0) {
+            dialogue->first_recipient = dialogue->commands;
+        }
     } else if (line_starts_with(dialogue, "QUIT\r\n")) {
         dialogue->has_quit = true;
     } else if (line_starts_with(dialogue, "EHLO ") || line_starts_with(dialogue, "HELO ") ||
@@ -36,21 +38,36 @@ void dialogue_on_write(struct dialogue *dialogue, const char *data, size_t size)
         }
         if (*data == '\n') {
             dialogue->command_length = 0;
+            dialogue->commands += !dialogue->in_data;
             dialogue->unanswered += !dialogue->in_data;
         }
     }
+}
+
+/* Postfix names all recipients in a row, and replies come in the order of their commands. */
+static bool next_reply_is_for_recipient(const struct dialogue *dialogue) {
+    const unsigned answered = dialogue->commands - dialogue->unanswered;
+    return dialogue->unanswered > 0 && answered >= dialogue->first_recipient &&
+           answered - dialogue->first_recipient < dialogue->recipients;
 }
 
 static void track_smtp_reply(struct dialogue *dialogue, void (*report)(const char *reply)) {
     const char class = dialogue->code[0];
     dialogue->reply[dialogue->reply_length] = '\0';
     dialogue->reply_length = 0;
+
+    if (class == '4' || class == '5') {
+        dialogue->refused += next_reply_is_for_recipient(dialogue);
+        report(dialogue->reply);
+    } else if (class == '2' && dialogue->awaits_acceptance &&
+               dialogue_accepted_recipients(dialogue) > 0) {
+        report("250");
+    }
+
     dialogue->unanswered -= dialogue->unanswered > 0; /* the greeting answers no command */
     /* Postfix takes any 3xx as the request for the content. Those of AUTH come before MAIL. */
-    dialogue->in_data |= class == '3' && dialogue->has_mail && dialogue->unanswered == 0;
-    if (class == '4' || class == '5') {
-        report(dialogue->reply);
-    }
+    dialogue->awaits_acceptance = class == '3' && dialogue->has_mail && dialogue->unanswered == 0;
+    dialogue->in_data |= dialogue->awaits_acceptance;
 }
 
 void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
@@ -74,6 +91,10 @@ void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
 
 unsigned dialogue_recipients_to_count(const struct dialogue *dialogue) {
     return dialogue->recipients > 0 ? dialogue->recipients : dialogue->has_mail;
+}
+
+unsigned dialogue_accepted_recipients(const struct dialogue *dialogue) {
+    return dialogue->recipients - dialogue->refused;
 }
 
 bool dialogue_is_idle(const struct dialogue *dialogue) {

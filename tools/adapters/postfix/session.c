@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "shm/system/ip.h"
 #include "tools/adapters/postfix/dialogue.h"
 #include "tools/adapters/postfix/shim.h"
@@ -24,6 +25,7 @@ static struct session {
     unsigned unseen;      /* writes of TLS records whose text the shim has not seen */
     bool sees_tls;        /* SSL_write() was called for it */
     unsigned allowed;     /* recipients that the watcher has counted */
+    bool owes_quota;      /* the watcher must count the accepted ones before the content leaves */
     struct dialogue dialogue;
 } session = {.fd = -1};
 
@@ -84,6 +86,40 @@ static bool is_tracked_plaintext(int fd, enum layer layer) {
     return fd == session.fd && session_is_limited() && session.is_encrypted == (layer == LAYER_TLS);
 }
 
+static void count_attempt(const char *commands, size_t size) {
+    struct dialogue after = session.dialogue;
+    dialogue_on_write(&after, commands, size);
+    const unsigned recipients = dialogue_recipients_to_count(&after);
+    if (recipients <= session.allowed) { /* a write can be repeated */
+        return;
+    }
+
+    /* Without PIPELINING they come one by one, and a limit could run out in between. */
+    const unsigned all = delivery_uncounted_recipients();
+    session.allowed = MAX(all, recipients);
+    const enum verdict verdict =
+        delivery_ask_to_send(session.allowed, STAGE_ATTEMPT, session.verdict == VERDICT_GO_RATED);
+    session.owes_quota |= verdict == VERDICT_GO_TO_CONTENT;
+    if (verdict == VERDICT_DEFER) {
+        session.verdict = VERDICT_DEFER;
+    }
+}
+
+static void count_accepted_recipients(void) {
+    const unsigned accepted = dialogue_accepted_recipients(&session.dialogue);
+    if (!session.owes_quota || accepted == 0) {
+        return;
+    }
+
+    session.owes_quota = false;
+    if (delivery_ask_to_send(accepted, STAGE_ACCEPTED, session.verdict == VERDICT_GO_RATED) ==
+        VERDICT_DEFER) {
+        session.verdict = VERDICT_DEFER;
+        /* After a failed write of content, Postfix would wait minutes for an early reply. */
+        (void)shutdown(session.fd, SHUT_RD);
+    }
+}
+
 bool session_may_write(int fd, enum layer layer, const char *data, size_t size) {
     if (fd != session.fd && layer == LAYER_SOCKET) {
         delivery_before_write(fd, data, size);
@@ -98,17 +134,12 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
         session.is_encrypted |= starts_with(data, size, "\x16\x03"); /* a ClientHello */
         session.unseen += session.is_encrypted;
     }
-    if (is_tracked_plaintext(fd, layer) && !session.dialogue.in_data) {
-        struct dialogue after = session.dialogue;
-        dialogue_on_write(&after, data, size);
-        const unsigned recipients = dialogue_recipients_to_count(&after);
-        if (recipients > session.allowed) { /* a write can be repeated */
-            /* Without PIPELINING they come one by one, and a limit could run out in between. */
-            const unsigned all = delivery_uncounted_recipients();
-            session.allowed = all > recipients ? all : recipients;
-            if (!delivery_ask_to_send(session.allowed, session.verdict == VERDICT_GO_RATED)) {
-                session.verdict = VERDICT_DEFER;
-            }
+
+    if (is_tracked_plaintext(fd, layer)) {
+        if (session.dialogue.in_data) {
+            count_accepted_recipients();
+        } else {
+            count_attempt(data, size);
         }
     }
     return session.verdict != VERDICT_DEFER;

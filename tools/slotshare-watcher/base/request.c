@@ -116,6 +116,21 @@ static bool parse_socket_fields(const char **text, struct request *out) {
     return true;
 }
 
+static bool parse_send_request(const char *text, struct request *out) {
+    uint64_t recipients;
+    if (!read_number(&text, " ", RECIPIENTS_MAX, &recipients) || recipients == 0) {
+        return false;
+    }
+
+    out->recipients = (unsigned)recipients;
+    for (enum stage stage = 0; stage < STAGES; stage++) {
+        if (strcmp(text, stage_name(stage)) == 0) {
+            out->stage = stage;
+        }
+    }
+    return true;
+}
+
 static bool parse_session_ending(const char *text, struct request *out) {
     out->ending = ENDING_OTHER;
     for (enum ending ending = 0; ending < ENDINGS; ending++) {
@@ -125,8 +140,14 @@ static bool parse_session_ending(const char *text, struct request *out) {
 }
 
 static bool parse_outcome(const char *text, struct request *out) {
+    char word[sizeof "refused"] = "";
+    (void)read_until(&text, " ", word, sizeof word);
+    (void)read_name(&text, " ", out->domain);
+
     for (enum outcome outcome = 0; outcome < OUTCOMES; outcome++) {
-        out->outcome = strcmp(text, outcome_name(outcome)) == 0 ? outcome : out->outcome;
+        if (strcmp(word, outcome_name(outcome)) == 0) {
+            out->outcome = outcome;
+        }
     }
     return true;
 }
@@ -137,7 +158,6 @@ bool request_parse(char *packet, struct request *out) {
                                              "done",  "status", "log"};
     const char *verb = strsep(&packet, " ");
     const char *text = packet != NULL ? packet : "";
-    uint64_t number = 0;
     memset(out, 0, sizeof *out);
     for (enum verb i = VERB_JOB; i < VERBS; i++) {
         out->verb = strcmp(verb, verbs[i]) == 0 ? i : out->verb;
@@ -158,8 +178,7 @@ bool request_parse(char *packet, struct request *out) {
     case VERB_REUSE:
         return parse_socket_fields(&text, out);
     case VERB_SEND:
-        out->recipients = read_number(&text, " ", RECIPIENTS_MAX, &number) ? (unsigned)number : 0;
-        return out->recipients > 0;
+        return parse_send_request(text, out);
     case VERB_REPLY:
         out->reply = text;
         return true;

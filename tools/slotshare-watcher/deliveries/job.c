@@ -18,7 +18,6 @@
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
-#include "tools/slotshare-watcher/queue/census.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 
 struct jobs jobs = TAILQ_HEAD_INITIALIZER(jobs);
@@ -265,11 +264,19 @@ static void on_connect_failed(struct job *job, struct connection *connection) {
     const bool has_timed_out = now - connection->opened_at >= TIMEOUT_MS;
     recent_facts_set(RECENT_DEAD, connection->host, true);
     recent_facts_set(RECENT_DEAD, connection->path.text, has_timed_out);
+    result_note(job, &connection->route, PROGRESS_UNREACHABLE);
 
     job_enter_state(job, JOB_WORKING);
     job_hold_slot(job, connection->slot, &connection->route);
     job->slot_at = connection->opened_at;
     connection_forget(connection);
+}
+
+/* The shim cannot read an opaque session, and before 0.5.0 it reports only refusals. */
+static bool is_presumed_accepted(const struct job *job, enum ending ending) {
+    return ending == ENDING_OPAQUE ||
+           (job->counted > 0 && job->request.stage == STAGE_ONLY && ending != ENDING_OTHER &&
+            job->result.progress < PROGRESS_MAIL_REJECTED);
 }
 
 static void on_smtp_client_closed_connection(struct job *job, struct connection *connection,
@@ -278,10 +285,9 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
     if (job->counted > 0 && !job->was_put_off) {
         recent_facts_set(RECENT_PUT_OFF, connection->host, false);
     }
-    if (ending == ENDING_OPAQUE ||
-        (job->counted > 0 && !job->was_put_off && ending != ENDING_OTHER)) {
-        census_note_sent(&connection->route);
-    }
+    result_note(job, &connection->route,
+                is_presumed_accepted(job, ending) ? PROGRESS_ACCEPTED : PROGRESS_CONNECTED);
+
     if (job->counted > 0 || ending == ENDING_OPAQUE) {
         booking_cancel(&job->booking);
     }
@@ -294,6 +300,31 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
         (void)slotshare_message(segment.handle, connection->slot, NULL);
     }
     connection_on_smtp_client_close(connection, ending, copy);
+}
+
+static void on_acceptance(struct job *job, const struct connection *connection) {
+    const struct request *last = &job->request;
+    if (last->stage == STAGE_ACCEPTED && last->recipients < job->recipients) {
+        job->recipients -= last->recipients; /* the next MX host needs no quota for these */
+    }
+    result_note(job, &connection->route, PROGRESS_ACCEPTED);
+}
+
+static void on_reply(struct job *job, struct connection *connection, const char *reply) {
+    connection->in_transaction = false;
+    if (reply[0] == '2') {
+        on_acceptance(job, connection);
+        return;
+    }
+
+    if (job->counted == 0) { /* it refuses the session */
+        recent_facts_set(RECENT_DEAD, connection->host, true);
+    } else if (reply[0] == '4') {
+        job->was_put_off = true;
+        recent_facts_set(RECENT_PUT_OFF, connection->host, true);
+    }
+    result_note_refusal(job, &connection->route, reply);
+    (void)slotshare_report(segment.handle, connection->slot, reply);
 }
 
 /* Postfix makes a delivery for each next hop of a retried message, and only one is expected. */
@@ -350,15 +381,7 @@ void job_handle_request(struct job *job, const struct request *request, int copy
         connection_assign_to_job(connection, job);
         connection->alias = request->cookie;
     } else if (request->verb == VERB_REPLY && connection != NULL) {
-        if (job->counted == 0) { /* it refuses the session */
-            recent_facts_set(RECENT_DEAD, connection->host, true);
-        }
-        connection->in_transaction = false;
-        if (job->counted > 0 && request->reply[0] == '4') {
-            job->was_put_off = true;
-            recent_facts_set(RECENT_PUT_OFF, connection->host, true);
-        }
-        (void)slotshare_report(segment.handle, connection->slot, request->reply);
+        on_reply(job, connection, request->reply);
     } else if (request->verb == VERB_LEFT && is_busy && request->ending == ENDING_FAILED) {
         on_connect_failed(job, connection);
     } else if (request->verb == VERB_LEFT && is_busy) {

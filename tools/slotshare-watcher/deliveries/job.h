@@ -36,6 +36,7 @@
 #include "tools/slotshare-watcher/base/request.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/deliveries/result.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 
 /** A route for which a job can get a slot. */
@@ -127,6 +128,9 @@ struct job {
     unsigned prepaid;        /**< recipients that were counted together with a slot */
     uint64_t prepaid_key; /**< the key of the limits that have counted the `prepaid` recipients */
     unsigned counted;     /**< recipients that are counted for the present session */
+    bool owes_quota;      /**< only windows of up to a minute have counted those */
+
+    struct job_result result;
 };
 TAILQ_HEAD(jobs, job);
 extern struct jobs jobs;

@@ -8,9 +8,13 @@
  *
  * The first session of a delivery counts all its recipients at once. A further session has only
  * those that are left, and nobody says how many. So it reserves for all, and keeps that reservation
- * while it counts them as they are sent. */
+ * while it counts them as they are sent.
+ *
+ * Quotas count later, so that retries do not use them up: the job keeps their reservation until the
+ * content is about to leave, and then counts the recipients that the receiver has accepted. */
 #include <stdio.h>
 
+#include "base/macros.h"
 #include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/base/recent.h"
 #include "tools/slotshare-watcher/base/route.h"
@@ -114,13 +118,23 @@ void rates_register_demand(struct job *job, const struct route *route, const str
 /* ---- counting ---- */
 
 static void send_verdict_allowing_message(struct job *job) {
+    if (job->request.stage == STAGE_ACCEPTED) {
+        job->owes_quota = false;
+        booking_cancel(&job->booking);
+        job_send_verdict(job, VERDICT_GO, "");
+        return;
+    }
+
     job->announced = 0;
-    job->counted = job->counted > job->request.recipients ? job->counted : job->request.recipients;
-    if (job->counted >= job->recipients) {
+    job->counted = MAX(job->counted, job->request.recipients);
+    if (job->counted >= job->recipients && job->owes_quota) {
+        booking_keep_quotas(&job->booking);
+    } else if (job->counted >= job->recipients) {
         booking_cancel(&job->booking);
     }
+
     backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
-    job_send_verdict(job, VERDICT_GO, "");
+    job_send_verdict(job, job->owes_quota ? VERDICT_GO_TO_CONTENT : VERDICT_GO, "");
 }
 
 bool rates_refuse_oversized_message(struct job *job, const struct route *route,
@@ -136,25 +150,92 @@ bool rates_refuse_oversized_message(struct job *job, const struct route *route,
     return true;
 }
 
-/* @return the limit that refuses; NULL: none. Further recipients need no capacity for a message. */
+/* An exhausted quota counts at once: its refusal keeps the transaction from beginning, and shows
+ * the demand to the bridge. */
+static bool quotas_can_count_later(const struct limits_view *limits) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        const struct bound *bound = &limits->bound[i];
+        if (bound_counts_accepted(bound) && (!bound->admits || rate_limit_is_blocked(bound->id))) {
+            return false;
+        }
+    }
+    return limits->has_quota;
+}
+
+/* Return the recipients that this request has to count. */
+static unsigned uncounted_recipients(const struct job *job) {
+    const unsigned total = job->request.recipients;
+    if (job->request.stage == STAGE_ACCEPTED) {
+        return job->owes_quota ? total : 0;
+    }
+    return total - MIN(total, job->counted);
+}
+
+/* Further recipients need no capacity for a message, and reserved content waits for no other job.
+ */
+static bool limit_holds_back_request(const struct job *job, const struct bound *bound) {
+    if (job->request.stage == STAGE_ACCEPTED) {
+        return bound_counts_accepted(bound) && !bound->admits;
+    }
+    if (job->owes_quota && bound_counts_accepted(bound)) {
+        return false;
+    }
+
+    const bool applies =
+        job->counted == 0 ? bound_counts_messages(bound) : bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
+    return applies && (!bound->admits || rate_limit_is_blocked(bound->id));
+}
+
+/* @return the limit that refuses; NULL: none */
 static const struct bound *find_exhausted_limit(const struct job *job, const struct route *route) {
     for (unsigned i = 0; i < route->limits.count; i++) {
-        const struct bound *bound = &route->limits.bound[i];
-        const bool applies = job->counted == 0 ? bound_counts_messages(bound)
-                                               : bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
-        if (applies && (!bound->admits || rate_limit_is_blocked(bound->id))) {
-            return bound;
+        if (limit_holds_back_request(job, &route->limits.bound[i])) {
+            return &route->limits.bound[i];
         }
     }
     return NULL;
 }
 
-static int count_message(struct job *job, const struct connection *connection) {
-    const unsigned total = job->request.recipients;
-    const struct slotshare_connection names = route_connection_names(&connection->route);
-    return slotshare_count(segment.handle, &names, total - job->counted,
-                           job->counted == 0 ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS,
-                           NULL);
+static int count_message(const struct job *job, const struct route *route) {
+    enum slotshare_counting what =
+        job->counted == 0 ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS;
+    if (job->request.stage == STAGE_ACCEPTED) {
+        what = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED;
+    } else if (job->owes_quota) {
+        what |= SLOTSHARE_COUNT_ATTEMPT;
+    }
+
+    const struct slotshare_connection names = route_connection_names(route);
+    return slotshare_count(segment.handle, &names, uncounted_recipients(job), what, NULL);
+}
+
+static void note_transaction(struct job *job, struct connection *connection) {
+    connection->in_transaction = true;
+    recent_facts_set(RECENT_DEAD, connection->host, false);
+    recent_facts_set(RECENT_DEAD, connection->path.text, false);
+    job->detour.host[0] = '\0';
+    if (job->counted > 0) {
+        return;
+    }
+
+    job->owes_quota = false;
+    if (job->prepaid_key == connection->route.limits.key) {
+        job->counted = job->prepaid;
+        job->prepaid = 0;
+    }
+}
+
+static void wait_in_session_or_refuse(struct job *job, const struct route *route,
+                                      const struct bound *lack) {
+    const int64_t least =
+        job->asked_at + (job->is_last_attempt ? LAST_SESSION_WAIT_MS : SESSION_WAIT_MS);
+    const int64_t left = MAX(job->deadline, least) - now;
+    if (left <= 0 || route->result != SLOTSHARE_OK ||
+        (lack != NULL && bound_is_futile_to_wait_for(lack, left))) {
+        job_refuse(job, route);
+    } else if (lack != NULL) {
+        mark_rate_limit_blocked(lack);
+    }
 }
 
 void rates_try_to_admit_message(struct job *job) {
@@ -164,45 +245,36 @@ void rates_try_to_admit_message(struct job *job) {
         job_send_verdict(job, VERDICT_NEVER, "the connection has ended");
         return;
     }
-    struct route *route = &connection->route;
-    connection->in_transaction = true;
-    recent_facts_set(RECENT_DEAD, connection->host, false);
-    recent_facts_set(RECENT_DEAD, connection->path.text, false);
-    job->detour.host[0] = '\0';
-    if (job->counted == 0 && job->prepaid_key == route->limits.key) {
-        job->counted = job->prepaid;
-        job->prepaid = 0;
-    }
-    if (total <= job->counted) {
+
+    note_transaction(job, connection);
+    if (uncounted_recipients(job) == 0) {
         send_verdict_allowing_message(job);
         return;
     }
-    job->recipients = total > job->recipients ? total : job->recipients;
+
+    struct route *route = &connection->route;
     const bool was_rated = route_has_message_rate_limit(route);
-    route_refresh_limits(route, total - job->counted, 0);
+    job->recipients = MAX(total, job->recipients);
+    route_refresh_limits(route, uncounted_recipients(job), 0);
     if (rates_refuse_oversized_message(job, route, total)) {
         return;
     }
+    if (job->counted == 0 && job->request.stage == STAGE_ATTEMPT) {
+        job->owes_quota = quotas_can_count_later(&route->limits);
+    }
+
     const struct bound *lack = find_exhausted_limit(job, route);
     /* A call that is expected to fail shows the demand to the bridge. */
     const bool shows_demand =
         lack != NULL && !rate_limit_is_blocked(lack->id) && now >= job->next_try;
     if (lack == NULL || shows_demand) {
         job->next_try = now + DEMAND_EVERY_MS;
-        const int result = segment_note_message_result(count_message(job, connection), total);
+        const int result = segment_note_message_result(count_message(job, route), total);
         if (result == SLOTSHARE_OK ||
             (result < 0 && !was_rated && !route_has_message_rate_limit(route))) {
             send_verdict_allowing_message(job);
             return;
         }
     }
-    const int64_t least =
-        job->asked_at + (job->is_last_attempt ? LAST_SESSION_WAIT_MS : SESSION_WAIT_MS);
-    const int64_t left = (job->deadline > least ? job->deadline : least) - now;
-    if (left <= 0 || route->result != SLOTSHARE_OK ||
-        (lack != NULL && bound_is_futile_to_wait_for(lack, left))) {
-        job_refuse(job, route);
-    } else if (lack != NULL) {
-        mark_rate_limit_blocked(lack);
-    }
+    wait_in_session_or_refuse(job, route, lack);
 }

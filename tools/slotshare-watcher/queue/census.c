@@ -155,7 +155,6 @@ void census_note_sent(const struct route *route) {
     if (class->meter.sent_at == 0 || now / 1000 != class->meter.sent_at / 1000) {
         remember_class_of_sender_domain(ANY, route->domain, route);
     }
-    sent_meter_count(&class->meter, now);
     class->explained_at = now;
     if (class->is_draining && class->queued.messages > 1) {
         class->queued.recipients -= class->queued.recipients / class->queued.messages;
