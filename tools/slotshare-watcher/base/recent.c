@@ -1,33 +1,37 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * A cache of recent facts about names, such as that an address did not answer. Losing an entry only
- * costs time, so the cache is direct-mapped.
+ * costs time.
  */
 #include <string.h>
 
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
+#include "tools/lib/cache.h"
 #include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/base/recent.h"
 
 enum { ROWS = 8192, KEPT_MS = 60000, RETRIED_MS = 10000 };
 
-static struct {
-    uint64_t hash;
-    int64_t until;
-} rows[ROWS];
+static struct cached rows[ROWS];
+
+static uint64_t key_of_fact(enum recent_fact fact, const char *name) {
+    return XXH3_64bits_withSeed(name, strlen(name), fact);
+}
 
 void recent_facts_set(enum recent_fact fact, const char *name, bool is_true) {
-    const uint64_t hash = XXH3_64bits_withSeed(name, strlen(name), fact);
-    const int kept_ms = fact == RECENT_RETRIED ? RETRIED_MS : KEPT_MS;
-    if (is_true || rows[hash % ROWS].hash == hash) {
-        rows[hash % ROWS].hash = hash;
-        rows[hash % ROWS].until = is_true ? now + kept_ms : 0;
+    const uint64_t key = key_of_fact(fact, name);
+    struct cached *row = CACHE_PLACE(rows, key);
+    if (is_true) {
+        *row = (struct cached){.key = key, .used_at = now};
+    } else if (row->key == key) {
+        *row = (struct cached){0};
     }
 }
 
 bool recent_facts_contain(enum recent_fact fact, const char *name) {
-    const uint64_t hash = XXH3_64bits_withSeed(name, strlen(name), fact);
-    return rows[hash % ROWS].hash == hash && now < rows[hash % ROWS].until;
+    const uint64_t key = key_of_fact(fact, name);
+    const struct cached *row = CACHE_PLACE(rows, key);
+    return row->key == key && now - row->used_at < (fact == RECENT_RETRIED ? RETRIED_MS : KEPT_MS);
 }

@@ -16,6 +16,7 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/base/keeper.h"
 #include "tools/slotshare-watcher/base/problems.h"
@@ -254,14 +255,15 @@ static int64_t ms_to_keep_slot_after_close(struct connection *connection) {
     }
 }
 
-/* @return true: its slot can be released */
-static bool connection_has_ended(struct connection *connection) {
+/* Take the next step towards its end, if that is due. @return true: its slot can be released */
+static bool advance_ending(struct connection *connection) {
     const int64_t past = now - connection->left_at;
     if (connection->use == USE_IDLE && past >= settings->kept_ms) {
-        connection_send_quit(
-            connection); /* Postfix drops it now, but the copy would keep it open */
+        /* Postfix drops it now, but the copy would keep it open. */
+        connection_send_quit(connection);
         return false;
     }
+
     if (connection->copy >= 0) {
         if (connection->use == USE_ENDING && connection->alias != 0 && past >= PROXY_QUIT_MS) {
             (void)close_tlsproxy_socket_keep_tcp(connection);
@@ -269,13 +271,13 @@ static bool connection_has_ended(struct connection *connection) {
         }
         return connection->use == USE_ENDING && connection->alias == 0 && past >= CLOSE_MS;
     }
+
     if (connection->use == USE_BUSY || now < connection->poll_at) {
         return false;
     }
     const int64_t pause = connection->route.limits.count > 0 ? past / 16 : POLL_MAX_MS;
-    connection->poll_at = now + (pause < POLL_MIN_MS   ? POLL_MIN_MS
-                                 : pause > POLL_MAX_MS ? POLL_MAX_MS
-                                                       : pause);
+    connection->poll_at = now + MIN(MAX(pause, POLL_MIN_MS), POLL_MAX_MS);
+
     const int64_t linger = ms_to_keep_slot_after_close(connection);
     if (linger >= 0 && connection->closed_at == 0) {
         connection->use = USE_ENDING;
@@ -302,7 +304,7 @@ bool connections_sweep(void) {
         if (!may_keep_duplicate_tcp_fd(connection)) {
             events_close(&connection->tcp_copy);
         }
-        if (connection_has_ended(connection)) {
+        if (advance_ending(connection)) {
             release_connection(connection);
         } else {
             is_urgent |= connection->use != USE_BUSY && connection->route.limits.count > 0;
