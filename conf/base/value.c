@@ -77,6 +77,26 @@ int64_t value_parse_unit(const char *text) {
     return 0;
 }
 
+struct window_text value_format_window(uint32_t seconds) {
+    static const struct {
+        const char *name;
+        uint32_t seconds;
+    } units[] = {{"day", 86400}, {"hour", 3600}, {"minute", 60}, {"second", 1}};
+    struct window_text out;
+    size_t i = 0;
+    while (seconds % units[i].seconds != 0) {
+        i++;
+    }
+
+    if (seconds == units[i].seconds) {
+        (void)snprintf(out.text, sizeof out.text, "%.6s", units[i].name);
+    } else {
+        (void)snprintf(out.text, sizeof out.text, "%u %.6ss", seconds / units[i].seconds,
+                       units[i].name);
+    }
+    return out;
+}
+
 bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out) {
     int64_t number = 0;
     if (!value_parse_next_number(&text, 1, max, &number)) {

@@ -22,6 +22,13 @@ bool value_parse_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uin
 /** Return the seconds of a unit such as h, min or day; 0: it is none. */
 int64_t value_parse_unit(const char *text);
 
+struct window_text {
+    char text[24];
+};
+
+/** Return "hour" or "15 minutes". */
+struct window_text value_format_window(uint32_t seconds);
+
 /** Parse a time such as 10s, 15min or 1h. @param out  seconds. @return as above */
 bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out);
 

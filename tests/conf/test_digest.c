@@ -70,8 +70,8 @@ TEST(what_counts) {
     changes("[node]\nname = a\n" CLUSTER MEMBERS LIMITS
             "cluster_outbound_throttle_connections = 100/60\n"
             "cluster_outbound_throttle_messages = 3\n",
-            "limit 100/60 of [binding \"bulk\"] for connections begun added, limit 3 of [binding "
-            "\"bulk\"] for messages added");
+            "added [binding \"bulk\"]: 100 connections per minute, added [binding \"bulk\"]: 3 "
+            "messages per second");
     changes("[node]\nname = a\n" CLUSTER MEMBERS, "limit 5 of [host \"x\"] removed, limit 7 of "
                                                   "[binding \"bulk\"] removed");
 }

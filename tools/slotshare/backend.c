@@ -533,9 +533,8 @@ static void warn_of_member_change_cost(const struct ask *ask, const char *node) 
     if (shared && conf_longest_window(conf) > CONF_SECONDS_STORED &&
         (member == NULL || !member->witness)) {
         print_line(stdout,
-                   "cost: none if all members run, with version 0.3.0 or later, and none has lost "
-                   "its state lately; otherwise the cluster cannot use %s's part of each rate "
-                   "limit for up to %s, because mail that was sent with it may still count",
+                   "if a member is down or has lately lost its state, the cluster cannot use %s's "
+                   "part of each rate limit for up to %s",
                    node, text_duration_seconds(conf_longest_window(conf)).text);
     }
     conf_free(conf);

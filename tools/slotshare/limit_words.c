@@ -5,26 +5,10 @@
 
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
+#include "conf/base/value.h"
 #include "tools/slotshare/commands.h"
 
 enum { NAMES_SHOWN = 4 };
-
-/* Write " per hour" or " per 15 minutes". */
-static void write_window(FILE *out, uint32_t seconds) {
-    static const struct {
-        const char *name;
-        uint32_t seconds;
-    } units[] = {{"day", 86400}, {"hour", 3600}, {"minute", 60}, {"second", 1}};
-    size_t i = 0;
-    while (seconds % units[i].seconds != 0) {
-        i++;
-    }
-    if (seconds == units[i].seconds) {
-        fprintf(out, " per %s", units[i].name);
-    } else {
-        fprintf(out, " per %u %ss", seconds / units[i].seconds, units[i].name);
-    }
-}
 
 /* Write "at most 5 connections at once". */
 static void write_limit_value_in_words(FILE *out, const struct conf_limit *limit, int32_t most) {
@@ -37,7 +21,7 @@ static void write_limit_value_in_words(FILE *out, const struct conf_limit *limit
     } else {
         fprintf(out, "at most %d %.*s", (int)most, (int)strlen(unit) - (most == 1), unit);
         if (is_rate) {
-            write_window(out, limit->seconds);
+            fprintf(out, " per %s", value_format_window(limit->seconds).text);
         } else {
             fputs(" at once", out);
         }

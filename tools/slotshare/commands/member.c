@@ -297,6 +297,8 @@ static int change_members(const struct command *self, const struct settings *set
                    settings->dead
                        ? ""
                        : " Keep it running until 'slotshare status' shows no pending change.");
+        } else if (!settings->adding && settings->config == NULL) {
+            printf("%s is removed.\n", settings->name);
         }
         print_next_steps(settings);
         if (!settings->adding) {
@@ -308,7 +310,7 @@ static int change_members(const struct command *self, const struct settings *set
 }
 
 static int run_member(const struct command *self, int argc, char **argv) {
-    struct settings settings = {.ask.wait_ms = 2000};
+    struct settings settings = {.ask.wait_ms = -1};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     char **operand = argv + first;
     int operands = argc - first;
@@ -326,6 +328,9 @@ static int run_member(const struct command *self, int argc, char **argv) {
     }
     if (settings.dead && settings.config != NULL) {
         return command_print_usage_error(self, "--dead needs the bridge, so it excludes --config");
+    }
+    if (settings.ask.wait_ms < 0) {
+        settings.ask.wait_ms = settings.dead && isatty(STDOUT_FILENO) ? 60000 : 2000;
     }
     settings.name = operand[1];
     settings.url = operand[2];
@@ -349,7 +354,7 @@ const struct command command_member = {
         "commit. For a dead member, use --dead, on one host. This is your promise that no\n"
         "process on that host has a connection open, and that its bridge will not start with\n"
         "its old state. Otherwise the cluster can exceed limits. After the commit, the host can\n"
-        "join again as a new host.",
+        "join again as a new host. On a terminal, --dead waits up to a minute for the commit.",
     .options = option_rows,
     .operands = "add remove <member>",
     .exits = "  0      all members have committed the change; with --config: the file is changed\n"

@@ -138,6 +138,23 @@ static unsigned print_limits_missing_from_other(const char *sign, const struct c
     return count;
 }
 
+/* Print the drop-in's numbers of connections as one sentence. */
+static void print_connections_briefly(const struct conf *conf) {
+    char text[2048] = "";
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        const size_t used = strlen(text);
+        if (conf_line_is_in_provider_list(conf, limit->line) && limit->option == CONF_OPEN &&
+            limit->limit >= 0) {
+            (void)snprintf(text + used, sizeof text - used, "%s %s %d", used > 0 ? "," : "",
+                           limit->scope == SLOTSHARE_SCOPE_LIMIT ? limit->binding
+                                                                 : "any unlisted domain",
+                           (int)limit->limit);
+        }
+    }
+    print_wrapped(4, "connections at once:%s", text);
+}
+
 /* ---- changing the files ---- */
 
 /* Write a file that everybody can read, and create its directory unless that exists. */
@@ -205,8 +222,13 @@ static int print_diff_and_apply_plan(const struct command *self, const struct pl
     char copy[PATH_MAX + sizeof ".old"];
     const bool on = plan->list != NULL;
     const bool was_on = plan->old_list != NULL;
-    const unsigned removed = print_limits_missing_from_other("- ", plan->old, plan->new);
-    const unsigned changes = removed + print_limits_missing_from_other("+ ", plan->new, plan->old);
+    unsigned changes = 0;
+    if (applies && on && !was_on && terminal_width(stdout) > 0) {
+        print_connections_briefly(plan->new);
+    } else {
+        changes += print_limits_missing_from_other("- ", plan->old, plan->new);
+        changes += print_limits_missing_from_other("+ ", plan->new, plan->old);
+    }
     for (char *lines = plan->omitted, *line;
          (line = strsep(&lines, "\n")) != NULL && *line != '\0';) {
         print_wrapped(4, "%s", line);

@@ -144,6 +144,11 @@ def save_certificates(host: Host, key: str, answer: Message, /, **record: object
         renewal.renew(host)
 
 
+def show_progress(text: str) -> None:
+    if sys.stderr.isatty():
+        print(f"{text} ...", file=sys.stderr)
+
+
 def main(words: list[str]) -> int:
     options, operands = parse(words, ["config", "node", "address", "port"], ["replace", "replace-limits"])
     if len(operands) != 2:
@@ -170,6 +175,7 @@ def main(words: list[str]) -> int:
     key = keeps_key and read(host.key) or certificates.new_key()
     request = certificates.request(key)
 
+    show_progress(f"Waiting for {server[0]} to accept this host")
     channel = protocol.connect(*server, pin)
     address = options.get("address") or channel.connection.getsockname()[0]
     url = protocol.bridge_url(address, port)
@@ -203,6 +209,7 @@ def main(words: list[str]) -> int:
     if not is_new:
         follow_ca_host(host, server[0], members)
     if not left and kind is not Kind.SAME:
+        show_progress("Waiting for the other members")
         host.await_session()
     if not is_new:
         moved = f"is at {url} now, and" if kind is Kind.MOVED else "now"

@@ -84,7 +84,10 @@ class Explanation(ctypes.Structure):
 
 
 def _load() -> ctypes.CDLL:
-    library = ctypes.CDLL(os.environ.get("SLOTSHARE_LIBRARY", "libslotshare.so.1"), use_errno=True)
+    try:
+        library = ctypes.CDLL(os.environ.get("SLOTSHARE_LIBRARY", "libslotshare.so.1"), use_errno=True)
+    except OSError as error:
+        raise OSError(f"{error}. Install the system package slotshare first, or name its library in SLOTSHARE_LIBRARY") from None
     pointer, text, number = ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int
     connection = ctypes.POINTER(_Connection)
     functions: Dict[str, Any] = {
