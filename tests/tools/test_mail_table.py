@@ -153,7 +153,7 @@ class MailTableTest(Case):
         self.assertEqual((entry["level"], entry["about"]), ("warning", "slotshare-socket"))
 
     def test_explain_does_not_say_that_stuck_mail_flows(self):
-        for stuck_s, answer in (0, "mail flows"), (70, "mail is STUCK"):
+        for stuck_s, answer in (0, "no limit delays"), (70, "mail is STUCK"):
             with self.report(GOOGLE | {"name": COUNTER, "stuck_s": stuck_s}):
                 self.assertIn(f"{HOST}: {answer}", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
 
@@ -181,7 +181,7 @@ class MailTableTest(Case):
     def test_explain_knows_that_a_large_message_waits(self):
         self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "{HOST}"]\nrecipient_rate = 100/1\n'))
         quota = rate(100, 86400, 70, 3600, counter=f"{COUNTER},recipients", of=COUNTER, recipients=True)
-        for recipients, answer in (1, "mail flows"), (50, f"mail with many recipients WAITS: {COUNTER} has 70 of 100 used"):
+        for recipients, answer in (1, "no limit delays"), (50, f"mail with many recipients WAITS: {COUNTER} has 70 of 100 used"):
             with self.report({"name": COUNTER, "queued": 1, "recipients": recipients, "rates": [quota]}):
                 eventually(answer, lambda answer=answer: answer in self.call(SLOTSHARE, "explain", "--host", HOST)[1])
 

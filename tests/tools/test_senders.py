@@ -157,11 +157,11 @@ class Commands(SendersCase):
         def answer(domain):
             return self.call(SLOTSHARE, "explain", "--domain", domain)[1].partition("\n")[0]
         self.begin(EACH + "domains = a.example\n" + ACME)
-        self.assertIn("a.example: mail flows", answer("a.example"))
+        self.assertIn("a.example: no limit ", answer("a.example"))
         self.sends("bob")
         eventually("it names the sender", lambda: self.send("bob") and "limit:each,sender:bob is full" in answer("a.example"))
-        self.assertIn("a sender's mail WAITS", answer("a.example"))
-        self.assertIn("b.example: mail flows", answer("b.example"))
+        self.assertIn("perhaps unrelated", answer("a.example"))
+        self.assertIn("b.example: no limit ", answer("b.example"))
         self.sends("a@acme.example")
         eventually("it names the customer", lambda: self.send("a@acme.example") and "limit:acme is full" in answer("b.example"))
 

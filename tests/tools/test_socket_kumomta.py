@@ -617,7 +617,7 @@ class ClusterTest(KumoCase):
         self.stall(2)
         server = serve_dns({"mx": {"one.example": [HOST]}}, self.addCleanup)
         first, second = (node.ask("explain", "--server", server, "one.example")[1] for node in self.cluster.nodes[:2])
-        self.assertIn("mail flows: no limit applies", first)
+        self.assertIn("no limit applies", first)
         self.assertIn('mail WAITS: [limit "warm"]', second)
 
 

@@ -73,6 +73,13 @@ const json_t *explain_next_override_of_limit(const struct found *found,
  * receiver. NULL: there is none, or the connection has a sender already. */
 const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle);
 
+/** Return whether this host has mail for the receiver that another limit holds. */
+bool explain_mail_is_held_elsewhere(const struct found *found);
+
+/** Write a clause about a limit that has the receiver's name in the wrong place, if there is one.
+ */
+void explain_write_near_miss(FILE *line, const struct found *found);
+
 /** Write a clause about found->held_sender, if there is one. */
 void explain_write_sender_at_limit(FILE *line, const struct found *found);
 

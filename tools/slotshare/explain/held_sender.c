@@ -6,6 +6,7 @@
 
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/explain/explain.h"
@@ -41,27 +42,48 @@ static bool row_shows_limit_is_full(const json_t *entry, const struct conf_limit
     return why.counter[why.decisive].in_use >= why.counter[why.decisive].share;
 }
 
-/* Mail for a receiver is in the row of one of its limits, also while it waits for its sender. */
-static bool table_denies_mail_for_receiver(const struct found *found) {
-    const json_t *table = found->snapshot.mail;
-    bool has_limit = false;
+/* Return whether a report of this host counts mail in a field of this row. */
+static bool is_reported_here(const struct found *found, const char *name, const char *field) {
+    size_t i, j;
+    const json_t *report, *row;
+    json_array_foreach(found->snapshot.reports, i, report) {
+        json_array_foreach(json_object_get(report, "limits"), j, row) {
+            if (field_equals(row, "name", name) && mail_report_get_number_field(row, field) > 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+bool explain_mail_is_held_elsewhere(const struct found *found) {
     for (uint32_t i = 0; i < found->why.count; i++) {
         const struct slotshare_limit *limit = &found->why.counter[i];
-        if (field_number(mail_table_find_row(table, limit->counter), "queued") > 0) {
-            return false;
+        /* The narrowest limit comes first. A wider one also has the mail of other receivers. */
+        if (limit->limit >= 0 && !limit->observed) {
+            char row[SLOTSHARE_COUNTER_MAX + 1];
+            mail_row_name(limit->counter, row);
+            return is_reported_here(found, row, "elsewhere");
         }
-        has_limit |= limit->limit >= 0 && !limit->observed;
     }
-    return has_limit && *found->connection.host != '\0' && !field_is_true(table, "left_out") &&
-           json_array_size(json_object_get(table, "uncounted_on")) == 0;
+    return false;
+}
+
+/* Only this host's reports tell that, and only of a receiver that has a limit. */
+static bool has_no_mail_for_receiver(const struct found *found, const json_t *sender) {
+    bool has_limit = false;
+    for (uint32_t i = 0; i < found->why.count; i++) {
+        has_limit |= found->why.counter[i].limit >= 0 && !found->why.counter[i].observed;
+    }
+    return has_limit && is_reported_here(found, field_text(sender, "name"), "queued") &&
+           !explain_mail_is_held_elsewhere(found);
 }
 
 const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle) {
     size_t i;
     const json_t *row;
     if (found->conf == NULL || found->target.counter[0] != '\0' ||
-        identity_split(found->connection.binding).sender[0] != '\0' ||
-        table_denies_mail_for_receiver(found)) {
+        identity_split(found->connection.binding).sender[0] != '\0') {
         return NULL;
     }
     json_array_foreach(json_object_get(found->snapshot.mail, "limits"), i, row) {
@@ -69,7 +91,8 @@ const json_t *explain_find_sender_at_limit(const struct found *found, slotshare 
              k++) {
             const struct conf_limit *limit = &found->conf->limit[k];
             if (conf_is_by_sender(limit) && limit_applies_to_receiver(found, limit) &&
-                row_shows_limit_is_full(row, limit, handle)) {
+                row_shows_limit_is_full(row, limit, handle) &&
+                !has_no_mail_for_receiver(found, row)) {
                 return row;
             }
         }
@@ -82,7 +105,9 @@ void explain_write_sender_at_limit(FILE *line, const struct found *found) {
     if (row == NULL) {
         return;
     }
-    fprintf(line, "\n%s is full", field_text(row, "name"));
+    fprintf(line, "\n%s%s is full",
+            explain_mail_is_held_elsewhere(found) ? "" : "perhaps unrelated: ",
+            field_text(row, "name"));
     if (field_number(row, "queued") > 0) {
         fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));
     }
