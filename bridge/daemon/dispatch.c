@@ -10,6 +10,7 @@
 #include "bridge/daemon/config/push.h"
 #include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/overrides/change_gossip.h"
+#include "bridge/daemon/overrides/pace_gossip.h"
 #include "bridge/daemon/overrides/throttle_gossip.h"
 #include "bridge/daemon/status/usage_gossip.h"
 
@@ -51,6 +52,7 @@ static void dispatch_member_message(struct daemon *daemon, struct member *member
     case WIRE_CHANGES:
         daemon_changes_receive(daemon, member, &message->changes);
         daemon_throttles_receive(daemon, message->changes.lowerings);
+        daemon_paces_receive(daemon, member, &message->changes.pace);
         break;
     case WIRE_FILE:
         if (message->file.load == 0) {

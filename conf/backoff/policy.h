@@ -25,9 +25,11 @@
  * a probe is twice the last, but at most half of the limit, and the configured limit ends the
  * throttle. Only a limit that is in use rises, so a quiet night proves nothing, and loses nothing.
  *
- * `back_off = N% for TIME` is a penalty instead, and so is the default after "too fast", where the
- * open connections say nothing. The throttle is HOLDING at N% of them for TIME, and then PROBING by
+ * `back_off = N% for TIME` is a penalty instead. The throttle is HOLDING at N% of the open
+ * connections for TIME, and then PROBING by
  * the clock, every quarter of TIME. Its steps are as large as possible until one is refused.
+ *
+ * By default, "too fast" makes no throttle but a pace (pace.h).
  *
  * A throttle is represented as a struct conf_override of one counter, and is stored by
  * shm/table/throttle.h. Older releases overrode whole sections instead. Such overrides are still
@@ -78,6 +80,15 @@ static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back
 unsigned back_off_score_limit_to_throttle(const struct ruleset *rules,
                                           const struct ruleset_match *match, bool fast);
 
+/**
+ * Score one limit of a connection as the one that its pace belongs to. As above, but a limit of
+ * hosts comes before one of domains, even if it is a quota, because a relay serves all domains. A
+ * limit with back_off = no can win, and then there is no pace.
+ * @return 0: it does not stand for the receiver, or it has a penalty
+ */
+unsigned back_off_score_limit_to_pace(const struct ruleset *rules,
+                                      const struct ruleset_match *match);
+
 enum {
     BACK_OFF_SUM_MS = 2500,  /**< after which a host knows what the others have open */
     BACK_OFF_KEEP_MS = 3500, /**< for which a host does not replace a refused connection */
@@ -92,11 +103,6 @@ static inline struct conf_back_off back_off_default(void) {
 
 static inline bool back_off_is_adaptive(struct conf_back_off by) {
     return by.percent == BACK_OFF_LEARNS_PERCENT && by.seconds == BACK_OFF_LEARNS_S;
-}
-
-/** Return the setting for a reply that tells no number of connections. */
-static inline struct conf_back_off back_off_as_penalty(struct conf_back_off by) {
-    return back_off_is_adaptive(by) ? (struct conf_back_off){50, 3600} : by;
 }
 
 enum back_off_state { BACK_OFF_HALVED, BACK_OFF_MEASURING, BACK_OFF_HOLDING, BACK_OFF_PROBING };

@@ -35,11 +35,30 @@ void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out)
                    abs(utc_offset_min) % 60);
 }
 
+void describe_pace(unsigned per_minute, int64_t paused_until, const char *until, const char *reply,
+                   char out[DESCRIBE_CAUSE_TEXT]) {
+    char utc[TIME_TEXT];
+    if (paused_until != 0) {
+        (void)snprintf(out, DESCRIBE_CAUSE_TEXT, "paused until %.*s after the reply \"%.*s\"",
+                       TIME_TEXT, until != NULL ? until : format_utc_time(paused_until, utc),
+                       CONF_REPLY_MAX, reply);
+    } else {
+        (void)snprintf(out, DESCRIBE_CAUSE_TEXT,
+                       "slowed to about %u messages a minute after the reply \"%.*s\"", per_minute,
+                       CONF_REPLY_MAX, reply);
+    }
+}
+
 void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until,
                                 char out[DESCRIBE_CAUSE_TEXT]) {
     char utc[TIME_TEXT];
     char waits[MEMBER_SHOWN + 40] = "";
     const bool lowered = detail->cause == SLOTSHARE_CAUSE_REPLY;
+    if ((detail->flags & SLOTSHARE_DETAIL_PACE) != 0) {
+        describe_pace((unsigned)detail->limit, detail->until, until, detail->reply, out);
+        return;
+    }
+
     out[0] = '\0';
     if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
         describe_closed_until((uint32_t)(detail->until / 60), detail->utc_offset_s / 60, out);

@@ -113,6 +113,16 @@ struct slotshare_blocked_stat {
     uint64_t replies;
 };
 
+/** A receiver whose replies have slowed or paused its mail: see slotshare_report(). */
+struct slotshare_pace_stat {
+    char name[SLOTSHARE_COUNTER_MAX + 1];    /**< as in an explanation, e.g. "limit:google,pace" */
+    char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< whose back_off applies */
+    char host[256];                          /**< that has refused first; empty: unknown */
+    char reply[128];                         /**< beginning of the last refusal */
+    unsigned per_minute;  /**< about how many messages this host may send, outside of a pause */
+    int64_t paused_until; /**< in seconds since 1970; 0: there is no pause, or only seconds of it */
+};
+
 /** Return nonzero to stop. */
 typedef int (*slotshare_counter_visitor)(const struct slotshare_counter_stat *counter, void *arg);
 typedef int (*slotshare_detail_visitor)(const struct slotshare_counter_stat *counter,
@@ -121,6 +131,7 @@ typedef int (*slotshare_owner_visitor)(const struct slotshare_owner_stat *owner,
 typedef int (*slotshare_slot_visitor)(const struct slotshare_slot_stat *slot, void *arg);
 typedef int (*slotshare_member_visitor)(const struct slotshare_member_stat *member, void *arg);
 typedef int (*slotshare_blocked_visitor)(const struct slotshare_blocked_stat *blocked, void *arg);
+typedef int (*slotshare_pace_visitor)(const struct slotshare_pace_stat *pace, void *arg);
 
 /**
  * Get the statistics of the whole segment.
@@ -163,6 +174,12 @@ SLOTSHARE_API int slotshare_stat_details(slotshare *handle, slotshare_detail_vis
  */
 SLOTSHARE_API int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit,
                                          void *arg);
+
+/**
+ * Visit the receivers whose mail is slowed or paused. Since 0.5.0.
+ * @return SLOTSHARE_OK, also if the visitor stopped; SLOTSHARE_EINVAL.
+ */
+SLOTSHARE_API int slotshare_stat_paces(slotshare *handle, slotshare_pace_visitor visit, void *arg);
 
 /** The tables of a segment that can fill. Later versions can add more. */
 enum slotshare_table {

@@ -7,6 +7,7 @@
 #include "conf/backoff/classify_reply.h"
 #include "conf/base/name.h"
 #include "shm/api/handle.h"
+#include "shm/api/pacing.h"
 #include "shm/api/report_blocked.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
@@ -23,6 +24,7 @@ enum {
     PAUSE_MS = 60000, /* at most */
     QUICK = 4,
     SLOWEST = 12,
+    STRIKES_OF_A_RATE = 4,
 };
 
 /* ---- deciding ---- */
@@ -142,19 +144,18 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
  * only observed, store a throttle that is over, for the log. @param node  that got the reply */
 static void record_reply_and_throttle(const struct segment *segment, const struct ruleset *rules,
                                       const struct ruleset_match *match, uint32_t index,
-                                      const char *node, bool fast, struct report *note) {
+                                      const char *node, struct report *note) {
     struct conf_override next;
     const bool known = throttle_read(segment, index, &next);
     const bool again = known && !next.over;
     const uint64_t now = clock_boot();
     const uint64_t pause_end = known ? end_of_throttle_hold_down(&next, match->observed) : 0;
-    const bool counts_open = !fast && !conf_is_rate_limit(match->option);
-    struct back_off_refusal refusal = {
-        .by = counts_open ? match->back_off : back_off_as_penalty(match->back_off),
-        .open = throttle_count_open_connections(segment, index),
-        .shared = ruleset_summary(rules).clustered && !conf_is_per_node(match->option) &&
-                  !match->observed,
-        .now = now};
+    struct back_off_refusal refusal = {.by = match->back_off,
+                                       .open = throttle_count_open_connections(segment, index),
+                                       .shared = ruleset_summary(rules).clustered &&
+                                                 !conf_is_per_node(match->option) &&
+                                                 !match->observed,
+                                       .now = now};
     /* Such a throttle needs no further proof, so the node that gets a reply acts on it. */
     const bool learning =
         again && back_off_is_adaptive(next.lowered.by) && back_off_is_adaptive(refusal.by);
@@ -259,8 +260,37 @@ static unsigned choose_limit_to_throttle(const struct ruleset *rules,
     return most;
 }
 
-/* Throttle the counter that a reply is about. A rate limit of connections and one of messages can
- * fit equally well. Then throttle both. @return SLOTSHARE_OK; as caps_resolve_connection() */
+/* By default, a throttle learns a number of open connections, and a pace answers all else. */
+static bool is_answered_by_throttle(const struct ruleset_match *match, bool fast) {
+    return !back_off_is_adaptive(match->back_off) || (!fast && !conf_is_rate_limit(match->option));
+}
+
+/* Some receivers word a limit of the rate of connections like one of their number. So if a throttle
+ * has not helped, a refusal while no connection is accepted counts for the pace, too. Once single
+ * probes are refused, what the throttle has learned is wrong. @return true: it is a rate */
+static bool pace_if_none_is_accepted(const struct segment *segment,
+                                     const struct slotshare_connection *connection, uint32_t index,
+                                     struct report *note) {
+    struct conf_override throttle;
+    const uint32_t here = (uint32_t)counter_in_use(segment, &segment->counters[index]);
+    note->counter = counter_unique_id(segment, index);
+    if (note->reply[0] == '5' || !throttle_read(segment, index, &throttle) ||
+        throttle_count_open_connections(segment, index) > here ||
+        count_local_accepted_connections(segment, index, note, SLOTSHARE_UNLIMITED) > 0 ||
+        pacing_note_refusal(segment, connection, note) < STRIKES_OF_A_RATE) {
+        return false;
+    }
+
+    if (!throttle.over && back_off_is_adaptive(throttle.lowered.by)) {
+        throttle = (struct conf_override){.over = true, .last = throttle.last};
+        (void)back_off_apply(segment, index, &throttle, false);
+    }
+    return true;
+}
+
+/* Throttle the counter that a reply is about, or else slow its receiver. A rate limit of
+ * connections and one of messages can fit equally well. Then throttle both. @return SLOTSHARE_OK;
+ * as caps_resolve_connection() */
 static int throttle_for_reply(const struct segment *segment,
                               const struct slotshare_connection *connection, bool fast,
                               const struct report *note) {
@@ -280,16 +310,28 @@ static int throttle_for_reply(const struct segment *segment,
         rank[message] =
             choose_limit_to_throttle(&rules, &matches[message], fast, &limited, &best[message]);
     }
+
+    bool needs_pace = fast || best[0] != NULL || best[1] != NULL;
     for (int i = 0; i < 2; i++) {
         struct report copy = *note;
         uint32_t index;
         uint32_t generation;
-        if (best[i] != NULL && rank[i] >= rank[1 - i] &&
-            counter_find(segment, best[i]->counter, best[i]->length, &index, &generation) ==
-                SLOTSHARE_OK) {
-            record_reply_and_throttle(segment, &rules, best[i], index, ruleset_summary(&rules).node,
-                                      fast, &copy);
+        if (best[i] == NULL || rank[i] < rank[1 - i] || !is_answered_by_throttle(best[i], fast)) {
+            continue;
         }
+        needs_pace = false;
+        if (counter_find(segment, best[i]->counter, best[i]->length, &index, &generation) !=
+            SLOTSHARE_OK) {
+            continue;
+        }
+        if (!back_off_is_adaptive(best[i]->back_off) ||
+            !pace_if_none_is_accepted(segment, connection, index, &copy)) {
+            record_reply_and_throttle(segment, &rules, best[i], index, ruleset_summary(&rules).node,
+                                      &copy);
+        }
+    }
+    if (needs_pace) {
+        (void)pacing_note_refusal(segment, connection, note);
     }
     return SLOTSHARE_OK;
 }
@@ -319,6 +361,9 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
     }
     if (means == REPLY_BLOCKED) {
         record_blocking_receiver(segment, connection, reply);
+    }
+    if (means == REPLY_BLOCKED && reply[0] == '4') {
+        (void)pacing_note_refusal(segment, connection, &note);
     }
     return fast                      ? SLOTSHARE_REPLY_TOO_FAST
            : means == REPLY_TOO_MANY ? SLOTSHARE_REPLY_TOO_MANY
@@ -390,9 +435,8 @@ void back_off_add_reported_reply(const struct segment *segment, uint32_t index, 
         /* Only the beginning of the reply is known here. If that does not tell "too many" from "too
          * fast", nothing is learned from it, and the host that got it decides. */
         const enum reply_meaning means = reply_classify(&rules, note.reply, NULL);
-        if (means != REPLY_UNKNOWN || !back_off_is_adaptive(match.back_off)) {
-            record_reply_and_throttle(segment, &rules, &match, index, node, means == REPLY_TOO_FAST,
-                                      &note);
+        if (is_answered_by_throttle(&match, means != REPLY_TOO_MANY)) {
+            record_reply_and_throttle(segment, &rules, &match, index, node, &note);
         }
     }
 }

@@ -2,6 +2,7 @@
 #pragma once
 /**
  * Back off when receivers reply that there are too many connections, or that mail comes too fast.
+ * Unless back_off sets a penalty, the second is left to pacing.h.
  *
  * slotshare_report() stores such replies in a ring in the segment. One reply proves nothing, so a
  * counter is throttled only after REFUSED of its connections got one within WITHIN_MS, or fewer if

@@ -37,6 +37,19 @@ bool pack_connection_names(const struct slotshare_connection *connection,
     return whole;
 }
 
+/* @param text  SLOTSHARE_NAMES_MAX bytes of any value, and room for three more */
+static struct slotshare_connection split_names(char *text) {
+    memset(text + SLOTSHARE_NAMES_MAX, 0, 3);
+    const char *domain = text + strlen(text) + 1;
+    return (struct slotshare_connection){domain + strlen(domain) + 1, domain, text};
+}
+
+struct slotshare_connection unpack_connection_names(const slotshare_counters *counters,
+                                                    char *text) {
+    memcpy(text, counters->names, SLOTSHARE_NAMES_MAX);
+    return split_names(text);
+}
+
 const char *packed_binding_name(const slotshare_counters *counters) {
     const size_t length = counters->length;
     if (length == 0 || length > sizeof counters->names || counters->names[length - 1] != '\0') {
@@ -67,11 +80,7 @@ static bool copy_connection_names(const struct segment *segment, uint32_t slot, 
     const struct slot_names *names = &segment->names[slot];
     const uint64_t key = atomic_load_explicit(&names->key, memory_order_acquire);
     atomic_copy_load(text, names->text, SLOTSHARE_NAMES_MAX);
-    text[SLOTSHARE_NAMES_MAX] = text[SLOTSHARE_NAMES_MAX + 1] = text[SLOTSHARE_NAMES_MAX + 2] =
-        '\0';
-    connection->host = text;
-    connection->domain = connection->host + strlen(connection->host) + 1;
-    connection->binding = connection->domain + strlen(connection->domain) + 1;
+    *connection = split_names(text);
     const char *end = connection->binding + strlen(connection->binding) + 1;
     return end <= text + SLOTSHARE_NAMES_MAX && XXH3_64bits(text, (size_t)(end - text)) == key;
 }

@@ -25,6 +25,9 @@ bool pack_connection_names(const struct slotshare_connection *connection,
 /** Return the binding among the names in `counters`; "": there is none, or it did not fit. */
 const char *packed_binding_name(const slotshare_counters *counters);
 
+/** Return all packed names. @param text  gets them: SLOTSHARE_NAMES_MAX + 3 bytes */
+struct slotshare_connection unpack_connection_names(const slotshare_counters *counters, char *text);
+
 /** Copy the names into a free slot record of the caller. */
 void write_connection_names(struct slot_names *names, const slotshare_counters *counters);
 

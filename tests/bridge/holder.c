@@ -8,6 +8,7 @@
  * - shed: release the slots in excess. Prints their number, and how many milliseconds were left for
  *   the first of them (0: there was none).
  * - report N: report that the receiver refused the first N connections. Prints N.
+ * - bounce N: the same, for a quota that is used up.
  * - names N: acquire and release a slot of each of N domains. Prints how many were acquired, how
  *   many were refused, and how many had no room in the table.
  * - keep N: acquire a slot of each of the first N of these domains, and keep it. Prints their
@@ -88,10 +89,9 @@ static int shed(struct holder *holder) {
     return 0;
 }
 
-static int report(const struct holder *holder, long count) {
+static int report(const struct holder *holder, long count, const char *reply) {
     for (long i = 0; i < count; i++) {
-        int result = slotshare_report(holder->handle, holder->slot[holder->held - 1 - i],
-                                      "421 4.7.0 Too many concurrent connections");
+        int result = slotshare_report(holder->handle, holder->slot[holder->held - 1 - i], reply);
         if (result <= SLOTSHARE_REPLY_OTHER) {
             return broken("report", result);
         }
@@ -166,7 +166,9 @@ static int obey(struct holder *holder, const char *command) {
     case 's':
         return shed(holder);
     case 'r':
-        return report(holder, number);
+        return report(holder, number, "421 4.7.0 Too many concurrent connections");
+    case 'b':
+        return report(holder, number, "550 5.4.5 Daily SMTP relay limit exceeded");
     case 'n':
         return names(holder, number);
     case 'k':

@@ -227,10 +227,10 @@ TEST(a_lull_during_a_measurement_lowers_nothing) {
     assert_int_equal(throttle.limit, 8);
 }
 
-/* "Too many" does not cut short the hour that "too fast" has begun. */
+/* "Too many" does not cut short the hour of a penalty. */
 TEST(a_penalty_is_served_first) {
     struct conf_override throttle = new_model(0, 0, 0).throttle;
-    struct back_off_refusal refusal = {.by = back_off_as_penalty(back_off_default()), .open = 20};
+    struct back_off_refusal refusal = {.by = {50, 3600}, .open = 20};
     assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 10);
     assert_false(back_off_note_open_connections(&throttle, 10, true, 600000));

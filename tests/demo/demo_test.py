@@ -381,7 +381,7 @@ class TroubleTest(Case):
         self.assertIn("mx.example.org", done.stderr)
 
     def test_server_that_refuses(self):
-        """Its greeting says that there are too many connections: then fewer are allowed."""
+        """Its greeting says that there are too many connections: then fewer are allowed, or they come slower."""
         class Refusing(HangUpServer):
             def talk(self, stream):
                 stream.write(b"421 4.7.0 mx too many concurrent connections\r\n")
@@ -396,7 +396,7 @@ class TroubleTest(Case):
             listed = subprocess.run([os.path.join(BUILD, "bin", "slotshare"), "override", "list",
                                      "--directory", self.directory], stdout=subprocess.PIPE,
                                     text=True, check=True).stdout
-        self.assertRegex(listed, r'^[1-4] +\[host "mx.example.org"\]')
+        self.assertRegex(listed, r'^([1-4] +\[host "mx.example.org"\]|pace +host:mx.example.org)')
 
     def test_killed_workers(self):
         receiver = self.opened(Receiver(self.directory, latency_ms=100))

@@ -190,29 +190,24 @@ static void report_later_refusals(void) {
     MUST(limit_of("new.example") == 1);
 }
 
-static int rate_of(const char *host) {
+static bool is_paced(const char *host) {
     const struct slotshare_explanation why = explain(host);
-    for (uint32_t i = 0; i < why.count; i++) {
-        if (why.counter[i].seconds != 0) {
-            return why.counter[i].limit;
-        }
-    }
-    return SLOTSHARE_UNLIMITED;
+    return strstr(why.counter[why.count - 1].counter, ",pace") != NULL;
 }
 
 /* Exim has 5xx replies in another event, after the last retry with an older 4xx reply. */
 static void report_failures(void) {
-    for (int i = 0; i < 6; i++) {
+    for (int i = 0; i < 4; i++) {
         while (strcmp(connect_event("fast.example", " 0 192.0.2.1 25"), "") != 0) {
             (void)usleep(1000); /* a new segment has counted nothing yet */
         }
         MUST(strcmp(close_event("fast.example", "192.0.2.9 40000 192.0.2.1 25"), "") == 0);
-        MUST(i > 4 || rate_of("fast.example") == 10000);
+        MUST(!is_paced("fast.example"));
         report("msg:fail:delivery", "fast.example",
                i < 3 ? "after DATA: 450 Connection frequency limited: retry timeout exceeded"
                      : "after DATA: 550 Connection frequency limited");
     }
-    MUST(rate_of("fast.example") < 10000);
+    MUST(is_paced("fast.example"));
 }
 
 static void test_report_refusals(void **state) {

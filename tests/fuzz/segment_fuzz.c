@@ -130,6 +130,13 @@ static int see_blocked(const struct slotshare_blocked_stat *blocked, void *arg) 
     return 0;
 }
 
+static int see_pace(const struct slotshare_pace_stat *pace, void *arg) {
+    (void)arg;
+    whole(pace->name, sizeof pace->name);
+    whole(pace->reply, sizeof pace->reply);
+    return 0;
+}
+
 static const struct slotshare_connection connections[] = {
     {"bulk", "aaa.ab", "full.example"},
     {"one", "aaa.ab", "mx.example"},
@@ -150,6 +157,7 @@ static void look(slotshare *handle) {
     (void)known(slotshare_stat_slots(handle, see_slot, &stat));
     (void)known(slotshare_stat_members(handle, see_member, NULL));
     (void)known(slotshare_stat_blocked(handle, see_blocked, NULL));
+    (void)known(slotshare_stat_paces(handle, see_pace, NULL));
     for (enum slotshare_table table = 0; table <= SLOTSHARE_TABLE_REPLIES; table++) {
         uint32_t used, max;
         (void)known(slotshare_stat_table(handle, table, &used, &max));

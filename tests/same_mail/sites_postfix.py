@@ -132,7 +132,7 @@ def tls_reuse(t):
 
 @site(*POSTFIX, short=POSTFIX)
 def complaints_within_tls(t):
-    """A receiver complains only after STARTTLS, as the largest ones do. Its replies throttle its counter."""
+    """A receiver complains only after STARTTLS, as the largest ones do. Its replies slow its mail."""
     t.receiver("mx.one.example", "one.example", refuse=lambda _: "421 4.7.0 [TSS04] Messages temporarily deferred due to unexpected volume")
     t.receiver("mx.other.example", "other.example")
     t.limit(host="mx.one.example", connections=4)
@@ -142,7 +142,7 @@ def complaints_within_tls(t):
     t.until_arrived(t.send(to("other.example", 2)), "other mail has arrived")
     t.require(all(session.tls for session in t.ledger.sessions if session.domain), "a session had no TLS")
     if t.with_slotshare:
-        t.until("the counter is throttled", lambda: "TSS04" in t.servers[0].host.run("slotshare", "override", "list"))
+        t.until("its mail is slowed", lambda: "TSS04" in t.servers[0].host.run("slotshare", "override", "list"))
 
 
 @site(*POSTFIX)

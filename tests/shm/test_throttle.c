@@ -261,15 +261,6 @@ PLACE_TEST(learns_below_a_number, NODE_SMALL GOOGLE) {
     assert_lowered(handle, "limit:g,binding:a=2 ");
 }
 
-PLACE_TEST(too_fast_halves_by_default, NODE_SMALL GOOGLE) {
-    slotshare *handle = place_open(place);
-    assert_int_equal(send_all(handle, from("a"), 9, FAST), 4);
-    clock_offset += 3000;
-    assert_int_equal(send_all(handle, from("a"), 9, NULL), 2);
-    clock_offset += 700;
-    assert_int_equal(send_all(handle, from("a"), 9, NULL), 3);
-}
-
 /* A member does not replace refused connections, and then takes the sum of all as the limit. */
 PLACE_TEST(a_cluster_measures, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n") {
     struct control *control = bridge_open(place);

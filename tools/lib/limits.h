@@ -92,6 +92,11 @@ static inline bool bound_is_by_sender(const struct bound *bound) {
     return (bound->flags & SLOTSHARE_DETAIL_BY_SENDER) != 0;
 }
 
+/** A pace comes and goes with a receiver's replies, so it is in no key of a view. */
+static inline bool bound_is_pace(const struct bound *bound) {
+    return (bound->flags & SLOTSHARE_DETAIL_PACE) != 0;
+}
+
 /** Return how much of this limit a message uses. */
 static inline int bound_cost_of_message(const struct bound *bound, unsigned recipients) {
     return bound->unit == SLOTSHARE_UNIT_RECIPIENTS ? (int)recipients : 1;

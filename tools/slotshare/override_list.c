@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* List and print the runtime changes: overrides, throttles and drained nodes. */
+/* List and print the runtime changes: overrides, throttles, paces and drained nodes. */
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
 
+#include <slotshare/stat.h>
+
+#include "conf/ruleset/describe.h"
 #include "shm/monitor/format/override_json.h"
 #include "tools/slotshare/commands.h"
 
@@ -78,12 +81,25 @@ int changes_read(slotshare *handle, struct conf_changes *out) {
     return result;
 }
 
+static int add_pace(const struct slotshare_pace_stat *pace, void *list) {
+    if (json_object_get(list, "paces") == NULL) {
+        (void)json_object_set_new(list, "paces", json_array());
+    }
+    return json_array_append_new(
+        json_object_get(list, "paces"),
+        json_pack("{s:s, s:s, s:s, s:I, s:o?, s:s}", "name", pace->name, "counter", pace->counter,
+                  "host", pace->host, "per_minute", (json_int_t)pace->per_minute, "paused_until",
+                  pace->paused_until != 0 ? json_integer(pace->paused_until) : NULL, "reply",
+                  pace->reply));
+}
+
 int changes_list(slotshare *handle, const json_t *status, json_t **out) {
     struct conf_changes changes = {0};
     const int result = changes_read(handle, &changes);
     if (result == SLOTSHARE_OK) {
         *out = runtime_changes_to_json(&changes);
         add_uncommitted_changes(*out, status);
+        (void)slotshare_stat_paces(handle, add_pace, *out);
     }
     conf_changes_free(&changes);
     return result;
@@ -117,9 +133,21 @@ static void print_change_footer(const json_t *change, const char *before) {
     }
 }
 
+static void print_pace(const char *before, const json_t *pace) {
+    char text[DESCRIBE_CAUSE_TEXT];
+    const char *name = field_text(pace, "name");
+    const char *suffix = strrchr(name, ',');
+    const int64_t until = json_integer_value(json_object_get(pace, "paused_until"));
+    describe_pace((unsigned)field_number(pace, "per_minute"), until, text_day_and_time(until).text,
+                  field_text(pace, "reply"), text);
+    print_line(stdout, "%space      %.*s: %s", before, suffix != NULL ? (int)(suffix - name) : 0,
+               name, text);
+}
+
 bool print_changes(const char *before, const json_t *changes) {
     const json_t *overrides = json_object_get(changes, "overrides");
     const json_t *drained = json_object_get(changes, "drained");
+    const json_t *paces = json_object_get(changes, "paces");
     char below[40];
     size_t i;
     json_t *item;
@@ -139,5 +167,8 @@ bool print_changes(const char *before, const json_t *changes) {
         print_text(node);
         print_change_footer(json_object_get(json_object_get(changes, "drained_by"), node), below);
     }
-    return json_array_size(overrides) + json_array_size(drained) > 0;
+    json_array_foreach(paces, i, item) {
+        print_pace(before, item);
+    }
+    return json_array_size(overrides) + json_array_size(paces) + json_array_size(drained) > 0;
 }

@@ -40,8 +40,10 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    struct waiter waiter = {
-        .recipients = recipients, .patient = timeout_ms != 0, .claim = &self->claim};
+    struct waiter waiter = {.recipients = recipients,
+                            .patient = timeout_ms != 0,
+                            .claim = &self->claim,
+                            .use = pace_use_of_acquire(handle, recipients)};
     result = try_acquire_all(handle, self, counters, &waiter, slot);
     if (result != SLOTSHARE_FULL) {
         return result;
@@ -50,7 +52,9 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
     if (timeout_ms != 0) {
         return waiter_wait(handle, self, counters, &waiter, slot, timeout_ms, fd);
     }
-    wait_announce_retry(counter_entry_at(handle, counters, waiter.refused), &self->pass);
+    if (waiter.paced_by == NULL) {
+        wait_announce_retry(counter_entry_at(handle, counters, waiter.refused), &self->pass);
+    }
     return result;
 }
 
@@ -72,7 +76,8 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     }
     struct thread *self;
     if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) || self->stashed == 0 ||
-                 counters->count != 1 || !limits_are_current(handle, counters) ||
+                 counters->count != 1 || paces_may_exist(&handle->segment, self->known) ||
+                 !limits_are_current(handle, counters) ||
                  (wait_slot_claim_expiry(counter_entry_at(handle, counters, 0)) |
                   priority_load_state(counter_entry_at(handle, counters, 0))))) {
         return acquire_slow_path(handle, counters, 0, slot, timeout_ms, -1);
@@ -133,7 +138,9 @@ __attribute__((hot)) static int resolve_and_acquire(slotshare *handle,
             return result;
         }
         int left = timeout_ms > 0 ? (int)ms_until(deadline) : timeout_ms;
-        result = fd < 0 && recipients <= 1
+        /* A pace must know of the message. */
+        const uint32_t plain_recipients = paces_may_exist(&handle->segment, 0) ? 0 : 1;
+        result = fd < 0 && recipients <= plain_recipients
                      ? slotshare_counters_acquire(handle, &counters, slot, left)
                      : acquire_slow_path(handle, &counters, recipients, slot, left, fd);
         if (result != SLOTSHARE_ESTALE) {

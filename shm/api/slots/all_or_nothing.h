@@ -10,6 +10,7 @@
  */
 #include "shm/api/handle.h"
 #include "shm/table/hot.h"
+#include "shm/table/paces.h"
 #include "shm/table/slot.h"
 
 enum { ACQUIRE_TRIES = 1000 }; /* to find counters that do not change meanwhile */
@@ -47,7 +48,14 @@ struct waiter {
     uint32_t lapsed;          /* reservations that have run out */
     struct rate_claim *claim; /* the claim of its thread, or of its requests in a queue */
     struct acquired_slots acquired;
+    enum pace_use use;
+    const struct pace_row *paced_by; /* the pace that refused the last try; NULL: none did */
 };
+
+/** Return what an acquire begins. @param recipients  as in find_counters_of_connection() */
+static inline enum pace_use pace_use_of_acquire(const slotshare *handle, uint32_t recipients) {
+    return recipients > 0 || handle->message ? PACE_CONNECTION_AND_MESSAGE : PACE_CONNECTION;
+}
 
 /** Return how many of the counters are connection limits. The rest, at the end, are rate limits. */
 static inline uint32_t count_connection_limits(const slotshare_counters *counters) {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/api/slots/attempt.h"
 
+#include "shm/api/pacing.h"
 #include "shm/api/reload.h"
 #include "shm/api/slots/demand.h"
 #include "shm/limits/caps.h"
@@ -264,6 +265,45 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
     }
 }
 
+/* Find the pace of a connection. A caller can acquire the counters of one connection in several
+ * parts, and then the part with the pace's own counter takes the turn.
+ * @param at  gets the number of that counter; counters->count: it counts messages only */
+COLD static struct pace_row *find_pace(const slotshare *handle, const slotshare_counters *counters,
+                                       uint32_t *at) {
+    char text[SLOTSHARE_NAMES_MAX + 3];
+    struct ruleset_match match;
+    uint32_t index = UINT32_MAX;
+    uint32_t generation;
+    const struct slotshare_connection connection = unpack_connection_names(counters, text);
+    struct pace_row *pace = pacing_find(&handle->segment, &connection, &match);
+    if (pace == NULL || result_code_for_stale_counters(handle, counters) != SLOTSHARE_OK) {
+        return NULL;
+    }
+
+    (void)counter_find(&handle->segment, match.counter, match.length, &index, &generation);
+    *at = 0;
+    while (*at < counters->count && counters->counter[*at].index != index) {
+        ++*at;
+    }
+    return *at < counters->count || conf_counts_messages(match.option) ? pace : NULL;
+}
+
+/* A caller waits for its turn at the pace's own counter, whose `first` then orders the callers. */
+COLD static int refuse_by_pace(const slotshare *handle, const slotshare_counters *counters,
+                               struct waiter *waiter, const struct pace_row *pace, uint32_t at) {
+    waiter->paced_by = pace;
+    waiter->woken = false;
+    waiter->refused = at < counters->count ? at : 0;
+    if (at < counters->count) {
+        struct counter *entry = counter_entry_at(handle, counters, at);
+        const bool listed = waiter_has_priority(handle, counters, waiter, at);
+        if (listed || priority_load_state(entry) != 0) {
+            priority_note_refused(entry, listed);
+        }
+    }
+    return SLOTSHARE_FULL;
+}
+
 int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                     struct waiter *waiter, slotshare_slot *out) {
     const uint64_t tick = clock_tick();
@@ -271,6 +311,17 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
     if (tick != self->session_tick) {
         refresh_cached_boot_time(self, tick); /* this host may have regained its whole reserve */
     }
+
+    struct pace_row *pace = NULL;
+    uint32_t paced_at = 0;
+    waiter->paced_by = NULL;
+    if (waiter->use != PACE_NOTHING && paces_may_exist(&handle->segment, self->known)) {
+        pace = find_pace(handle, counters, &paced_at);
+    }
+    if (pace != NULL && paces_wait_ms(pace, waiter->use) > 0) {
+        return refuse_by_pace(handle, counters, waiter, pace, paced_at);
+    }
+
     do {
         waiter->refused = 0;
         result = try_acquire_under_current_limits(handle, self, counters, waiter, out);
@@ -280,6 +331,9 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
     if (result == SLOTSHARE_FULL) {
         record_blocking_counter(handle, self, counters, waiter);
     } else if (result == SLOTSHARE_OK) {
+        if (pace != NULL) {
+            paces_take_turn(pace, waiter->use);
+        }
         record_caller_served(handle, counters, waiter);
     }
     /* If limits were replaced during the try, the refusal is not valid. */

@@ -7,6 +7,7 @@
 
 #include "conf/base/sender.h"
 #include "shm/api/find_counters.h"
+#include "shm/api/pacing.h"
 #include "shm/api/slots/attempt.h"
 #include "shm/api/slots/demand.h"
 #include "shm/limits/caps.h"
@@ -91,11 +92,30 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     } else if (result == SLOTSHARE_OK && kind == SLOTSHARE_COUNT_FOR_SENDER) {
         result = keep_only_sender_limits(handle, connection, &counters);
     }
-    if (result != SLOTSHARE_OK || counters.count == 0) {
+    if (result != SLOTSHARE_OK) {
         return result;
     }
+
+    struct ruleset_match match;
+    struct pace_row *pace = NULL;
+    if (kind == SLOTSHARE_COUNT_MESSAGE && stages != SLOTSHARE_COUNT_ACCEPTED &&
+        paces_may_exist(&handle->segment, self->known)) {
+        pace = pacing_find(&handle->segment, connection, &match);
+    }
+    *retry_ms = pace != NULL ? paces_wait_ms(pace, PACE_MESSAGE) : 0;
+    if (*retry_ms > 0) {
+        paces_note_waiting_message(pace);
+        self->full_pace = pace;
+        return SLOTSHARE_FULL;
+    }
+
     waiter.claim = &self->claim;
-    result = try_acquire_all(handle, self, &counters, &waiter, &none);
+    if (counters.count > 0) {
+        result = try_acquire_all(handle, self, &counters, &waiter, &none);
+    }
+    if (result == SLOTSHARE_OK && pace != NULL) {
+        paces_take_turn(pace, PACE_MESSAGE);
+    }
     if (result == SLOTSHARE_FULL) {
         record_refusal(handle, self, &counters, &waiter, waiter.refused);
         *retry_ms = ms_until_waiter_admitted(handle, self, &counters, &waiter, waiter.refused);

@@ -338,6 +338,7 @@ static bool serve_next_request(slotshare_queue *queue, struct thread *self, stru
     waiter->woken = wait_current_round(counter) != group->came;
     waiter->first = request->first;
     waiter->knows_first = true;
+    waiter->use = pace_use_of_acquire(queue->handle, request->recipients);
     (void)pack_connection_names(&connection, &group->counters);
     const int result = waiter_try_acquire(queue->handle, self, &group->counters, waiter,
                                           &request->ready.slot, &moved);

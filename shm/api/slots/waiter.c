@@ -4,6 +4,7 @@
 
 #include <poll.h>
 
+#include "base/macros.h"
 #include "shm/api/slots/demand.h"
 #include "shm/api/slots/hold_and_wait.h"
 #include "shm/limits/recount.h"
@@ -94,7 +95,7 @@ static void update_slots_kept_by_waiter(slotshare *handle, struct thread *self,
         rate_claim_immediately(waiter->claim, counter_entry_at(handle, counters, rate),
                                rate_cost_of_message(handle, counters, rate, waiter->recipients));
     }
-    const bool keeps = waiter->keeps_until != 0 && waiter->at > 0 &&
+    const bool keeps = waiter->keeps_until != 0 && waiter->paced_by == NULL && waiter->at > 0 &&
                        waiter->at < count_connection_limits(counters) &&
                        should_keep_slot_while_waiting(&handle->segment, counters, waiter->at,
                                                       waiter->acquired.count);
@@ -119,11 +120,13 @@ int waiter_try_acquire(slotshare *handle, struct thread *self, const slotshare_c
 
 uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
                              const slotshare_counters *counters, const struct waiter *waiter) {
-    const uint64_t comes =
-        waiter->at < count_connection_limits(counters)
-            ? REAP_EVERY_MS
-            : ms_until_waiter_admitted(handle, self, counters, waiter, waiter->at);
-    return comes == 0 ? 1 : comes < REAP_EVERY_MS ? comes : REAP_EVERY_MS;
+    uint64_t comes = REAP_EVERY_MS;
+    if (waiter->paced_by != NULL) {
+        comes = paces_wait_ms(waiter->paced_by, waiter->use);
+    } else if (waiter->at >= count_connection_limits(counters)) {
+        comes = ms_until_waiter_admitted(handle, self, counters, waiter, waiter->at);
+    }
+    return comes == 0 ? 1 : MIN(comes, REAP_EVERY_MS);
 }
 
 /* Do not wait long in a segment that others want to replace. */
@@ -175,6 +178,9 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         waiter->slept = true;
     }
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
+    if (result == SLOTSHARE_FULL && self->full_pace != waiter->paced_by) {
+        record_refusal(handle, self, counters, waiter, waiter->at);
+    }
     if (result == SLOTSHARE_OK) {
         wait_record_served(counter_entry_at(handle, counters, waiter->at), &self->pass);
     }

@@ -15,6 +15,7 @@
 #include "shm/api/find_counters.h"
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
+#include "shm/api/views/explain_pace.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/liveness.h"
 #include "shm/table/capacity.h"
@@ -400,6 +401,10 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
         finish_explanation(&question.view, &question.decisive, out);
         add_priority_note(&question, out);
     }
+    if (result == SLOTSHARE_OK && !question.decisive.too_small) {
+        const struct segment *segment = &question.view.segment;
+        (void)explain_add_pace(segment, pacing_find(segment, connection, matches.match), out);
+    }
     readonly_close(&question.view);
     return result;
 }
@@ -407,6 +412,17 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
 int slotshare_explain(slotshare *handle, const struct slotshare_connection *connection,
                       struct slotshare_explanation *out) {
     return slotshare_explain_for(handle, connection, 1, out);
+}
+
+static bool explain_pace_alone(slotshare *handle, const struct pace_row *pace,
+                               struct slotshare_explanation *out) {
+    struct readonly_view view;
+    readonly_open(handle, &view);
+    begin_explanation(&view, out);
+    out->another_host = 0;
+    const bool exists = explain_add_pace(&view.segment, pace, out);
+    readonly_close(&view);
+    return exists;
 }
 
 static int explain_counter(slotshare *handle, const char *counter, uint32_t recipients,
@@ -419,6 +435,11 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
+    const struct pace_row *pace = pacing_find_by_name(&handle->segment, counter);
+    if (pace != NULL) {
+        return explain_pace_alone(handle, pace, out) ? SLOTSHARE_OK : SLOTSHARE_ENAME;
+    }
+
     readonly_open(handle, &question.view);
     int result = caps_resolve_counter(&question.view.segment, counter, &match, &question.rules);
     if (result == SLOTSHARE_OK) {
@@ -444,6 +465,11 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
     uint32_t index;
     uint32_t generation;
     uint32_t in_use;
+    const struct pace_row *pace = pacing_find_by_name(segment, counter);
+    if (pace != NULL) {
+        return explain_get_pace_details(segment, pace, out);
+    }
+
     int result = caps_resolve_counter(segment, counter, &match, &rules);
     if (result == SLOTSHARE_OK) {
         result = caps_get_setup_from_match(segment, &match, rules, &setup);
@@ -500,6 +526,9 @@ int slotshare_refused(slotshare *handle, struct slotshare_explanation *out) {
     int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
+    }
+    if (self->full_pace != NULL) {
+        return explain_pace_alone(handle, self->full_pace, out) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
     }
     /* Read the generation after the name: if it is unchanged, this is the entry that refused. */
     if (self->full == NONE || counter_name(&handle->segment, self->full - 1, name) < 0 ||

@@ -209,8 +209,22 @@ void idle_close_for_other_waiters(void) {
     }
 }
 
+/* A job waits for the turn of a pace before it has a session, and not within one. */
+static bool waits_for_pace(const struct route *route) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        if (bound_is_pace(&route->limits.bound[i]) && !route->limits.bound[i].admits) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool idle_promise_connection_to_job(struct job *job, const struct route *route, bool by_domain) {
     struct connection *connection;
+    if (waits_for_pace(route)) {
+        return false;
+    }
+
     TAILQ_FOREACH(connection, &connections, link) {
         if (is_idle_and_unpromised(connection) && match_connection_to_job(connection, job, route) >=
                                                       (by_domain ? MATCH_DOMAIN : MATCH_HOST)) {
@@ -264,6 +278,9 @@ static bool job_may_reuse_connection(struct job *job, struct connection *connect
         if (route->limits.bound[i].limit == 0) {
             return false;
         }
+    }
+    if (waits_for_pace(route) && !job->has_slot && job_find_promised_idle_connection(job) == NULL) {
+        return false;
     }
     return route->result == SLOTSHARE_OK && job->standing != STANDING_BEHIND &&
            !connection_exceeds_share(connection) && rates_reserve_for_message(job, route) == NULL;

@@ -1,0 +1,132 @@
+/* SPDX-License-Identifier: MIT */
+#include "bridge/daemon/overrides/pace_gossip.h"
+
+#include "bridge/daemon/base/members.h"
+#include "conf/base/name.h"
+
+enum {
+    LOG_MS = 60000,   /* between lines that say how much one receiver is slowed */
+    REPEAT_MS = 3000, /* for lost messages, and for nodes that start */
+    SENDS = 16,       /* in one poll, so that they crowd out no heartbeat */
+};
+
+static void log_end(struct daemon *daemon, struct known_pace *known) {
+    if (known->logged_name[0] != '\0') {
+        log_event(daemon->log, LOG_LEVEL_INFO, "pace_ended", "receiver", known->logged_name, NULL);
+        known->logged_name[0] = '\0';
+    }
+}
+
+static void log_pace(struct daemon *daemon, struct known_pace *known,
+                     const struct pace_entry *entry, bool is_observed) {
+    const struct pace_names *names = &entry->names;
+    struct slotshare_pace_stat stat;
+    pacing_get_stat(entry, &stat);
+    const bool is_paused = stat.paused_until != 0 && !is_observed;
+    if (entry->version == known->logged_version ||
+        daemon->now < (is_paused ? known->logged_pause_end : known->log_next)) {
+        return;
+    }
+
+    known->logged_version = entry->version;
+    known->log_next = daemon->now + LOG_MS;
+    if (is_observed) {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "would_back_off", "counter", names->counter,
+                  "reply", names->reply, "reason", "enforce = no", NULL);
+        return;
+    }
+
+    memcpy(known->logged_name, names->name, sizeof known->logged_name);
+    if (is_paused) {
+        known->logged_pause_end = daemon->now + entry->pause_ms / 2;
+        log_event(daemon->log, LOG_LEVEL_WARNING, "paused", "receiver", names->name, "seconds",
+                  log_format_uint((entry->wait_ms + 999) / 1000).text, "reply", names->reply, NULL);
+    } else {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "slowed", "receiver", names->name,
+                  "messages_per_minute", log_format_uint(stat.per_minute).text, "reply",
+                  names->reply, NULL);
+    }
+}
+
+/* @return false: nothing was due */
+static bool send_news(struct daemon *daemon, struct known_pace *known,
+                      const struct pace_entry *entry) {
+    const struct pace_news news = {.name = entry->names.name,
+                                   .counter = entry->names.counter,
+                                   .host = entry->names.host,
+                                   .reply = entry->names.reply,
+                                   .version = entry->version,
+                                   .gap_us = entry->pace.gap_us,
+                                   .pause_ms = (uint32_t)entry->pause_ms,
+                                   .messages = entry->messages - known->messages,
+                                   .refusals = entry->refusals - known->refusals};
+    const bool has_changed =
+        news.refusals > 0 || (news.gap_us > 0 ? news.messages > 0 : news.version != known->version);
+    if (!has_changed && daemon->now < known->repeat_next) {
+        return false;
+    }
+
+    const struct wire_changes changes = {
+        .text = "", .sum = conf_changes_checksum(&daemon->changes.now), .pace = news};
+    daemon_broadcast_to_members(daemon,
+                                &(struct wire_message){.kind = WIRE_CHANGES, .changes = changes});
+    known->messages = entry->messages;
+    known->refusals = entry->refusals;
+    known->version = entry->version;
+    known->repeat_next = daemon->now + REPEAT_MS;
+    return true;
+}
+
+static void begin_row(struct daemon *daemon, struct known_pace *known,
+                      const struct pace_entry *entry) {
+    log_end(daemon, known);
+    *known = (struct known_pace){.id = entry->id};
+    if (daemon->throttles.poll_next == 0) { /* an earlier bridge has told of these */
+        known->messages = entry->messages;
+        known->refusals = entry->refusals;
+    }
+}
+
+void daemon_paces_poll(struct daemon *daemon) {
+    struct throttles *state = &daemon->throttles;
+    const uint32_t first = state->pace_row;
+    uint32_t sent = 0, delaying = 0;
+    for (uint32_t i = 0; i < PACES_MAX; i++) {
+        const uint32_t row = (first + i) % PACES_MAX;
+        struct known_pace *known = &state->pace[row];
+        struct pace_entry entry;
+        struct ruleset_match limit;
+        if (!control_read_pace(daemon->control, row, &entry, &limit)) {
+            log_end(daemon, known);
+            continue;
+        }
+        if (known->id != entry.id) {
+            begin_row(daemon, known, &entry);
+        }
+
+        if (pace_delays_mail(&entry.pace)) {
+            delaying++;
+            log_pace(daemon, known, &entry, limit.observed);
+        } else {
+            log_end(daemon, known);
+        }
+        if (daemon->conf->clustered && !conf_is_per_node(limit.option) && !limit.observed &&
+            sent < SENDS && send_news(daemon, known, &entry)) {
+            sent++;
+            state->pace_row = row + 1;
+        }
+    }
+
+    if (delaying == PACES_MAX &&
+        log_rate_limit_allows_event(&state->paces_full_rate, daemon->now, COMPLAIN_MS)) {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
+                  "each further receiver that is slowed ends the oldest pace", NULL);
+    }
+}
+
+void daemon_paces_receive(struct daemon *daemon, const struct member *member,
+                          const struct pace_news *news) {
+    if (daemon->serving && news->version != 0 && name_is_shared_counter(news->counter)) {
+        control_merge_pace(daemon->control, news, member->place);
+    }
+}

@@ -1,0 +1,40 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Which pace (shm/table/paces.h) applies to a connection.
+ *
+ * A pace belongs to the counter that best stands for the receiver, as this source address sees it.
+ * That counter's back_off and enforce decide whether it applies. A counter of a recipient domain
+ * would give a relay one pace for each domain. So such a pace is named after the host that has
+ * refused, and applies to all mail for that host, and to the other hosts of that domain.
+ */
+#include <slotshare/stat.h>
+
+#include "shm/table/paces.h"
+
+/** Slow the mail of a connection after a refusal, unless the configuration says otherwise.
+ * @return as paces_note_refusal() */
+unsigned pacing_note_refusal(const struct segment *segment,
+                             const struct slotshare_connection *connection,
+                             const struct report *note);
+
+/** Find the enforced pace of a connection.
+ * @param match  gets the limit that it belongs to
+ * @return NULL: there is none */
+struct pace_row *pacing_find(const struct segment *segment,
+                             const struct slotshare_connection *connection,
+                             struct ruleset_match *match);
+
+/** Find a pace by the name that it has in an explanation. @return NULL: there is none */
+struct pace_row *pacing_find_by_name(const struct segment *segment, const char *name);
+
+/** Find the limit that a pace belongs to. @return false: the configuration allows it no longer */
+bool pacing_find_limit(const struct segment *segment, const struct pace_entry *entry,
+                       struct ruleset_match *match);
+
+/** Fill in what monitors see of a pace that delays mail. */
+void pacing_get_stat(const struct pace_entry *entry, struct slotshare_pace_stat *out);
+
+/** End the paces that have all parts of this counter's name; NULL: all.
+ * @return how many of them have delayed mail */
+uint32_t pacing_end(const struct segment *segment, const char *counter);

@@ -1,0 +1,80 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/views/explain_pace.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "conf/ruleset/describe.h"
+
+struct found_pace {
+    struct pace_entry entry;
+    struct ruleset_match match;
+    struct slotshare_pace_stat stat;
+};
+
+static bool read_pace(const struct segment *segment, const struct pace_row *row,
+                      struct found_pace *out) {
+    if (row == NULL || !paces_read(segment, (uint32_t)(row - segment->paces), &out->entry) ||
+        !pacing_find_limit(segment, &out->entry, &out->match)) {
+        return false;
+    }
+    pacing_get_stat(&out->entry, &out->stat);
+    return true;
+}
+
+bool explain_add_pace(const struct segment *segment, const struct pace_row *row,
+                      struct slotshare_explanation *out) {
+    struct found_pace found;
+    if (out->count == SLOTSHARE_LIMITS_MAX || !read_pace(segment, row, &found) ||
+        !pace_delays_mail(&found.entry.pace)) {
+        return false;
+    }
+
+    const struct ruleset rules = segment_rules(segment, NULL);
+    const int rate = (int)found.stat.per_minute;
+    const bool admits = found.entry.wait_ms == 0;
+    struct slotshare_limit *limit = &out->counter[out->count];
+    *limit = (struct slotshare_limit){.option = conf_option_name(CONF_NODE_CONNECTIONS),
+                                      .scope = found.match.scope,
+                                      .limit = rate,
+                                      .share = rate,
+                                      .reserve = rate,
+                                      .in_use = admits ? 0 : rate,
+                                      .cluster_in_use = admits ? 0 : rate,
+                                      .would_admit = admits,
+                                      .seconds = 60,
+                                      .retry_ms = found.entry.wait_ms};
+    memcpy(limit->counter, found.stat.name, sizeof limit->counter);
+    ruleset_format_section_header(&rules, &found.match, limit->section);
+    describe_pace(found.stat.per_minute, found.stat.paused_until, NULL, found.stat.reply,
+                  limit->source);
+
+    const bool outlasts = found.stat.paused_until != 0 && out->counter[out->decisive].limit != 0;
+    if (out->count == 0 || (!admits && (out->would_admit || outlasts))) {
+        out->decisive = out->count;
+        memcpy(out->reason, limit->source, sizeof out->reason);
+    }
+    out->would_admit = out->would_admit && admits;
+    out->another_host = out->another_host && admits;
+    out->count++;
+    return true;
+}
+
+int explain_get_pace_details(const struct segment *segment, const struct pace_row *row,
+                             struct slotshare_detail *out) {
+    const struct ruleset rules = segment_rules(segment, NULL);
+    struct found_pace found;
+    if (!read_pace(segment, row, &found)) {
+        return SLOTSHARE_ENAME;
+    }
+
+    ruleset_get_limit_details(&rules, &found.match, out);
+    out->cause = SLOTSHARE_CAUSE_REPLY;
+    out->unit = SLOTSHARE_UNIT_CONNECTIONS;
+    out->flags = SLOTSHARE_DETAIL_PACE | SLOTSHARE_DETAIL_PER_NODE;
+    out->limit = (int)found.stat.per_minute;
+    out->base_limit = SLOTSHARE_UNLIMITED;
+    out->until = found.stat.paused_until;
+    memcpy(out->reply, found.stat.reply, sizeof out->reply);
+    return SLOTSHARE_OK;
+}

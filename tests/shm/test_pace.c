@@ -1,0 +1,246 @@
+/* SPDX-License-Identifier: MIT */
+/* A receiver that replies "too fast" gets a pace. The clock moves only when a test moves it. */
+#include <poll.h>
+#include <unistd.h>
+
+#include "shm/api/handle.h"
+#include "shm/table/paces.h"
+#include "tests/shm/run_with_mutants.h"
+#include "tests/shm/support.h"
+
+#define GOOGLE "[limit \"g\"]\nhosts = mx mx2\ncount_per = binding\nconnections = 9\n"
+#define EACH_DOMAIN "[global]\ncount_per = binding domain\nconnections = 20\n"
+#define RELAY "[limit \"r\"]\nhosts = mx\nmessage_rate = 99/61\n"
+#define FAST "421 4.7.0 unusual rate"
+#define MANY "421 4.7.0 too many connections"
+#define QUOTA "550 5.4.5 Daily SMTP relay limit exceeded"
+
+static _Atomic uint64_t now_ms = 1000000;
+static const struct slotshare_connection usual = {"a", "d", "mx"};
+
+/* NOLINTBEGIN(bugprone-reserved-identifier): a name of the linker's --wrap */
+uint64_t __wrap_clock_boot(void);
+uint64_t __wrap_clock_boot(void) {
+    return now_ms;
+}
+/* NOLINTEND(bugprone-reserved-identifier) */
+
+static slotshare *open_with(struct place *place, const char *limits) {
+    char text[1024];
+    (void)snprintf(text, sizeof text, "[node]\nname = mta1\nowners = 16\nslots = 256\n%s", limits);
+    (void)unlink(place->segment);
+    place_config(place, text);
+    slotshare *handle = place_open(place);
+    now_ms += 70000; /* until a new segment has its rates */
+    return handle;
+}
+
+/* Try one message in a connection of its own. reply: NULL if it is accepted */
+static bool attempt(slotshare *handle, struct slotshare_connection to, const char *reply) {
+    slotshare_slot slot;
+    if (slotshare_acquire_for(handle, &to, 1, &slot, 0, -1) != SLOTSHARE_OK) {
+        return false;
+    }
+    assert_true(reply == NULL || slotshare_report(handle, slot, reply) >= 0);
+    assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
+    return true;
+}
+
+static int attempts_within(slotshare *handle, int seconds, const char *reply) {
+    int attempts = 0;
+    for (int i = 0; i < 4 * seconds; i++) {
+        attempts += attempt(handle, usual, reply);
+        now_ms += 250;
+    }
+    return attempts;
+}
+
+static void slow_down(slotshare *handle) {
+    for (int i = 0; i < 6; i++) {
+        assert_int_equal(slotshare_report_closed(handle, &usual, FAST), SLOTSHARE_REPLY_TOO_FAST);
+    }
+}
+
+static int note_pace(const struct slotshare_pace_stat *pace, void *arg) {
+    struct slotshare_pace_stat *only = arg;
+    assert_string_equal(only->name, "");
+    *only = *pace;
+    return 0;
+}
+
+static struct slotshare_pace_stat only_pace(slotshare *handle) {
+    struct slotshare_pace_stat pace = {0};
+    assert_int_equal(slotshare_stat_paces(handle, note_pace, &pace), SLOTSHARE_OK);
+    return pace;
+}
+
+PLACE_TEST(one_deferred_message_costs_nothing, NULL) {
+    slotshare *handle = open_with(place, GOOGLE);
+    slotshare_slot slot;
+    assert_int_equal(slotshare_acquire(handle, &usual, &slot), SLOTSHARE_OK);
+    for (int recipient = 0; recipient < 50; recipient++) {
+        assert_int_equal(slotshare_report(handle, slot, FAST), SLOTSHARE_REPLY_TOO_FAST);
+    }
+    assert_true(attempt(handle, (struct slotshare_connection){"a", "d", "mx2"}, FAST));
+
+    for (int i = 1; i < 500; i++) { /* nor do 2% of stray replies */
+        assert_true(attempt(handle, usual, i % 50 == 0 ? FAST : NULL));
+    }
+    assert_int_equal(stat_of(handle, "limit:g,binding:a").limit, 9);
+}
+
+PLACE_TEST(what_is_slowed, NULL) {
+    static const struct {
+        const char *limits, *pace;
+    } rows[] = {
+        {EACH_DOMAIN GOOGLE, "limit:g,binding:a,pace"},
+        {EACH_DOMAIN, "binding:a,host:mx,pace"},
+        {"", "host:mx,pace"},
+        {RELAY, "limit:r,pace"},
+        {EACH_DOMAIN RELAY, "limit:r,pace"},
+        {EACH_DOMAIN GOOGLE "back_off = no\n", ""},
+        {EACH_DOMAIN GOOGLE "back_off = 50% for 1h\n", ""},
+        {GOOGLE "enforce = no\n", ""},
+        {"[defaults]\nenforce = no\n" EACH_DOMAIN GOOGLE, ""},
+        {"[defaults]\nback_off = no\n", ""},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        slotshare *handle = open_with(place, rows[i].limits);
+        slow_down(handle);
+        assert_string_equal(only_pace(handle).name, rows[i].pace);
+        assert_int_equal(attempt(handle, (struct slotshare_connection){"a", "e", "MX."}, NULL),
+                         rows[i].pace[0] == '\0');
+        assert_true(attempt(handle, (struct slotshare_connection){"a", "e", "other"}, NULL));
+        if (strstr(rows[i].pace, "binding") != NULL) {
+            assert_false(attempt(handle, (struct slotshare_connection){"a", "d", "mx2"}, NULL));
+            assert_true(attempt(handle, (struct slotshare_connection){"b", "d", "mx"}, NULL));
+        }
+        place_close(handle);
+    }
+}
+
+PLACE_TEST(a_connection_pays_for_one_message, NULL) {
+    static struct slotshare_explanation why;
+    slotshare *handle = open_with(place, GOOGLE);
+    struct slotshare_detail detail;
+    slotshare_slot slot, other;
+    uint64_t retry_ms;
+    slow_down(handle);
+    now_ms += 1000;
+    assert_true(attempt(handle, usual, NULL));
+    now_ms += 1000;
+    assert_int_equal(slotshare_acquire(handle, &usual, &slot), SLOTSHARE_OK);
+    assert_int_equal(slotshare_message(handle, slot, NULL), SLOTSHARE_OK);
+    assert_int_equal(slotshare_recipients(handle, slot, 3, NULL), SLOTSHARE_OK);
+    assert_int_equal(slotshare_message(handle, slot, &retry_ms), SLOTSHARE_FULL);
+
+    assert_int_equal(slotshare_refused(handle, &why), SLOTSHARE_OK);
+    assert_non_null(strstr(why.reason, "messages a minute after the reply \"" FAST));
+    assert_int_equal(
+        slotshare_explain_detail(handle, why.counter[0].counter, NULL, &detail, sizeof detail),
+        SLOTSHARE_OK);
+    assert_true(detail.flags & SLOTSHARE_DETAIL_PACE);
+
+    now_ms += retry_ms;
+    assert_int_equal(slotshare_acquire(handle, &usual, &other), SLOTSHARE_FULL);
+    assert_int_equal(slotshare_message(handle, slot, NULL), SLOTSHARE_OK);
+}
+
+PLACE_TEST(a_queue_waits_for_each_turn, NULL) {
+    skip_with_mutant();
+    slotshare *handle = open_with(place, GOOGLE);
+    slotshare_queue *queue;
+    struct slotshare_ready ready;
+    slow_down(handle);
+    assert_int_equal(slotshare_queue_open(handle, &queue), SLOTSHARE_OK);
+    struct pollfd event = {.fd = slotshare_queue_fd(queue), .events = POLLIN};
+    for (int i = 0; i < 3; i++) {
+        assert_int_equal(slotshare_queue_add(queue, &usual, NULL, -1), SLOTSHARE_OK);
+    }
+    for (int i = 0; i < 3; i++) {
+        (void)poll(&event, 1, 100);
+        assert_int_equal(slotshare_queue_next(queue, &ready), SLOTSHARE_FULL);
+        now_ms += 1000;
+        assert_int_equal(poll(&event, 1, 60000), 1);
+        assert_int_equal(slotshare_queue_next(queue, &ready), SLOTSHARE_OK);
+        assert_int_equal(ready.result, SLOTSHARE_OK);
+    }
+    slotshare_queue_close(queue);
+}
+
+PLACE_TEST(a_block_is_probed_and_then_forgotten, NULL) {
+    skip_with_mutant();
+    static const char *const replies[] = {FAST, MANY,
+                                          "421 4.7.1 client host blocked using zen.spamhaus.org"};
+    for (size_t i = 0; i < sizeof replies / sizeof *replies; i++) {
+        slotshare *handle = open_with(place, GOOGLE);
+        assert_in_range(attempts_within(handle, 600, replies[i]), 5, 20);
+        assert_int_equal(stat_of(handle, "limit:g,binding:a").limit, 9);
+        assert_true(attempts_within(handle, 300, NULL) > 10);
+        (void)attempts_within(handle, 100, NULL);
+        assert_string_equal(only_pace(handle).name, "");
+        place_close(handle);
+    }
+}
+
+PLACE_TEST(refusals_in_flight_together_are_no_pause, NULL) {
+    slotshare *handle = open_with(place, EACH_DOMAIN);
+    slotshare_slot slot[20];
+    for (int i = 0; i < 20; i++) {
+        assert_int_equal(slotshare_acquire(handle, &usual, &slot[i]), SLOTSHARE_OK);
+    }
+    for (int i = 0; i < 20; i++) {
+        assert_int_equal(slotshare_report(handle, slot[i], FAST), SLOTSHARE_REPLY_TOO_FAST);
+        assert_int_equal(slotshare_release(handle, slot[i]), SLOTSHARE_OK);
+    }
+    assert_in_range(attempts_within(handle, 5, NULL), 3, 5);
+}
+
+PLACE_TEST(a_quota_that_bounces_is_probed_rarely, NULL) {
+    skip_with_mutant();
+    static const struct slotshare_section names[] = {{.limit = "r"}, {.host = "mx"}};
+    slotshare *handle = open_with(place, EACH_DOMAIN RELAY);
+    assert_int_equal(attempts_within(handle, 1800, QUOTA), 4);
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        assert_int_equal(
+            slotshare_override_clear(handle, &(struct slotshare_section){.host = "x"}, NULL, 0),
+            SLOTSHARE_ECONFIG);
+        assert_true(only_pace(handle).paused_until != 0);
+        assert_int_equal(slotshare_override_clear(handle, &names[i], NULL, 0), SLOTSHARE_OK);
+        assert_true(attempt(handle, usual, QUOTA));
+    }
+
+    now_ms += 60000;
+    assert_int_equal(attempts_within(handle, 5, NULL), 1); /* the probe's reply takes time */
+}
+
+PLACE_TEST(a_full_table_keeps_its_pauses, NULL) {
+    slotshare *handle = open_with(place, "");
+    assert_true(attempt(handle, usual, QUOTA));
+    for (int i = 0; i < 2 * PACES_MAX; i++) {
+        char name[16];
+        (void)snprintf(name, sizeof name, "n%d", i);
+        assert_true(attempt(handle, (struct slotshare_connection){"a", name, name}, FAST));
+    }
+    assert_string_equal(only_pace(handle).name, "host:mx,pace");
+}
+
+PLACE_TEST(late_news_revives_no_pace, NULL) {
+    slotshare *handle = open_with(place, GOOGLE);
+    const struct pace_news news = {
+        "limit:g,binding:a", "limit:g,binding:a", "mx",       "421 \033[31m", 7,
+        UINT32_MAX,          UINT32_MAX,          UINT32_MAX, UINT32_MAX};
+    paces_merge(&handle->segment, &news, 1);
+    assert_false(attempt(handle, usual, NULL));
+    assert_string_equal(only_pace(handle).reply, "421  [31m");
+
+    assert_int_equal(slotshare_override_clear(handle, NULL, NULL, 0), SLOTSHARE_OK);
+    paces_merge(&handle->segment, &news, 1);
+    assert_true(attempt(handle, usual, NULL));
+}
+
+int main(void) {
+#define ROW(name, text) #name ": " text,
+    static const char *const rows[] = {MUTANT_PACES(ROW)};
+    return run_with_mutants(rows, sizeof rows / sizeof *rows, MUTANT_WAITERS_END + 1);
+}
