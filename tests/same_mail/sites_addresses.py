@@ -52,9 +52,20 @@ def services_of_one_address(t):
     orange(t, first="cust-a")
     t.limit(scope=False, binding="cust-*", per="binding", messages=(1000, 2))
     start_services(t, {"cust-a": "", "cust-b": "-o { smtp_bind_address = {net}.2 }",
-                       "cust-c": "-o smtp_bind_address= -o { inet_interfaces = 127.0.0.1, {net}.2 }",
+                       "cust-c": "-o smtp_bind_address= -o { inet_interfaces = 127.0.0.1, {net}.4 }",
                        "bulk": "-o smtp_bind_address=$bulk_address"}, bulk_address="{net}.3")
     send_as(t, *CUSTOMERS, "other", "bulk")
+    require_counted(t, 2, 3)
+
+
+@site(*POSTFIX)
+def interfaces_by_name(t):
+    """Postfix binds to the only address of inet_interfaces, also if that is a name, but not if localhost is beside it."""
+    orange(t)
+    t.dns.addresses["out.sender.example"].append("198.19.1.3")
+    start_services(t, {"named": "-o smtp_bind_address= -o inet_interfaces=out.sender.example",
+                       "two": "-o smtp_bind_address= -o inet_interfaces=localhost,{net}.4"})
+    send_as(t, "named", "two")
     require_counted(t, 2, 3)
 
 

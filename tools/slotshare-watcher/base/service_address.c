@@ -7,11 +7,11 @@
  * A delivery waits for its slot before Postfix chooses between IPv4 and IPv6. So services that have
  * either address in common count as one address.
  */
+#include <netdb.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "conf/base/default_address.h"
-#include "shm/system/ip.h"
 #include "tools/slotshare-watcher/base/settings.h"
 
 enum { VALUE_BYTES = 1024 };
@@ -35,27 +35,50 @@ static void read_parameter(const char *main_cf, const char *line, const char *na
     (void)snprintf(out, VALUE_BYTES, "%.*s", (int)strcspn(value, ends), value);
 }
 
-/* Write the only address of this family in a list, if there is one. Names are not looked up. */
+/* The different addresses of one family that a list names. */
+struct listed_addresses {
+    char first[INET6_ADDRSTRLEN];
+    bool has_more;
+};
+
+static void add_addresses_of_host(const char *host, int family, struct listed_addresses *listed) {
+    const struct addrinfo hints = {.ai_family = family, .ai_socktype = SOCK_STREAM};
+    struct addrinfo *found = NULL;
+    if (strcasecmp(host, "all") == 0 || strcasecmp(host, "loopback-only") == 0 ||
+        getaddrinfo(host, NULL, &hints, &found) != 0) {
+        return;
+    }
+
+    for (const struct addrinfo *each = found; each != NULL; each = each->ai_next) {
+        char address[INET6_ADDRSTRLEN] = "";
+        (void)getnameinfo(each->ai_addr, each->ai_addrlen, address, sizeof address, NULL, 0,
+                          NI_NUMERICHOST);
+        if (listed->first[0] == '\0') {
+            memcpy(listed->first, address, sizeof address);
+        }
+        listed->has_more |= strcmp(listed->first, address) != 0;
+    }
+    freeaddrinfo(found);
+}
+
+/* Write the only address of this family in a list, if there is one. A loopback address in
+ * inet_interfaces counts as one of several, but Postfix never binds to it. */
 static void find_sole_address_of_family(char *list, int family, bool takes_loopback,
                                         char out[INET6_ADDRSTRLEN]) {
-    char address[INET6_ADDRSTRLEN];
+    struct listed_addresses listed = {.first = ""};
     char *rest = NULL;
-    unsigned count = 0;
     for (const char *word = strtok_r(list, separators, &rest); word != NULL;
          word = strtok_r(NULL, separators, &rest)) {
-        struct in6_addr bytes;
-        if (inet_pton(family, word, &bytes) != 1) {
-            continue;
+        if (strcasecmp(word, "localhost") == 0) { /* the usual name, which must not wait for DNS */
+            word = family == AF_INET ? "127.0.0.1" : "::1";
         }
-        ip_format_address(family, &bytes, address);
-        if (takes_loopback || !is_loopback(address)) {
-            memcpy(out, address, sizeof address);
-            count++;
-        }
+        add_addresses_of_host(word, family, &listed);
     }
-    if (count != 1 || strcmp(out, "0.0.0.0") == 0 || strcmp(out, "::") == 0) {
-        *out = '\0';
-    }
+
+    const bool is_any = strcmp(listed.first, "0.0.0.0") == 0 || strcmp(listed.first, "::") == 0;
+    const bool binds =
+        !listed.has_more && !is_any && (takes_loopback || !is_loopback(listed.first));
+    (void)stpcpy(out, binds ? listed.first : "");
 }
 
 void service_read_addresses(const char *main_cf, const char *line, struct service *out) {
