@@ -43,6 +43,23 @@ class SendersCase(Case):
 
 
 class Commands(SendersCase):
+    def test_a_stop_takes_a_limit_that_counts_the_sender(self):
+        self.begin(EACH + DOMAINS + "senders = *@paid.example !boss@paid.example one@few.example\n")
+        for typed, sender in ("bob", "bob"), ("uid:root", "uid:0"), ("*@few.example", "one@few.example"):
+            self.assertEqual(self.override("set", "0", "--sender", typed, "--for", "1d")[0], 0)
+            self.assertEqual(self.send(sender, "--wait", "1"), FULL, sender)
+        for pattern in "*@free.example", "*.paid.example":
+            self.assertEqual(self.override("set", "0", "--sender", pattern, "--for", "1d")[0], BAD_CONFIG, pattern)
+        for typed, words in (("*@paid.example", "only some mail"), ("*@few.example", "only some mail"), ("root", "--sender uid:root"),
+                             ("uid:no-such-user", "no such user")):
+            self.assertIn(words, self.override("set", "0", "--sender", typed, "--for", "1d")[2])
+
+    def test_a_name_that_cannot_match_gets_a_warning(self):
+        good = "uid:root uid:4001 bob a.b@shop.example *.shop.example from:a@shop.example"
+        for name in good, "uid:no-such-user", "!shop.example", "from:shop.example", "from:a+b@shop.example", "sender:bob":
+            status, _, errors = self.call(SLOTSHARE, "check", self.config(f"{EACH}senders = {name}\n"))
+            self.assertEqual((status, 'the sender "' in errors), (0, name != good), errors)
+
     def test_each_sender_has_one_count_whatever_its_binding(self):
         self.begin(EACH + ACME)
         self.assertEqual([self.sends("bob", "--binding", "x"), self.sends("Bob", "--binding", "y"), self.sends("eve")], [3, 0, 3])

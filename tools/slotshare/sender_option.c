@@ -9,12 +9,33 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "conf/check/senders.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/suggested_command.h"
 
+enum { SENDER = 3 }; /* the part of section_matches_name() */
+
+/* Return the name under which mail servers pass a sender that was typed.
+ * @param warns  say if that is probably not what the operator means */
+static const char *resolve_sender(const char *typed, bool warns,
+                                  char room[SLOTSHARE_SENDER_MAX + 1]) {
+    const char *resolved = sender_resolve_user(typed, room);
+    const char *mistake = warns ? sender_find_mistake(typed) : NULL;
+    if (mistake != NULL) {
+        print_line(stderr, "warning: the sender \"%s\" %s", typed, mistake);
+    } else if (warns && sender_find_user(typed) >= 0) {
+        print_line(stderr, "note: \"%s\" means the SMTP login. For the local user: --sender uid:%s",
+                   typed, typed);
+    }
+    return resolved != NULL ? resolved : typed;
+}
+
 int sender_join_options(const struct command *self, const char *binding, const char *sender,
                         char out[SLOTSHARE_BINDING_MAX + 1]) {
-    const int result = slotshare_with_sender(out, binding, sender);
+    char room[SLOTSHARE_SENDER_MAX + 1];
+    const bool warns = strcmp(command_name(self), "run") != 0; /* which is itself the mail server */
+    const int result = slotshare_with_sender(
+        out, binding, sender != NULL ? resolve_sender(sender, warns, room) : NULL);
     return result == SLOTSHARE_OK ? EX_OK : command_print_library_error(self->program, result, "");
 }
 
@@ -53,12 +74,39 @@ static bool limit_covers_all_senders_mail(const struct conf_limit *limit) {
     return (limit->listed & ~CONF_PART_SENDERS) == 0;
 }
 
+/* Of *@DOMAIN, a limit can list only some senders, or except some. Does it name one of them? */
+static bool limit_names_sender_within(const struct conf *conf, const struct conf_limit *limit,
+                                      uint8_t part, const char *pattern) {
+    for (uint32_t i = 0; *pattern == '*' && i < limit->selectors; i++) {
+        const struct conf_selector *selector = &conf->selector[limit->selector + i];
+        const char *domain = strrchr(selector->name, '@');
+        if (selector->part == part && domain != NULL && strcmp(domain, pattern + 1) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool limit_counts_some_mail_of(const struct conf *conf, const struct conf_limit *limit,
+                                      const char *sender) {
+    return strncmp(sender, "*.", 2) != 0 &&
+           (section_matches_name(conf, limit, SENDER, sender) ||
+            limit_names_sender_within(conf, limit, CONF_PART_SENDER, sender));
+}
+
+static bool limit_counts_all_mail_of(const struct conf *conf, const struct conf_limit *limit,
+                                     const char *sender) {
+    return limit_covers_all_senders_mail(limit) &&
+           section_matches_name(conf, limit, SENDER, sender) &&
+           !limit_names_sender_within(conf, limit, CONF_PART_NOT_SENDER, sender);
+}
+
 /* A limit that covers all mail is the best choice, then one with an override, then the cluster's.
  * But `clear` looks for the override. */
-static int rank_limit(const struct conf_limit *limit, bool is_overridden,
+static int rank_limit(const struct conf_limit *limit, bool covers_all, bool is_overridden,
                       enum sender_action action) {
-    return (action == SENDER_CLEAR ? 8 : 2) * is_overridden +
-           4 * limit_covers_all_senders_mail(limit) + !conf_is_per_node(limit->option);
+    return (action == SENDER_CLEAR ? 8 : 2) * is_overridden + 4 * covers_all +
+           !conf_is_per_node(limit->option);
 }
 
 static bool counter_has_override(const struct conf_changes *changes, const char *counter) {
@@ -97,11 +145,13 @@ static unsigned find_per_sender_limits(slotshare *handle, const struct conf *con
         struct slotshare_detail detail;
         format_sender_counter_name(limit, identity, names, counter, sizeof counter);
         if (!limit_fits_names(limit, identity, names) ||
+            (action != SENDER_CLEAR && !limit_counts_some_mail_of(conf, limit, identity + 1)) ||
             slotshare_explain_detail(handle, counter, NULL, &detail, sizeof detail) !=
                 SLOTSHARE_OK) {
             continue;
         }
-        const int rank = rank_limit(limit, counter_has_override(&changes, counter), action);
+        const int rank = rank_limit(limit, limit_counts_all_mail_of(conf, limit, identity + 1),
+                                    counter_has_override(&changes, counter), action);
         count++;
         if (rank > best_rank) {
             best_rank = rank;
@@ -118,7 +168,6 @@ static const struct conf_limit *find_section_covering_sender(const struct conf *
                                                              const char *sender,
                                                              const struct slotshare_section *names,
                                                              bool alone) {
-    enum { SENDER = 3 }; /* the part of section_matches_name() */
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
         const bool lists_sender = (limit->listed & CONF_PART_SENDER) != 0 &&
@@ -189,7 +238,7 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
                    ask->program, sender);
         return EX_CONFIG;
     }
-    if (own != NULL && (best == NULL || !limit_covers_all_senders_mail(best))) {
+    if (own != NULL && (best == NULL || !limit_counts_all_mail_of(conf, best, sender))) {
         best = own;
         names->binding = NULL;
     }
@@ -201,7 +250,7 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
         }
         return EX_CONFIG;
     }
-    if (action == SENDER_STOP && is_free_choice && !limit_covers_all_senders_mail(best)) {
+    if (action == SENDER_STOP && is_free_choice && !limit_counts_all_mail_of(conf, best, sender)) {
         print_line(stderr,
                    "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
                    best->binding, sender);
@@ -217,6 +266,8 @@ int sender_find_counter(const struct command *self, const struct ask *ask, const
                         enum sender_action action, struct slotshare_section *names,
                         struct sender_counter *found) {
     slotshare *handle = NULL;
+    char room[SLOTSHARE_SENDER_MAX + 1];
+    sender = resolve_sender(sender, action != SENDER_CLEAR, room);
     found->identity[0] = ',';
     if (names->binding != NULL || name_normalize_listed_sender(sender, found->identity + 1) <= 0) {
         return command_print_usage_error(self,

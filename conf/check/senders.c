@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: MIT */
+#include "conf/check/senders.h"
+
+#include <pwd.h>
+#include <stdio.h>
+#include <string.h>
+#include <strings.h>
+
+#include "conf/base/name.h"
+
+#define USER_PREFIX "uid:"
+
+static bool has_prefix(const char *text, const char *prefix) {
+    return strncasecmp(text, prefix, strlen(prefix)) == 0;
+}
+
+long sender_find_user(const char *name) {
+    char strings[4096];
+    struct passwd entry, *found = NULL;
+    (void)getpwnam_r(name, &entry, strings, sizeof strings, &found);
+    return found != NULL ? (long)found->pw_uid : -1;
+}
+
+const char *sender_resolve_user(const char *sender, char room[SLOTSHARE_SENDER_MAX + 1]) {
+    if (!has_prefix(sender, USER_PREFIX)) {
+        return sender;
+    }
+    const char *name = sender + strlen(USER_PREFIX);
+    if (*name != '\0' && name[strspn(name, "0123456789")] == '\0') {
+        return sender;
+    }
+
+    const long user = sender_find_user(name);
+    (void)snprintf(room, SLOTSHARE_SENDER_MAX + 1, USER_PREFIX "%ld", user);
+    return user >= 0 ? room : NULL;
+}
+
+const char *sender_find_mistake(const char *sender) {
+    char room[SLOTSHARE_SENDER_MAX + 1];
+    const bool has_domain = strchr(sender, '@') != NULL;
+    if (has_prefix(sender, USER_PREFIX)) {
+        return sender_resolve_user(sender, room) == NULL
+                   ? "matches no mail: this host has no such user. Correct the name, or write "
+                     "uid:NUMBER"
+                   : NULL;
+    }
+    if (has_prefix(sender, SENDER_PREFIX)) {
+        return "matches no mail: leave out \"" SENDER_PREFIX "\"";
+    }
+    if (has_prefix(sender, "from:") && (!has_domain || strpbrk(sender, "+=") != NULL)) {
+        return "matches no mail: write from:USER@DOMAIN, and end USER before its first + or =";
+    }
+    if (!has_domain && *sender != '*' && strchr(sender, '.') != NULL) {
+        return "matches only a login of just that name. For the senders of a domain, write "
+               "*@DOMAIN";
+    }
+    return NULL;
+}

@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Check a sender that an operator has written against the names that mail servers pass. */
+#include <slotshare/slotshare.h>
+
+/** Return the number of a user of this host; -1: there is none. */
+long sender_find_user(const char *name);
+
+/** Convert uid:NAME to uid:NUMBER, which is how mail servers name a local user.
+ * @return `room`, or `sender` if that has another form; NULL: this host has no such user */
+const char *sender_resolve_user(const char *sender, char room[SLOTSHARE_SENDER_MAX + 1]);
+
+/** Return why this name probably matches no mail, and what to write; NULL: it looks right. */
+const char *sender_find_mistake(const char *sender);
