@@ -73,17 +73,10 @@ static void as_queue_manager(const char *data, size_t size) {
     for (size_t i = 0; i < size; i++) {
         queue_manager_on_read(&cut, 0, data + i, 1);
     }
-    must(whole.request.recipients == cut.request.recipients &&
-             strcmp(whole.request.login, cut.request.login) == 0 &&
-             strcmp(whole.request.from, cut.request.from) == 0,
-         "the cuts matter");
-    static int file = -1; /* the data is also the queue file */
-    char sender[SLOTSHARE_SENDER_MAX + 1];
-    file = file < 0 ? memfd_create("queue file", 0) : file;
-    must(ftruncate(file, 0) == 0 && pwrite(file, data, size, 1) == (ssize_t)size, "no file");
-    whole.request.offset = 1;
-    delivery_request_find_sender(&whole.request, file, sender);
-    must(strpbrk(sender, " ,<>\n") == NULL, "a sender would break the route tag");
+    must(whole.request.recipients == cut.request.recipients, "the cuts matter");
+    static int file = -1;
+    file = file < 0 ? memfd_create("report", 0) : file;
+    must(lseek(file, 0, SEEK_SET) == 0, "no file");
     whole.fd = file;
     (void)queue_manager_write_without_status(&whole, file, data, size);
     (void)queue_manager_on_write(&whole, 0, data, size);

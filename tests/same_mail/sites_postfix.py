@@ -759,8 +759,8 @@ def near_expiry(t):
 
 def follow_advice(server, command):
     """Run the command that `check` prints with these first words. Return whether there is one."""
-    found = re.search(f"{command}.*", server.run("slotshare", "postfix", "check", check=False))
-    for step in found[0].split("; ") if found else ():
+    found = re.search(f"{command}.*(\n    sudo .*)*", server.run("slotshare", "postfix", "check", check=False))
+    for step in re.split("; |\n    sudo ", found[0]) if found else ():
         server.run(*step.split())
         time.sleep(5)  # the watcher reads main.cf meanwhile
     return bool(found)

@@ -33,7 +33,7 @@ def value(server, name="import_environment"):
 def complaints(server):
     """Return what `check` finds wrong."""
     said = server.run("sh", "-c", "slotshare postfix check 2>&1 && echo content", check=False)
-    return "" if said.endswith("content\n") else re.sub("(?m)^advice: .*\n", "", said)
+    return "" if said.endswith("content\n") else re.sub("(?m)^(advice: |    ).*\n", "", said)
 
 
 @site(*POSTFIX, short=POSTFIX)

@@ -7,7 +7,7 @@ from sites import ALL, EXIM, HARAKA, POSTFIX
 from trial import mixed, site, to
 
 XCLIENT = {"smtpd_authorized_xclient_hosts": "127.0.0.1"}
-FIND_MAIL = r"""postqueue -j | grep ' sender=mallory[ >]' | sed 's/.*"queue_id": "\([^"]*\)".*/\1/'"""  # as in the runbook
+FIND_MAIL = "slotshare postfix list --sender mallory 2>/dev/null"
 
 
 def deferred(t):

@@ -7,10 +7,9 @@ import time
 
 import fates
 from sites import EXIM, POSTFIX
-from sites_senders import EXIM_LOGIN, FIND_MAIL, XCLIENT, deferred, require_no_suspension
+from sites_senders import EXIM_LOGIN, XCLIENT, deferred, require_no_suspension
 from trial import site, to
 
-DELETE_IN_EXIM = "exipick -i '$authenticated_id eq mallory' | xargs -r exim4 -Mrm"  # it fails for a locked message
 COUNT_ONE_EACH = """if True:
     import ctypes, sys, time
     library, handle = ctypes.CDLL("libslotshare.so.1"), ctypes.c_void_p()
@@ -133,9 +132,7 @@ def hacked_account_under_a_quota(t):
         t.until("status names the sender", lambda: queued_of_mallory() == len(flood) - 200, queued_of_mallory)
         t.require("sender:mallory is full" in server.host.run("slotshare", "explain", "one.example"), "explain omits the sender")
         server.host.run("slotshare", "override", "set", "0", "--sender", "mallory", "--for", "1d")
-        delete = f"{FIND_MAIL} | postsuper -d -" if is_postfix(t) else DELETE_IN_EXIM
-        t.until("the flood is deleted", lambda: not server.queued(), server.queued,
-                nudge=lambda: server.host.run("sh", "-c", delete, check=is_postfix(t)))
+        server.host.run("slotshare", "postfix" if is_postfix(t) else "exim", "delete", "--sender", "mallory")
         server.host.run("slotshare", "override", "clear", "--sender", "mallory")
     t.finish()
     others = [line for line in t.log().splitlines() if "status=deferred" in line and " sender=mallory>" not in line]

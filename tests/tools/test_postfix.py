@@ -37,15 +37,6 @@ class OnTest(Case):
                 command.load_limits(f"config={self.config('')},directory={self.folder}")
         self.assertFalse(os.path.exists(os.path.join(self.folder, "slotshare.seg")))
 
-    def test_a_content_filter_loses_the_login(self):
-        with unittest.mock.patch.dict(os.environ, PATH=f"{os.path.dirname(SLOTSHARE)}:{os.environ['PATH']}"):
-            command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
-            each = '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n'
-            for limits, line, is_named in ((each, "submission/inet/content_filter = amavis:[127.0.0.1]:10024", True),
-                                           (each, "content_filter =", False), (LIMIT, "content_filter = amavis", False)):
-                command.postconf = lambda *_, line=line: line
-                self.assertEqual("loses its login" in command.content_filter_advice(f"config={self.config(limits)}"), is_named)
-
     def test_the_check(self):
         """It names what could bounce. Other users than root cannot ask the watcher."""
         config = self.config('[host "a"]\ncluster_outbound_throttle_recipients = 30/60\n'
@@ -80,13 +71,13 @@ class OnTest(Case):
         command.postconf = lambda *words: answers.get(words[-1], "")
         self.assertEqual(command.reuse_advice(), "")
         answers["smtp_tls_security_level"] = "may"
-        self.assertRegex(command.reuse_advice(), "reuse=yes; postconf -M 'tlsproxy/unix=tlsproxy unix - - y - 0 tlsproxy'")
+        self.assertRegex(command.reuse_advice(), "reuse=yes\n    sudo postconf -M 'tlsproxy/unix=tlsproxy unix - - y - 0 tlsproxy'")
         answers["smtp_tls_connection_reuse"] = "yes"
-        self.assertIn("again: postconf -M", command.reuse_advice())
+        self.assertIn("again:\n    sudo postconf -M", command.reuse_advice())
         answers["-M"] += "\ntlsproxy unix - - y - 0 tlsproxy"
         self.assertEqual(command.reuse_advice(), "")
         with unittest.mock.patch.dict(os.environ, PATH=f"{os.path.dirname(SLOTSHARE)}:{os.environ['PATH']}"):
-            for each, advice in (("20", "^$"), ("0", "^$"), ("6", "^$"), ("5", "cannot use.*limit=6;")):
+            for each, advice in (("20", "^$"), ("0", "^$"), ("6", "^$"), ("5", "cannot use.*\n.*limit=6\n")):
                 answers["smtp_destination_concurrency_limit"] = each
                 self.assertRegex(command.concurrency_advice(f"directory={self.folder}"), advice)
 
@@ -95,10 +86,10 @@ class OnTest(Case):
         name = "slow_destination_concurrency_negative_feedback"
         for value, is_named in (("1", True), ("0.7", True), ("3/4", True), ("1/2", False), ("0", False), ("1/concurrency", False)):
             command.postconf = lambda *_, value=value: f"{command.FEEDBACK} = 1/2\n{name} = {value}\nsoft_bounce = no"
-            self.assertRegex(command.feedback_advice(), f"postconf -e {name}=1/2;" if is_named else "^$")
+            self.assertRegex(command.feedback_advice(), f"postconf -e {name}=1/2\n" if is_named else "^$")
         for listed in (command.FEEDBACK.replace("negative", "positive"), command.FEEDBACK):  # main.cf has only this one
             command.postconf = lambda *words, listed=listed: f"{listed if '-nx' in words else words[-1]} = 1"
-            self.assertIn(f"postconf -e {command.FEEDBACK}=1/2;", command.feedback_advice())
+            self.assertIn(f"postconf -e {command.FEEDBACK}=1/2\n", command.feedback_advice())
 
     def test_what_could_bounce(self) -> None:
         """A rate needs no window, a warm-up lowers it, and a lifetime without a unit is in days."""
@@ -122,7 +113,7 @@ class OnTest(Case):
                 config = self.config(f'[host "a"]\ncluster_max_outbound_connections = 2\n{line}\n')
                 self.assertEqual(self.call(SLOTSHARE, "check", config)[0], 0)
                 self.assertRegex(command.lifetime_advice(f"config={config}"),
-                                 f"postconf -e maximal_queue_lifetime={days}d;" if days else "^$")
+                                 f"postconf -e maximal_queue_lifetime={days}d\n" if days else "^$")
 
     def test_systemd_runs_it_outside_of_the_sandbox(self) -> None:
         """With ProtectSystem=full, it could not change main.cf."""

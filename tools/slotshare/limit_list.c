@@ -23,6 +23,23 @@ static uint32_t longest_closure_minutes(const struct conf *conf, const struct co
     return longest;
 }
 
+/* Return the hosts that a limit names without a wildcard. */
+static json_t *list_exact_hosts(const struct conf *conf, const struct conf_limit *limit) {
+    json_t *hosts = json_array();
+    const char *own = limit->scope != SLOTSHARE_SCOPE_LIMIT ? conf_limit_names(limit).host : NULL;
+    if (own != NULL && *own != '\0' && *own != '*') {
+        (void)json_array_append_new(hosts, text_to_json_string(own));
+    }
+
+    for (uint32_t i = 0; i < limit->selectors; i++) {
+        const struct conf_selector *selector = &conf->selector[limit->selector + i];
+        if (selector->part == CONF_PART_HOST && selector->name[0] != '*') {
+            (void)json_array_append_new(hosts, text_to_json_string(selector->name));
+        }
+    }
+    return hosts;
+}
+
 int list_limits(const char *path) {
     struct conf *conf = load_file(path);
     if (conf == NULL) {
@@ -35,12 +52,13 @@ int list_limits(const char *path) {
         char section[CONF_SECTION_TEXT];
         if (value >= 0 && !limit->observed) {
             (void)json_array_append_new(
-                list, json_pack("{s:o, s:i, s:b, s:b, s:I, s:I}", "section",
+                list, json_pack("{s:o, s:i, s:b, s:b, s:I, s:I, s:o}", "section",
                                 text_to_json_string(conf_format_section_and_option(limit, section)),
                                 "limit", value, "recipients", conf_counts_recipients(limit->option),
                                 "senders", conf_is_by_sender(limit), "window_s",
                                 (json_int_t)limit->seconds, "closed_s",
-                                (json_int_t)60 * longest_closure_minutes(conf, limit)));
+                                (json_int_t)60 * longest_closure_minutes(conf, limit), "hosts",
+                                list_exact_hosts(conf, limit)));
         }
     }
     const int status = json_dumpf(list, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;

@@ -79,6 +79,11 @@ def wait_for(condition: Callable[[], object], seconds: float = 30) -> None:
         time.sleep(0.1)
 
 
+def as_root(*commands: str) -> str:
+    """Return the end of a sentence that says what to type."""
+    return ":" + "".join(f"\n    sudo {command}" for command in commands)
+
+
 def report(server: str, problems: list[str], is_check: bool = True) -> int:
     """Print the result of a check. At the end of 'on', problems are warnings, because the changes are made."""
     if is_check or not problems:

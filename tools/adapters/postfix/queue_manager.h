@@ -1,47 +1,30 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Follow what smtp(8) exchanges with the queue manager. The request tells the sender of a delivery
- * and how many recipients it has, and the report whether Postfix holds it against the destination.
+ * Follow what smtp(8) exchanges with the queue manager. The request tells how many recipients a
+ * delivery has, and the report whether Postfix holds it against the destination.
  * Both are lists of names and values, each of which ends with a NUL (deliver_request.c in Postfix).
  *
  * That protocol is internal to Postfix. If it changes, the facts are unknown: recipients are then
- * counted as they are sent, retries do not pause for a receiver's refusals, and the watcher warns
- * that limits for senders do not apply.
+ * counted as they are sent, retries do not pause for a receiver's refusals, and the watcher warns.
  */
 #include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
 
-#include <slotshare/slotshare.h>
-
 #include "tools/lib/postfix_protocol.h"
-
-/** The values of a request that are read. */
-enum request_field {
-    FIELD_OTHER,
-    FIELD_OFFSET,
-    FIELD_FROM,
-    FIELD_CLIENT,
-    FIELD_LOGIN,
-    FIELD_COUNT
-};
 
 /** What the last request has said about its delivery. */
 struct delivery_request {
     unsigned recipients; /**< their number; 0: the request was not understood */
-    off_t offset;        /**< where the message's text begins in its queue file */
-    bool has_client;     /**< the message has come over the network */
-    /** The SASL login and the envelope sender, written as senders. */
-    char login[SLOTSHARE_SENDER_MAX + 1], from[SLOTSHARE_SENDER_MAX + 1];
 };
 
 /** Initially zero. */
 struct queue_manager {
     int fd; /**< the descriptor on which the last request has begun */
     enum { REQUEST_NONE, REQUEST_IN_NAME, REQUEST_IN_VALUE } state;
-    enum request_field field; /**< the field whose value is being read */
-    char word[4096]; /**< beginning of that name or value; twice Postfix's line_length_limit */
+    bool is_count; /**< the value that is being read is the number of recipients */
+    char word[32]; /**< beginning of that name or value */
     size_t length;
     struct delivery_request request;
 };
@@ -49,11 +32,6 @@ struct queue_manager {
 /** Follow data that smtp(8) has read between two deliveries. After the first name of a request, it
  * can be cut anywhere. */
 void queue_manager_on_read(struct queue_manager *self, int fd, const char *data, size_t size);
-
-/** Name the sender of a delivery: its login, else its local user, else its envelope sender. Notices
- * of Postfix have none, which is "". */
-void delivery_request_find_sender(const struct delivery_request *request, int queue_file,
-                                  char sender[SLOTSHARE_SENDER_MAX + 1]);
 
 /** Return the outcome that this write reports; OUTCOME_UNKNOWN: it is no report. */
 enum outcome queue_manager_on_write(const struct queue_manager *self, int fd, const char *data,

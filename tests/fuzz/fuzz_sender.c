@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: MIT */
+/* A queue file of Postfix. */
+#include <string.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include "conf/base/sender.h"
+#include "tests/fuzz/input.h"
+#include "tools/lib/postfix_sender.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
+    static int file = -1;
+    if (file < 0) {
+        file = memfd_create("queue file", 0);
+    }
+    must(ftruncate(file, 0) == 0 && pwrite(file, data, size, 0) == (ssize_t)size, "no file");
+
+    char sender[SLOTSHARE_SENDER_MAX + 1], normal[SLOTSHARE_SENDER_MAX + 1];
+    const struct own_hops own = {geteuid(), "port:10025+uid:120+192.0.2.0/25+2001:db8::/32"};
+    postfix_find_sender(file, &own, sender);
+    sender_normalize(sender, normal);
+    must(strcmp(sender, normal) == 0, "a sender would break the route tag");
+    return 0;
+}

@@ -1,0 +1,172 @@
+# SPDX-License-Identifier: MIT
+"""Sites of a hosting provider, whose operator follows the recipe for senders, the advice of `check`, and the runbook."""
+
+import collections
+import pathlib
+import re
+
+import fates
+from limits import Limit
+from server_postfix import table
+from sites import EXIM, POSTFIX
+from sites_senders import EXIM_LOGIN, XCLIENT, counted_senders
+from sites_senders_scale import arrivals, is_postfix, send_uncompared
+from trial import site, to
+
+DOCS = pathlib.Path(__file__).parents[2] / "docs"
+HOSTING = ("hosting",)
+ALICE, MALLORY, QUOTA = "alice@shop.example", "mallory@shop.example", 200
+AS_ALICE = ("Received: from localhost (localhost [127.0.0.1])\r\n\tby mta.sender.example (Postfix) with ESMTP id 1\r\n"
+            f"Received: from pc (unknown [192.0.2.1])\r\n\t(Authenticated sender: {ALICE})\r\n"
+            "\tby mta.sender.example (Postfix) with ESMTPA id 2\r\n")
+
+
+class Recipe(Limit):
+    added = ""
+
+    def section(self, _number):
+        return re.search(r"file: senders.ini -->\n```ini\n(.*?)```", (DOCS / "recipes.md").read_text(), re.S)[1] + self.added
+
+
+def runbook(server, words, sender=MALLORY):
+    """Run the runbook's command that begins with these words."""
+    command = re.search(f"sudo (slotshare {words} .*{MALLORY}.*)", (DOCS / "runbook.md").read_text())[1]
+    return server.host.run(*(sender if word == MALLORY else word for word in command.split()))
+
+
+def listed(server, program, sender):
+    return server.host.run("sh", "-c", f'slotshare {program} list --sender "$0" 2>/dev/null', sender).split()
+
+
+def people(name, count, domain="one.example"):
+    return [f"{name}{n}@{domain}" for n in range(count)]
+
+
+def defers_at_first():
+    """Return the rule of a receiver that greylists, and whose full mailboxes take longer still."""
+    attempts = collections.Counter()
+
+    def refuse(recipient):
+        attempts[recipient] += 1
+        if attempts[recipient] == 1:
+            return "450 4.2.0 greylisted"
+        return "452 4.2.2 mailbox full" if recipient.startswith("full") and attempts[recipient] <= 3 else None
+    return refuse
+
+
+def follow_advice(t, server, recipe):
+    said = server.run("slotshare", "postfix", "check", check=False)
+    t.require("loses its login" in said and "mynetworks=" in said, f"check printed: {said}")
+    for command in re.findall(r"(?m)^    sudo (postconf .*(?:sasl|mynetworks|mailq).*)", said):
+        server.run("sh", "-c", command)
+    server.restart()
+    recipe.added = "".join(re.findall(r"(?m)^advice: vmail .*\n    (.*\n)", said))
+    t.reload_limits()
+    t.until_ready()
+
+
+@site(*HOSTING, short=HOSTING)
+def hosting_provider(t):
+    """A hacked login forges envelopes and headers, and gets exactly its limit. No honest or forwarded mail waits for that
+    limit, although receivers defer it. The runbook then stops the login, deletes its mail, and lets it send again."""
+    def flood_arrived():
+        return sum(len(message.recipients) for message in arrivals(t, "x"))
+
+    t.receiver("mx.one.example", "one.example", message_s=0)
+    t.receiver("mx.grey.example", "grey.example", message_s=0, refuse=defers_at_first())
+    t.blurs.append(lambda arrival: arrival._replace(sender=re.sub("^SRS0=.*?=..=", "SRS0=", arrival.sender)))  # it has the day
+    t.limits.append(recipe := Recipe())
+    t.start(bridge=True, quick_retries=True, redirects={"sieve": "team@shop.example"},
+            virtual_alias_maps=table({"team@shop.example": " ".join(people("team", 50))}))
+    server = t.servers[0]
+    if t.with_slotshare:
+        follow_advice(t, server, recipe)
+
+    forged = [ALICE, "", "SRS0=x=y=far.example=a@sender.example", *people("any", 5, "shop.example")]
+    send_uncompared(t, [(sender, people("u", 40)) for sender in forged], login=MALLORY, headers=AS_ALICE)
+    for mailbox in "team", "sieve":
+        t.send([(sender, f"{mailbox}@shop.example") for sender in people(mailbox, 5, "far.example")], headers=AS_ALICE)
+    t.send([(ALICE, people("u", 100, "grey.example") + people("full", 50, "grey.example"))], login=ALICE)
+    t.until("honest mail has arrived", lambda: sum(len(message.recipients) for message in arrivals(t, "m")) >= 650)
+
+    if t.with_slotshare:
+        t.until("the login has used its limit", lambda: flood_arrived() >= QUOTA)
+        runbook(server, "override set")
+        t.until("the rest of the flood waits", lambda: len(listed(server, "postfix", MALLORY)) == 3)
+        runbook(server, "postfix delete")
+        t.finish()
+        t.require(flood_arrived() == QUOTA, f"the login has reached {flood_arrived()} recipients")
+        runbook(server, "override clear")
+        runbook(server, "quota set-used")
+    t.send([(MALLORY, "friend@one.example")], login=MALLORY)
+    t.finish()
+
+
+def send_as_user(server, uid, identity):
+    server.host.run("setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups", "/usr/sbin/sendmail", "-i", "-f", ALICE,
+                    "u@one.example", input=(AS_ALICE + fates.text(identity, ALICE)).replace("\r", ""))
+
+
+@site(*POSTFIX, *EXIM, short=(*POSTFIX, "exim-light"))
+def deleting_a_senders_mail(t):
+    """The runbook deletes all mail of each kind of sender, and none of the similar mail beside it."""
+    receiver = t.receiver("mx.one.example", "one.example", message_s=0, refuse=lambda _: f"451 4.3.0 later sender={MALLORY} ")
+    t.uncompared.append(receiver)
+    t.limit(scope=False, per="sender", messages=(1000, 2))
+    t.start(quick_retries=True, **(XCLIENT if is_postfix(t) else {"files": {"conf.d/auth/10_any": EXIM_LOGIN}}))
+    server, program = t.servers[0], "postfix" if is_postfix(t) else "exim"
+    for login in ALICE, f"x{MALLORY}", "":
+        t.send(to("one.example", 1, MALLORY), login=login)
+    send_as_user(server, 34, "local")
+
+    if t.with_slotshare:
+        t.send([(ALICE, "u@one.example"), ("", "v@one.example")], prefix="x", login=MALLORY.title())
+        t.send([(f"List+{n}@shop.example", "u@one.example") for n in range(2)], prefix="x")
+        send_as_user(server, 33, "x-local")
+        t.until("all mail was tried", lambda: not is_postfix(t) or "uid:33" in counted_senders(t))
+        if is_postfix(t):
+            server.run("postsuper", "-r", "ALL", "deferred")
+            server.wake_pickup()
+            t.until("the mail is requeued", lambda: not server.files("/var/spool/postfix/maildrop"))
+        for sender in MALLORY, "from:list@shop.example", "uid:www-data":
+            runbook(server, f"{program} delete", sender)
+    receiver.refuse = None
+    t.finish(flush=True)
+
+
+@site(*POSTFIX)
+def second_tier(t):
+    """Users log in on one instance, which relays through another one."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(scope=False, per="sender", messages=(1000, 2))
+    t.start(instance=True, smtpd_sasl_authenticated_header="yes", on=["--set", "trust=127.0.0.1"], **XCLIENT)
+    server = t.servers[0]
+    server.run("postconf", "-e", "relayhost=[127.0.0.1]:26", "myhostname=first.sender.example")
+    server.restart()
+    t.until_ready()
+    t.send(to("one.example", 3), login=ALICE)
+    t.finish()
+    if t.with_slotshare:
+        t.require(counted_senders(t) == {ALICE: 3}, f"counted {counted_senders(t)}")
+
+
+RELAY_BY_LOOKUP = """\
+panel:
+  driver = manualroute
+  transport = remote_smtp
+  address_data = ${lookup{host}lsearch{/etc/exim4/relay}}
+  route_list = * $address_data
+"""
+
+
+@site(*EXIM)
+def relay_of_a_panel(t):
+    """The name of the relay comes from a lookup, and is a CNAME. `check` names its target."""
+    t.receiver("pool7.provider.example")
+    t.dns.aliases["relay.example"] = "pool7.provider.example"
+    t.limit(scope=False, host="relay.example", connections=2)
+    t.start(files={"conf.d/router/050_panel": RELAY_BY_LOOKUP, "relay": "host: relay.example\n"})
+    t.send(to("far.example", 1))
+    t.finish()
+    said = t.servers[0].host.run("slotshare", "exim", "check", check=False)
+    t.require("canonical name pool7.provider.example" in said, f"check printed: {said}")

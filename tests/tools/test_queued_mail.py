@@ -1,0 +1,158 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: MIT
+"""Whose a queued message is, and the advice about that. For real mail servers, see tests/same_mail/sites_hosting.py."""
+import io
+import os
+import subprocess
+import sys
+import unittest
+
+from support import BUILD, SLOTSHARE, USAGE, Case
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, os.path.join(BUILD, "share/slotshare"))
+import postfix_senders  # noqa: E402
+import queued_mail  # noqa: E402
+import shared_accounts  # noqa: E402
+
+ENVELOPE = "from:any@shop.example"
+OUTSIDE, LOCAL, TIER = "198.51.100.9", "127.0.0.1", "192.0.2.7"
+AMAVIS = "Received: from mta ([127.0.0.1])\n by localhost (mta [127.0.0.1]) (amavis, port 10024)\n with ESMTP\n"
+FORWARD = "Received: by mta (Postfix)\n\tid 1; today\nDelivered-To: ann@mta\n"
+
+
+def smtpd(address, login="", protocol="ESMTP", helo="client"):
+    return (f"Received: from {helo} (unknown [{address}])\n" + bool(login) * f"\t(Authenticated sender: {login})\n"
+            + f"\tby mta (Postfix) with {protocol} id 1\n")
+
+
+def pickup(uid):
+    return f"Received: by mta (Postfix, from userid {uid})\n\tid 1; today\n"
+
+
+FORGED, FILTERED = smtpd(OUTSIDE, "victim"), smtpd(LOCAL) + AMAVIS
+
+
+def record(kind, text):
+    size = len(text)
+    return kind.encode() + bytes([size] if size < 128 else [size % 128 + 128, size // 128]) + text.encode()
+
+
+def queue_file(headers, client="", port=25, sender="any@shop.example", login="", recipients=1):
+    attributes = {"sasl_username": login, "log_client_address": client, "client_address": client, "server_port": client and port}
+    envelope = (record("S", sender) + b"".join(record("A", f"{name}={value}") for name, value in attributes.items() if value)
+                + recipients * record("R", "u@a.example") + record("M", ""))
+    lines = [record("L", line[:2048]) + record("N", line[2048:]) if len(line) > 2048 else record("N", line)
+             for line in f"{headers}\n{FORGED}".splitlines()]
+    return record("C", f"{0:15} {len(envelope) + 33:15}") + envelope + b"".join(lines) + record("X", "")
+
+
+class Postfix(Case):
+    def selects(self, sender, content, trust="", owner=None, mode=0o700):
+        with open(self.path("message"), "wb") as file:
+            file.write(content)
+        os.chmod(file.name, mode)
+        return queued_mail.select([file.name.encode()], sender, str(os.geteuid() if owner is None else owner), trust) == [0]
+
+    def expect(self, sender, /, headers, trust="", **envelope):
+        self.assertTrue(self.selects(sender, queue_file(headers, **envelope), trust), f"not {sender}:\n{headers}")
+
+    def test_names_are_exact(self):
+        message = queue_file(FORGED, OUTSIDE, login="Bob@Shop.example")
+        for name in "bob@shop.example", "BOB@shop.example", "*@shop.example", "*.example":
+            self.assertTrue(self.selects(name, message), name)
+        for name in "bob", "ob@shop.example", "from:bob@shop.example", "victim", "*.shop.example", ENVELOPE:
+            self.assertFalse(self.selects(name, message), name)
+        self.assertFalse(self.selects("bob@shop.example", message, mode=0o600))  # still being written
+
+    def test_behind_a_filter(self):
+        for sender, entry in (("bob", smtpd(OUTSIDE, "Bob")), ("bob", smtpd(LOCAL, "bob", helo=2040 * "x")), ("uid:4001", pickup(4001)),
+                              ("bob", pickup(os.geteuid()) + FILTERED + smtpd(OUTSIDE, "bob")), (ENVELOPE, smtpd(LOCAL)),
+                              (ENVELOPE, smtpd(OUTSIDE, helo="[127.0.0.1]")), (ENVELOPE, "Received: from x\n"),
+                              (ENVELOPE, "X: " + 2045 * "x" + pickup(7) + smtpd(OUTSIDE))):
+            self.expect(sender, FILTERED + entry + FORGED, "port:10025", client=LOCAL, port=10025, recipients=6000)
+        self.expect(ENVELOPE, FILTERED, "port:10025", client=LOCAL, port=10025)  # the body is no header
+        self.expect("bob", pickup(4002) + smtpd(OUTSIDE, "bob"), "uid:4002")
+
+    def test_other_clients_are_no_filter(self):
+        self.expect(ENVELOPE, FILTERED + FORGED, client=LOCAL, port=10025)
+        self.expect(ENVELOPE, FILTERED + FORGED, "port:10025", client=LOCAL)
+        self.expect("uid:4001", pickup(4001) + FILTERED + FORGED, "port:10025+uid:400")
+        for forged in FORGED, AMAVIS + FORGED, pickup(4001):  # header_checks has removed the real one
+            self.expect(ENVELOPE, forged, "port:10025", client=OUTSIDE, port=10025)
+
+    def test_a_second_tier(self):
+        trust = "2001:db8::/32+192.0.2.0/25"
+        for sender, address in ("victim", TIER), ("victim", "IPv6:2001:db8::1"), (ENVELOPE, "192.0.2.128"), (ENVELOPE, LOCAL):
+            self.expect(sender, smtpd(address) + FORGED, trust, client=TIER)
+        self.expect(ENVELOPE, smtpd(TIER) + smtpd(TIER, protocol="ESMTPSA") + FORGED, trust, client=TIER)
+
+    def test_a_local_user_stays_the_sender(self):
+        self.expect("uid:4001", pickup(os.geteuid()) + pickup(4001) + FORGED)
+        self.expect("uid:4001", FORWARD + pickup(4001))
+        self.assertTrue(self.selects(f"uid:{os.geteuid()}", queue_file(pickup(4001)), owner=4003))  # in the maildrop queue
+
+    def test_srs_counts_for_the_original_sender(self):
+        for address in "SRS0=a+/b=TT=shop.example=any+1", "srs0+ab=TT=shop.example=any", "SRS1=cd=one.example==ab=TT=shop.example=any":
+            self.expect(ENVELOPE, smtpd(OUTSIDE), client=OUTSIDE, sender=f"{address}@host.example")
+        self.expect("from:srs0@host.example", smtpd(OUTSIDE), client=OUTSIDE, sender="SRS0=opaque@host.example")
+
+    def test_wrong_usage(self):
+        for words in (["delete"], ["delete", "--sender="], ["on", "--sender", "a"], ["delete", "--sender", "a", "--sender", "b"],
+                      ["on", "--set", "trust=0.0.0.0/0"], ["on", "--set", "trust=mta.example"]):
+            self.assertEqual(self.call(SLOTSHARE, "postfix", *words)[0], USAGE, words)
+        for sender in "*", "uid:no-such-user":
+            self.assertEqual(subprocess.run([SLOTSHARE, "__select", sender], input=b"", capture_output=True, check=False).returncode, USAGE)
+
+
+class Exim(unittest.TestCase):
+    def test_the_sender_in_a_spool_file(self):
+        client = "--host_address [192.0.2.1]:5\n"
+        for uid, address, options, sender in (
+                (101, "a@b", client + "--auth_id Bob\n", "Bob"), (33, "a@b", "-auth_id bob\n", "uid:33"), (101, "", "", ""),
+                (101, "", client, ""), (101, "a+1@b", client + "--aclm _x 14\nx\n-auth_id bob\n", "from:a@b")):
+            header = f"1-H\nuser {uid} 1\n<{address}>\n1 0\n{options}XX\n-auth_id victim\n"
+            self.assertEqual(queued_mail.exim_sender(io.BytesIO(header.encode()), 101).decode(), sender)
+
+
+class Advice(Case):
+    @staticmethod
+    def postfix(settings="", **main_cf):
+        answers = {"-nx": "".join(f"{name} = {value}\n" for name, value in main_cf.items()),
+                   "-Px": "127.0.0.1:10025/inet/content_filter = \nsubmission/inet/smtpd_sasl_auth_enable = yes",
+                   "-Mx": "submission inet n - y - - smtpd\n127.0.0.1:10025 inet n - y - - smtpd\n127.0.0.1:26 inet n - y - - smtpd\n"
+                          "scan unix - - y - - smtp\nspam unix - n n - - pipe user=root argv=/bin/spamc", **main_cf}
+        return postfix_senders.Setup(lambda *words: answers.get(words[-1], ""), settings)
+
+    def test_filters_are_found(self):
+        self.assertEqual([self.postfix(content_filter=name).trust() for name in ("", "scan:[127.0.0.1]:10024", "spam:")],
+                         ["", "port:10025", "port:10025+uid:0"])
+        self.assertEqual(self.postfix("wait=1,trust=::1+uid:root").trust(), "::1/128+uid:0")
+        self.assertIn("postconf -e smtpd_sasl_authenticated_header=yes", self.postfix(content_filter="scan").filter_advice("port:10025"))
+        complete = self.postfix(content_filter="scan", smtpd_sasl_authenticated_header="yes")
+        self.assertEqual(complete.filter_advice("port:10025"), "")
+        self.assertIn("sudo slotshare postfix on", complete.filter_advice(""))
+
+    def test_no_header_is_believed_if_the_real_one_can_be_removed(self):
+        for name in "header_checks", "smtp_header_checks":
+            setup = self.postfix(content_filter="scan", **{name: f"regexp:{self.path('checks')}"})
+            self.write("checks", "# /^Received:/ IGNORE\n/^X-Received:/ IGNORE\n")
+            self.assertEqual(setup.trust(), "port:10025")
+            self.write("checks", "/^Received:.*with ESMTPSA/\n  IGNORE\n")
+            self.assertEqual(setup.trust(), "")
+            self.assertIn("changes Received headers", setup.filter_advice(""))
+
+    def test_clients_without_a_login(self):
+        setup = self.postfix("wait=1", mynetworks="127.0.0.0/8 10.0.0.0/8", smtpd_relay_restrictions="permit_mynetworks, reject")
+        self.assertIn("--set wait=1,trust=ADDRESS", setup.tier_advice())
+        self.assertIn("mynetworks=10.0.0.0/8\n", setup.local_user_advice())
+
+    def test_a_shared_account_until_the_line_is_added(self):
+        each = '[limit "each"]\ncount_per = sender\nrecipient_rate = 200/h\n'
+        for more, is_named in ("", True), ("senders = !uid:0\n", False), ("senders = !uid:root\n", False):
+            advice = "".join(shared_accounts.advice(self.config(each + more), ["0"]))
+            self.assertEqual('[limit "each"]:\n    senders = !uid:0' in advice, is_named, advice)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,168 @@
+# SPDX-License-Identifier: MIT
+"""What in Postfix's configuration hides a sender from the limits: the operator's own hops, and ways around a login."""
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import pwd
+import re
+import shlex
+from collections.abc import Callable, Iterator
+
+import mailserver
+
+VARIABLE = "SLOTSHARE_TRUST"  # see tools/lib/postfix_sender.h
+FILTERS = "content_filter", "smtpd_proxy_filter"
+HEADER = "smtpd_sasl_authenticated_header"
+RELOAD = "postfix reload"
+
+
+def parse_hop(word: str) -> str:
+    """Return a word of the setting trust= as the shim reads it; empty: it is wrong."""
+    if re.fullmatch(r"(uid|port):[0-9]+", word):
+        return word
+    try:
+        if word.startswith("uid:"):
+            return f"uid:{pwd.getpwnam(word.removeprefix('uid:')).pw_uid}"
+        network = ipaddress.ip_network(re.sub(r"[][]", "", word))
+    except (KeyError, ValueError):
+        return ""
+    return str(network) if network.prefixlen > 0 else ""
+
+
+def given_hops(settings: str) -> list[str]:
+    return [word for part in settings.split(",") if part.startswith("trust=") for word in part.removeprefix("trust=").split("+")]
+
+
+def check_hops(settings: str) -> None:
+    for word in given_hops(settings):
+        if not parse_hop(word):
+            raise mailserver.Failure(mailserver.USAGE, f"--set: trust={word}: write an IP address or a network of yours, "
+                                                       "uid:USER of this host, or port:NUMBER")
+
+
+def assignments(text: str) -> dict[str, str]:
+    return dict(re.findall(r"(?m)^(\S+) = ?(.*)$", text))
+
+
+class Setup:
+    """One instance of Postfix, and the settings of 'slotshare postfix on'."""
+
+    def __init__(self, postconf: Callable[..., str], settings: str) -> None:
+        self.settings = [part for part in settings.split(",") if part]
+        self.given = given_hops(settings)
+        self.postconf = postconf
+        self.parameters = assignments(postconf("-nx")) | assignments(postconf("-Px"))
+        lines = [words for line in postconf("-Mx").splitlines() if len(words := line.split()) > 7]
+        self.commands = {f"{words[0]}/{words[1]}": words[7:] for words in lines}
+        self.listeners = [service for service, command in self.commands.items() if command[0] == "smtpd"]
+
+    def value(self, name: str, service: str = "") -> str:
+        return self.parameters.get(f"{service}/{name}", self.parameters.get(name, ""))
+
+    def value_or_default(self, name: str) -> str:
+        try:
+            return self.postconf("-xh", name)
+        except mailserver.Failure:  # the default of mynetworks needs the network to be up
+            return ""
+
+    def pipe_user(self, transport: str) -> str:
+        command = " ".join(self.commands.get(f"{transport.partition(':')[0]}/unix", []))
+        found = re.match(r"pipe .*?\buser=([^\s:]+)", command)
+        return found[1] if found else ""
+
+    def mailbox_owners(self) -> list[str]:
+        return [*re.findall(r"static:(\d+)", self.value("virtual_uid_maps")), self.pipe_user(self.value("virtual_transport"))]
+
+    # ---- the operator's hops ----
+
+    def filters(self) -> set[str]:
+        return {value for name, value in self.parameters.items() if value and name.rpartition("/")[2] in FILTERS}
+
+    def returns_filtered_mail(self, service: str) -> bool:
+        is_private = service.startswith(("127.", "localhost:", "[127.", "[::1]:"))
+        return (not any(self.value(name, service) for name in FILTERS)
+                and (is_private or any(f"{service}/{name}" in self.parameters for name in FILTERS)))
+
+    def filter_hops(self) -> list[str]:
+        """Return how the content filters on this host submit mail again."""
+        users = [parse_hop(f"uid:{user}") for user in map(self.pipe_user, self.filters()) if user]
+        ports = [re.split("[:/]", service)[-2] for service in self.listeners if self.filters() and self.returns_filtered_mail(service)]
+        return sorted({*users, *(f"port:{port}" for port in ports if port.isdecimal() and port not in ("25", "465", "587"))})
+
+    def header_remover(self) -> str:
+        """Return a table that can remove Postfix's Received header before a filter. A forged one would take its place."""
+        tables = [value for name, value in self.parameters.items() if name.rpartition("/")[2] == "header_checks"]
+        for service in (f"{transport.partition(':')[0]}/unix" for transport in self.filters()):
+            if service in self.commands:
+                tables.append(self.value(f"{self.commands[service][0]}_header_checks", service))
+
+        for table in re.findall(r"(?:regexp|pcre):(/[^\s,]+|\{.*\})", " ".join(tables)):
+            with contextlib.suppress(PermissionError):
+                rules = re.sub(r"\n[ \t]+", " ", mailserver.read(table)) if table.startswith("/") else table
+                if re.search(r"(?im)^[^#\n]*(?<!-)(Received(?!-)|Authenticated|ESMTP).*\s(IGNORE|STRIP|REPLACE)\b", rules):
+                    return str(table)
+        return ""
+
+    def trust(self) -> str:
+        """Return the value of VARIABLE."""
+        found = [] if self.header_remover() else self.filter_hops()
+        return "+".join(dict.fromkeys(filter(None, (*map(parse_hop, self.given), *found))))
+
+    # ---- advice ----
+
+    def command_to_trust(self, hops: str) -> str:
+        return f"slotshare postfix on --set {shlex.quote(','.join([*self.settings, f'trust={hops}']))}"
+
+    def filter_advice(self, trust_in_force: str) -> str:
+        lost = "mail that passes the content filter loses its login, so it counts as from:ADDRESS, which a client can choose"
+        if self.filters() and not self.trust():
+            if table := self.header_remover():
+                return (f"{lost}, because {table} changes Received headers. Apply such rules only to mail that leaves, with "
+                        "'-o smtp_header_checks=TABLE' for the service smtp. Then run" + mailserver.as_root("slotshare postfix on"))
+            return f"{lost}. Name the address from which the filter returns mail" + mailserver.as_root(self.command_to_trust("ADDRESS"))
+
+        steps = []
+        silent = [service for service in ("", *self.listeners) if self.value(HEADER, service) != "yes"
+                  and self.value("smtpd_sasl_auth_enable", service) == "yes" and any(self.value(name, service) for name in FILTERS)]
+        if silent:
+            steps += [f"postconf -e {HEADER}=yes",
+                      *(f"postconf -PX {name}" for service in silent if (name := f"{service}/{HEADER}") in self.parameters), RELOAD]
+        if self.filters() and self.trust() != trust_in_force:
+            steps.append("slotshare postfix on")
+        return f"{lost}. To pass the login on in the Received header, which receivers see" + mailserver.as_root(*steps) if steps else ""
+
+    def relay_clients(self) -> dict[str, bool]:
+        """Return the entries of mynetworks if they may relay without a login, and whether each is loopback."""
+        rules = self.value_or_default("smtpd_relay_restrictions") or self.value("smtpd_recipient_restrictions")
+        words = re.findall(r"[^\s,]+", self.value_or_default("mynetworks")) if "permit_mynetworks" in rules and self.listeners else []
+        return {word: word.startswith(("127.", "[::1]", "[::ffff:127.", "localhost")) for word in words}
+
+    def tier_advice(self) -> str:
+        others = [word for word, is_loopback in self.relay_clients().items() if not is_loopback]
+        if not others or self.given:
+            return ""
+        return (f"mail from mynetworks ({' '.join(others)}) has no login here, so it counts as from:ADDRESS. If your users log in on "
+                f"another Postfix, set {HEADER} = yes there, and name that host" + mailserver.as_root(self.command_to_trust("ADDRESS")))
+
+    def local_user_advice(self) -> str:
+        ways, steps = [], []
+        if any((clients := self.relay_clients()).values()):
+            ways.append("pass its limit by SMTP to localhost")
+            steps += ["postconf -P " + shlex.quote(f"{service}/mynetworks=127.0.0.0/8,[::1]/128") for service in self.listeners
+                      if self.filters() and self.returns_filtered_mail(service) and f"{service}/mynetworks" not in self.parameters]
+            steps.append("postconf -e " + shlex.quote("mynetworks=" + ",".join(word for word in clients if not clients[word])))
+        if self.value_or_default("forward_path") and self.value_or_default("mydestination"):
+            ways.append("relay through its ~/.forward")
+            steps.append("postconf -e forward_path=")
+        if self.value_or_default("authorized_mailq_users") == "static:anyone":
+            ways.append("read other logins in mailq")
+            steps.append(f"postconf -e authorized_mailq_users=root,{mailserver.USER}")
+        return (f"a local user can {', or '.join(ways)}. If customers run programs on this host, and nothing of yours needs that"
+                + mailserver.as_root(*steps, RELOAD)) if ways else ""
+
+    def advice(self, trust_in_force: str, is_repeated: bool) -> Iterator[str]:
+        yield self.filter_advice(trust_in_force)
+        if not is_repeated:
+            yield self.tier_advice()
+            yield self.local_user_advice()

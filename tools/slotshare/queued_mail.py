@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: MIT
+"""'list' and 'delete' of 'slotshare postfix' and 'slotshare exim': the queued mail of one sender, as the limits count it."""
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Sequence
+from typing import BinaryIO, Protocol
+
+import mailserver
+from mailserver import FULL, UNAVAILABLE, USAGE, Failure
+
+COMMANDS = "list", "delete"
+ROUNDS, PAUSE_S = 30, 1  # Exim cannot remove a message while its delivery waits for a slot
+IDS_AT_ONCE = 1000
+
+
+class Queue(Protocol):
+    label: str  # follows each ID in a list
+
+    def find(self, sender: str) -> set[str]:
+        """Return the IDs of the sender's messages."""
+
+    def delete(self, ids: list[str]) -> str:
+        """Return the mail server's last words."""
+
+
+def feed(command: Sequence[str], data: bytes) -> subprocess.CompletedProcess[bytes]:
+    return subprocess.run(command, input=data, capture_output=True, check=False, env={**os.environ, "PATH": mailserver.search_path()})
+
+
+def select(items: Iterable[bytes], *operands: str) -> list[int]:
+    """See sender_select.h."""
+    done = feed([f"{mailserver.BIN}/slotshare", "__select", *operands], b"".join(item + b"\0" for item in items))
+    if done.returncode != 0:
+        raise Failure(USAGE if done.returncode == USAGE else UNAVAILABLE, done.stderr.decode(errors="replace").strip())
+    return [int(number) for number in done.stdout.split()]
+
+
+def files_below(directory: str) -> list[str]:
+    return [os.path.join(folder, name) for folder, _, names in os.walk(directory) for name in names]
+
+
+class PostfixQueue:
+    def __init__(self, config: str, trust: str, label: str) -> None:
+        self.config, self.trust, self.label = config, trust, label
+        self.directory, self.owner = mailserver.must("postconf", "-c", config, "-xh", "queue_directory", "mail_owner").splitlines()
+
+    def find(self, sender: str) -> set[str]:
+        found: set[str] = set()
+        for queue in "maildrop", "incoming", "active", "deferred", "hold", "incoming", "active":  # as messages move
+            paths = files_below(os.path.join(self.directory, queue))
+            numbers = select(map(os.fsencode, paths), sender, str(pwd.getpwnam(self.owner).pw_uid), self.trust)
+            found.update(os.path.basename(paths[number]) for number in numbers)
+        return found
+
+    def delete(self, ids: list[str]) -> str:
+        done = feed(["postsuper", "-c", self.config, "-d", "-"], os.fsencode("".join(f"{name}\n" for name in ids)))
+        return done.stderr.decode(errors="replace")
+
+
+def exim_sender(header: BinaryIO, exim_uid: int) -> bytes:
+    """Return what Slotshare_author in slotshare.main yields for this -H file. Asking Exim would take a process a message."""
+    envelope = re.fullmatch(rb".*\n.* (\d+) \d+\n<(.*)>\n.*\n", b"".join(header.readline() for _ in range(4)))
+    if not envelope:
+        return b""
+    uid, address = envelope.groups()
+
+    options: dict[bytes, bytes] = {}
+    while option := re.fullmatch(rb"--?(?:\(\w+\))?(\S+) ?(.*)\n", header.readline()):
+        options.setdefault(option[1], option[2])
+        if option[1].startswith(b"acl") and (length := re.search(rb" (\d{1,9})$", option[2])):
+            header.seek(int(length[1]) + 1, os.SEEK_CUR)  # a variable can hold any text of the message
+
+    if b"host_address" not in options:
+        return b"" if not address and int(uid) in (0, exim_uid) else b"uid:" + uid
+    if login := options.get(b"auth_id"):
+        return login[:200]
+    user, _, domain = address.rpartition(b"@")
+    return address and b"from:" + re.sub(rb"[+=].*", b"", user)[:64] + b"@" + domain[:128]
+
+
+class EximQueue:
+    def __init__(self, program: str, spool: str, user: str, name: str) -> None:
+        self.command = [program, f"-qG{name}"] if name else [program]
+        self.directory, self.uid, self.label = os.path.join(spool, name, "input"), pwd.getpwnam(user).pw_uid, name
+
+    def sender_of(self, path: str) -> bytes:
+        try:
+            with open(path, "rb") as header:
+                return exim_sender(header, self.uid).partition(b"\0")[0]
+        except FileNotFoundError:
+            return b""
+
+    def find(self, sender: str) -> set[str]:
+        paths = [path for path in files_below(self.directory) if path.endswith("-H")]
+        return {os.path.basename(paths[number]).removesuffix("-H") for number in select(map(self.sender_of, paths), sender)}
+
+    def delete(self, ids: list[str]) -> str:
+        return "\n".join(mailserver.call(*self.command, "-Mrm", *ids[first:first + IDS_AT_ONCE])[1]
+                         for first in range(0, len(ids), IDS_AT_ONCE))
+
+
+def exim_queues(program: str, spool: str, user: str) -> list[EximQueue]:
+    """Return the default queue and the named ones."""
+    names = [name for name in sorted(os.listdir(spool)) if os.path.isdir(os.path.join(spool, name, "input"))]
+    return [EximQueue(program, spool, user, name) for name in ("", *names)]
+
+
+def delete_all(queue: Queue, sender: str) -> int:
+    """Look again until nothing is found, because messages move, and come back from a filter. Return their number."""
+    deleted: set[str] = set()
+    for _ in range(ROUNDS):
+        if not (ids := queue.find(sender)):
+            return len(deleted)
+        answer = queue.delete(sorted(ids)).strip().rpartition("\n")[2]
+        deleted |= ids
+        time.sleep(PAUSE_S)
+    raise Failure(FULL, f"mail of {sender} is still in delivery, or keeps coming ({answer}). End its sessions, and repeat this command")
+
+
+def take_sender(arguments: list[str]) -> str:
+    """Remove the option --sender, and return its value; empty: the command is none of COMMANDS."""
+    at = next((at for at, word in enumerate(arguments) if word.partition("=")[0] == "--sender"), None)
+    if at is None:
+        if len(arguments) == 1 and arguments[0] in COMMANDS:
+            raise Failure(USAGE, f"'{arguments[0]}' needs --sender")
+        return ""
+
+    _, equals, sender = arguments.pop(at).partition("=")
+    if not equals and at < len(arguments):
+        sender = arguments.pop(at)
+    if not sender:
+        raise Failure(USAGE, "--sender needs a value")
+    if len(arguments) != 1 or arguments[0] not in COMMANDS:
+        raise Failure(USAGE, "--sender goes with 'list' or 'delete', and no other option")
+    mailserver.need_root()
+    return sender
+
+
+def run(command: str, sender: str, queues: Sequence[Queue]) -> int:
+    if command == "delete":
+        count = sum(delete_all(queue, sender) for queue in queues)
+        print(f"deleted {count} message{'s' * (count != 1)} of {sender}")
+    else:
+        lines = [f"{name} {queue.label}".rstrip() + "\n" for queue in queues for name in sorted(queue.find(sender))]
+        count = len(lines)
+        sys.stdout.writelines(lines)
+
+    if count == 0:
+        print(f"note: no queued mail counts for {sender}. Mail without a login counts as uid:USER or from:ADDRESS", file=sys.stderr)
+    return 0

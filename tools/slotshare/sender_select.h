@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * slotshare __select SENDER [MAIL_OWNER TRUST]: pick the messages that count for a sender. It is
+ * private to the commands that are scripts (queued_mail.py).
+ *
+ * Each item of standard input ends with a NUL, and is the sender of a message as the mail server
+ * spells it. With the fields of struct own_hops, it is the path of a queue file of Postfix instead.
+ * The numbers of the items that match are printed, from 0.
+ *
+ * @param argv  the one or three operands
+ * @return the exit status
+ */
+int select_by_sender(int argc, char **argv);
