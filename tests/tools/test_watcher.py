@@ -518,23 +518,12 @@ class WatcherTest(WatcherCase):
         self.assertEqual([first.recv(9), first.recv(9)], [b"s", b"y"])
         self.assertEqual([self.connect(first)[0], first.recv(999)[:1]], ["s", b"d"])
 
-    def test_urgent_mail_that_stood_behind_a_campaign_is_not_deferred(self):
-        """But a backlog of it is, or other senders would wait for all of that."""
-        self.begin(ONE + "[defaults]\nfirst = sender:app\n")
-        self.connected()
-        due = int(time.time()) - 2
-        late = [self.job(name=f"L{n} {due} 1 {due} app") for n in range(2)]
-        self.assertTrue(all(map(self.is_waiting, late)) or time.time() > due + 10)
-        backlog = self.job(name=f"OLD {due} 1 1 app")
-        self.assertEqual([backlog.recv(9), backlog.recv(9)], [b"s", b"y"])
-        self.assertEqual([self.connect(backlog)[0], backlog.recv(999)[:1]], ["s", b"d"])
-
-    def test_urgent_mail_may_wait_while_a_campaign_has_half_of_the_processes(self):
+    def test_one_message_of_each_sender_may_wait_while_a_campaign_has_half_of_the_processes(self):
         """But a quarter of them stays free."""
         self.begin(ONE + "[defaults]\nfirst = sender:app\n")
         self.connected()
         due = int(time.time()) + 3600  # never overdue
-        for sender, waits in (*[("news", True)] * 4, ("news", False), ("app", True), ("app", True), ("app", False)):
+        for sender, waits in (*[("news", True)] * 4, ("news", False), ("app", True), ("app", False), ("bob", True), ("eve", False)):
             self.assertEqual(self.is_waiting(self.job(name=f"A1 {int(time.time())} 1 {due} {sender}")), waits)
 
     def test_an_unknown_sender_is_a_problem_if_limits_need_it(self):

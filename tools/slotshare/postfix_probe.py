@@ -200,3 +200,20 @@ def failed_assumptions(library: str, by_sender: bool = False) -> list[str]:
              "count recipients": peers.has("send 2"),
              "read replies": peers.has(f"reply {REPLY}")}
     return [what for what, is_true in holds.items() if not is_true]
+
+
+def flush_warning(queue_directory: str) -> str:
+    """Send the running flush(8) the watcher's request (queue/flush.c), for a message that does not exist. Return "" if it works."""
+    path = os.path.join(queue_directory, "public/flush")
+    try:
+        with socket.socket(socket.AF_UNIX) as flush, flush.makefile("rb") as answer:
+            flush.settimeout(PATIENCE_S)
+            flush.connect(path)
+            flush.sendall(b"request\0send_file\0queue_id\0SLOTSHARECHECK\0\0")
+            if b"status\x000\0\0" in answer.read(256):
+                return ""
+        reason = "it does not confirm the request"
+    except OSError as error:
+        reason = error.strerror or str(error)
+    return (f"slotshare cannot ask {path} for retries ({reason}), so it starts 'postqueue -i' for each, and a large backlog "
+            "leaves more slowly: if you have set flush_service_name, keep the service 'flush' in master.cf, too")

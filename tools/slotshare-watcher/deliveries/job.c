@@ -152,7 +152,8 @@ static void add_to_backlog(const struct job *job, const struct route *route, boo
             }
         }
     }
-    backlog_add(job->was_put_off ? "" : job->queue_id, route, &equal, job->recipients, is_aborted);
+    backlog_add(job->was_put_off ? "" : job->queue_id, job->born_at, route, &equal, job->recipients,
+                is_aborted);
 }
 
 void job_defer(struct job *job, const struct route *route, const char *reason) {

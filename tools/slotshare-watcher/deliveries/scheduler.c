@@ -22,7 +22,7 @@
  * one. Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
  * there: see job_would_block_other_senders(). It must leave before another sender's mail comes,
  * because each deferral is a delivery, and that mail would wait for all of them. In the deferred
- * queue, senders take turns (backlog_retry.c).
+ * queue, senders take turns, and `first` applies (queue/lanes.h).
  *
  * None of that applies to mail that a deferral would bounce (expiry.c): see
  * must_wait_to_avoid_bounce(). */
@@ -52,7 +52,7 @@ enum {
 
 /* ---- slots ---- */
 
-enum waiters { WAITERS_ALL, WAITERS_QUEUED, WAITERS_OF_SERVICE, WAITERS_OF_SENDER };
+enum waiters { WAITERS_QUEUED, WAITERS_OF_SERVICE, WAITERS_OF_SENDER };
 
 static bool candidate_matches_waiter_kind(const struct job *job, const struct candidate *theirs,
                                           enum waiters which) {
@@ -61,10 +61,8 @@ static bool candidate_matches_waiter_kind(const struct job *job, const struct ca
         return theirs->is_queued;
     case WAITERS_OF_SERVICE:
         return strcmp(theirs->job->service, job->service) == 0;
-    case WAITERS_OF_SENDER:
-        return strcmp(theirs->job->sender, job->sender) == 0;
     default:
-        return true;
+        return strcmp(job_sender(theirs->job), job_sender(job)) == 0;
     }
 }
 
@@ -105,13 +103,9 @@ static bool has_too_many_waiters(const struct job *job) {
     if (waiting == 0 || (waiting < processes / 2 && busy < processes - processes / 10)) {
         return false;
     }
-    /* The first message for a limit need not go through the queue because of another's backlog. Nor
-     * need that of a sender with priority, who shares its service with the campaign. */
-    const struct route *route = &job->candidate[0].route;
-    const bool is_urgent =
-        route->sender[0] != '\0' && route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST);
+    /* A sender's first message for a limit need not be deferred because of another's backlog. */
     return waiting >= processes - processes / 4 ||
-           (!is_urgent && has_other_waiters(job, route, WAITERS_ALL));
+           has_other_waiters(job, &job->candidate[0].route, WAITERS_OF_SENDER);
 }
 
 /* A retry has waited in the deferred queue already. */
@@ -175,17 +169,14 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
             (job->state == JOB_WAITING || count_jobs_at_slow_limits(job->service) < processes / 2));
 }
 
-/* Postfix runs only a few deliveries for a destination. Would this one keep other senders out?
- * Mail that has stood behind a campaign is late, too. With `first`, it gets the next slots, so a
- * deferral would only delay it further. */
+/* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
 static bool job_would_block_other_senders(const struct job *job, const struct route *route) {
-    enum { OVERDUE_S = 1, FIRST_OVERDUE_S = 10 };
+    enum { OVERDUE_S = 1 };
     if (service_is_in_defer_transports(job->service)) {
         return false; /* the operator has flushed it, and the watcher would not retry it */
     }
-    const int overdue_s =
-        route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST) ? FIRST_OVERDUE_S : OVERDUE_S;
-    const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > overdue_s;
+
+    const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > OVERDUE_S;
     return route_sender_is_over_own_limit(route) || backlog_has_mail_for(route) ||
            (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
 }
@@ -326,7 +317,9 @@ static void refresh_candidate_limits(struct job *job) {
 static bool must_defer_behind_backlog(const struct job *job) {
     bool must = may_defer_early(job) && !deferral_could_bounce(job);
     for (unsigned i = 0; must && i < job->candidates; i++) {
-        must = backlog_is_waiting_for_route(&job->candidate[i].route) == PRESSURE_ACUTE;
+        const struct route *route = &job->candidate[i].route;
+        must = backlog_is_waiting_for_route(route) == PRESSURE_ACUTE ||
+               backlog_saves_capacity_of(route);
     }
     return must;
 }

@@ -44,12 +44,9 @@ bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_o
  * queue_id, born_at: of the oldest message */
 void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t born_at);
 
-/* ---- our own deferrals in Postfix's queue (backlog_retry.c, queue_scan.c) ---- */
+/* ---- our own deferrals (backlog.c, backlog_retry.c, listing.c, queue_scan.c) ---- */
 
 enum { CANDIDATES_MAX = 5 }; /* Postfix's default for smtp_mx_address_limit */
-
-/** Do what `postqueue -i` does (flush.c). @return false: run that command instead */
-bool flush_request_retry(const char *queue_id);
 
 /** Start `postqueue -j`. ended: called once, unless this fails */
 bool queue_scan_start(const struct listing_handlers *found, void (*ended)(bool succeeded));
@@ -71,9 +68,10 @@ struct equal_hosts {
 };
 
 /** Note that a message is deferred. queue_id: "": retry only the mail that Postfix suspends
+ * @param born_at     as in struct job
  * @param is_aborted  within a session, so Postfix only knows that the connection was lost */
-void backlog_add(const char *queue_id, const struct route *route, const struct equal_hosts *equal,
-                 unsigned recipients, bool is_aborted);
+void backlog_add(const char *queue_id, int64_t born_at, const struct route *route,
+                 const struct equal_hosts *equal, unsigned recipients, bool is_aborted);
 
 /** Warn of a message with more recipients than a limit ever admits, while listings show it. */
 void backlog_warn_of_oversized_message(const char *queue_id, const char *reason);
@@ -90,6 +88,9 @@ enum pressure active_queue_pressure(void);
 
 /** Under pressure: does deferred mail stand in line for a limit of this route? */
 enum pressure backlog_is_waiting_for_route(const struct route *route);
+
+/** Must new mail leave a limit of this route to a large message in the deferred queue? */
+bool backlog_saves_capacity_of(const struct route *route);
 
 /** Does mail with these names, and so of this sender, wait in the deferred queue? */
 bool backlog_has_mail_for(const struct route *route);
