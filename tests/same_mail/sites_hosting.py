@@ -59,7 +59,7 @@ def follow_advice(t, server, recipe):
     t.require("loses its login" in said and "mynetworks=" in said, f"check printed: {said}")
     for command in re.findall(r"(?m)^    sudo (postconf .*(?:sasl|mynetworks|mailq).*)", said):
         server.run("sh", "-c", command)
-    server.restart()
+    server.run("sh", "-ec", "postfix stop; postfix start")  # after a reload, an old smtpd could take the next client
     recipe.added = "".join(re.findall(r"(?m)^advice: vmail .*\n    (.*\n)", said))
     t.reload_limits()
     t.until_ready()

@@ -129,6 +129,7 @@ class Advice(Case):
                          ["", "port:10025", "port:10025+uid:0"])
         self.assertEqual(self.postfix("wait=1,trust=::1+uid:root").trust(), "::1/128+uid:0")
         self.assertIn("postconf -e smtpd_sasl_authenticated_header=yes", self.postfix(content_filter="scan").filter_advice("port:10025"))
+        self.assertIn("trust=ADDRESS", self.postfix(content_filter="scan:[192.0.2.7]:10024").filter_advice(""))
         complete = self.postfix(content_filter="scan", smtpd_sasl_authenticated_header="yes")
         self.assertEqual(complete.filter_advice("port:10025"), "")
         self.assertIn("sudo slotshare postfix on", complete.filter_advice(""))

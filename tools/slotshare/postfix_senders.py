@@ -79,16 +79,26 @@ class Setup:
     def filters(self) -> set[str]:
         return {value for name, value in self.parameters.items() if value and name.rpartition("/")[2] in FILTERS}
 
-    def returns_filtered_mail(self, service: str) -> bool:
-        is_private = service.startswith(("127.", "localhost:", "[127.", "[::1]:"))
-        return (not any(self.value(name, service) for name in FILTERS)
-                and (is_private or any(f"{service}/{name}" in self.parameters for name in FILTERS)))
+    def return_ports(self) -> dict[str, str]:
+        """Return the port of each service that takes mail back from a filter."""
+        ports = {}
+        for service in self.listeners if self.filters() else ():
+            port = re.split("[:/]", service)[-2]
+            is_private = service.startswith(("127.", "localhost:", "[127.", "[::1]:"))
+            is_exempted = any(f"{service}/{name}" in self.parameters for name in FILTERS)
+            if port.isdecimal() and port not in ("25", "465", "587") and (is_private or is_exempted) and not self.is_filtered(service):
+                ports[service] = port
+        return ports
+
+    def is_filtered(self, service: str) -> bool:
+        return any(self.value(name, service) for name in FILTERS)
 
     def filter_hops(self) -> list[str]:
         """Return how the content filters on this host submit mail again."""
         users = [parse_hop(f"uid:{user}") for user in map(self.pipe_user, self.filters()) if user]
-        ports = [re.split("[:/]", service)[-2] for service in self.listeners if self.filters() and self.returns_filtered_mail(service)]
-        return sorted({*users, *(f"port:{port}" for port in ports if port.isdecimal() and port not in ("25", "465", "587"))})
+        remote = re.compile(r"\[(?!127\.|::1\]|localhost)")
+        ports = () if all(map(remote.search, self.filters())) else self.return_ports().values()
+        return sorted({*users, *(f"port:{port}" for port in ports)})
 
     def header_remover(self) -> str:
         """Return a table that can remove Postfix's Received header before a filter. A forged one would take its place."""
@@ -116,15 +126,15 @@ class Setup:
 
     def filter_advice(self, trust_in_force: str) -> str:
         lost = "mail that passes the content filter loses its login, so it counts as from:ADDRESS, which a client can choose"
+        if set(self.filter_hops()) - set(self.trust().split("+")) and (table := self.header_remover()):
+            return (f"{lost}, because {table} changes Received headers. Apply such rules only to mail that leaves, with "
+                    "'-o smtp_header_checks=TABLE' for the service smtp. Then run" + mailserver.as_root("slotshare postfix on"))
         if self.filters() and not self.trust():
-            if table := self.header_remover():
-                return (f"{lost}, because {table} changes Received headers. Apply such rules only to mail that leaves, with "
-                        "'-o smtp_header_checks=TABLE' for the service smtp. Then run" + mailserver.as_root("slotshare postfix on"))
             return f"{lost}. Name the address from which the filter returns mail" + mailserver.as_root(self.command_to_trust("ADDRESS"))
 
         steps = []
         silent = [service for service in ("", *self.listeners) if self.value(HEADER, service) != "yes"
-                  and self.value("smtpd_sasl_auth_enable", service) == "yes" and any(self.value(name, service) for name in FILTERS)]
+                  and self.value("smtpd_sasl_auth_enable", service) == "yes" and self.is_filtered(service)]
         if silent:
             steps += [f"postconf -e {HEADER}=yes",
                       *(f"postconf -PX {name}" for service in silent if (name := f"{service}/{HEADER}") in self.parameters), RELOAD]
@@ -149,8 +159,8 @@ class Setup:
         ways, steps = [], []
         if any((clients := self.relay_clients()).values()):
             ways.append("pass its limit by SMTP to localhost")
-            steps += ["postconf -P " + shlex.quote(f"{service}/mynetworks=127.0.0.0/8,[::1]/128") for service in self.listeners
-                      if self.filters() and self.returns_filtered_mail(service) and f"{service}/mynetworks" not in self.parameters]
+            steps += ["postconf -P " + shlex.quote(f"{service}/mynetworks=127.0.0.0/8,[::1]/128") for service in self.return_ports()
+                      if f"{service}/mynetworks" not in self.parameters]
             steps.append("postconf -e " + shlex.quote("mynetworks=" + ",".join(word for word in clients if not clients[word])))
         if self.value_or_default("forward_path") and self.value_or_default("mydestination"):
             ways.append("relay through its ~/.forward")
