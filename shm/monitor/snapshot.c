@@ -168,7 +168,8 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     }
     compared.overridden = stat->lowered || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
     if (choice->problem) {
-        busy = compared.held_since != 0 || compared.overridden;
+        busy = compared.held_since != 0 || compared.overridden ||
+               snapshot_shows_unreported_flood(out, stat);
     }
     if (choice->counter != NULL ? strcmp(choice->counter, stat->name) != 0
                                 : !busy && !choice->idle) {

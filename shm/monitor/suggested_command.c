@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "conf/base/sender.h"
 #include "shm/util/text.h"
@@ -45,4 +46,18 @@ bool command_takes_segment_options(const char *command) {
     return begins_with_words(command, "shmstat") ||
            (begins_with_words(command, "slotshare") &&
             !begins_with_words(command, "slotshare enroll"));
+}
+
+bool host_has_systemd(void) {
+    return access("/run/systemd/system", F_OK) == 0;
+}
+
+void format_command(char *out, size_t size, const char *words, const char *operand) {
+    memset(out, 0, size);
+    FILE *text = fmemopen(out, size - 1, "w");
+    if (text != NULL) {
+        fprintf(text, "%s ", words);
+        text_shell_quote(text, operand);
+        (void)fclose(text);
+    }
 }

@@ -21,3 +21,9 @@ void write_segment_options(FILE *out, const char *name, const char *directory);
 
 /** Return whether a command line runs a program that has those options. */
 bool command_takes_segment_options(const char *command);
+
+/** Return whether `systemctl` is the way to start a service on this host. */
+bool host_has_systemd(void);
+
+/** Write a command whose last word is quoted for a shell. */
+void format_command(char *out, size_t size, const char *words, const char *operand);

@@ -32,6 +32,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     write_table(report); /* the table in a status file is not trusted either */
     problem_list_init(&problems, "mta1");
     problems_detect_in_mail_reports(json_object_get(hosts, "mta1"), &problems);
+    problems_detect_in_mail_table(table, &problems);
+    problems_detect_in_mail_table(report, &problems);
     json_decref(table);
     json_decref(hosts);
     return 0;

@@ -21,7 +21,7 @@ tests:
             exp_annotations:
               runbook: "/usr/share/doc/slotshare/docs/runbook.md#down"
               summary: mta5 is down
-              description: "start it; or: remove. What it costs, on any host: slotshare status"
+              description: "Start mta5. What to do: sudo slotshare status"
 
   - interval: 1m
     name: a limit that refuses connections now and then, but is full in no sample; and one that refused once
@@ -94,3 +94,18 @@ tests:
               runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharedrained"
               summary: mta1 has been drained for a day, and gets no new slots
               description: "If that was forgotten: slotshare resume"
+
+  - interval: 1m
+    name: a name with quotes stays one word of the command
+    input_series:
+      - {series: 'slotshare_counter_refusals_total{counter="host:a''`b`"}', values: 0+9x30}
+      - {series: 'slotshare_counter_limit{counter="host:a''`b`"}', values: 5x30}
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: SlotshareLimitFull
+        exp_alerts:
+          - exp_labels: {severity: info, counter: "host:a'`b`"}
+            exp_annotations:
+              runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharelimitfull"
+              summary: host:a'`b` has refused connections for 10 minutes, so mail waits
+              description: "To see why, run on any host: slotshare explain 'host:a'\\''`b`'"

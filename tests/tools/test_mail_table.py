@@ -12,6 +12,8 @@ from holder_report import reporting  # found through support
 
 GOOGLE = {"name": "limit:google", "queued": 4210, "recipients": 4210, "oldest_s": 420, "sent": 610, "pace": 610,
           "connections": {"used": 5, "limit": 5}}
+OUTCOME_FIELDS = ("deferred_percent", "rejected_percent", "unreachable_percent", "deferred_per_minute", "last_reply", "last_reply_at",
+                  "accepted_at")
 
 
 def rate(limit, window_s, used, retry_s=0, **more):
@@ -38,19 +40,57 @@ class MailTableTest(Case):
         with self.report(GOOGLE):
             lines = self.on_terminal()
             self.assertRegex(lines[0], r"^OK\. Single host\.")
-            table = ["LIMIT    CONNECTIONS   QUEUED   SENT/MIN   OLDEST   EMPTY IN",
-                     "google        5 of 5    4,210        610    7 min      7 min"]
+            table = ["LIMIT    CONNECTIONS   QUEUED   SENT/MIN   REFUSED   OLDEST   EMPTY IN",
+                     "google        5 of 5    4,210        610         -    7 min      7 min"]
             self.assertEqual(lines[2:4], table)
             self.assertEqual(self.on_terminal("--verbose"), self.call(SLOTSHARE, "status")[1].splitlines())
             self.assertIn("\n".join(table), self.call(SLOTSHARE, "status")[1])
             self.assertEqual(self.status()["mail"], {"untried": 0, "uncounted_on": [], "left_out": False, "tried_only": False, "limits": [{
                 "name": "limit:google", "state": "queued", "connections": 5, "connection_limit": 5, "queued": 4210,
-                "sent_per_minute": 610, "oldest_ms": 420000, "empty_in_ms": 415000, "opens_at": None}]})
+                "sent_per_minute": 610, "oldest_ms": 420000, "empty_in_ms": 415000, "opens_at": None, "floods": False,
+                "outlives_queue": False, **dict.fromkeys(OUTCOME_FIELDS)}]})
             self.assertEqual(self.json()["mail"], self.status()["mail"])
             self.assertEqual([line for line in self.call(SHMSTAT, "--prometheus")[1].splitlines() if line.startswith("slotshare_mail")], [
                 'slotshare_mail_queued{limit="limit:google"} 4210', 'slotshare_mail_sent_per_minute{limit="limit:google"} 610',
                 'slotshare_mail_oldest_seconds{limit="limit:google"} 420', 'slotshare_mail_empty_in_seconds{limit="limit:google"} 415',
                 "slotshare_mail_uncounted_hosts 0"])
+
+    def test_what_receivers_do(self):
+        reply = "452 4.2.2 bob's mailbox is full"
+        outcomes = {"minute": [9, 1, 0, 0], "recent": [97, 2, 1, 0], "total": [97, 2, 1, 0], "reply": reply, "reply_at": 7}
+        with self.report(GOOGLE | {"outcomes": outcomes}):
+            self.assertEqual([self.status()["mail"]["limits"][0][key] for key in OUTCOME_FIELDS], [2, 1, 0, 1, reply, 7, None])
+            self.assertRegex(self.call(SLOTSHARE, "status")[1], f"610 +3% .*\ngoogle: 2% deferred, 1% rejected, last with: {reply}\n")
+            metrics = self.call(SHMSTAT, "--prometheus")[1]
+        self.assertIn('mail_deferred_ratio{limit="limit:google"} 0.02\n', metrics)
+        self.assertIn('mail_last_reply_seconds{limit="limit:google",reply="452 4.2.2"}', metrics)
+
+    def test_the_edges_of_the_alarms(self):
+        def bob(queued, limit=200, window_s=3600, **more):
+            name = "limit:each,sender:bob"
+            return {"name": name, "queued": queued, "rates": [rate(limit, window_s, limit, 1, of=name)], **more}
+
+        def failing(seconds, queued):
+            return GOOGLE | {"queued": queued, "outcomes": {"failures": 5, "failing_since": 1, "reply_at": 1 + seconds, "reply": "421"}}
+
+        shut = {"name": "global", "queued": 1, "closed": 1, "connections": {"limit": 0}}
+        slow = GOOGLE | {"queued": 9000, "pace": 1}
+        for kind, well, unwell in [
+                ("flood", bob(200), bob(201)), ("flood", bob(600, 10, 1), bob(601, 10, 1)),
+                ("flood", bob(0, retrying=200), bob(0, retrying=201)),
+                ("outlives-queue", GOOGLE | {"rates": [rate(1000, 86400, 0)]}, GOOGLE | {"rates": [rate(500, 86400, 0)]}),
+                ("outlives-queue", slow, slow | {"oldest_s": 3600}), ("all-held", shut | {"opens_at": 9}, shut),
+                ("refused", failing(1799, 20), failing(1800, 20)), ("refused", failing(1800, 19), failing(1800, 20))]:
+            for row, kinds in (well, []), (unwell, [kind]):
+                with self.subTest(row), self.report(row, lifetime_s=5 * 86400):
+                    self.assertEqual([entry["kind"] for entry in self.status()["trouble"]], kinds)
+
+    def test_floods_are_one_series_without_names(self):
+        names = [f"limit:each,sender:{name}" for name in ("bob", "bob`s")]
+        with self.report(*({"name": name, "queued": 9, "rates": [rate(1, 60, 1, 1, of=name)]} for name in names)):
+            self.assertEqual([entry["command"].split()[-1] for entry in self.status()["trouble"]], ["bob", "'bob`s'"])
+            metrics = self.call(SHMSTAT, "--prometheus")[1]
+        self.assertEqual((metrics.count('kind="flood"'), metrics.count("bob")), (1, 0))
 
     def test_two_instances_add_up(self):
         with self.report(GOOGLE), self.report(GOOGLE | {"oldest_s": 9}, number=1):
@@ -88,7 +128,7 @@ class MailTableTest(Case):
         self.start(SLOTSHARE, "run", "--host", HOST, "--wait", "600", "true")
         eventually("it waits", lambda: self.counter(COUNTER)["waiting"] == 1)
         lines = self.on_terminal()
-        self.assertEqual(lines[3].split(), [COUNTER, "2", "of", "2", *4 * ["unknown"]])
+        self.assertEqual(lines[3].split(), [COUNTER, "2", "of", "2", "unknown", "unknown", "-", "unknown", "unknown"])
         self.assertIn("Queued mail is not counted on this host", lines[4])
 
     def test_the_estimate(self):
@@ -117,7 +157,7 @@ class MailTableTest(Case):
 
     def test_figures_that_can_be_too_low_say_so(self):
         with self.report(GOOGLE), self.report(number=1, tried_only=True):
-            self.assertRegex(self.call(SLOTSHARE, "status")[1], r"google +5 of 5 +4,210 or more +610 +7 min +7 min or more\n.*exim -bpc")
+            self.assertRegex(self.call(SLOTSHARE, "status")[1], r"google +5 of 5 +4,210 or more +610 +- +7 min +7 min or more\n.*exim -bpc")
         with self.report(tried_only=True):
             self.assertNotIn("No mail waits", "".join(self.on_terminal()))
 
@@ -166,7 +206,7 @@ class MailTableTest(Case):
         self.start(SLOTSHARE, "run", "--host", HOST, "--wait", "600", "true")
         eventually("it waits", lambda: self.counter(COUNTER)["waiting"] == 1)
         with self.report(GOOGLE | {"name": COUNTER}):
-            self.assertIn(f"note: {COUNTER}: mail waits since", typed("status"))
+            self.assertNotIn("mail waits since", typed("status"), "the table has said so")
             self.assertIn("Single host. Postfix: on.", typed("status"))
             self.assertRegex(typed(f"explain --host {HOST}"), "mail is sending at its limit, .*: 2 of 2 connections")
             self.assertIn("mail WAITS", self.call(SLOTSHARE, "explain", "--host", HOST)[1])

@@ -48,7 +48,7 @@ class ReportTest(test_watcher.WatcherCase):
         self.begin('[limit "slow"]\nsenders = mallory\nmessage_rate = 1/60\n' + ONE)
         self.queue(*[("deferred", f"A{n}", 5, refusal().replace(">", f" sender={sender}>"), "a.example")
                      for n, sender in enumerate(("alice", "mallory", "mallory"))])
-        eventually("both limits have their mail", lambda: sorted(self.rows("queued").values()) == [2, 3])
+        eventually("both limits have their mail", lambda: sorted(self.rows("queued").values()) == [1, 2])
 
     def test_a_full_sender_has_a_row_with_its_own_mail(self):
         """The mail in the active queue can be anybody's."""
@@ -57,7 +57,7 @@ class ReportTest(test_watcher.WatcherCase):
         self.queue(*[("deferred", f"A{n}", 5, refusal().replace(">", " sender=mallory>"), "a.example") for n in range(3)],
                    ("active", "B1", 1, "", "a.example"))
         eventually("it has a row", lambda: self.rows("queued") == {"senders": 4, "limit:each,sender:mallory": 3})
-        self.assertRegex(self.call(SLOTSHARE, "status")[1], r"\neach,sender:mallory +- +3 .* opens ")
+        self.assertRegex(self.call(SLOTSHARE, "status")[1], r"\nsender mallory +- +3 .* opens ")
         self.assertIn("limit:each,sender:mallory is full, with 3 queued", self.call(SLOTSHARE, "explain", "--domain", "a.example")[1])
         self.assertNotIn("mallory", self.call(SHMSTAT, "--prometheus")[1])
         self.assertIn('mail_queued{limit="limit:each,sender:mallory"} 3', self.call(SHMSTAT, "--prometheus", "--senders")[1])
@@ -67,7 +67,7 @@ class ReportTest(test_watcher.WatcherCase):
         self.assertEqual(self.call(SLOTSHARE, "override", "set", "0", "--sender", "mallory", "--for", "1d")[0], 0)
         self.queue(*[("deferred", f"A{n}", 5, refusal().replace(">", " sender=mallory>"), "a.example") for n in range(3)])
         eventually("only the sender is closed", lambda: self.rows("state") ==
-                   {COUNTER: "queued", "senders": "queued", "limit:each,sender:mallory": "closed"})
+                   {COUNTER: "empty", "senders": "queued", "limit:each,sender:mallory": "closed"})
         self.assertIsNone(self.rows("opens_at")[COUNTER])
 
     def test_mail_with_more_recipients_than_its_sender_may_have(self):

@@ -103,7 +103,7 @@ static void explain_connection_error(char *error, size_t size, const char *path,
     if (why == ENOENT) {
         hint = "no slotshare-bridge serves a segment of this name there";
     } else if (why == EACCES || why == EPERM) {
-        hint = "run as root, or as a user of the segment's group";
+        hint = "run this with sudo";
     } else if (why == EAGAIN || why == ECONNRESET) {
         hint = "the bridge hangs, or is very busy; see its log";
     }

@@ -9,6 +9,7 @@
 
 #include <slotshare/stat.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/util/json_fields.h"
@@ -45,6 +46,7 @@ static void add_queue_statistics_to_row(json_t *row, const struct mail_figures *
     const int64_t known_idle_s = field_number(row, "idle_s");
     add_to_number_field(row, "queued", mail->queued);
     add_to_number_field(row, "recipients", mail->recipients);
+    add_to_number_field(row, "elsewhere", MIN(mail->repeated, mail->queued));
     add_to_number_field(row, "sent", mail->sent);
     add_to_number_field(row, "pace", mail->pace);
     raise_field_to_at_least(row, "oldest_s", mail->oldest_s);
@@ -131,12 +133,6 @@ static bool add_limit_state_to_row(json_t *row, const struct mail_class_view *cl
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(limit->counter, name);
     const bool is_own = field_equals(row, "name", name);
-    if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && is_own) {
-        set_connection_usage_in_row(row, bound);
-    }
-    if (class->mail.queued == 0) {
-        return false;
-    }
     if (bound->is_closed && (is_own || !bound_is_by_sender(bound))) {
         raise_field_to_at_least(row, "opens_at",
                                 get_limit_details(class->handle, limit, class->binding).until);
@@ -182,90 +178,169 @@ static int64_t looseness(const struct bound *bound) {
     return kind * INT32_MAX + limit;
 }
 
-static void promote_row(json_t *rows, const struct mail_class_view *class,
-                        const struct bound *bound) {
-    char name[SLOTSHARE_COUNTER_MAX + 1];
-    write_row_name(class->why.counter[bound->index].counter, name);
-    json_t *row = json_object_get(rows, name);
-    if (field_number(row, "rank") != MAIL_RANK_HOLDS) {
-        set_number(row, "rank", class->mail.queued > 0 ? MAIL_RANK_HOLDS : MAIL_RANK_SENDS);
-    }
-}
-
-/* A limit of senders is shown besides that of the receiver. */
-static void rank_rows(json_t *rows, const struct mail_class_view *class) {
-    const struct limits_view *limits = &class->limits;
+static const struct bound *find_tightest(const struct limits_view *limits, bool by_sender) {
     const struct bound *tightest = NULL;
-    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
-         bound++) {
-        if (bound->limit < 0) {
-            continue;
-        }
-        if (bound_is_by_sender(bound)) {
-            promote_row(rows, class, bound);
-        } else if (tightest == NULL || looseness(bound) < looseness(tightest)) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        const struct bound *bound = &limits->bound[i];
+        if (bound->limit >= 0 && bound_is_by_sender(bound) == by_sender &&
+            (tightest == NULL || looseness(bound) < looseness(tightest))) {
             tightest = bound;
         }
     }
-    if (tightest != NULL) {
-        promote_row(rows, class, tightest);
+    return tightest;
+}
+
+/* A full limit of the sender holds mail before that of the receiver. @return NULL: it has none */
+static const struct bound *find_holding(const struct limits_view *limits) {
+    const struct bound *full = NULL;
+    for (unsigned i = 0; i < limits->count; i++) {
+        const struct bound *bound = &limits->bound[i];
+        if (bound->limit >= 0 && bound_is_by_sender(bound) && bound_explains_wait(bound) &&
+            (full == NULL || bound->is_closed)) {
+            full = bound;
+        }
+    }
+    if (full != NULL) {
+        return full;
+    }
+
+    const struct bound *of_receiver = find_tightest(limits, false);
+    return of_receiver != NULL ? of_receiver : find_tightest(limits, true);
+}
+
+uint64_t limits_holding_id(const struct limits_view *limits) {
+    const struct bound *holding = find_holding(limits);
+    return holding != NULL ? holding->id : 0;
+}
+
+static const char *counter_of(const struct mail_class_view *class, const struct bound *bound) {
+    return class->why.counter[bound->index].counter;
+}
+
+static json_t *row_of(json_t *rows, const struct mail_class_view *class,
+                      const struct bound *bound) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    if (bound == NULL || bound->limit < 0) {
+        return NULL;
+    }
+    write_row_name(counter_of(class, bound), name);
+    return find_or_add_row(rows, name);
+}
+
+static void promote_row(json_t *row, bool holds_mail) {
+    if (field_number(row, "rank") != MAIL_RANK_HOLDS) {
+        set_number(row, "rank", holds_mail ? MAIL_RANK_HOLDS : MAIL_RANK_SENDS);
+    }
+}
+
+static void add_held_mail(json_t *row, const struct mail_class_view *class) {
+    const struct mail_figures *mail = &class->mail;
+    bool is_closed = false;
+    for (unsigned i = 0; i < class->limits.count && mail->queued > 0; i++) {
+        const struct bound *bound = &class->limits.bound[i];
+        is_closed |=
+            bound->limit >= 0 ? add_limit_state_to_row(row, class, bound) : bound->is_closed;
+    }
+
+    add_queue_statistics_to_row(row, mail);
+    add_to_number_field(row, "closed", is_closed ? MAX(0, mail->queued - mail->repeated) : 0);
+    promote_row(row, mail->queued > 0);
+}
+
+/* Mail that its sender's limit holds is in nobody's way. Other mail still needs this limit. */
+static void add_mail_held_elsewhere(json_t *row, const struct mail_class_view *class,
+                                    bool is_of_receiver) {
+    const struct bound *holding = find_holding(&class->limits);
+    struct mail_figures mail = class->mail;
+    if (bound_is_by_sender(holding)) {
+        mail.queued = counter_is_of_sender(counter_of(class, holding)) ? mail.guessed : 0;
+        mail.recipients = mail.queued;
+    }
+    mail.repeated = is_of_receiver ? 0 : mail.queued;
+    mail.oldest_s = 0;
+
+    add_queue_statistics_to_row(row, &mail);
+    if (is_of_receiver) {
+        promote_row(row, mail.queued > 0);
     }
 }
 
 void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class) {
     const struct limits_view *limits = &class->limits;
+    const json_t *holding = row_of(rows, class, find_holding(limits));
+    const json_t *of_receiver = row_of(rows, class, find_tightest(limits, false));
     json_t *own[SLOTSHARE_LIMITS_MAX];
-    size_t count = 0;
+
     for (unsigned i = 0; i < limits->count; i++) {
-        char name[SLOTSHARE_COUNTER_MAX + 1];
-        size_t at = 0;
-        if (limits->bound[i].limit < 0) {
+        const struct bound *bound = &limits->bound[i];
+        const bool is_of_senders = counter_is_of_sender(counter_of(class, bound));
+        own[i] = row_of(rows, class, bound);
+        if (own[i] == NULL) {
             continue;
         }
-        write_row_name(class->why.counter[limits->bound[i].index].counter, name);
-        own[count] = find_or_add_row(rows, name);
-        while (own[at] != own[count]) {
-            at++;
+        if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && !is_of_senders) {
+            set_connection_usage_in_row(own[i], bound);
         }
-        count += at == count;
-    }
-    for (size_t at = 0; at < count; at++) {
-        add_queue_statistics_to_row(own[at], &class->mail);
-        bool is_closed = false;
-        for (unsigned i = 0; i < limits->count; i++) {
-            const struct bound *bound = &limits->bound[i];
-            is_closed |= bound->limit >= 0 ? add_limit_state_to_row(own[at], class, bound)
-                                           : bound->is_closed;
+
+        unsigned first = 0;
+        while (own[first] != own[i]) {
+            first++;
         }
-        add_to_number_field(own[at], "closed", is_closed ? class->mail.queued : 0);
+        if (first < i) {
+            continue;
+        }
+        if (own[i] == holding || is_of_senders) {
+            add_held_mail(own[i], class);
+        } else {
+            add_mail_held_elsewhere(own[i], class, own[i] == of_receiver);
+        }
+        if (bound_is_by_sender(bound)) {
+            promote_row(own[i], false);
+        }
     }
-    rank_rows(rows, class);
 }
 
 void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
                           const struct mail_figures *own) {
-    const struct bound *full = NULL;
-    for (unsigned i = 0; i < class->limits.count; i++) {
-        const struct bound *bound = &class->limits.bound[i];
-        if (counter_is_of_sender(class->why.counter[bound->index].counter) &&
-            bound_explains_wait(bound) && (full == NULL || bound->is_closed)) {
-            full = bound;
-        }
+    const struct bound *bound = find_holding(&class->limits);
+    struct mail_figures mail = *own;
+    if (bound == NULL || !bound_is_by_sender(bound) || !bound_explains_wait(bound)) {
+        bound = find_tightest(&class->limits, true);
+        mail.queued = mail.recipients = 0;
     }
-    if (full == NULL || own->queued == 0) {
+    if (bound == NULL || !counter_is_of_sender(counter_of(class, bound)) ||
+        mail.queued + mail.retrying == 0) {
         return;
     }
+
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    mail_row_name(class->why.counter[full->index].counter, name);
+    mail_row_name(counter_of(class, bound), name);
     json_t *row = find_or_add_row(rows, name);
     set_number(row, "rank", MAIL_RANK_HOLDS);
-    add_queue_statistics_to_row(row, own);
-    add_to_number_field(row, "closed", add_limit_state_to_row(row, class, full) ? own->queued : 0);
+    add_queue_statistics_to_row(row, &mail);
+    add_to_number_field(row, "retrying", mail.retrying);
+    add_to_number_field(row, "retrying_recipients", mail.retrying_recipients);
+
+    if (add_limit_state_to_row(row, class, bound)) {
+        add_to_number_field(row, "closed", mail.queued);
+    } else if (bound_counts_messages(bound)) {
+        (void)add_rate_limit_to_row(row, bound, counter_of(class, bound));
+    }
+}
+
+bool mail_figures_matter(const struct mail_figures *mail) {
+    const int64_t *recent = mail->outcomes.recent;
+    return mail->queued + mail->retrying + mail->sent > 0 ||
+           mail_outcomes_attempts(recent) > recent[MAIL_ACCEPTED];
 }
 
 static int64_t weight(const json_t *row) {
-    return mail_row_weight(field_number(row, "stuck_s") > 0, field_number(row, "queued"),
-                           field_number(row, "sent"));
+    const json_t *minute = json_object_get(json_object_get(row, "outcomes"), "minute");
+    const int64_t refused = json_integer_value(json_array_get(minute, MAIL_DEFERRED)) +
+                            json_integer_value(json_array_get(minute, MAIL_REJECTED));
+    return mail_row_weight(field_number(row, "stuck_s") > 0,
+                           field_number(row, "queued") + field_number(row, "retrying"),
+                           field_number(row, "sent") + refused);
 }
 
 /* Append the first rows of one kind. @return whether others of it have queued mail */

@@ -14,6 +14,9 @@
 /** The mail of one class, named as in the report. */
 struct mail_figures {
     int64_t queued, recipients, sent, pace, oldest_s, stuck_s, idle_s;
+    int64_t repeated; /**< the part of `queued` whose message is counted under its limit already */
+    int64_t guessed;  /**< the part of `queued` that can be of other senders */
+    int64_t retrying, retrying_recipients;
     struct mail_outcomes outcomes;
 };
 
@@ -32,6 +35,12 @@ struct mail_class_view {
 /** Add a class to an object that has a row for each name. */
 void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class);
 
+/** Return the id of the limit in whose row waiting mail is shown; 0: there is none. */
+uint64_t limits_holding_id(const struct limits_view *limits);
+
+/** Return whether a class has mail or recent failures to show. */
+bool mail_figures_matter(const struct mail_figures *mail);
+
 /** Is one of these limits a reason for mail to wait? */
 bool limits_explain_wait(const struct limits_view *limits);
 
@@ -40,7 +49,7 @@ bool limits_explain_wait(const struct limits_view *limits);
  * @param seen_at       when the mail was last known to wait */
 int64_t mail_stuck_s(int64_t oldest_s, int64_t explained_at, int64_t seen_at, int64_t now_ms);
 
-/** Add a row for the sender of a class, if its own limit is full.
+/** Add a row for the sender of a class, if its own limit is full or its mail is retried.
  * @param own  the part of the class that is known to be its mail */
 void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
                           const struct mail_figures *own);

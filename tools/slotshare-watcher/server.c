@@ -283,7 +283,7 @@ int server_run(int fd, pid_t master, int starter) {
             drop_clients_without_connection();
         } else {
             presence_warn_if_shim_is_missing();
-            report_update();
+            report_update(master);
         }
         const bool is_closing = connections_sweep();
         const bool is_waiting = scheduler_run();

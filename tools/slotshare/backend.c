@@ -284,10 +284,28 @@ struct conf *load_active_config_file(const struct ask *ask) {
 
 enum { POLL_MS = 100 };
 
+/* Without --name and the usual segment, mean the one of the usual file, if that exists. */
+static void choose_segment_of_usual_file(struct ask *ask) {
+    static char name[SLOTSHARE_NAME_MAX + 1];
+    struct slotshare_segment_stat stat;
+    const char *path = find_default_config_path();
+    if (ask->name != NULL || path == NULL || read_segment_stat(NULL, ask->directory, &stat)) {
+        return;
+    }
+
+    struct conf *conf = load_file(path);
+    if (conf != NULL && read_segment_stat(conf->segment, ask->directory, &stat)) {
+        (void)snprintf(name, sizeof name, "%s", conf->segment);
+        ask->name = name;
+    }
+    conf_free(conf);
+}
+
 void init_bridge_client(struct ask *ask, const struct command *command) {
     struct slotshare_segment_stat stat;
 
     ask->program = command->program;
+    choose_segment_of_usual_file(ask);
     bridge_socket_path(ask->path, ask->name, ask->directory);
     ask->single = read_segment_stat(ask->name, ask->directory, &stat) && !stat.clustered;
 }

@@ -37,7 +37,9 @@ static bool problem_is_already_reported(const struct problem_list *problems, con
     return false;
 }
 
-static void add_problems_of_mail_server(const char *server, struct problem_list *out) {
+/* Without a segment, a mail server holds all mail, or sends it without limits. */
+static void add_problems_of_mail_server(const char *server, bool lacks_segment,
+                                        struct problem_list *out) {
     json_t *found = run_mta_problems_subcommand(server);
     bool is_added = false;
     json_t *entry;
@@ -45,7 +47,8 @@ static void add_problems_of_mail_server(const char *server, struct problem_list 
     json_array_foreach(found, i, entry) {
         const struct problem_facts facts = {
             .kind = field_is_true(entry, "is_stuck") ? "stuck" : server,
-            .level = field_is_true(entry, "is_critical") ? PROBLEM_CRITICAL : PROBLEM_WARNING,
+            .level = lacks_segment || field_is_true(entry, "is_critical") ? PROBLEM_CRITICAL
+                                                                          : PROBLEM_WARNING,
             .about = field_text(entry, "about"),
             .cost = field_text(entry, "cost"),
             .advice = field_text(entry, "advice"),
@@ -61,14 +64,14 @@ static void add_problems_of_mail_server(const char *server, struct problem_list 
     json_decref(found);
 }
 
-void postfix_health_add_problems(struct problem_list *out) {
+void postfix_health_add_problems(bool lacks_segment, struct problem_list *out) {
     if (out->directory != NULL || getenv("SLOTSHARE_DIR") != NULL) {
         return;
     }
     if (getenv("MAIL_CONFIG") != NULL || access("/etc/postfix", F_OK) == 0) {
-        add_problems_of_mail_server("postfix", out);
+        add_problems_of_mail_server("postfix", lacks_segment, out);
     }
     if (access("/etc/exim4", F_OK) == 0 || access("/etc/exim", F_OK) == 0) {
-        add_problems_of_mail_server("exim", out);
+        add_problems_of_mail_server("exim", lacks_segment, out);
     }
 }

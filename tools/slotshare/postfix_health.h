@@ -6,4 +6,4 @@
 #include "shm/monitor/health/list.h"
 
 /** Add them, if the list is about the usual directory of segments, and this host has Postfix. */
-void postfix_health_add_problems(struct problem_list *out);
+void postfix_health_add_problems(bool lacks_segment, struct problem_list *out);

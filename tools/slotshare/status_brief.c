@@ -2,10 +2,12 @@
 #include "tools/slotshare/status_brief.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
+#include "shm/monitor/mail/table.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/quota_breakdown.h"
 
@@ -63,6 +65,49 @@ static void print_counted_connections(const json_t *found) {
     }
 }
 
+/* Leave out the notes that say what the table has said. */
+static void print_problems(const json_t *mail, const struct problem_list *problems) {
+    struct problem_list shown = *problems;
+    for (size_t i = shown.count; i-- > 0;) {
+        const struct problem *row = &shown.row[i];
+        if (row->level == PROBLEM_NOTE && strcmp(row->kind, PROBLEM_WAITS) == 0 &&
+            field_number(mail_table_find_row(mail, row->about), "queued") > 0) {
+            problem_remove(&shown, row);
+        }
+    }
+
+    if (shown.count > 0) {
+        putchar('\n');
+        tables_print_problem_list(stdout, &shown);
+    }
+}
+
+static void print_quotas_with_waiting_mail(const json_t *quotas, const json_t *mail,
+                                           const struct problem_list *problems) {
+    json_t *shown = json_array();
+    size_t i;
+    json_t *quota;
+    json_array_foreach(quotas, i, quota) {
+        const char *counter = field_text(quota, "counter");
+        if (problem_list_find(problems, PROBLEM_WAITS, NULL, counter) != NULL ||
+            (mail_row_sender(counter) == NULL &&
+             field_number(mail_table_find_row(mail, counter), "queued") > 0)) {
+            (void)json_array_append(shown, quota);
+        }
+    }
+    quota_print_list(shown);
+    json_decref(shown);
+}
+
+static void print_origin_of_limits(const json_t *status) {
+    const char *member = field_text(status, "sent_by");
+    if (json_object_get(status, "reverts") != NULL) {
+        fputs("\nThis host uses ", stdout);
+        print_text(*member != '\0' ? member : "another member");
+        fputs("'s limits; its own file is older.", stdout);
+    }
+}
+
 void status_print_brief(const json_t *status, const struct snapshot *snapshot,
                         const struct problem_list *problems) {
     const json_t *pending = json_object_get(status, "pending");
@@ -73,17 +118,15 @@ void status_print_brief(const json_t *status, const struct snapshot *snapshot,
     if (problem_worst_level(problems) == PROBLEM_NOTE && !snapshot->segment.stat.clustered) {
         print_mail_servers(snapshot);
     }
+    print_origin_of_limits(status);
     print_counted_connections(json_object_get(status, "without_slot"));
     fputs("\n\n", stdout);
     mail_table_print(stdout, snapshot->mail);
-    if (problems->count > 0) {
-        putchar('\n');
-        tables_print_problem_list(stdout, problems);
-    }
+    print_problems(snapshot->mail, problems);
     if (pending != NULL) {
         print_wrapped(LABEL_WIDTH, "pending      %s", field_text(pending, "changes"));
         print_what_change_waits_for(pending);
     }
     (void)print_changes("override     ", json_object_get(status, "changes"));
-    quota_print_list(json_object_get(status, "quotas"));
+    print_quotas_with_waiting_mail(json_object_get(status, "quotas"), snapshot->mail, problems);
 }

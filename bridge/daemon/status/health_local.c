@@ -52,7 +52,8 @@ static void add_config_mismatch_problem(const struct daemon *daemon, struct memb
                                         .node = member->name,
                                         .since = daemon_wall_time(member->differs_since),
                                         .cost = cost,
-                                        .advice = "correct the file there, then",
+                                        .advice = "to keep that file, run 'slotshare reload --all' "
+                                                  "there; or correct the file there, then",
                                         .command = "slotshare reload"};
     (void)snprintf(cost, sizeof cost,
                    "%s%s%sno limit can rise, and no override can end, on any host",
@@ -93,8 +94,10 @@ static void add_uncommitted_config_problem(struct daemon *daemon, struct problem
     } else if (lasts) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
                                   sizeof changes);
-        (void)snprintf(cost, sizeof cost, "%s; the %s of both limits applies; it waits for %.200s",
-                       changes, daemon->status.raises ? "higher" : "lower",
+        (void)snprintf(cost, sizeof cost, "%s; %s; it waits for %.200s", changes,
+                       daemon->status.raises
+                           ? "the new limits already apply on the hosts that run"
+                           : "a lower limit applies at once, but none can rise yet",
                        *who != '\0' ? who : "the coordinator");
         facts.since = daemon_wall_time(daemon->shown.pending_since);
         problem_add(out, &facts, "a change is not committed");

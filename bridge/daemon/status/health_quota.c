@@ -68,13 +68,13 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
                                       struct problem_list *out) {
     static const struct {
         const char *about, *what, *each;
-    } texts[] = {
-        [CONTROL_CAUSE_BOOT] = {"crash", "its workers could still send when its host went down",
-                                "up to 2% of each quota"},
-        [CONTROL_CAUSE_STATE] = {"state", "its state was lost",
-                                 "all that it could have sent under each quota"},
-        [CONTROL_CAUSE_INHERITED] = {"inherited", "it has taken over the quotas of another node",
-                                     "what that node may have sent"}};
+    } texts[] = {[CONTROL_CAUSE_BOOT] = {"crash", "it has crashed, so quotas are a little lower",
+                                         "up to 2% of each quota"},
+                 [CONTROL_CAUSE_STATE] = {"state", "its state was lost",
+                                          "all that it could have sent under each quota"},
+                 [CONTROL_CAUSE_INHERITED] = {"inherited",
+                                              "it has taken over the quotas of another node",
+                                              "what that node may have sent"}};
     const bool lost = cause == CONTROL_CAUSE_STATE;
     struct control_counter most = {.in_use = 0};
     char example[SLOTSHARE_COUNTER_MAX + 64] = "";

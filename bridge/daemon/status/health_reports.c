@@ -12,7 +12,7 @@
 enum {
     STALE_MS = 10000,         /* drop a report after this time */
     MESSAGE_MAX = 256 * 1024, /* bytes */
-    MAIL_BYTES_MAX = 32 * 1024,
+    MAIL_BYTES_MAX = 64 * 1024,
 };
 
 /* ---- reading a report ---- */

@@ -9,6 +9,7 @@
 #include "bridge/daemon/status/health_reports.h"
 #include "bridge/daemon/status/publish.h"
 #include "bridge/daemon/status/sampler.h"
+#include "shm/monitor/health/mail_problems.h"
 
 /* ---- the status file ---- */
 
@@ -32,15 +33,15 @@ static json_t *member_json(const struct status *status, const struct member_stat
 }
 
 /* Replace the file if its contents have changed. */
-static void write_status_file(struct daemon *daemon) {
+static void write_status_file(struct daemon *daemon, json_t *mail) {
     const struct status *status = &daemon->status;
     json_t *nodes = status->listed_count > 0 ? json_array() : NULL;
     for (size_t i = 0; i < status->listed_count; i++) {
         (void)json_array_append_new(nodes, member_json(status, status->listed[i]));
     }
     json_t *file =
-        json_pack("{s:o, s:o*, s:o*}", "trouble", problems_to_json_array(&status->problems, false),
-                  "cluster", nodes, "mail", health_reports_mail_table(status));
+        json_pack("{s:o, s:o*, s:O*}", "trouble", problems_to_json_array(&status->problems, false),
+                  "cluster", nodes, "mail", mail);
     if (!json_equal(file, daemon->published)) {
         const bool written = status_file_publish(control_segment_path(daemon->control), file,
                                                  &daemon->status_file_fd) == 0;
@@ -62,6 +63,16 @@ static void set_problem_start_times(struct problem_list *found, const struct pro
     }
 }
 
+static void log_new_floods(struct daemon *daemon, const struct problem_list *found) {
+    for (const struct problem *row = found->row; row < found->row + found->count; row++) {
+        if (strcmp(row->kind, PROBLEM_FLOOD) == 0 &&
+            problem_list_find(&daemon->status.problems, row->kind, NULL, row->about) == NULL) {
+            log_event(daemon->log, LOG_LEVEL_WARNING, "sender_floods", "counter", row->about,
+                      "reason", row->cost, "note", row->command, NULL);
+        }
+    }
+}
+
 void status_publish(struct daemon *daemon) {
     struct status *status = &daemon->status;
     struct member *self = daemon_member(daemon, daemon->self);
@@ -74,11 +85,16 @@ void status_publish(struct daemon *daemon) {
         health_reports_update(daemon, self);
         status_classify_members(daemon);
     }
+
+    json_t *mail = health_reports_mail_table(status);
     if (status->listed_count > 0) {
-        health_check_cluster(daemon, &status->problems);
-    } else {
-        problem_list_copy(&status->problems, &status->local);
+        health_check_cluster(daemon, &found);
+        problems_detect_in_mail_table(mail, &found);
     }
+    log_new_floods(daemon, &found);
+    problem_list_copy(&status->problems, &found);
+
     sampler_set_cluster_problems(daemon->sampler, &status->problems);
-    write_status_file(daemon);
+    write_status_file(daemon, mail);
+    json_decref(mail);
 }

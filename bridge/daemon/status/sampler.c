@@ -7,11 +7,13 @@
 #include "bridge/web/history.h"
 #include "bridge/web/web.h"
 #include "shm/monitor/bypass/detect_bypass.h"
+#include "shm/monitor/health/stopped_servers.h"
 #include "shm/system/clock.h"
 #include "shm/util/periodic.h"
 
 enum {
     PAUSE_MS = 1000,
+    SERVERS_MS = 10000,  /* a restart of a mail server takes less */
     COUNTERS_MAX = 1000, /* that delay mail, to choose from */
 };
 
@@ -21,8 +23,9 @@ struct sampler {
     struct segment_reader source;
     struct snapshot snapshot;
     struct problem_list found;
-    int64_t history_due;
-    pthread_mutex_t lock; /* guards what follows. What is above belongs to the thread */
+    int64_t history_due, servers_due;
+    unsigned stopped, stopped_before; /* mail servers, at the last two looks */
+    pthread_mutex_t lock;             /* guards what follows. What is above belongs to the thread */
     struct problem_list latest, cluster;
     json_t *mail; /* the reports of the holders */
 };
@@ -49,6 +52,19 @@ static int scan_segment(struct sampler *sampler, struct history *history) {
     return result;
 }
 
+static void add_stopped_servers(struct sampler *sampler,
+                                const struct slotshare_segment_stat *stat) {
+    if (clock_ms() >= sampler->servers_due) {
+        sampler->servers_due = clock_ms() + SERVERS_MS;
+        sampler->stopped_before = sampler->stopped;
+        sampler->stopped = stopped_servers_find(stat->path);
+    } else if (sampler->stopped != 0) {
+        sampler->stopped &= stopped_servers_find(stat->path);
+    }
+    stopped_servers_set_problems(sampler->stopped & sampler->stopped_before, stat->drained != 0,
+                                 &sampler->found);
+}
+
 static void take_sample(void *arg) {
     struct sampler *sampler = arg;
     struct snapshot *snapshot = &sampler->snapshot;
@@ -62,6 +78,7 @@ static void take_sample(void *arg) {
         snapshot->without_slot = bypass_detector_read(sampler->of.detector);
         problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
         problems_detect_in_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
+        add_stopped_servers(sampler, stat);
         mail = json_deep_copy(snapshot->reports);
     } else {
         problem_list_init(&sampler->found, "");

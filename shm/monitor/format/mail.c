@@ -3,15 +3,19 @@
 
 #include <inttypes.h>
 #include <string.h>
+#include <time.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
 /* ---- for people ---- */
 
-enum { COLUMNS = 5, CELL_BYTES = 96, GAP = 3, LINE_COLUMNS = 100 };
+enum { CONNECTIONS, QUEUED, SENT, REFUSED, OLDEST, EMPTY_IN, COLUMNS };
+enum { CELL_BYTES = 96, GAP = 3, LINE_COLUMNS = 100 };
 
 struct line {
     char name[SLOTSHARE_COUNTER_MAX + 1];
@@ -81,25 +85,38 @@ static void mark_as_least(char cell[CELL_BYTES]) {
     }
 }
 
+static int64_t percent(const json_t *row, const char *key) {
+    return MIN(100, mail_report_get_number_field(row, key));
+}
+
+static int64_t refused_percent(const json_t *row) {
+    return MIN(100, percent(row, "deferred_percent") + percent(row, "rejected_percent"));
+}
+
 static struct line format_table_line(const json_t *row, bool tried_only) {
     static const char prefix[] = "limit:";
-    struct line line = {.cell = {"-"}};
+    struct line line = {.cell = {[CONNECTIONS] = "-", [REFUSED] = "-"}};
     const char *name = field_text(row, "name");
     name += strncmp(name, prefix, strlen(prefix)) == 0 ? strlen(prefix) : 0;
-    (void)snprintf(line.name, sizeof line.name, "%s", name);
+    const char *sender = mail_row_sender(name);
+    (void)snprintf(line.name, sizeof line.name, "%s%s", sender != NULL ? "sender " : "",
+                   sender != NULL ? sender : name);
     (void)text_make_printable(line.name);
     if (has_number(row, "connections") && has_number(row, "connection_limit")) {
-        (void)snprintf(line.cell[0], CELL_BYTES, "%s of %s",
+        (void)snprintf(line.cell[CONNECTIONS], CELL_BYTES, "%s of %s",
                        format_with_thousands_commas(field_number(row, "connections")).text,
                        format_with_thousands_commas(field_number(row, "connection_limit")).text);
     }
-    set_cell(line.cell[1], row, "queued", format_with_thousands_commas);
-    set_cell(line.cell[2], row, "sent_per_minute", format_with_thousands_commas);
-    set_cell(line.cell[3], row, "oldest_ms", format_rounded_duration);
-    format_drain_time_cell(line.cell[4], row);
+    set_cell(line.cell[QUEUED], row, "queued", format_with_thousands_commas);
+    set_cell(line.cell[SENT], row, "sent_per_minute", format_with_thousands_commas);
+    if (has_number(row, "deferred_percent")) {
+        (void)snprintf(line.cell[REFUSED], CELL_BYTES, "%" PRId64 "%%", refused_percent(row));
+    }
+    set_cell(line.cell[OLDEST], row, "oldest_ms", format_rounded_duration);
+    format_drain_time_cell(line.cell[EMPTY_IN], row);
     if (tried_only) {
-        mark_as_least(line.cell[1]);
-        mark_as_least(line.cell[4]);
+        mark_as_least(line.cell[QUEUED]);
+        mark_as_least(line.cell[EMPTY_IN]);
     }
     return line;
 }
@@ -121,8 +138,8 @@ static void print_aligned(FILE *out, const struct line *line, const int width[CO
 }
 
 static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
-    static const struct line titles = {"LIMIT",
-                                       {"CONNECTIONS", "QUEUED", "SENT/MIN", "OLDEST", "EMPTY IN"}};
+    static const struct line titles = {
+        "LIMIT", {"CONNECTIONS", "QUEUED", "SENT/MIN", "REFUSED", "OLDEST", "EMPTY IN"}};
     int width[COLUMNS + 1] = {0};
     size_t i;
     json_t *row;
@@ -136,6 +153,45 @@ static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
         const struct line line = format_table_line(row, tried_only);
         print_aligned(out, &line, width);
     }
+}
+
+static void print_sentence(FILE *out, char *text) {
+    const int columns = terminal_width(out);
+    text_wrap(out, text_make_printable(text), columns > 0 ? columns : INT16_MAX, 0, 2);
+}
+
+static void print_failures(FILE *out, const json_t *row) {
+    char text[1024];
+    const struct line line = format_table_line(row, false);
+    if (refused_percent(row) > 0 && *field_text(row, "last_reply") != '\0') {
+        (void)snprintf(text, sizeof text,
+                       "%.300s: %" PRId64 "%% deferred, %" PRId64 "%% rejected, last with: %.300s",
+                       line.name, percent(row, "deferred_percent"),
+                       percent(row, "rejected_percent"), field_text(row, "last_reply"));
+        print_sentence(out, text);
+    }
+    if (percent(row, "unreachable_percent") > 0) {
+        (void)snprintf(text, sizeof text, "%.300s: %" PRId64 "%% of the attempts got no connection",
+                       line.name, percent(row, "unreachable_percent"));
+        print_sentence(out, text);
+    }
+}
+
+/* Return the rows for people, those of single senders first. The sum of all senders repeats mail
+ * that other rows have, and is left out. */
+static json_t *select_rows(const json_t *table) {
+    json_t *rows = json_array();
+    size_t senders = 0;
+    size_t i;
+    json_t *row;
+    json_array_foreach(json_object_get(table, "limits"), i, row) {
+        if (counter_is_of_sender(field_text(row, "name"))) {
+            (void)json_array_insert(rows, senders++, row);
+        } else if (!field_equals(row, "name", MAIL_ROW_OF_SENDERS)) {
+            (void)json_array_append(rows, row);
+        }
+    }
+    return rows;
 }
 
 static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
@@ -162,7 +218,7 @@ bool mail_table_has_reported_rows(const json_t *table) {
 }
 
 void mail_table_print(FILE *out, const json_t *table) {
-    const json_t *rows = json_object_get(table, "limits");
+    json_t *rows = select_rows(table);
     const json_t *uncounted = json_object_get(table, "uncounted_on");
     const int64_t untried = field_number(table, "untried");
     const bool tried_only = field_is_true(table, "tried_only");
@@ -171,6 +227,11 @@ void mail_table_print(FILE *out, const json_t *table) {
     } else if (json_array_size(uncounted) == 0 && untried == 0 && !tried_only) {
         fputs("No mail waits for a limit.\n", out);
     }
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        print_failures(out, json_array_get(rows, i));
+    }
+    json_decref(rows);
+
     if (tried_only) {
         fputs("Mail that Exim has not tried yet is not counted. 'exim -bpc' counts all.\n", out);
     }
@@ -192,17 +253,41 @@ static const struct mail_metric {
 } metrics[] = {
     {"mail_queued", "queued", "Messages that wait under a limit, in the whole cluster", 1},
     {"mail_sent_per_minute", "sent_per_minute",
-     "Messages sent under a limit in the last minute, in the whole cluster", 1},
+     "Messages accepted under a limit in the last minute, in the whole cluster", 1},
     {"mail_oldest_seconds", "oldest_ms", "Age of the oldest message that waits under a limit",
      1000},
     {"mail_empty_in_seconds", "empty_in_ms",
      "Estimated time until the messages that wait under a limit are sent; omitted if unknown",
      1000},
+    {"mail_deferred_ratio", "deferred_percent",
+     "Share of the attempts of the last 15 minutes that receivers deferred", 100},
+    {"mail_rejected_ratio", "rejected_percent",
+     "Share of the attempts of the last 15 minutes that receivers rejected", 100},
+    {"mail_unreachable_ratio", "unreachable_percent",
+     "Share of the attempts of the last 15 minutes that got no connection", 100},
 };
 enum { METRICS = sizeof metrics / sizeof *metrics };
 
 #define UNCOUNTED_NAME "mail_uncounted_hosts"
 #define UNCOUNTED_HELP "Hosts whose queues the other metrics of mail do not include"
+#define REPLY_NAME "mail_last_reply_seconds"
+#define REPLY_HELP                                                                                 \
+    "Age of the last deferral or rejection under a limit, with the codes of its reply"
+
+/* The text of a reply can name people, and would make a new series each time. */
+static void write_last_reply(FILE *out, const json_t *row) {
+    char code[4] = "", status[10] = "";
+    const int64_t at = field_number(row, "last_reply_at");
+    if (at <= 0 ||
+        sscanf(field_text(row, "last_reply"), "%3[0-9]%*1[ -]%9[0-9.]", code, status) < 1) {
+        return;
+    }
+
+    fputs("slotshare_" REPLY_NAME "{limit=", out);
+    metrics_write_quoted_label_value(out, field_text(row, "name"));
+    fprintf(out, ",reply=\"%s%s%s\"} %" PRId64 "\n", code, status[0] != '\0' ? " " : "", status,
+            MAX(0, (int64_t)time(NULL) - at));
+}
 
 void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_t *table,
                               bool anonymous) {
@@ -215,8 +300,15 @@ void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_
                 !(anonymous && counter_is_of_sender(field_text(row, "name")))) {
                 fprintf(out, "slotshare_%s{limit=", metric->name);
                 metrics_write_quoted_label_value(out, field_text(row, "name"));
-                fprintf(out, "} %" PRId64 "\n", field_number(row, metric->field) / metric->divisor);
+                fprintf(out, "} %.15g\n",
+                        (double)field_number(row, metric->field) / metric->divisor);
             }
+        }
+    }
+    metrics_write_head(out, format, REPLY_NAME, REPLY_HELP);
+    json_array_foreach(json_object_get(table, "limits"), i, row) {
+        if (!counter_is_of_sender(field_text(row, "name"))) {
+            write_last_reply(out, row);
         }
     }
     metrics_write_head(out, format, UNCOUNTED_NAME, UNCOUNTED_HELP);
@@ -228,6 +320,7 @@ void mail_table_describe_metrics(FILE *out) {
     for (size_t i = 0; i < METRICS; i++) {
         fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name, metrics[i].help);
     }
+    fputs("  slotshare_" REPLY_NAME "\n      " REPLY_HELP "\n", out);
     fputs("  slotshare_" UNCOUNTED_NAME "\n      " UNCOUNTED_HELP "\n", out);
 }
 
@@ -245,8 +338,17 @@ void mail_table_describe_json(FILE *out) {
         "    state            queued, empty, closed, stuck or unknown\n"
         "    connections      in use\n"
         "    connection_limit the most that are allowed\n"
-        "    queued           messages, without those that a receiver has deferred\n"
-        "    sent_per_minute  messages in the last minute\n"
+        "    queued           messages that it holds, without those that a receiver deferred\n"
+        "    sent_per_minute  messages accepted in the last minute\n"
+        "    deferred_per_minute  attempts that receivers deferred in the last minute\n"
+        "    deferred_percent of the attempts of the last 15 minutes\n"
+        "    rejected_percent likewise\n"
+        "    unreachable_percent  likewise, those that got no connection\n"
+        "    last_reply       the last deferral or rejection\n"
+        "    last_reply_at    its time, in seconds since 1970\n"
+        "    accepted_at      the time of the last accepted message\n"
+        "    floods           whether a sender has more than a further window of mail waiting\n"
+        "    outlives_queue   whether some mail will bounce before its turn\n"
         "    oldest_ms        age of the oldest queued message\n"
         "    empty_in_ms      estimated time until they are sent, if no more mail comes\n"
         "    opens_at         of closed: in seconds since 1970\n",

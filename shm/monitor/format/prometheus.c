@@ -140,15 +140,33 @@ static void write_segment_info_metric(FILE *out, enum metrics_format format,
     fputs("} 1\n", out);
 }
 
+/* Replace the alarms about single senders by one of each kind that names nobody. */
+static void hide_senders(struct problem_list *problems) {
+    for (size_t i = 0; i < problems->count;) {
+        const struct problem row = problems->row[i];
+        if (!counter_is_of_sender(row.about)) {
+            i++;
+            continue;
+        }
+
+        problem_remove(problems, &problems->row[i]);
+        if (row.level > PROBLEM_NOTE && strcmp(row.kind, PROBLEM_WAITS) != 0) {
+            const struct problem_facts facts = {
+                .kind = row.kind, .level = row.level, .node = "", .since = row.since};
+            problem_add(problems, &facts, "a sender has too much mail waiting");
+        }
+    }
+}
+
 static void write_all_problem_metrics(FILE *out, enum metrics_format format,
                                       const struct snapshot *snapshot) {
     struct problem_list problems;
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
+    if (snapshot->anonymous) {
+        hide_senders(&problems);
+    }
     metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
     for (const struct problem *row = problems.row; row < problems.row + problems.count; row++) {
-        if (snapshot->anonymous && counter_is_of_sender(row->about)) {
-            continue;
-        }
         /* An alert begins again when a label changes, so leave out the address of the moment. */
         const char *command = strcmp(row->kind, "without-slot") == 0 && row->command[0] != '\0'
                                   ? "ignore_connections_to = ADDRESS"

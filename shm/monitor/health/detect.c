@@ -13,23 +13,15 @@
 #include "shm/monitor/health/gate_problems.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/health/mail_problems.h"
+#include "shm/monitor/mail/reports.h"
+#include "shm/monitor/snapshot_mail.h"
+#include "shm/monitor/suggested_command.h"
 #include "shm/util/text.h"
 
 enum { FULL_PERCENT = 90, DAY_S = 86400 };
 
 static int64_t wall_time_ms_ago(int64_t ms) {
     return time(NULL) - ms / 1000;
-}
-
-/* Write a command whose last word is quoted for a shell. */
-static void format_command(char *out, size_t size, const char *words, const char *operand) {
-    memset(out, 0, size);
-    FILE *text = fmemopen(out, size - 1, "w");
-    if (text != NULL) {
-        fprintf(text, "%s ", words);
-        text_shell_quote(text, operand);
-        (void)fclose(text);
-    }
 }
 
 /* ---- limits ---- */
@@ -261,8 +253,7 @@ static void add_segment_table_problems(const struct snapshot *snapshot, struct p
                                      snapshot->table[i].max);
     }
     if (snapshot->blocked_count >= SNAPSHOT_BLOCKED) {
-        facts = (struct problem_facts){.kind = PROBLEM_TABLE,
-                                       .level = PROBLEM_WARNING,
+        facts = (struct problem_facts){.kind = PROBLEM_RECORD,
                                        .about = "blocked",
                                        .cost = "only those that replied last are listed",
                                        .advice = "the log of the mail server has all"};
@@ -270,13 +261,17 @@ static void add_segment_table_problems(const struct snapshot *snapshot, struct p
     }
 }
 
+/* A holder that knows what else the receiver accepts raises the alarm itself, as "refused". */
 static void add_blocking_receiver_problems(const struct snapshot *snapshot,
                                            struct problem_list *out) {
+    const bool is_judged =
+        json_object_get(json_array_get(snapshot->reports, 0), "refusing") != NULL;
     for (size_t i = 0; i < snapshot->blocked_count; i++) {
         const struct slotshare_blocked_stat *blocked = &snapshot->blocked[i];
         const struct problem_facts facts = {
             .kind = "blocked",
-            .level = PROBLEM_WARNING,
+            .level = !is_judged && blocked->replies >= MAIL_MANY_MESSAGES ? PROBLEM_WARNING
+                                                                          : PROBLEM_NOTE,
             .about = blocked->receiver,
             .since = wall_time_ms_ago((int64_t)blocked->age_ms),
             .cost = blocked->reply,
@@ -365,6 +360,13 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
         if (snapshot->counter[i].held_since != 0 || snapshot->counter[i].overridden) {
             add_limit_problems(snapshot, &snapshot->counter[i], wait_ms, out);
         }
+        if (snapshot_shows_unreported_flood(snapshot, &snapshot->counter[i].stat)) {
+            problem_add_flood(out, snapshot->counter[i].stat.name,
+                              "its limit refuses far more than it allows");
+        }
+    }
+    if (json_object_get(snapshot->status_file, "mail") == NULL) { /* else, the bridge judges it */
+        problems_detect_in_mail_table(snapshot->mail, out);
     }
     add_blocking_receiver_problems(snapshot, out);
     add_bypass_problem(snapshot->without_slot, out);
@@ -423,11 +425,13 @@ static void add_problems_from_status_file(const struct snapshot *snapshot, int64
 
 static void add_quota_needs_bridge_problem(const char *counter, struct problem_list *out) {
     char cost[PROBLEM_PART_MAX];
-    const struct problem_facts facts = {.kind = "bridge-dead",
-                                        .level = PROBLEM_CRITICAL,
-                                        .cost = cost,
-                                        .advice = "without systemd, run 'on' again; with it",
-                                        .command = "systemctl start slotshare-bridge"};
+    const struct problem_facts facts = {
+        .kind = "bridge-dead",
+        .level = PROBLEM_CRITICAL,
+        .cost = cost,
+        .advice = host_has_systemd() ? "start it" : "run your mail server's 'on' again, such as",
+        .command =
+            host_has_systemd() ? "systemctl start slotshare-bridge" : "sudo slotshare postfix on"};
     (void)snprintf(cost, sizeof cost,
                    "mail under %.300s waits, because only the bridge remembers what was sent",
                    counter);

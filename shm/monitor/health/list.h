@@ -36,6 +36,8 @@ enum {
 /** Kinds whose `about` is a counter. */
 #define PROBLEM_WAITS "mail-waits"
 #define PROBLEM_OVERRIDE "override"
+/** The kind whose `about` is the row of a sender. */
+#define PROBLEM_FLOOD "flood"
 /** Kinds whose `about` is a table. */
 #define PROBLEM_TABLE "table-full"
 #define PROBLEM_RECORD "record-full"

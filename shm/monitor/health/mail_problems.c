@@ -2,9 +2,14 @@
 #include "shm/monitor/health/mail_problems.h"
 
 #include <inttypes.h>
+#include <string.h>
 #include <time.h>
 
+#include "conf/base/sender.h"
+#include "shm/monitor/mail/outcomes.h"
 #include "shm/monitor/mail/reports.h"
+#include "shm/monitor/mail/table.h"
+#include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
 
 enum { STUCK_MAX = 3 /* of one report; one cause can stop the mail of all limits */ };
@@ -45,6 +50,64 @@ static void add_hung_slot_holder_problem(const json_t *report, struct problem_li
                 field_text(report, "server"));
 }
 
+static void add_unreachable_problem(const json_t *report, struct problem_list *out) {
+    const int64_t for_s = mail_report_get_number_field(report, "unreachable_s");
+    const struct problem_facts facts = {
+        .kind = "unreachable",
+        .level = PROBLEM_WARNING,
+        .since = time(NULL) - for_s,
+        .cost = "no mail leaves",
+        .advice =
+            "check DNS, the firewall for port 25, and any relay; the mail log has the errors"};
+    if (for_s > 0) {
+        problem_add(out, &facts, "%s reaches no receiver", field_text(report, "server"));
+    }
+}
+
+/* receiver: "": all of them */
+static void add_refused_problem(const char *receiver, int64_t since, const char *reply,
+                                struct problem_list *out) {
+    const struct problem_facts facts = {.kind = "refused",
+                                        .level = PROBLEM_WARNING,
+                                        .about = receiver,
+                                        .since = since < UINT32_MAX ? since : 0,
+                                        .cost = reply,
+                                        .advice =
+                                            "correct what the reply names, or ask the receiver"};
+    problem_add(out, &facts, "%s%s nearly all mail", receiver,
+                *receiver != '\0' ? " refuses" : "receivers refuse");
+}
+
+/* A receiver that is paused gets too few attempts to look large, but its backlog shows its size. */
+static void add_refused_backlog_problem(const json_t *row, struct problem_list *out) {
+    enum { LASTING_S = 1800, ATTEMPTS = 3 };
+    const struct mail_outcomes outcomes = mail_outcomes_read(row);
+    const char *name = field_text(row, "name");
+    const int64_t held = mail_report_get_number_field(row, "queued") -
+                         mail_report_get_number_field(row, "elsewhere");
+    if (held >= MAIL_MANY_MESSAGES && outcomes.failures >= ATTEMPTS &&
+        outcomes.reply_at - outcomes.failing_since >= LASTING_S && !counter_is_of_sender(name) &&
+        strcmp(name, MAIL_ROW_OF_SENDERS) != 0) {
+        add_refused_problem(name, outcomes.failing_since, outcomes.reply, out);
+    }
+}
+
+static void add_refused_problems(const json_t *report, struct problem_list *out) {
+    const json_t *refusing = json_object_get(report, "refusing");
+    size_t i;
+    json_t *entry;
+    json_array_foreach(refusing, i, entry) {
+        add_refused_problem(field_text(entry, "name"),
+                            time(NULL) - mail_report_get_number_field(entry, "for_s"),
+                            field_text(entry, "reply"), out);
+    }
+    if (json_array_size(refusing) == 0) {
+        json_array_foreach(json_object_get(report, "limits"), i, entry) {
+            add_refused_backlog_problem(entry, out);
+        }
+    }
+}
+
 static void add_report_problems(const json_t *report, struct problem_list *out) {
     unsigned stuck = 0;
     size_t i;
@@ -80,6 +143,77 @@ void problems_detect_in_mail_reports(const json_t *reports, struct problem_list 
             add_hung_slot_holder_problem(report, out);
         } else {
             add_report_problems(report, out);
+            add_unreachable_problem(report, out);
+            add_refused_problems(report, out);
         }
+    }
+}
+
+/* ---- the table ---- */
+
+void problem_add_flood(struct problem_list *out, const char *counter, const char *cost) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    char sender[SLOTSHARE_SENDER_MAX + 1];
+    char command[2 * PROBLEM_PART_MAX];
+    mail_row_name(counter, name);
+    const char *part = mail_row_sender(name);
+    if (part == NULL) {
+        return;
+    }
+
+    (void)snprintf(sender, sizeof sender, "%.*s", (int)strcspn(part, ","), part);
+    format_command(command, sizeof command, "slotshare override set 0 --for 1d --sender", sender);
+    const struct problem_facts facts = {.kind = PROBLEM_FLOOD,
+                                        .level = PROBLEM_WARNING,
+                                        .node = "",
+                                        .about = name,
+                                        .cost = cost,
+                                        .advice = "if the account is hacked, stop it",
+                                        .command = command};
+    problem_add(out, &facts, "sender %s floods the queue", sender);
+}
+
+static void add_outlives_queue_problem(const json_t *row, struct problem_list *out) {
+    char cost[PROBLEM_PART_MAX];
+    const struct problem_facts facts = {
+        .kind = "outlives-queue",
+        .level = PROBLEM_WARNING,
+        .node = "",
+        .about = field_text(row, "name"),
+        .cost = cost,
+        .advice = "raise the limit or maximal_queue_lifetime, or delete mail"};
+    (void)snprintf(cost, sizeof cost,
+                   "its backlog of %" PRId64 " needs longer than Postfix keeps mail",
+                   mail_report_get_number_field(row, "queued"));
+    problem_add(out, &facts, "mail under %s will bounce before its turn", facts.about);
+}
+
+/* Hours and overrides end by themselves. */
+static void add_problem_if_all_is_closed(const json_t *row, struct problem_list *out) {
+    const struct problem_facts facts = {.kind = "all-held",
+                                        .level = PROBLEM_CRITICAL,
+                                        .node = "",
+                                        .cost = "[global] allows 0 connections",
+                                        .advice = "raise that limit in the file, then",
+                                        .command = "slotshare reload"};
+    if (field_equals(row, "name", "global") && field_equals(row, "state", MAIL_CLOSED) &&
+        json_is_integer(json_object_get(row, "connection_limit")) &&
+        field_number(row, "connection_limit") == 0 && field_number(row, "opens_at") == 0) {
+        problem_add(out, &facts, "all mail is held");
+    }
+}
+
+void problems_detect_in_mail_table(const json_t *table, struct problem_list *out) {
+    size_t i;
+    json_t *row;
+    json_array_foreach(json_object_get(table, "limits"), i, row) {
+        if (field_is_true(row, "floods")) {
+            problem_add_flood(out, field_text(row, "name"),
+                              "more of its mail waits than its limit allows in a further window");
+        } else if (field_is_true(row, "outlives_queue") &&
+                   !field_equals(row, "name", MAIL_ROW_OF_SENDERS)) {
+            add_outlives_queue_problem(row, out);
+        }
+        add_problem_if_all_is_closed(row, out);
     }
 }

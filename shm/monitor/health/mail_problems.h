@@ -6,3 +6,9 @@
 
 /** Add the problems in the reports of this host (shm/monitor/mail/reports.h). */
 void problems_detect_in_mail_reports(const json_t *reports, struct problem_list *out);
+
+/** Add the problems that only the sums of all hosts show (shm/monitor/mail/table.h). */
+void problems_detect_in_mail_table(const json_t *table, struct problem_list *out);
+
+/** Add that the sender of this counter or row floods. */
+void problem_add_flood(struct problem_list *out, const char *counter, const char *cost);

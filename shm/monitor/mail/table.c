@@ -5,8 +5,10 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/mail/outcomes.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
@@ -16,6 +18,10 @@ enum { ROWS_MAX = 512, MINUTE_S = 60 };
 struct row {
     const char *name;
     int64_t queued, recipients, oldest_s, sent, pace, closed, opens_at;
+    int64_t elsewhere, retrying, retrying_recipients;
+    int64_t lifetime_s; /* the shortest of the hosts that have its mail; 0: none is known */
+    struct mail_outcomes outcomes;
+    bool floods, outlives_queue;
     int64_t idle_s;          /* the least of the hosts that know it; 0: none does */
     int64_t used, limit;     /* connections */
     const json_t *last_host; /* whose limit per node was added last */
@@ -32,10 +38,6 @@ struct rows {
     int64_t untried;
     bool left_out, tried_only;
 };
-
-static int64_t larger(int64_t a, int64_t b) {
-    return a > b ? a : b;
-}
 
 static struct row *find_row(struct rows *rows, const char *name) {
     for (size_t i = 0; i < rows->count; i++) {
@@ -59,8 +61,8 @@ static void merge_connection_usage_into_row(struct row *row, const json_t *host,
     const int64_t limit = mail_report_get_number_field(connections, "limit");
     row->limits_connections = true;
     if (!field_is_true(connections, "per_node")) {
-        row->used = larger(row->used, used);
-        row->limit = larger(row->limit, limit);
+        row->used = MAX(row->used, used);
+        row->limit = MAX(row->limit, limit);
     } else if (row->last_host != host) {
         row->last_host = host;
         row->used += used;
@@ -86,10 +88,15 @@ static void merge_report_entry_into_row(struct rows *rows, const json_t *host,
     const int64_t opens_at = field_number(entry, "opens_at");
     row->queued += mail_report_get_number_field(entry, "queued");
     row->recipients += mail_report_get_number_field(entry, "recipients");
+    row->elsewhere += mail_report_get_number_field(entry, "elsewhere");
+    row->retrying += mail_report_get_number_field(entry, "retrying");
+    row->retrying_recipients += mail_report_get_number_field(entry, "retrying_recipients");
+    const struct mail_outcomes outcomes = mail_outcomes_read(entry);
+    mail_outcomes_add(&row->outcomes, &outcomes);
     row->sent += mail_report_get_number_field(entry, "sent");
     row->pace += mail_report_get_number_field(entry, "pace");
-    row->oldest_s = larger(row->oldest_s, mail_report_get_number_field(entry, "oldest_s"));
-    row->opens_at = larger(row->opens_at, opens_at < UINT32_MAX ? opens_at : 0);
+    row->oldest_s = MAX(row->oldest_s, mail_report_get_number_field(entry, "oldest_s"));
+    row->opens_at = MAX(row->opens_at, opens_at < UINT32_MAX ? opens_at : 0);
     row->is_stuck |= mail_report_get_number_field(entry, "stuck_s") > 0;
     row->is_open_ended |= field_is_true(entry, "open_ended");
     row->closed += mail_report_get_number_field(entry, "closed");
@@ -114,7 +121,7 @@ static bool rate_limit_is_exhausted(const json_t *rate) {
 static double seconds_until_backlog_admitted(const json_t *rate, int64_t demand, int64_t idle_s) {
     const int64_t limit = mail_report_get_number_field(rate, "limit");
     const double window = (double)mail_report_get_number_field(rate, "window_s");
-    const int64_t rest = demand - larger(0, limit - mail_report_get_number_field(rate, "used"));
+    const int64_t rest = demand - MAX(0, limit - mail_report_get_number_field(rate, "used"));
     if (limit == 0 || rest <= 0) {
         return 0;
     }
@@ -148,13 +155,34 @@ static void estimate_drain_time_by_rate(struct rows *rows, struct row *row, cons
                       mail_report_get_number_field(rate, "window_s") >= MINUTE_S;
 }
 
+/* A sender floods if its mail needs more than a further window, and more than a minute. */
+static bool sender_floods(const struct row *row, const json_t *rate) {
+    const int64_t limit = mail_report_get_number_field(rate, "limit");
+    const int64_t left = MAX(0, limit - mail_report_get_number_field(rate, "used"));
+    const int64_t window_s = MIN(MINUTE_S, mail_report_get_number_field(rate, "window_s"));
+    const int64_t waiting = field_is_true(rate, "recipients")
+                                ? row->recipients + row->retrying_recipients
+                                : row->queued + row->retrying;
+    return counter_is_of_sender(row->name) && limit > 0 &&
+           (waiting - left) * window_s > limit * MINUTE_S;
+}
+
 static void estimate_drain_time_of_row(struct rows *rows, const json_t *report,
                                        const json_t *entry) {
     struct row *row = find_row(rows, field_text(entry, "name"));
     size_t i;
     json_t *rate;
-    if (row == NULL || mail_report_get_number_field(entry, "queued") == 0) {
+    if (row == NULL) {
         return;
+    }
+    row->floods |= sender_floods(row, json_array_get(json_object_get(entry, "rates"), 0));
+    if (mail_report_get_number_field(entry, "queued") == 0) {
+        return;
+    }
+
+    const int64_t lifetime_s = mail_report_get_number_field(report, "lifetime_s");
+    if (lifetime_s > 0 && (row->lifetime_s == 0 || lifetime_s < row->lifetime_s)) {
+        row->lifetime_s = lifetime_s;
     }
     json_array_foreach(json_object_get(entry, "rates"), i, rate) {
         estimate_drain_time_by_rate(rows, row, report, rate);
@@ -171,6 +199,21 @@ static void apply_pace(struct row *row) {
     } else if (!row->is_paused) {
         row->needs_s = fmax(row->needs_s, (double)row->queued * MINUTE_S / (double)row->pace);
     }
+}
+
+static bool needs_more_than_lifetime(const struct row *row) {
+    return row->queued > 0 && row->lifetime_s > 0 && !isinf(row->needs_s) &&
+           row->needs_s > (double)row->lifetime_s;
+}
+
+/* What rate limits allow is certain, but the pace of a young backlog says little. */
+static void finish_estimate(struct row *row) {
+    enum { SETTLED_S = 3600 };
+    row->queued = MAX(0, row->queued - row->elsewhere);
+    row->outlives_queue = needs_more_than_lifetime(row);
+    apply_pace(row);
+    row->outlives_queue |=
+        row->oldest_s >= MIN(SETTLED_S, row->lifetime_s / 4) && needs_more_than_lifetime(row);
 }
 
 static json_t *empty_in_ms_json(const struct row *row) {
@@ -208,6 +251,9 @@ static void name_rows_that_matter(struct rows *rows) {
         shows_stuck |= row->is_stuck && !mail_row_is_minor(row->rank, row->queued);
     }
     for (struct row *row = rows->row; row < rows->row + rows->count; row++) {
+        if (counter_is_of_sender(row->name) && row->queued == 0 && !row->floods) {
+            continue;
+        }
         if (!mail_row_is_minor(row->rank, row->queued) || (row->is_stuck && !shows_stuck)) {
             (void)snprintf(row->shown_as, sizeof row->shown_as, "%s", row->name);
         }
@@ -223,8 +269,11 @@ static void add_address(struct row *sum, const struct row *row) {
     sum->limit += row->limit;
     sum->limits_connections |= row->limits_connections;
     sum->is_stuck |= row->is_stuck;
-    sum->oldest_s = larger(sum->oldest_s, row->oldest_s);
-    sum->opens_at = larger(sum->opens_at, row->opens_at);
+    sum->floods |= row->floods;
+    sum->outlives_queue |= row->outlives_queue;
+    mail_outcomes_add(&sum->outcomes, &row->outcomes);
+    sum->oldest_s = MAX(sum->oldest_s, row->oldest_s);
+    sum->opens_at = MAX(sum->opens_at, row->opens_at);
     sum->needs_s = fmax(sum->needs_s, row->needs_s);
 }
 
@@ -263,8 +312,26 @@ static json_t *json_number_if_known(bool is_known, int64_t number) {
     return is_known ? json_integer(number) : json_null();
 }
 
-static json_t *row_json(const struct row *row, bool is_reported) {
+static json_t *percent_json(const struct mail_outcomes *outcomes, enum mail_outcome outcome) {
+    const int64_t all = mail_outcomes_attempts(outcomes->recent);
+    return all > 0 ? json_integer((100 * outcomes->recent[outcome] + all / 2) / all) : json_null();
+}
+
+static json_t *outcomes_json(const struct mail_outcomes *outcomes) {
     return json_pack(
+        "{s:o, s:o, s:o, s:o, s:o, s:o, s:s?}", "deferred_percent",
+        percent_json(outcomes, MAIL_DEFERRED), "rejected_percent",
+        percent_json(outcomes, MAIL_REJECTED), "unreachable_percent",
+        percent_json(outcomes, MAIL_UNREACHABLE), "deferred_per_minute",
+        json_number_if_known(mail_outcomes_attempts(outcomes->total) > 0,
+                             outcomes->minute[MAIL_DEFERRED]),
+        "accepted_at", json_number_if_known(outcomes->accepted_at > 0, outcomes->accepted_at),
+        "last_reply_at", json_number_if_known(outcomes->reply_at > 0, outcomes->reply_at),
+        "last_reply", outcomes->reply_at > 0 ? outcomes->reply : NULL);
+}
+
+static json_t *row_json(const struct row *row, bool is_reported) {
+    json_t *out = json_pack(
         "{s:o, s:s, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "name", text_to_json_string(row->shown_as),
         "state", is_reported ? queue_state_name(row) : MAIL_UNKNOWN, "connections",
         json_number_if_known(row->limits_connections, row->used), "connection_limit",
@@ -275,6 +342,15 @@ static json_t *row_json(const struct row *row, bool is_reported) {
         is_reported ? empty_in_ms_json(row) : json_null(), "opens_at",
         json_number_if_known(row->queued > 0 && row->closed >= row->queued && row->opens_at > 0,
                              row->opens_at));
+    (void)json_object_update_new(out, outcomes_json(&row->outcomes));
+    (void)json_object_set_new(out, "floods", json_boolean(row->floods));
+    (void)json_object_set_new(out, "outlives_queue", json_boolean(row->outlives_queue));
+    return out;
+}
+
+static int64_t weight(const struct row *row) {
+    return mail_row_weight(row->is_stuck, row->queued + row->retrying,
+                           MAX(row->sent, mail_outcomes_attempts(row->outcomes.minute)));
 }
 
 static int compare_by_backlog(const void *one, const void *other) {
@@ -282,8 +358,7 @@ static int compare_by_backlog(const void *one, const void *other) {
     if (counter_is_of_sender(a->name) != counter_is_of_sender(b->name)) {
         return counter_is_of_sender(a->name) ? 1 : -1;
     }
-    const int64_t lead = mail_row_weight(a->is_stuck, a->queued, a->sent) -
-                         mail_row_weight(b->is_stuck, b->queued, b->sent);
+    const int64_t lead = weight(a) - weight(b);
     if (lead != 0) {
         return lead > 0 ? -1 : 1;
     }
@@ -339,10 +414,10 @@ json_t *mail_table_merge(const json_t *hosts) {
     json_object_foreach((json_t *)hosts, name, host) {
         estimate_drain_times_for_host(rows, host);
     }
-    for (size_t i = 0; i < rows->count; i++) {
-        apply_pace(&rows->row[i]);
-    }
     name_rows_that_matter(rows);
+    for (size_t i = 0; i < rows->count; i++) {
+        finish_estimate(&rows->row[i]);
+    }
     add_up_addresses(rows);
     qsort(rows->row, rows->count, sizeof *rows->row, compare_by_backlog);
     size_t shown = 0, senders_shown = 0;
@@ -362,6 +437,12 @@ json_t *mail_table_merge(const json_t *hosts) {
                               rows->left_out, "tried_only", rows->tried_only);
     free(rows);
     return table;
+}
+
+const char *mail_row_sender(const char *name) {
+    static const char mark[] = ",sender:";
+    const char *part = strstr(name, mark);
+    return part != NULL ? part + strlen(mark) : NULL;
 }
 
 const json_t *mail_table_find_row(const json_t *table, const char *counter) {

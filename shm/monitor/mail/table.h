@@ -22,6 +22,9 @@
  * @return a new table; NULL: no memory */
 json_t *mail_table_merge(const json_t *hosts);
 
+/** Return the part of a row's name that begins with its sender; NULL: it has none. */
+const char *mail_row_sender(const char *name);
+
 /** Return the row to which a counter belongs; NULL: it has none. */
 const json_t *mail_table_find_row(const json_t *table, const char *counter);
 

@@ -131,6 +131,7 @@ static void read_main_cf(const char *lines, struct settings *out) {
     out->active_limit =
         parse_positive_number(find_postconf_value(lines, "qmgr_message_active_limit"), INT_MAX);
     out->has_log_file = *find_postconf_value(lines, "maillog_file") == '/';
+    copy_line(out->relays, sizeof out->relays, find_postconf_value(lines, "relayhost"));
     copy_line(out->paused, sizeof out->paused, find_postconf_value(lines, "defer_transports"));
     copy_line(out->mail_owner, sizeof out->mail_owner, find_postconf_value(lines, "mail_owner"));
     copy_line(out->setgid_group, sizeof out->setgid_group,
@@ -243,6 +244,7 @@ static bool load_settings(bool *has_moved) {
                                                            "maximal_queue_lifetime",
                                                            "bounce_queue_lifetime",
                                                            "defer_transports",
+                                                           "relayhost",
                                                            "connection_cache_ttl_limit",
                                                            "smtp_mx_address_limit",
                                                            "smtp_bind_address",
@@ -316,6 +318,13 @@ const struct service *settings_find_service(const char *name) {
     }
     unknown.processes = (unsigned)settings->process_limit;
     return &unknown;
+}
+
+bool next_hop_is_relayhost(const char *name) {
+    static const char separators[] = "[]:, \t";
+    const char *at = *name != '\0' ? strcasestr(settings->relays, name) : NULL;
+    return at != NULL && (at == settings->relays || strchr(separators, at[-1]) != NULL) &&
+           strchr(separators, at[strlen(name)]) != NULL;
 }
 
 bool service_is_in_defer_transports(const char *service) {

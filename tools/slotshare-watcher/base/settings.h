@@ -38,6 +38,7 @@ struct settings {
     bool has_log_file;
     bool loads_shim;   /**< main.cf loads the shim at the next start of Postfix */
     char paused[1024]; /**< the value of defer_transports */
+    char relays[1024]; /**< the value of relayhost */
     char mail_owner[64], setgid_group[64];
     char directory[1024]; /**< the directory of main.cf */
     struct service *service;
@@ -65,6 +66,9 @@ bool settings_have_changed(void);
 
 /** Has main.cf just been changed, so that the settings are about to be loaded again? */
 bool settings_are_stale(void);
+
+/** Does relayhost name this host or domain? */
+bool next_hop_is_relayhost(const char *name);
 
 /** Is this service in defer_transports? */
 bool service_is_in_defer_transports(const char *service);

@@ -7,6 +7,7 @@
 
 #include "tools/lib/receiver_health.h"
 #include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/queue/census.h"
 
@@ -15,16 +16,22 @@ static void record(const struct job *job, enum mail_outcome outcome) {
     if (result->progress == PROGRESS_ACCEPTED || result->progress == PROGRESS_MAIL_REJECTED) {
         census_note_sent(&result->route);
     }
+    if (outcome == MAIL_DEFERRED) {
+        census_note_retry(&result->route, job->queue_id);
+    }
 
     struct mail_class *class = census_class_of(&result->route);
     sent_meter_record(class != NULL ? &class->meter : NULL, outcome, result->reply, now);
-    receiver_health_note(&(struct delivery_result){.outcome = outcome,
-                                                   .reply = result->reply,
-                                                   .domain = result->route.domain,
-                                                   .host = result->route.host,
-                                                   .message = job->queue_id,
-                                                   .age_s = time(NULL) - job->born_at},
-                         now / 1000);
+    receiver_health_note(
+        &(struct delivery_result){.outcome = outcome,
+                                  .reply = result->reply,
+                                  .domain = result->route.domain,
+                                  .host = result->route.host,
+                                  .message = job->queue_id,
+                                  .is_relay = next_hop_is_relayhost(result->route.domain) ||
+                                              next_hop_is_relayhost(result->route.host),
+                                  .age_s = time(NULL) - job->born_at},
+        now / 1000);
 }
 
 void result_note(struct job *job, const struct route *route, enum progress progress) {

@@ -14,6 +14,7 @@
 
 #include "base/macros.h"
 #include "shm/util/json_fields.h"
+#include "tools/lib/mail_rows.h"
 
 enum {
     CLASSES_MAX = 20000,
@@ -48,6 +49,15 @@ struct group {
 };
 static struct table groups;
 
+/* A message of census_note_retry(). */
+struct retry {
+    struct keyed keyed; /* by its queue ID */
+    uint64_t class_key;
+    int64_t seen_at;
+    int64_t recipients; /* 0: no listing has had it yet */
+};
+static struct table retries;
+
 /* The message that is being listed. */
 static struct {
     char sender[NAME_BYTES], domain[DOMAINS_MAX][NAME_BYTES];
@@ -76,6 +86,7 @@ static struct mail_class *make_class(const struct route *route) {
     struct mail_class *class = table_find_or_add(&census.classes, class_key(route), sizeof *class);
     if (class != NULL) {
         class->route = *route;
+        class->holding_id = limits_holding_id(&route->limits);
         class->explained_at = now;
     }
     return class;
@@ -162,6 +173,41 @@ void census_note_sent(const struct route *route) {
     }
 }
 
+/* ---- mail that receivers defer ---- */
+
+void census_note_retry(const struct route *route, const char *queue_id) {
+    if (route->sender[0] == '\0' || table_count(&retries) >= NAMES_MAX) {
+        return;
+    }
+
+    struct retry *retry = table_find_or_add(&retries, table_key(0, queue_id), sizeof *retry);
+    if (retry != NULL) {
+        retry->class_key = class_key(route);
+        retry->seen_at = now;
+    }
+}
+
+static void note_listed_retry(const struct listed_message *message) {
+    struct retry *retry = table_find(&retries, table_key(0, message->queue_id));
+    if (retry != NULL && !message->is_held && !message->has_route_tag) {
+        retry->seen_at = now;
+        retry->recipients = (int64_t)json_array_size(json_object_get(message->line, "recipients"));
+    }
+}
+
+static void count_retries(int64_t listed_at) {
+    TABLE_FOREACH(struct retry, retry, &retries) {
+        struct mail_class *class = find_class(retry->class_key);
+        if (class == NULL || retry->seen_at < listed_at) {
+            table_delete(&retries, retry);
+        } else if (retry->recipients > 0) {
+            class->retrying.messages++;
+            class->retrying.recipients += retry->recipients;
+            class->used_at = now;
+        }
+    }
+}
+
 /* ---- mail that waits ---- */
 
 static void track_oldest_arrival_time(struct tally *sum, int64_t arrival) {
@@ -172,8 +218,10 @@ static void track_oldest_arrival_time(struct tally *sum, int64_t arrival) {
 
 static void count_message_once_per_class(struct mail_class *class, struct tally mail) {
     struct tally *sum = &class->being_listed;
+    bool is_repeated = false;
     size_t at = 0;
     while (at < current.classes && current.counted[at] != class) {
+        is_repeated |= current.counted[at]->holding_id == class->holding_id;
         at++;
     }
     track_oldest_arrival_time(sum, mail.first_arrival);
@@ -181,6 +229,7 @@ static void count_message_once_per_class(struct mail_class *class, struct tally 
     if (at == current.classes && at < DOMAINS_MAX) {
         current.counted[current.classes++] = class;
         sum->messages += mail.messages;
+        sum->repeated += is_repeated ? mail.messages : 0;
     }
 }
 
@@ -249,6 +298,23 @@ static const struct route *route_of_job(const struct job *job) {
     return job->candidates > 0 ? &job->candidate[0].route : NULL;
 }
 
+/* A delivery to an address that does not answer takes minutes, mostly without a slot. */
+void census_note_attempts_in_progress(void) {
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        if (job->state == JOB_WAITING || job->state == JOB_REFUSED) {
+            continue;
+        }
+
+        const struct known_class *known =
+            guess_class(limits_hash_name(ANY), limits_hash_name(job->domain));
+        struct mail_class *class = known != NULL ? find_class(known->class_key) : NULL;
+        if (class != NULL) {
+            class->explained_at = now;
+        }
+    }
+}
+
 static void learn_class_from_running_jobs(const char *queue_id) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
@@ -262,6 +328,7 @@ void census_note_message(const struct listed_message *message) {
     const bool has_deferrals = !message->is_active && message->has_route_tag;
     const bool is_deferred = field_equals(message->line, "queue_name", "deferred");
     messages_in_listing++;
+    note_listed_retry(message);
     read_sender_and_rcpt_domains(message->line);
     if (message->is_active) {
         learn_class_from_running_jobs(message->queue_id);
@@ -296,7 +363,7 @@ void census_note_deferral(const struct deferral *deferral) {
     struct mail_class *class = learn_class_of_deferral(deferral);
     if (class != NULL) {
         count_message_once_per_class(class,
-                                     (struct tally){1, deferral->recipients, deferral->arrival});
+                                     (struct tally){1, deferral->recipients, deferral->arrival, 0});
     }
 }
 
@@ -342,7 +409,9 @@ void census_end_listing(bool succeeded, int64_t began_at) {
 
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
         class->deferred = class->being_listed;
+        class->retrying = (struct tally){0};
     }
+    count_retries(census.listed_at);
     learn_classes_from_next_hops();
     TABLE_FOREACH(struct group, group, &groups) {
         add_group_to_mail_classes(group);

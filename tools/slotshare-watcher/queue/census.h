@@ -9,6 +9,8 @@
  * Postfix knows where it will go. So it is counted in the class of the last delivery that had the
  * same domains of sender and recipient.
  */
+#include <sys/types.h>
+
 #include "tools/lib/sent_meter.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/queue/table.h"
@@ -16,6 +18,7 @@
 struct tally {
     int64_t messages, recipients;
     int64_t first_arrival; /**< when the oldest message came, in seconds since 1970 */
+    int64_t repeated;      /**< messages that another class has under the same holding limit */
 };
 
 struct mail_class {
@@ -23,6 +26,8 @@ struct mail_class {
     struct route route; /**< one of the routes that have this class's limits */
     struct tally queued, being_listed;
     struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
+    struct tally retrying;   /**< mail under a limit for senders that receivers have deferred */
+    uint64_t holding_id;     /**< limits_holding_id() at the last report */
     int64_t listed_messages; /**< the number of its messages in the last listing */
     /** The last listing had no more messages than the one before, so `queued` is reduced as mail
      * is sent. */
@@ -47,6 +52,13 @@ struct mail_class *census_class_of(const struct route *route);
 /** Note that a message has left on this route. */
 void census_note_sent(const struct route *route);
 
+/** Note that a receiver has deferred a message. Its sender's quota does not count it, and no
+ * listing names its login, so only this shows a flood that is greylisted. */
+void census_note_retry(const struct route *route, const char *queue_id);
+
+/** Note that the classes which Postfix is trying to deliver are not stuck. */
+void census_note_attempts_in_progress(void);
+
 /** Return the longest pause between two listings that keeps the figures useful.
  * @param took_ms  the time of the last listing */
 int64_t census_max_listing_interval_ms(int64_t took_ms);
@@ -59,7 +71,7 @@ void census_end_listing(bool succeeded, int64_t began_at);
 /* ---- report.c ---- */
 
 /** Write the report if that is due. */
-void report_update(void);
+void report_update(pid_t master);
 
 /** Withdraw the report, because another watcher takes over. */
 void report_close(void);

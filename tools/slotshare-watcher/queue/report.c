@@ -6,10 +6,15 @@
  * tools/lib/mail_rows.h says when a class is stuck. Mail that Postfix has not tried has no class,
  * and is stuck if none of it leaves while Postfix sends nothing else.
  */
+#include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "shm/system/clock.h"
+#include "shm/util/text.h"
+#include "tools/lib/children.h"
 #include "tools/lib/mail_rows.h"
+#include "tools/lib/receiver_health.h"
 #include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/route.h"
@@ -17,12 +22,14 @@
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/queue/census.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 enum {
     EVERY_MS = 2000,
     SLOWEST_MS = 20000,
     DUTY = 100, /* the pause after a report is so many times as long as the work */
     MINUTE_MS = 60000,
+    AGENTS_MS = 10000,
 };
 
 /* ---- why mail waits ---- */
@@ -32,6 +39,44 @@ static void note_open_connections(void) {
     TAILQ_FOREACH(connection, &connections, link) {
         struct mail_class *class = census_class_of(&connection->route);
         if (class != NULL) {
+            class->explained_at = now;
+        }
+    }
+}
+
+static bool delivers_locally(pid_t master) {
+    static const char *const agents[] = {"local\n", "virtual\n", "lmtp\n", "pipe\n"};
+    static pid_t children[32768];
+    char name[64];
+    size_t count = 0;
+    (void)add_children_of_process(master, children, &count, ARRAY_SIZE(children));
+
+    for (size_t i = 0; i < count; i++) {
+        (void)read_proc_pid_file(children[i], "comm", name, sizeof name);
+        for (size_t j = 0; j < ARRAY_SIZE(agents); j++) {
+            if (strcmp(name, agents[j]) == 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Mail that names no route can be for a slow mailbox. If the queue manager hangs instead, the
+ * agents for those end after max_idle. */
+static void note_local_deliveries(pid_t master) {
+    static int64_t due_at;
+    if (now < due_at) {
+        return;
+    }
+    due_at = now + AGENTS_MS;
+    if (!delivers_locally(master)) {
+        return;
+    }
+
+    census.untried_moved_at = now;
+    TABLE_FOREACH(struct mail_class, class, &census.classes) {
+        if (class->deferred.messages == 0) {
             class->explained_at = now;
         }
     }
@@ -54,7 +99,12 @@ static struct mail_figures queue_statistics_of_class(const struct mail_class *cl
     mail.queued = class->queued.messages;
     mail.recipients = class->queued.recipients;
     mail.oldest_s = oldest_s(&class->queued);
-    mail.stuck_s = stuck_s(&class->queued, class->explained_at, rate_delay_ms);
+    mail.repeated = class->queued.repeated;
+    mail.guessed = MAX(0, class->queued.messages - class->deferred.messages);
+    mail.retrying = class->retrying.messages;
+    mail.retrying_recipients = class->retrying.recipients;
+    mail.stuck_s =
+        stuck_s(&class->queued, MAX(class->explained_at, class->meter.recorded_at), rate_delay_ms);
     return mail;
 }
 
@@ -70,11 +120,13 @@ static void add_mail_class_to_rows(json_t *rows, json_t *senders, struct mail_cl
     if (limits_explain_wait(&view.limits) || service_is_in_defer_transports(class->route.service)) {
         class->explained_at = now;
     }
+    class->holding_id = limits_holding_id(&view.limits);
     view.mail = queue_statistics_of_class(class);
     struct mail_figures own = view.mail; /* only deferred mail is known to be of one sender */
     own.queued = class->deferred.messages;
     own.recipients = class->deferred.recipients;
     own.oldest_s = oldest_s(&class->deferred);
+    own.repeated = class->deferred.repeated;
     own.stuck_s = 0;
     mail_rows_add_sender(senders, &view, &own);
     mail_rows_add_mail_class(rows, &view);
@@ -85,8 +137,10 @@ static void add_mail_class_to_rows(json_t *rows, json_t *senders, struct mail_cl
 static json_t *report_json(void) {
     json_t *rows = json_object(), *senders = json_object();
     note_open_connections();
+    census_note_attempts_in_progress();
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
-        if (class->queued.messages > 0 || now - class->used_at < MINUTE_MS) {
+        const struct mail_figures mail = queue_statistics_of_class(class);
+        if (mail_figures_matter(&mail) || now - class->used_at < MINUTE_MS) {
             add_mail_class_to_rows(rows, senders, class);
         }
     }
@@ -97,15 +151,18 @@ static json_t *report_json(void) {
         stuck_s(&census.untried, census.untried_moved_at, settings->longest_rate_delay_ms);
     (void)json_object_set_new(report, "untried", json_integer(census.untried.messages));
     (void)json_object_set_new(report, "untried_stuck_s", json_integer(untried_stuck_s));
+    (void)json_object_set_new(report, "lifetime_s", json_integer(lifetime_of_mail_s()));
+    receiver_health_report(report, now / 1000);
     return report;
 }
 
-void report_update(void) {
+void report_update(pid_t master) {
     static int64_t due_at, reported_listing;
     if (segment.handle == NULL || (now < due_at && census.listed_at == reported_listing)) {
         return;
     }
     const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
+    note_local_deliveries(master);
     mail_report_publish(segment.handle, report_json());
     const int64_t pause = EVERY_MS + DUTY * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
     due_at = now + (pause < SLOWEST_MS ? pause : SLOWEST_MS);

@@ -14,6 +14,7 @@
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/health/list.h"
+#include "shm/monitor/health/stopped_servers.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/postfix_health.h"
 #include "tools/slotshare/quota_breakdown.h"
@@ -210,6 +211,7 @@ static void warn_if_file_differs_from_segment(const struct settings *settings,
     find_active_config_path(&settings->ask, path, sizeof path);
     struct conf *file = path[0] != '\0' ? load_file(path) : NULL;
     const bool clustered = file != NULL && file->clustered;
+    const bool is_valid = file != NULL;
     conf_free(file);
     if (clustered) {
         const struct problem_facts facts = {
@@ -227,7 +229,8 @@ static void warn_if_file_differs_from_segment(const struct settings *settings,
         const struct problem_facts facts = {.kind = "file-refused",
                                             .level = PROBLEM_WARNING,
                                             .cost = changes,
-                                            .advice = "load it",
+                                            .advice =
+                                                is_valid ? "load it" : "correct it, then load it",
                                             .command = command};
         problem_write_reload_command(path, command);
         problem_add(out, &facts, "%s is not loaded", path);
@@ -319,10 +322,10 @@ static int monitoring_exit_status(const struct problem_list *problems, bool know
     return known ? (int)problem_worst_level(problems) : EXIT_UNKNOWN;
 }
 
-/* A file that is outdated, or unknown to the others, is explained by its digests. */
+/* A configuration that only the others know is explained by its digests. */
 static bool wants_brief_status(const struct settings *settings, const json_t *status) {
     return isatty(STDOUT_FILENO) && !settings->verbose &&
-           json_object_get(status, "reverts") == NULL && json_object_get(status, "foreign") == NULL;
+           json_object_get(status, "foreign") == NULL;
 }
 
 static void print_status(const json_t *status, const json_t *mail,
@@ -373,7 +376,9 @@ static int show_status(const struct settings *settings, const struct segment_rea
     json_decref(snapshot->status_file);
     snapshot->status_file = status_file_read(ask->path);
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-    postfix_health_add_problems(&problems);
+    stopped_servers_set_problems(stopped_servers_find(ask->path),
+                                 snapshot->segment.stat.drained != 0, &problems);
+    postfix_health_add_problems(reading == SLOTSHARE_ENOSEGMENT, &problems);
     if (result != EX_OK) {
         tables_print_problem_list(settings->check ? stdout : stderr, &problems);
         if (result == EX_UNAVAILABLE && problems.count == 0 &&

@@ -1,0 +1,166 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: MIT
+# Labels: servers
+"""Put real mail servers into the situations of situations.py, and check the exit status of `slotshare status --check`, its
+kinds of problems, and the shipped alerts. promtool gets the bridge's real metrics, as if they had lasted five minutes. Needs root."""
+
+import argparse
+import functools
+import http.client
+import json
+import os
+import runpy
+import shutil
+import subprocess
+import sys
+import time
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+RUN = runpy.run_path(f"{HERE}/run")  # which also extends sys.path
+
+import namespaces  # noqa: E402
+import situations  # noqa: E402
+from members import member_config  # noqa: E402
+from trial import Trial  # noqa: E402
+from unpack import Missing  # noqa: E402
+
+HTTP = "http = http://127.0.0.1:8946\n"
+
+
+class Stage(Trial):
+    """The hosts on which the situations of one story follow each other. The last host is the one that is asked."""
+    text = ""  # the limits
+
+    def write_limits(self):
+        urls = {server.host.name: f"tcp://{server.host.addresses[0]}:7946" for server in self.servers}
+        for server in self.servers:
+            server.host.write("/run/systemd/container", "")  # a whole system, which shares no segment with others
+            server.bridge.write_config((member_config(server.host.name, urls, HTTP) if len(urls) > 1 else f"[node]\n{HTTP}") + self.text)
+
+    def type(self, command):
+        return self.servers[-1].host.run("sh", "-ec", command)
+
+    def wait(self, what, condition):
+        self.until(what, lambda: condition() or time.sleep(1))
+
+    def metrics(self):
+        with self.servers[-1].host.network():
+            connection = http.client.HTTPConnection("127.0.0.1", 8946, timeout=self.options.patience)
+            try:
+                connection.request("GET", "/metrics")
+                lines = connection.getresponse().read().decode().splitlines()
+            except ConnectionError:
+                return {}
+            finally:
+                connection.close()
+        return dict(line.rsplit(" ", 1) for line in lines if line.startswith("slotshare_"))
+
+    def shows(self, metric, limit, value):
+        name = f'slotshare_mail_{metric}{{limit="{limit}"}}'
+        self.wait(f"{name} is {value}", lambda: self.metrics().get(name) == str(value))
+
+    def status(self):
+        """Return the exit status, and the problems that are no notes."""
+        text, _, code = self.type("slotshare status --check --json 2>/dev/null && echo 0 || echo $?").strip().rpartition("\n")
+        return int(code), [entry for entry in json.loads(text)["trouble"] if entry["level"] != "note"] if text.startswith("{") else []
+
+    def follow_advice(self):
+        self.type(self.status()[1][0]["command"])
+
+    def expect(self, code=0, kind=""):
+        """Wait for this verdict, and return the metrics. A busy machine can cause other problems for a moment."""
+        kinds, metrics = {kind} - {""}, {}
+
+        def agrees():
+            nonlocal metrics
+            metrics = self.metrics()
+            if metrics and alarms(metrics) != kinds:
+                return False
+            found, problems = self.status()
+            return (found, {entry["kind"] for entry in problems}) == (code, kinds)
+
+        self.wait(f"the verdict is {code} {kind}", agrees)
+        return metrics
+
+    def stays_quiet(self, seconds, excused=("stuck", "holder", "down", "no-session", "cut-link", "without-slot")):
+        """excused: what a machine that stands still can cause"""
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            time.sleep(1)
+            if found := alarms(self.metrics()).difference(excused):
+                raise AssertionError(f"false alarm: {found}")
+
+
+def alarms(metrics):
+    return {name.split('"')[1] for name in metrics if name.startswith("slotshare_trouble_seconds") and 'level="note"' not in name}
+
+
+def alert_test(row, metrics):
+    series = metrics | {'up{job="slotshare"}': int(bool(metrics))}
+    return {"name": row.name, "interval": "1m",
+            "input_series": [{"series": name, "values": " ".join([str(value)] * 6)} for name, value in series.items()],
+            "promql_expr_test": [{"expr": 'group by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "5m",
+                                  "exp_samples": [{"labels": f'{{alertname="{row.alert}"}}', "value": 1}] * bool(row.alert)}]}
+
+
+def play(options, layer, folder, story):
+    options.nodes = story.nodes
+    stage, tests = Stage(options, RUN["SERVERS"][options.server], layer, folder, with_slotshare=True), []
+    stage.is_postfix = options.server == "postfix"
+    try:
+        story.begin(stage)
+        stage.wait("the bridge serves metrics", stage.metrics)
+        for row in story.rows:
+            if not (stage.is_postfix or row.has_exim):
+                continue
+            repair = row.cause(stage)
+            tests.append(alert_test(row, stage.expect(row.code, row.kind)))
+            if repair:
+                repair()
+                stage.expect()
+            print(f"{options.server:11} {row.name:42} {row.code} {row.kind:15} {row.alert}", flush=True)
+    except Exception:
+        print(f"FAILED: {options.server} {story.name}\n{stage.type('slotshare status || true')}")
+        raise
+    finally:
+        stage.save_logs(f"{options.cache}/logs/alarms-{options.server}-{story.name}")
+    with open(f"{folder}/alerts.yml", "w", encoding="utf-8") as file:
+        json.dump({"rule_files": [f"{RUN['SOURCE']}/docs/monitoring/slotshare.rules.yml"], "tests": tests}, file)
+    subprocess.run([options.promtool, "test", "rules", file.name], check=True)
+
+
+def all_succeed(children):
+    return not sum(os.waitpid(child, 0)[1] != 0 for child in children)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("stories", nargs="*", help=f"default: all but the first of {', '.join(situations.STORIES)}")
+    parser.add_argument("--server", choices=("postfix", "exim-light"), help="default: both")
+    parser.add_argument("--minutes", type=float, default=60, help="of the story 'hour'")
+    parser.add_argument("--build", type=os.path.abspath, default=os.environ.get("SLOTSHARE_BUILD", f"{RUN['SOURCE']}/build/release"))
+    parser.add_argument("--patience", type=int, default=300, help="seconds without progress until a situation fails")
+    parser.add_argument("-v", action="store_true", help=argparse.SUPPRESS)
+    parser.set_defaults(cache=f"{RUN['SOURCE']}/build/same_mail", release="", short=True, scale=1, on=[])
+    options = parser.parse_args()
+    options.promtool = shutil.which("promtool") or shutil.which("promtool", path=os.path.expanduser("~/.cache/slotshare/tools/bin"))
+    stories = [situations.STORIES[name] for name in options.stories or list(situations.STORIES)[1:]]
+    children = []
+    try:
+        if not options.promtool:
+            raise Missing("needs promtool: run tools/setup")
+        for server in [options.server] if options.server else ["postfix", "exim-light"]:
+            options.server, work = server, f"{options.cache}/alarms-{server}"
+            with open("/proc/self/ns/mnt", "rb") as mounts:
+                layer = RUN["prepare"](options, work)
+                children += [namespaces.isolated(functools.partial(play, options, layer, f"{work}/{story.name}", story))
+                             for story in stories if server == "postfix" or any(row.has_exim for row in story.rows)]
+                namespaces.call("setns", mounts.fileno(), namespaces.NEWNS)
+    except Missing as missing:
+        print(f"skipped: {missing}")
+        return namespaces.SKIPPED
+    return 0 if all_succeed(children) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,417 @@
+# SPDX-License-Identifier: MIT
+"""The table of situations for alarms_test.py. A story starts its hosts, and its rows then follow each other on them. A row
+causes its situation, and can return a repair, after which all must be well again."""
+
+import collections
+import itertools
+import os
+import random
+import signal
+import time
+
+from mail_server import CONFIG, OUTPUT
+from trial import SENDER, to
+
+Story = collections.namedtuple("Story", "name begin nodes rows")
+Row = collections.namedtuple("Row", "name cause code kind alert has_exim")
+STORIES = {}
+TROUBLE, FLOODS, DOWN = "SlotshareTrouble", "SlotshareSenderFloods", "SlotshareDown"
+BLOCKED = "554 5.7.1 Service unavailable; Client host [198.19.1.2] blocked using zen.spamhaus.org"
+GREYLISTED, FULL, UNKNOWN = "451 4.7.1 Greylisted, try again later", "452 4.2.2 Mailbox full", "550 5.1.1 No such user"
+EACH_DOMAIN = "[global]\ncount_per = domain\nconnections = 5\n"
+EACH_SENDER = '[limit "each"]\ncount_per = sender\nmessage_rate = 3/h\n'
+MALLORY = "mallory@sender.example"
+
+
+def story(nodes=1):
+    def register(begin):
+        STORIES[begin.__name__] = Story(begin.__name__, begin, nodes, [])
+    return register
+
+
+def row(code=0, kind="", alert="", exim=False):
+    """Add a row to the last story: the exit status of `status --check`, the kind of problem, and the alert that fires."""
+    def register(cause):
+        list(STORIES.values())[-1].rows.append(Row(cause.__name__, cause, code, kind, alert, exim))
+    return register
+
+
+def start(t, limits, **of_postfix):
+    t.text = limits
+    t.good = [receiver(t, name) for name in ("one", "two", "three")]
+    t.start(connect_timeout=3000, **({"smtpd_authorized_xclient_hosts": "127.0.0.1", **of_postfix} if t.is_postfix else {}))
+
+
+def receiver(t, name, reply=None):
+    return t.receiver(f"mx.{name}.example", f"{name}.example", tls="none", message_s=0, refuse=lambda _: reply)
+
+
+def dead(t, name):
+    t.mx(f"mx.{name}.example", [f"{name}.example"])
+    return t.address(f"mx.{name}.example")
+
+
+def deliver(t, messages):
+    t.until_arrived(t.send(messages), "the mail has arrived")
+
+
+def to_all_good():
+    return to("one.example", 1) + to("two.example", 1) + to("three.example", 1)
+
+
+def refused(t, name, count, reply):
+    receiver(t, name, reply)
+    t.send(to(f"{name}.example", count))
+    t.wait("all is refused", lambda: len({each for each, _ in list(t.ledger.refusals) if f"@{name}." in each}) == count)
+    t.shows("deferred_ratio" if reply[0] == "4" else "rejected_ratio", f"domain:{name}.example", 1)
+    t.shows("sent_per_minute", f"domain:{name}.example", 0)
+    t.stays_quiet(3)
+
+
+@story()
+def hour(t):
+    t.text = (EACH_DOMAIN + '[limit "big"]\ndomains = one.example\nconnections = 3\nmessage_rate = 60/min\n'
+              '[limit "each"]\ncount_per = sender\nmessage_rate = 1000/h\n')
+    t.options.scale = 20  # a queue run of Exim each minute
+    t.start(connect_timeout=30)
+
+
+@row(exim=True)
+def an_hour_of_ordinary_mail(t):
+    """With the server's own retry times. A campaign begins after a sixth of the time, and the last sixth has only retries."""
+    def by_mailbox(address):
+        return {"full": FULL, "gone": UNKNOWN}.get(address[:4])
+
+    def message(sender):
+        domain = rng.choices(["one", "two", "grey", "unfriendly", f"dead{rng.randrange(12)}", "nowhere"], [60, 20, 12, 1, 5, 2])[0]
+        return sender, f"{rng.choices(['user', 'full', 'gone'], [94, 3, 3])[0]}{next(numbers)}@{domain}.example"
+
+    rng, numbers, seen = random.Random(1), itertools.count(), {}
+    receiver(t, "one").refuse = receiver(t, "two").refuse = by_mailbox
+    receiver(t, "grey").refuse = lambda each: GREYLISTED if time.monotonic() - seen.setdefault(each, time.monotonic()) < 300 else None
+    receiver(t, "unfriendly", BLOCKED)
+    for address in [dead(t, f"dead{n}") for n in range(12)][::2]:
+        t.drop_syns(address)
+    began, sixth, campaign = time.monotonic(), 10 * t.options.minutes, int(10 * t.options.minutes)
+    while (passed := time.monotonic() - began) < 6 * sixth:
+        if passed > sixth and campaign:
+            t.send([message(SENDER) for _ in range(campaign)])
+            campaign = 0
+        if passed < 5 * sixth:
+            t.send([message(f"user{rng.randrange(9)}@sender.example") for _ in range(rng.randrange(6))])
+        t.stays_quiet(15, excused=())
+        if (verdict := t.status())[0] != 0:
+            raise AssertionError(f"false alarm after {passed:.0f} s: {verdict}")
+    print(f"{len(t.sent)} messages and {len(t.ledger.refusals)} refusals in {t.options.minutes:g} minutes, and no warning")
+
+
+@story()
+def receivers(t):
+    start(t, EACH_DOMAIN)
+
+
+@row(exim=True)
+def idle(_t):
+    pass
+
+
+@row(exim=True)
+def mail_flows(t):
+    deliver(t, to_all_good())
+    t.shows("rejected_ratio", "domain:one.example", 0)
+
+
+@row(exim=True)
+def small_receiver_blocks(t):
+    refused(t, "small", 2, BLOCKED)
+
+
+@row(exim=True)
+def unknown_users(t):
+    refused(t, "gone", 3, UNKNOWN)
+
+
+@row(exim=True)
+def full_mailboxes(t):
+    refused(t, "full", 3, FULL)
+
+
+@row()
+def campaign_is_greylisted(t):
+    refused(t, "grey", 25, GREYLISTED)
+
+
+@row(1, "refused", TROUBLE, exim=True)
+def large_receiver_rejects(t):
+    def repair():
+        t.good[0].refuse = None
+        deliver(t, to("one.example", 6))
+
+    t.good[0].refuse = lambda _: "550 5.7.26 Unauthenticated email is not accepted"
+    t.send(to("one.example", 22))
+    return repair
+
+
+@row(1, "stuck", TROUBLE)
+def queue_manager_hangs(t):
+    (manager,) = t.servers[0].host.processes(lambda name: name == "qmgr")
+    os.kill(manager, signal.SIGSTOP)
+    t.send(to("three.example", 3))
+    return lambda: os.kill(manager, signal.SIGCONT)
+
+
+@row(1, "refused", TROUBLE)
+def large_receiver_rejects_the_text(t):
+    t.good[1].refuse_text = lambda _: "554 5.6.0 Message content rejected"
+    t.send(to("two.example", 22))
+
+
+@story()
+def slow(t):
+    start(t, EACH_DOMAIN, transport_maps="inline:{local.example=mailbox:}",
+          services=["mailbox unix - n n - 1 pipe user=nobody argv=/bin/sleep 3000"], mailbox_time_limit="1h")
+
+
+@row()
+def slow_local_delivery(t):
+    t.send(to("local.example", 3))
+    t.stays_quiet(70)
+
+
+@story()
+def dead_domains(t):
+    start(t, EACH_DOMAIN.replace("5", "20"))
+
+
+@row()
+def domain_does_not_exist(t):
+    t.drop_syns(dead(t, "silent"))  # for the last row, which needs a minute
+    t.send(to("silent.example", 8) + to("nowhere.example", 2))
+    t.wait("the mail bounces", lambda: len(t.ledger.messages) == 2)
+
+
+@row()
+def receiver_is_down(t):
+    dead(t, "down")
+    t.send(to("down.example", 8))
+    t.shows("unreachable_ratio", "domain:down.example", 1)
+
+
+@row()
+def name_servers_of_a_domain_fail(t):
+    t.dns.failing.add("lame.example")
+    t.send(to("lame.example", 3))
+    t.stays_quiet(30)
+
+
+@row()
+def domain_times_out(t):
+    t.stays_quiet(35)
+
+
+@story()
+def backlogs(t):
+    start(t, '[limit "one"]\ndomains = one.example\nconnections = 1\n[limit "day"]\ndomains = two.example\nmessage_rate = 2/day\n'
+             '[limit "shut"]\nhosts = mx.shut.example\nconnections = 0\n' + EACH_DOMAIN,
+          transport_maps="inline:{delayed.example=slow:}", slow_destination_rate_delay="1h", services=["slow unix - - y - - smtp"])
+
+
+@row(exim=True)
+def closed_limit_with_mail_to_many_domains(t):
+    domains = [f"shut{n}.example" for n in range(4)]
+    t.receiver("mx.shut.example", *domains)
+    t.send([(SENDER, [f"u@{domain}" for domain in domains])] * 3)
+    t.shows("queued", "limit:shut", 3)
+    t.stays_quiet(4)
+    t.shows("queued", "limit:shut", 3)
+
+
+@row(exim=True)
+def campaign_at_its_limit(t):
+    t.good[0].flowing.clear()
+    t.send(to("one.example", 6))
+    t.wait("mail waits", lambda: int(t.metrics().get('slotshare_mail_queued{limit="limit:one"}', 0)) >= 5)
+    return t.good[0].flowing.set
+
+
+@row(exim=True)
+def quota_is_used_up(t):
+    t.send(to("two.example", 5))
+    t.shows("queued", "limit:day", 3)
+
+
+@row(1, "outlives-queue", TROUBLE)
+def backlog_outlives_the_queue(t):
+    def repair():
+        t.text = t.text.replace("2/day", "9/day")
+        t.reload_limits()
+
+    t.send(to("two.example", 15))
+    return repair
+
+
+@row()
+def rate_delay(t):
+    receiver(t, "delayed")
+    t.send(to("delayed.example", 3))
+    t.shows("queued", "domain:delayed.example", 2)
+
+
+@row()
+def mail_on_hold(t):
+    t.type("postsuper -h ALL")
+    t.stays_quiet(3)
+
+
+@story()
+def senders(t):
+    start(t, EACH_SENDER + EACH_DOMAIN)
+
+
+def send_as(t, sender, domain, count):
+    t.send(to(domain, count, sender), login=sender * t.is_postfix)
+
+
+@row(exim=True)
+def sender_a_little_over_its_limit(t):
+    send_as(t, MALLORY, "one.example", 5)
+    t.shows("queued", "senders", 2)
+    t.wait("the receiver is not blamed", lambda: t.metrics().get('slotshare_mail_queued{limit="domain:one.example"}', "0") == "0")
+
+
+@row(1, "flood", FLOODS, exim=True)
+def hacked_account(t):
+    send_as(t, MALLORY, "one.example", 5)
+    if "mallory" in str(t.expect(1, "flood")):
+        raise AssertionError("the metrics name the sender")
+
+
+@row(exim=True)
+def hacked_account_is_stopped(t):
+    t.follow_advice()
+
+
+@row(1, "flood", FLOODS)
+def flood_is_greylisted(t):
+    receiver(t, "grey", GREYLISTED)
+    send_as(t, "eve@sender.example", "grey.example", 12)
+
+
+@story()
+def network(t):
+    start(t, EACH_DOMAIN)
+
+
+@row(1, "unreachable", TROUBLE, exim=True)
+def port_25_is_blocked(t):
+    def repair():
+        t.type("ip route del prohibit 198.18.1.0/24")
+        receiver(t, "four")
+        deliver(t, to("four.example", 1))
+
+    t.type("ip route add prohibit 198.18.1.0/24")  # all receivers, but not the name server
+    t.send(to_all_good())
+    return repair
+
+
+@row(1, "unreachable", TROUBLE)
+def resolver_is_dead(t):
+    t.type("ip route add prohibit 198.18.0.53")
+    t.stays_quiet(3)
+    t.send([(SENDER, f"u@new{n}.example") for n in range(6)])
+
+
+@story()
+def relay(t):
+    t.relay = t.address("relay.example")
+    start(t, '[limit "relay"]\nhosts = relay.example\nconnections = 5\n', relay="relay.example:25")
+
+
+@row(1, "unreachable", TROUBLE)
+def relay_is_down(t):
+    t.send(to("one.example", 4))
+
+
+@row(1, "refused", TROUBLE)
+def relay_denies_access(t):
+    t.receiver("relay.example", address=t.relay, tls="none", refuse=lambda _: "554 5.7.1 Relay access denied")
+    t.each("flush")
+    t.send([(SENDER, f"u@far{n}.example") for n in range(22)])
+
+
+@story()
+def operator(t):
+    start(t, '[global]\nconnections = 5\n[limit "day"]\ndomains = two.example\nmessage_rate = 90/day\n')
+
+
+@row(2, "stopped", TROUBLE, exim=True)
+def mail_server_is_stopped(t):
+    if t.is_postfix:
+        t.type("postfix stop")
+    else:
+        t.servers[0].daemon.terminate()
+
+
+@row(exim=True)
+def stopped_on_a_drained_host(t):
+    def repair():
+        t.type("slotshare resume")
+        t.expect(2, "stopped")
+        t.follow_advice()
+        t.until_ready()
+
+    t.type("slotshare drain")
+    return repair
+
+
+@row(2, "all-held", TROUBLE, exim=True)
+def all_mail_is_held(t):
+    def repair():
+        t.write_limits()
+        t.follow_advice()
+
+    t.type(f"sed -i 's/^connections = 5/connections = 0/' {CONFIG}; slotshare reload")
+    t.send(to("one.example", 2))
+    return repair
+
+
+@row(1, "file-refused", TROUBLE)
+def typo_in_the_file(t):
+    def signal_bridge():
+        for pid in t.servers[0].host.processes(lambda name: name == "slotshare-bridg"):
+            os.kill(pid, signal.SIGHUP)
+
+    t.type(f"echo 'conections = 2' >>{CONFIG}")
+    signal_bridge()
+    return lambda: (t.write_limits(), signal_bridge())
+
+
+@row(2, "bridge-dead", DOWN)
+def bridge_is_stopped(t):
+    for pid in t.servers[0].host.processes(lambda name: name == "slotshare-bridg"):
+        os.kill(pid, signal.SIGTERM)
+    t.wait("it has ended", lambda: not t.metrics())
+    t.send(to("two.example", 12))
+    return t.follow_advice
+
+
+@story(nodes=2)
+def cluster(t):
+    start(t, EACH_SENDER.replace("3/h", "6/h") + EACH_DOMAIN)
+    t.expect()
+
+
+@row(1, "flood", FLOODS)
+def flood_over_two_hosts(t):
+    send_as(t, MALLORY, "one.example", 16)
+    t.wait("the log has it", lambda: "event=sender_floods" in t.servers[-1].host.read(OUTPUT))
+    return t.follow_advice
+
+
+@row(1, "unreachable", TROUBLE)
+def another_host_reaches_nobody(t):
+    t.servers[0].host.run("ip", "route", "add", "prohibit", "198.18.1.0/24")
+    for n in range(6):
+        receiver(t, f"new{n}")
+    t.stays_quiet(3)
+    t.servers[0].submit([(f"new{n}", f"s{n}@sender.example", [f"u@new{n}.example"]) for n in range(6)])
