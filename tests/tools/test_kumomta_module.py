@@ -129,9 +129,9 @@ class Module(unittest.TestCase):
         self.assertEqual(fire(event, throttle="error 'timeout'"), "held\n")
         self.assertNotIn("held", fire(event, service="return verb == 'COMMAND' and {} or error 'unknown command'"))
 
-    def test_a_message_counts_for_its_tenant_once_for_each_attempt(self):
-        event, new, counted = "throttle_insert_ready_queue", *(f"shop\td.example\tmx.example\t{n}\n" for n in (0, 1))
-        self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", attempts="0, 0, 1"), new + counted + new)
+    def test_a_message_counts_for_its_tenant_once(self):
+        event, new, counted, retried = "throttle_insert_ready_queue", *(f"shop\td.example\tmx.example\t{n}\n" for n in (0, 1, 2))
+        self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", attempts="0, 0, 1, 1"), new + counted + retried + counted)
         self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", attempts="0, 0", sender="0"), new + new)
         self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", attempts="0, 0", sender="-1"), f"{new}held\n" * 2)
         self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", sender="error 'timeout'"), f"{new}held\n")

@@ -68,12 +68,18 @@ class EximTest(Case):
         self.turn_on(path)
         self.assertEqual(
             self.effective(path),
-            "domainlist local_domains = @ SLOTSHARE_MORE_RUNNERS='yes' +slotshare.main "
+            "domainlist local_domains = @ SLOTSHARE_MORE_RUNNERS='yes' Slotshare_largest='100' +slotshare.main "
             "begin routers out: driver = dnslookup transport = plain "
             "begin transports plain: driver = smtp +slotshare.transport message_size_limit = Slotshare_reserve "
             ".ifdef SMARTHOST relay: driver=smtp +slotshare.transport message_size_limit = Slotshare_reserve "
             "headers_add = X-Note: \\ initgroups .endif mailbox: driver = smtp protocol = lmtp "
             "program: driver = pipe initgroups begin retry +slotshare.retry * * F,4d,1h")
+
+    def test_the_largest_batch_is_known_only_from_plain_numbers(self) -> None:
+        for value, largest in ("20", 100), ("500", 500), ("0", 0), ("MANY", 0):
+            path = self.write("exim.conf", CONFIGURATION.replace("  multi_domain", f"  max_rcpt = {value}"))
+            self.turn_on(path)
+            self.assertIn(f"Slotshare_largest='{largest}'", self.effective(path))
 
     def test_off_restores_each_byte(self) -> None:
         plain = CONFIGURATION.encode()
@@ -139,7 +145,7 @@ class EximTest(Case):
     def test_the_operator_keeps_their_number_of_queue_runners(self) -> None:
         path = self.write("exim.conf", f"queue_run_max = 3\n{CONFIGURATION}")
         self.turn_on(path)
-        self.assertTrue(self.effective(path).startswith("queue_run_max = 3 domainlist local_domains = @ +slotshare.main"))
+        self.assertTrue(self.effective(path).startswith("queue_run_max = 3 domainlist local_domains = @ Slotshare_largest="))
 
     def test_a_size_limit_of_the_operator_follows_the_reservation(self) -> None:
         for own, merged in (("message_size_limit=20M", "message_size_limit = Slotshare_reserve 20M"),

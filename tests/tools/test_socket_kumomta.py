@@ -662,9 +662,10 @@ end
 local path = handlers.get_egress_path_config[1]('d.example', 's', '(a|b).(c|d)')
 print(path.connection_limit, path.idle_timeout, (next(path.additional_connection_limits)))
 handlers.throttle_insert_ready_queue[1] { queue_name = function() return 'campaign:tenant@e.example' end }
-for _, content in ipairs { 'later', 'bulk delay of ready queue', 'KumoMTA internal: no', 'KumoMTA internal: Response {' } do
-  local record = { site = 'S', queue = 'Q', peer_address = { name = 'P' },
-    response = { code = 421, enhanced_code = { class = 4, subject = 7, detail = 0 }, content = content } }
+for _, content in ipairs { 'later', 'bulk delay of ready queue', 'KumoMTA internal: no', 'KumoMTA internal: Response {',
+                           'KumoMTA internal: failed to connect', 'ok' } do
+  local record = { id = 'I', site = 'S', queue = 'Q', peer_address = { name = 'P' },
+    response = { code = content == 'ok' and 250 or 421, enhanced_code = { class = 4, subject = 7, detail = 0 }, content = content } }
   if RECENT then
     handlers.log_disposition_slotshare[1]({}, record)
   else
@@ -693,7 +694,9 @@ class StartTest(Case):
             mail = "CL.THROTTLE\tslotshare-mail domain=e.example host=(a|b).(c|d):100000:100000:1\t100000\t100000\t1\t1"
             first = (["START", f"{path} idle=2 ready=1024", mail]
                      if recent == "true" else [path, "DOMAIN\t(a|b).(c|d)\te.example"])
-            self.assertEqual(out.splitlines()[1:], [
+            outcomes = ["later", "KumoMTA internal: Response {", "KumoMTA internal: failed to connect", "ok"]
+            self.assertEqual(re.findall(r"OUTCOME\tS\tQ\tP\t\d+ 4.7.0 (.*)\tI\t0", out), outcomes * (recent == "true"))
+            self.assertEqual([line for line in out.splitlines()[1:] if not line.startswith("OUTCOME")], [
                 *first, "REPORT\tS\tQ\tP\t421 4.7.0 later",
                 "REPORT\tS\tQ\tP\t421 4.7.0 KumoMTA internal: Response {"])
         undefined = MOCK.replace("SHAPER", "nil").replace("POLICY", policy)

@@ -4,6 +4,7 @@
 
 #include "shm/util/text.h"
 #include "tools/lib/mail_rows.h"
+#include "tools/lib/receiver_health.h"
 #include "tools/lib/service.h"
 #include "tools/slotshare-socket/base/backlog.h"
 
@@ -27,7 +28,8 @@ static void add_mail_class_to_rows(slotshare *handle, json_t *rows, json_t *send
     if (!class->is_certain) {
         class->explained_at = now;
     }
-    if (class->queued == 0 && view.mail.sent == 0) {
+    if (class->queued == 0 && view.mail.sent == 0 &&
+        mail_outcomes_attempts(view.mail.outcomes.recent) == 0) {
         return;
     }
     const int64_t each = class->queued > 0 ? (class->recipients - 1) / class->queued + 1 : 1;
@@ -63,7 +65,7 @@ static json_t *report_json(const struct service *service) {
     const bool is_listed = service->names_messages && service->segment.handle != NULL;
     char warning[SERVICE_WARNING_BYTES];
     service_recent_warning(warning);
-    if (!is_listed && warning[0] == '\0') {
+    if (!is_listed && !service->knows_outcomes && warning[0] == '\0') {
         return NULL;
     }
     json_t *warnings = warning[0] == '\0' ? json_array()
@@ -76,6 +78,7 @@ static json_t *report_json(const struct service *service) {
         (void)json_object_set_new(report, "tried_only", json_boolean(is_exim));
         add_rows(report, service->segment.handle);
     }
+    receiver_health_report(report, service_clock() / 1000);
     return report;
 }
 

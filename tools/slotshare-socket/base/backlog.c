@@ -38,9 +38,8 @@ static uint64_t key_of_message(const struct request *request) {
            1;
 }
 
-/* @return NULL: the request has no limits */
-static struct backlog_class *backlog_class_of_request(struct service *service,
-                                                      const struct request *request) {
+struct backlog_class *backlog_class_of_request(struct service *service,
+                                               const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
     if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||

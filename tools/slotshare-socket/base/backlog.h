@@ -29,6 +29,10 @@ struct backlog_class {
     bool is_certain; /**< its client has counted some of them, so they were not deleted */
 };
 
+/** Find or add the class of a request. @return NULL: it has no limits */
+struct backlog_class *backlog_class_of_request(struct service *service,
+                                               const struct request *request);
+
 /** The message of this request waits for a slot. */
 void backlog_note_message_waiting(struct service *service, const struct request *request);
 
@@ -46,7 +50,7 @@ void backlog_note_oversized(struct service *service, const struct request *reque
 /** The message has got a slot. */
 void backlog_note_slot_granted(struct service *service, const struct request *request);
 
-/** It is being sent. */
+/** It is being sent, by a client that will not tell the outcome. */
 void backlog_note_sent(struct service *service, const struct request *request);
 
 /** A delivery is under way, or a limit holds mail back. */

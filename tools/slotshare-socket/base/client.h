@@ -20,10 +20,22 @@ struct protocol {
 
 /** When the message of a request for a slot is counted (tools/lib/booking.h). */
 enum counting {
-    COUNT_NEVER,  /**< there is none, or it has been counted */
-    COUNT_NOW,    /**< with the slot */
-    COUNT_LATER,  /**< by "send"; until then, the lease reserves capacity for it */
-    COUNT_BLOCKED /**< not known yet, because other leases have reserved all capacity */
+    COUNT_NEVER,   /**< there is none, or it has been counted */
+    COUNT_NOW,     /**< with the slot */
+    COUNT_LATER,   /**< by "send"; until then, the lease reserves capacity for it */
+    COUNT_APART,   /**< without its quotas, between the slot and the answer */
+    COUNT_BLOCKED, /**< not known yet, because other leases have reserved all capacity */
+    COUNT_REFUSED  /**< not for some time: see line/late_mail.h */
+};
+
+/** What a message counts. Quotas are the rate limits with a window of more than a minute. */
+struct cost {
+    unsigned recipients;
+    enum {
+        QUOTAS_WITH_ATTEMPT,
+        QUOTAS_PAID,       /**< they have counted these recipients already */
+        QUOTAS_BEFORE_DATA /**< the client will count the accepted recipients */
+    } quotas;
 };
 
 /** One connection to the service. */
@@ -53,6 +65,7 @@ struct client {
     /** How often `counter` had been acquired when the wait began: see BURST_SLICE_MS. */
     uint64_t takes;
     enum counting counting;
+    struct cost cost;
     struct limits_view limits; /**< the limits of an attempt; all 0 for other requests */
 };
 

@@ -53,7 +53,7 @@ static void forget_exited_processes(struct service *service) {
         } else {
             *link = process->next;
             if (process->exim != NULL) {
-                process->free_exim(process->exim);
+                process->free_exim(service, process->exim);
             }
             free(process);
         }

@@ -23,7 +23,7 @@ struct process {
     pid_t pid;
     int pidfd;                 /**< tells when the process ends; -1: it has ended */
     struct exim_process *exim; /**< Exim's delivery state; NULL: this is no process of Exim */
-    void (*free_exim)(struct exim_process *);
+    void (*free_exim)(struct service *, struct exim_process *);
 };
 
 enum lease_state {

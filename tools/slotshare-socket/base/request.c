@@ -25,3 +25,18 @@ int read_limits_of_request(struct service *service, const struct request *reques
     return explain_connection(service, &to, clamp_recipient_count(count_recipients(request)), why,
                               limits);
 }
+
+bool request_waits_only_for_pace(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (unsigned i = 0; i < limits.count; i++) {
+        if (!limits.bound[i].admits) {
+            return bound_is_pace(&limits.bound[i]); /* it comes last */
+        }
+    }
+    return false;
+}

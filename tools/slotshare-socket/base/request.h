@@ -23,7 +23,11 @@ struct request {
     int64_t recipients; /**< the number of recipients of the message; 0: not given */
     int64_t until_exit, untied, sends, attempt, equal, burst; /**< nonzero: yes */
     int64_t queued_ms;                                        /**< age of the message */
-    bool needs_limits;                 /**< the mail also waits on a host without a segment */
+    int64_t staged;    /**< the client counts quotas before the data, and reports the outcome */
+    int64_t is_retry;  /**< a receiver has deferred the message before */
+    int64_t stage;     /**< of "send": a flag of enum slotshare_counting; 0: both stages */
+    int64_t outcome;   /**< an enum mail_outcome; MAIL_OUTCOMES: not given */
+    bool needs_limits; /**< the mail also waits on a host without a segment */
     const struct request_hooks *hooks; /**< NULL: the client has written this request itself */
 };
 
@@ -47,3 +51,6 @@ int read_limits_of_request(struct service *service, const struct request *reques
 int explain_connection(struct service *service, struct slotshare_connection *to,
                        unsigned recipients, struct slotshare_explanation *why,
                        struct limits_view *limits);
+
+/** Does a pace delay this request now, while all its limits admit it? */
+bool request_waits_only_for_pace(struct service *service, const struct request *request);

@@ -72,7 +72,8 @@ struct service {
     int64_t keeper_at;   /**< when to check that the keeper runs, in ms */
     int64_t sweep_at;    /**< when to look for ended processes and expired leases, in ms */
     bool names_messages; /**< some client names its messages, so the backlog is known (backlog.h) */
-    const char *server; /**< the mail server among the clients, "Exim" or "Haraka"; NULL: unknown */
+    const char *server;  /**< the mail server among the clients, such as "Exim"; NULL: unknown */
+    bool knows_outcomes; /**< some client has told what became of its mail */
     struct refusals refused;
     /** Recipients counted from "look" requests, by message and domain. */
     struct recipient_counts looks;

@@ -72,7 +72,8 @@ struct parent *find_parent_delivery_process(const struct service *service,
 /* ---- slots ---- */
 
 int64_t estimate_recipients(const struct facts *facts, int64_t least) {
-    const unsigned in_domain = part_of(&facts->request)->recipients;
+    const struct part *part = part_of(&facts->request);
+    const unsigned in_domain = part->recipients != 0 ? part->recipients : part->account.recipients;
     if (facts->is_single) {
         return 1;
     }
@@ -80,6 +81,24 @@ int64_t estimate_recipients(const struct facts *facts, int64_t least) {
     count = count > least ? count : least;
     count = facts->max_rcpt != 0 && facts->max_rcpt < count ? facts->max_rcpt : count;
     return clamp_recipient_count((unsigned)count);
+}
+
+struct cost price_batch(const struct client *client, struct lease *ahead) {
+    const struct part *part = part_of(&client->request);
+    struct tally reserved = {0};
+    for (struct lease *lease = ahead; lease != NULL; lease = lease->next) {
+        if (line_lease_of(lease)->exim.part == part->cached.key &&
+            booking_is_reserved(&lease->booking)) {
+            reserved.batches++;
+            reserved.recipients += lease->booking.recipients;
+        }
+    }
+    return account_price(&part->account, &client->limits, count_recipients(&client->request),
+                         reserved);
+}
+
+void note_batch_counted(const struct client *client) {
+    account_note_counted(&part_of(&client->request)->account, &client->limits, client->cost);
 }
 
 void acquire_slot_until_process_exit(struct service *service, struct client *client,
@@ -102,9 +121,11 @@ uint64_t hash_limits_of_request(struct service *service, const struct request *r
 
 void record_limits_in_lease(struct service *service, const struct client *client,
                             struct lease *lease) {
-    line_lease_of(lease)->exim.limits = hash_limits_of_request(service, &client->request);
-    line_lease_of(lease)->exim.message_key = client->limits.message_key;
-    line_lease_of(lease)->exim.recipients = client->request.recipients;
+    struct line_lease *own = line_lease_of(lease);
+    own->exim.part = part_of(&client->request)->cached.key;
+    own->exim.limits = hash_limits_of_request(service, &client->request);
+    own->exim.message_key = client->limits.message_key;
+    own->exim.recipients = client->request.recipients;
 }
 
 /* ---- refusals ---- */

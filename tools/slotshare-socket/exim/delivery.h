@@ -3,6 +3,7 @@
 /** What the service knows of Exim's deliveries (delivery.c), and the steps of one: see exim.h.
  */
 #include "tools/lib/cache.h"
+#include "tools/slotshare-socket/exim/account.h"
 #include "tools/slotshare-socket/exim/exim.h"
 #include "tools/slotshare-socket/line/line_protocol.h"
 
@@ -21,6 +22,7 @@ struct facts {
     int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
     int64_t is_single;    /**< the connection has one recipient */
     int64_t is_callout;
+    int64_t has_outcomes; /**< the configuration reports delivered recipients, as since 0.5.0 */
     /** Keep mail queued, instead of delivering it, on a host where slotshare is not configured
      * (Exim macro SLOTSHARE_ELSE_HOLD). */
     int64_t else_hold;
@@ -32,6 +34,11 @@ struct part {
     /** Until when routing first checks whether `host` has a free slot, in ms. */
     int64_t held_until;
     char host[HOST_BYTES]; /**< the last host for which this mail got no slot */
+    struct account account;
+    /** A batch of this estimated size has had more recipients than a limit allows. */
+    struct oversized {
+        int64_t recipients, until;
+    } oversized;
     /* The rest is about one delivery. */
     pid_t parent;
     unsigned recipients;   /**< 0: unknown, because the delivery is forced */
@@ -54,7 +61,9 @@ struct exim_process {
         uint64_t message;
         /** List of the hosts and domains that got no slot (retry_rule.c). */
         struct name *names;
-        bool is_incomplete; /**< `names` may lack some */
+        struct attempt *attempts; /**< those without an outcome yet (attempt.h) */
+        int64_t recipients;       /**< those in the domains that it has come to */
+        bool is_incomplete;       /**< `names` may lack some */
         /** One of its batches has waited for a slot and got none, so the others do not wait. */
         bool waited_in_vain;
         bool is_in_fallback; /**< it has turned to the fallback hosts */
@@ -109,6 +118,10 @@ struct parent *find_parent_delivery_process(const struct service *service,
 /** Estimate the recipients of a connection, because Exim names them only if there is one. */
 int64_t estimate_recipients(const struct facts *facts, int64_t least);
 
+/** The hooks `price` and `counted` of a batch. */
+struct cost price_batch(const struct client *client, struct lease *ahead);
+void note_batch_counted(const struct client *client);
+
 /** Wait for a slot that lasts until the client's process ends. */
 void acquire_slot_until_process_exit(struct service *service, struct client *client,
                                      const struct request_hooks *hooks);
@@ -149,6 +162,8 @@ bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind,
 
 /** @param parent  NULL: do nothing */
 void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, const char *text);
+
+void parent_free_names(struct parent *parent);
 
 /** Listen on the open socket, unless the service does already. A failure is logged. */
 void ensure_retry_rule_socket_listens(struct service *service);

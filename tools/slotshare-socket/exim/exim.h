@@ -20,6 +20,3 @@ void exim_answer(struct service *service, struct client *client, char *words);
 /** Accept a connection of any user, tell it which retry rule its own delivery needs, and close it.
  */
 void exim_answer_retry_rule_query(struct service *service);
-
-/** Free what is known of a process. NULL: do nothing */
-void exim_free_process_state(struct exim_process *process);

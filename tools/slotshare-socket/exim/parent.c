@@ -5,6 +5,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "shm/util/text.h"
 #include "tools/slotshare-socket/base/backlog.h"
 #include "tools/slotshare-socket/exim/delivery.h"
@@ -14,7 +15,8 @@ enum {
      * after the reservation. So that expires. */
     RESERVED_MS = 5000,
     COUNTED_MS = 2000, /* what a rate limit has counted must not happen much later */
-    PROBE_MS = 5000
+    PROBE_MS = 5000,
+    PACED_MS = 30000 /* the turns of a few waiters at the slowest pace */
 };
 
 /* Another process means another delivery. */
@@ -37,6 +39,15 @@ static void drop_alias_of_other_host(struct request *request) {
     }
 }
 
+/* A turn of a pace can take longer than a queue runner waits. Each run would then send one message.
+ */
+static void allow_for_pace(struct service *service, struct request *request) {
+    if (request->wait_ms > 1 && request->wait_ms < PACED_MS &&
+        request_waits_only_for_pace(service, request)) {
+        request->wait_ms = PACED_MS;
+    }
+}
+
 /* hold_domains, once for each address. */
 void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts) {
@@ -48,6 +59,7 @@ void exim_answer_before_routing(struct service *service, struct client *client,
     if (part->held_until > service_clock() && !facts->is_connected) {
         request->to.host = part->host[0] != '\0' ? part->host : NULL;
         drop_alias_of_other_host(request);
+        allow_for_pace(service, request);
         holds = check_slot_availability(service, request) == SLOTSHARE_FULL;
     } else if (facts->mxs != NULL && !facts->is_connected) {
         request->to.host = facts->mxs;
@@ -67,9 +79,9 @@ static void on_slot_reserved(struct service *service, const struct client *clien
                              struct lease *lease) {
     const bool is_counted =
         limits_any_enforced_with_unit(&client->limits, SLOTSHARE_UNIT_CONNECTIONS) ||
-        (client->limits.message_key != 0 && client->counting == COUNT_NOW);
+        (client->limits.message_key != 0 && client->counting != COUNT_LATER);
     record_limits_in_lease(service, client, lease);
-    line_lease_of(lease)->exim.part = part_of(&client->request)->cached.key;
+    line_lease_of(lease)->exim.is_unclaimed = true;
     lease->until = service_clock() + (is_counted ? COUNTED_MS : RESERVED_MS);
 }
 
@@ -79,7 +91,11 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
     if (parent != NULL && client->counter[0] != '\0') {
         parent->waited_in_vain = true;
     }
-    if (result == SLOTSHARE_ERECIPIENTS) { /* the transport knows better how many there are */
+
+    /* The transport knows better how many there are. But its refusal can hold up other mail. */
+    const struct oversized *known = &part_of(request)->oversized;
+    if (result == SLOTSHARE_ERECIPIENTS &&
+        (known->recipients != request->recipients || known->until < service_clock())) {
         client_append(client, "ok\n");
         return;
     }
@@ -90,11 +106,28 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
     answer_no_slot(service, client, result);
 }
 
+/* Such mail would be refused at the next host, too, and a refusal there holds up other senders. */
+static bool sender_is_over_limit(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (unsigned i = 0; i < limits.count; i++) {
+        if (bound_is_by_sender(&limits.bound[i]) && !limits.bound[i].admits) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* If the first host has failed, only a transport can tell whether Exim skips it. So one batch goes
  * ahead without a slot, as a probe. If all hosts have expired and that batch is refused, Exim would
  * bounce the later ones without an attempt (smtp.c:5798). So these wait for its outcome. */
 static void reserve(struct service *service, struct client *client) {
-    static const struct request_hooks hooks = {on_slot_reserved, on_slot_reservation_failed};
+    static const struct request_hooks hooks = {on_slot_reserved, on_slot_reservation_failed,
+                                               price_batch, note_batch_counted};
     const struct request *request = &client->request;
     struct part *part = part_of(request);
     const uint64_t host = exim_hash(request->to.host, 0);
@@ -111,7 +144,8 @@ static void reserve(struct service *service, struct client *client) {
             client_append(client, "no mail waits until %s has taken other recipients\n",
                           request->to.host != NULL ? request->to.host : "the host");
         }
-    } else if (find_or_add_mx_host_state(request->to.host)->has_failed) {
+    } else if (find_or_add_mx_host_state(request->to.host)->has_failed &&
+               !sender_is_over_limit(service, request)) {
         part->probe = (struct probe){.host = host, .until = service_clock() + PROBE_MS};
         client_append(client, "ok\n");
     } else {
@@ -149,7 +183,13 @@ static bool process_may_predate_service(const struct service *service, const str
 void exim_answer_after_routing(struct service *service, struct client *client,
                                const struct facts *facts, struct parent *parent) {
     struct request *request = &client->request;
-    const struct part *part = domain_state_for_this_delivery(client);
+    struct part *part = domain_state_for_this_delivery(client);
+    if (part->account.parent != client->pid) {
+        account_begin_delivery(&part->account, client->pid, part->recipients,
+                               facts->has_outcomes != 0);
+        parent->recipients += MAX(part->recipients, 1);
+    }
+
     const bool is_first = parent->message == 0;
     if (facts->is_refused || (is_first && process_may_predate_service(service, part))) {
         parent->is_incomplete = true;
@@ -168,9 +208,9 @@ void exim_answer_after_routing(struct service *service, struct client *client,
         client_append(client, "ok\n");
         return;
     }
-    /* A wait blocks the later batches. So only the last has a long one, and one is in vain. */
-    if (is_first && part->recipients < request->recipients && request->recipients > 1) {
-        request->burst = false;
+
+    /* A wait blocks the later domains. So only the last has a long one, and one is in vain. */
+    if (parent->recipients < request->recipients) {
         request->wait_ms = facts->request.wait_ms;
     }
     if (parent->waited_in_vain || (request->waiters == 0 && !request->burst)) {
@@ -178,5 +218,6 @@ void exim_answer_after_routing(struct service *service, struct client *client,
     }
     request->recipients = estimate_recipients(facts, 1);
     drop_alias_of_other_host(request);
+    allow_for_pace(service, request);
     reserve(service, client);
 }

@@ -11,6 +11,7 @@
 #include "tools/lib/key_value.h"
 #include "tools/lib/sender_word.h"
 #include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/exim/attempt.h"
 #include "tools/slotshare-socket/exim/delivery.h"
 
 #define AT(field) offsetof(struct facts, field)
@@ -34,6 +35,7 @@ static const struct key_value_row rows[] = {
     {"refused", KEY_VALUE_FLAG, AT(is_refused), 0, 0, 1},
     {"single", KEY_VALUE_FLAG, AT(is_single), 0, 0, 1},
     {"callout", KEY_VALUE_FLAG, AT(is_callout), 0, 0, 1},
+    {"outcomes", KEY_VALUE_FLAG, AT(has_outcomes), 0, 0, 1},
     {"else_hold", KEY_VALUE_FLAG, AT(else_hold), 0, 0, 1},
     /* SLOTSHARE_SETTINGS */
     {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, 1000},
@@ -102,13 +104,13 @@ static void set_binding_and_sender_identity(struct request *request, const struc
     }
 }
 
-/* A new message with one or two recipients delays no other mail, so it can wait longer. */
+/* A new message delays no other mail, so it can wait longer. */
 static void fill_request_from_exim_fields(struct client *client, const struct facts *facts) {
     struct request *request = &client->request;
     *request = facts->request;
     set_binding_and_sender_identity(request, facts);
     request->sender = NULL;
-    request->burst = !facts->is_runner && request->recipients <= 2 && facts->burst_ms != 0;
+    request->burst = !facts->is_runner && facts->burst_ms != 0;
     if (request->burst) {
         request->wait_ms = facts->burst_ms;
     }
@@ -149,7 +151,23 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
         notes->has_failed = true;
         notes->cached.used_at = service_clock();
     }
+    if (!was_refused) {
+        attempt_note_failure(service, client, facts->event);
+    }
     answer_smtp_reply_report(service, client);
+}
+
+static void answer_delivered_recipient(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    const bool is_first_of_batch = attempt_note_delivery(service, request);
+    account_note_delivered(&part_of(request)->account, service, request, is_first_of_batch);
+    client_append(client, "ok\n");
+}
+
+static void exim_free_process_state(struct service *service, struct exim_process *process) {
+    attempts_finish(service, &process->parent);
+    parent_free_names(&process->parent);
+    free(process);
 }
 
 static void dispatch_delivery_event(struct service *service, struct client *client,
@@ -194,6 +212,8 @@ void exim_answer(struct service *service, struct client *client, char *words) {
                               "that SLOTSHARE_SETTINGS has\n");
     } else if (strcmp(facts.event, "check") == 0) {
         answer_settings_check(service, client, wrong);
+    } else if (strcmp(facts.event, "msg:delivery") == 0) {
+        answer_delivered_recipient(service, client);
     } else if (strncmp(facts.event, "msg:", strlen("msg:")) == 0) {
         report_smtp_failure_event(service, client, &facts);
     } else {

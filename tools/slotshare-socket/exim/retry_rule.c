@@ -46,13 +46,12 @@ void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, co
     parent->names = name;
 }
 
-void exim_free_process_state(struct exim_process *process) {
-    while (process != NULL && process->parent.names != NULL) {
-        struct name *name = process->parent.names;
-        process->parent.names = name->next;
+void parent_free_names(struct parent *parent) {
+    while (parent->names != NULL) {
+        struct name *name = parent->names;
+        parent->names = name->next;
         free(name);
     }
-    free(process);
 }
 
 /* ---- the pattern ---- */

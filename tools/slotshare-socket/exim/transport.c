@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/exim/attempt.h"
 #include "tools/slotshare-socket/exim/delivery.h"
 
 enum { WAIT_MS = 60000, GREETED_MS = 5000, RENEWED_MS = 10000, ADDRESSES = 4096 };
@@ -40,14 +41,21 @@ static void on_slot_refused(struct service *service, struct client *client, int 
     if (result_defers_mail(&client->request, result) && process != NULL) {
         part_postpone_for_lack_of_slot(&client->request);
         mark_host_refused(service, &client->request, &process->transport);
+        attempt_note_refusal(service, client);
         process->transport.verdict = HOST_RENEWED;
         renewed_until[process->transport.address % ADDRESSES] = service_clock() + RENEWED_MS;
+    }
+    if (result == SLOTSHARE_ERECIPIENTS) {
+        enum { OVERSIZED_MS = 60 * 60 * 1000 };
+        part_of(&client->request)->oversized =
+            (struct oversized){client->request.recipients, service_clock() + OVERSIZED_MS};
     }
     answer_no_slot(service, client, result);
 }
 
-static const struct request_hooks delivery_hooks = {record_limits_in_lease, on_slot_refused};
-static const struct request_hooks callout_hooks = {NULL, answer_no_slot};
+static const struct request_hooks delivery_hooks = {record_limits_in_lease, on_slot_refused,
+                                                    price_batch, note_batch_counted};
+static const struct request_hooks callout_hooks = {.refused = answer_no_slot};
 
 /* ---- choosing a host ---- */
 
@@ -58,14 +66,15 @@ static void claim_reservation(struct service *service, const struct request *req
                    limits = hash_limits_of_request(service, request);
     struct lease *best = NULL;
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
-        if (!lease_is_over(lease) && line_lease_of(lease)->exim.part == part &&
+        if (!lease_is_over(lease) && line_lease_of(lease)->exim.is_unclaimed &&
+            line_lease_of(lease)->exim.part == part &&
             (best == NULL || line_lease_of(best)->exim.limits != limits ||
              line_lease_of(lease)->exim.limits == limits)) {
             best = lease;
         }
     }
     if (best != NULL) {
-        line_lease_of(best)->exim.part = 0;
+        line_lease_of(best)->exim.is_unclaimed = false;
         best->process = process;
     }
 }
@@ -83,6 +92,9 @@ void exim_answer_before_trying_host(struct service *service, struct client *clie
         struct probe *probe = &part_of(request)->probe;
         probe->transport = probe->transport != 0 ? probe->transport : client->pid;
         claim_reservation(service, request, process);
+        if (facts->is_connected) {
+            attempt_note_host(service, client, facts);
+        }
     }
     if (transport->verdict == HOST_RENEWED && !is_new) {
         renewed_until[address % ADDRESSES] = 0;
@@ -184,6 +196,8 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
     notes->cached.used_at = notes->has_alias ? service_clock() : 0;
     transport->verdict = HOST_ALLOWED;
     transport->step = TRANSPORT_CONNECTING;
+    attempt_note_host(service, client, facts);
+
     if (lease_matches_connection(service, lease, request)) {
         lease->until = INT64_MAX;
         line_lease_of(lease)->exim.recipients = request->recipients;
@@ -220,7 +234,8 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
     } else {
         struct probe *probe = &part_of(&client->request)->probe;
         probe->host = probe->transport == client->pid ? 0 : probe->host;
-        if (lease != NULL && !lease_is_tied(lease)) {
+        attempt_note_greeting(service, client);
+        if (lease != NULL && !lease_is_tied(lease) && !facts->has_outcomes) {
             backlog_note_sent(service, &client->request);
         }
         tie_lease_to_tcp_connection(service, lease, client->request.ends);

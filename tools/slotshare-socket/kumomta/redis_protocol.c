@@ -12,6 +12,7 @@
 #include "shm/system/clock.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/safe_call.h"
+#include "tools/slotshare-socket/base/outcome.h"
 #include "tools/slotshare-socket/kumomta/kumomta.h"
 #include "tools/slotshare-socket/kumomta/redis_names.h"
 #include "tools/slotshare-socket/kumomta/redis_pending_lease.h"
@@ -175,6 +176,13 @@ static void answer_domain_command(struct service *service, struct client *client
     client_append(client, "+OK\r\n");
 }
 
+static enum counted_before parse_counted_before(const char *word) {
+    if (strcmp(word, "1") == 0) {
+        return COUNTED_FOR_THIS_ATTEMPT;
+    }
+    return strcmp(word, "2") == 0 ? COUNTED_FOR_EARLIER_ATTEMPT : COUNTED_NEVER;
+}
+
 /* Answer SENDER TENANT DOMAIN SITE COUNTED: a message is about to enter a ready queue, in which
  * its tenant is no longer known. The answer is -1 if it must wait, and otherwise the seconds for
  * which it counts. */
@@ -188,7 +196,7 @@ static void answer_tenant_admission_query(struct service *service, struct client
     int result = service_ensure_segment_open(service);
     if (result == SLOTSHARE_OK) {
         result = site_count_message_for_sender(service->segment.handle, &to,
-                                               strcmp(word[4], "1") == 0, &window_ms);
+                                               parse_counted_before(word[4]), &window_ms);
         service_handle_error(service, result);
     }
     if (result != SLOTSHARE_OK) {
@@ -276,6 +284,38 @@ static void answer_log_record(struct service *service, struct client *client, ch
     append_number(client, count);
 }
 
+/* Answer OUTCOME SITE QUEUE PEER RESPONSE ID AGE, which are from the log record of an attempt, with
+ * whether it was recorded. A response without a receiver's reply means that no host was reached. */
+static void answer_outcome_of_attempt(struct service *service, struct client *client, char **word) {
+    struct request request = {.message = word[5]};
+    double age_s = 0;
+    if (service->segment.handle == NULL || !parse_number_in_range(word[6], 0, INT32_MAX, &age_s) ||
+        !kumomta_parse_log_record(&request.to, word[1], word[2])) {
+        append_number(client, 0);
+        return;
+    }
+
+    char host[HOST_BYTES], reply[REASON_BYTES];
+    if (word[3][0] != '\0') {
+        request.to.host = word[3];
+    }
+    site_choose_host(service->segment.handle, &request.to, host);
+    request.to.host = host;
+    request.queued_ms = 1000 * (int64_t)age_s;
+
+    const char *rest = word[4];
+    enum mail_outcome outcome = MAIL_UNREACHABLE;
+    if (kumomta_next_smtp_reply_in_log(&rest, reply, sizeof reply)) {
+        outcome = reply[0] == '2' ? MAIL_ACCEPTED : outcome_of_refusal(reply);
+        request.reply = reply;
+    }
+    record_outcome(service, &request, outcome);
+    if (service->server == NULL) {
+        service->server = "KumoMTA";
+    }
+    append_number(client, 1);
+}
+
 /* Answer HELLO [2|3 [AUTH USER PASSWORD] [SETNAME NAME]]. The other answers are the same in both
  * versions of the protocol. */
 static void answer_hello(struct service *service, struct client *client, char **word) {
@@ -325,6 +365,7 @@ static const struct {
                 {"START", 1, 1, answer_kumod_started, NULL},
                 {"CLOSED", 5, 5, answer_closed_hosts_query, NULL},
                 {"BLOCKED", 1, 1, answer_blocked_requests_query, NULL},
+                {"OUTCOME", 7, 7, answer_outcome_of_attempt, NULL},
                 {"REPORT", 5, 5, answer_log_record, NULL}};
 
 void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {

@@ -52,14 +52,20 @@ int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connectio
 bool site_all_hosts_are_closed(slotshare *handle, const struct slotshare_connection *to,
                                int64_t within_ms);
 
+/** A closed limit refuses a message in any case. */
+enum counted_before {
+    COUNTED_NEVER,
+    COUNTED_FOR_THIS_ATTEMPT,
+    COUNTED_FOR_EARLIER_ATTEMPT /**< only windows of up to a minute count it again */
+};
+
 /**
  * Count a message by the limits for its sender, with that host of the site which has most of them.
- * @param is_counted  it has been counted before, so only a closed limit refuses it
  * @param window_ms   is set to the longest window of these limits; 0: there are none
  * @return as slotshare_count()
  */
 int site_count_message_for_sender(slotshare *handle, const struct slotshare_connection *to,
-                                  bool is_counted, int64_t *window_ms);
+                                  enum counted_before before, int64_t *window_ms);
 
 /** Write the closed hosts of a site that are not in `skip`, separated by commas, as far as they
  * fit. */

@@ -18,6 +18,8 @@
 #include "tools/lib/safe_call.h"
 #include "tools/lib/sender_word.h"
 #include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/base/outcome.h"
+#include "tools/slotshare-socket/line/counting.h"
 
 /* ---- parse a line ---- */
 
@@ -45,6 +47,14 @@ static const struct key_value_row rows[] = {
     {"attempt", KEY_VALUE_FLAG, AT(attempt), 0, 0, 1},
     {"burst", KEY_VALUE_FLAG, AT(burst), 0, 0, 1},
     {"equal", KEY_VALUE_FLAG, AT(equal), 0, 0, 1},
+    {"staged", KEY_VALUE_FLAG, AT(staged), 0, 0, 1},
+    {"retry", KEY_VALUE_FLAG, AT(is_retry), 0, 0, 1},
+    {"stage=attempt", KEY_VALUE_FLAG, AT(stage), 0, 0, SLOTSHARE_COUNT_ATTEMPT},
+    {"stage=accepted", KEY_VALUE_FLAG, AT(stage), 0, 0, SLOTSHARE_COUNT_ACCEPTED},
+    {"result=accepted", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_ACCEPTED},
+    {"result=deferred", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_DEFERRED},
+    {"result=rejected", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_REJECTED},
+    {"result=unreachable", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_UNREACHABLE},
     {0}};
 #undef AT
 
@@ -52,8 +62,10 @@ static const struct key_value_row rows[] = {
 static const char *parse_request_line(struct request *request, char *line) {
     static const char reply[] = " reply=";
     static const char blanks[] = " \t\r";
-    char *last = strncmp(line, "report ", strlen("report ")) == 0 ? strstr(line, reply) : NULL;
-    *request = (struct request){0};
+    const bool has_reply = strncmp(line, "report ", strlen("report ")) == 0 ||
+                           strncmp(line, "outcome ", strlen("outcome ")) == 0;
+    char *last = has_reply ? strstr(line, reply) : NULL;
+    *request = (struct request){.outcome = MAIL_OUTCOMES};
     if (last != NULL) { /* the only value with spaces: it lasts to the end of the line */
         *last = '\0';
         request->reply = last + strlen(reply);
@@ -241,44 +253,6 @@ static void answer_recipient_count(struct service *service, struct client *clien
                   recipient_count_get(&service->looks, request->message, request->to.domain));
 }
 
-static void grant_lease(struct service *service, struct client *client, slotshare_slot slot) {
-    static const struct lease_kind kind = {.size = sizeof(struct line_lease)};
-    const struct site_slots slots = {.count = 1, .slot = {slot}};
-    struct refusal *awaited = find_awaited_host(service, &client->request);
-    struct lease *lease =
-        lease_add(service, &service->leases, &kind, client, client->request.until_exit != 0);
-    if (awaited != NULL && !client->request.equal) {
-        awaited->recipient = 0; /* if the host is down, the next one can get the mail */
-    }
-    if (lease == NULL) {
-        (void)slotshare_release(service->segment.handle, slot);
-        client_append(client, "error the process has ended, or out of memory\n");
-        return;
-    }
-    lease_set_slots(service, lease, &slots);
-    const struct slotshare_connection to = names_for_limits(service, &client->request);
-    struct line_lease *own = line_lease_of(lease);
-    memcpy(own->binding, identity_split(to.binding).binding, sizeof own->binding);
-    (void)snprintf(own->domain, sizeof own->domain, "%s", empty_if_null(to.domain));
-    (void)snprintf(own->host, sizeof own->host, "%s", empty_if_null(to.host));
-    (void)snprintf(lease->id, sizeof lease->id, "%llu", (unsigned long long)++service->last_id);
-    client_append(client, "ok %s", lease->id);
-    if (client->counting == COUNT_LATER) {
-        booking_reserve(&lease->booking, &client->limits, count_recipients(&client->request));
-    }
-    if (client->limits.message_key != 0) {
-        client_append(client, " %s=%" PRIx64, client->counting == COUNT_LATER ? "due" : "counted",
-                      client->limits.message_key);
-    }
-    client_append(client, "\n");
-    backlog_note_slot_granted(service, &client->request);
-    if (client->request.hooks == NULL) {
-        backlog_note_sent(service, &client->request);
-    } else if (client->request.hooks->granted != NULL) {
-        client->request.hooks->granted(service, client, lease);
-    }
-}
-
 /* Refuse an attempt, and name the limit that it will probably wait for longest. */
 static void answer_full_with_limit_key(struct service *service, struct client *client) {
     struct slotshare_explanation why;
@@ -304,12 +278,8 @@ static void answer_full_with_limit_key(struct service *service, struct client *c
     client_append(client, "full 0 limit=%" PRIx64 "\n", limits_hash_name(limit->counter));
 }
 
-static void finish_acquire(struct service *service, struct client *client, int result,
-                           slotshare_slot slot, uint64_t retry_ms) {
-    if (result == SLOTSHARE_OK) {
-        grant_lease(service, client, slot);
-        return;
-    }
+static void refuse_slot(struct service *service, struct client *client, int result,
+                        uint64_t retry_ms) {
     if (client->request.hooks != NULL) {
         client->request.hooks->refused(service, client, result);
         return;
@@ -324,145 +294,6 @@ static void finish_acquire(struct service *service, struct client *client, int r
         answer_full_with_limit_key(service, client);
     } else {
         answer_limit_is_full(service, client, result, retry_ms);
-    }
-}
-
-/* Decide when the message of a request is counted, and note its rate limits in the client. */
-static enum counting choose_when_to_count_message(struct service *service, struct client *client,
-                                                  struct slotshare_connection to) {
-    const struct request *request = &client->request;
-    const unsigned recipients = count_recipients(request);
-    struct limits_view *limits = &client->limits;
-    struct slotshare_explanation why;
-    *limits = (struct limits_view){0};
-    if (!request->attempt) {
-        return request->sends || request->recipients != 0 ? COUNT_NOW : COUNT_NEVER;
-    }
-    if (explain_connection(service, &to, recipients, &why, limits) != SLOTSHARE_OK ||
-        limits->message_key == 0) {
-        return COUNT_NOW;
-    }
-    if (limits->message_key == strtoull(empty_if_null(request->counted), NULL, 16)) {
-        return COUNT_NEVER;
-    }
-    if (!limits->can_count_later) {
-        return COUNT_NOW;
-    }
-    if (booking_find_exhausted_limit(NULL, limits, recipients) != NULL) {
-        return COUNT_BLOCKED;
-    }
-    return request->sends ? COUNT_NOW : COUNT_LATER;
-}
-
-/* If the segment was replaced, open the new one. */
-static int try_acquire(struct service *service, const struct client *client,
-                       struct slotshare_connection *to, slotshare_slot *slot) {
-    const unsigned recipients = count_recipients(&client->request);
-    int result = SLOTSHARE_EGONE;
-    for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
-        result = service_ensure_segment_open(service);
-        if (result == SLOTSHARE_OK) {
-            do {
-                result = client->counting == COUNT_NOW
-                             ? slotshare_acquire_for(service->segment.handle, to, recipients, slot,
-                                                     0, -1)
-                             : slotshare_acquire(service->segment.handle, to, slot);
-            } while (result == SLOTSHARE_ENAME && omit_invalid_name(service->segment.handle, to));
-        }
-        service_handle_error(service, result);
-    }
-    return result;
-}
-
-static int begin_wait(struct service *service, struct client *client,
-                      const struct slotshare_connection *to) {
-    const int left = ms_until_deadline(client);
-    const int wait_ms = client->request.burst && left > BURST_SLICE_MS ? BURST_SLICE_MS : left;
-    return client->counting == COUNT_NOW
-               ? slotshare_queue_add_for(service->segment.queue, to,
-                                         count_recipients(&client->request), client, wait_ms)
-               : slotshare_queue_add(service->segment.queue, to, client, wait_ms);
-}
-
-/* Should a refused client get its answer at once? why: has the limit that has refused it */
-static bool waiting_is_futile(struct service *service, const struct client *client,
-                              struct slotshare_connection to,
-                              const struct slotshare_explanation *why) {
-    const struct request *request = &client->request;
-    struct slotshare_explanation all;
-    struct limits_view refusing, limits;
-    limits_from_explanation(service->segment.handle, &to, why, &refusing);
-    if (!request->attempt) {
-        /* For a rate limit of connections, only a process of one delivery gets its answer at once,
-         * because other clients may ask again at once. */
-        const struct bound *rate = limits_find_exhausted_rate(&refusing, request->wait_ms);
-        return rate != NULL && (request->until_exit || bound_counts_messages(rate));
-    }
-    if (explain_connection(service, &to, count_recipients(request), &all, &limits) !=
-        SLOTSHARE_OK) {
-        return false;
-    }
-    const bool is_new = client->counter[0] == '\0'; /* has not waited yet */
-    if (is_new && request->waiters > 0 && has_too_many_waiters(service, request, &all)) {
-        return true;
-    }
-    /* Unless the message is counted with the slot, its rate limits do not matter. */
-    return limits_find_closed(&limits) != NULL ||
-           limits_find_exhausted_rate(client->counting == COUNT_NOW ? &limits : &refusing,
-                                      ms_until_deadline(client)) != NULL;
-}
-
-void answer_take_slot(struct service *service, struct client *client) {
-    const struct request *request = &client->request;
-    struct slotshare_connection to = names_for_limits(service, request);
-    struct slotshare_explanation why;
-    slotshare_slot slot = {0};
-    uint64_t retry_ms = UINT64_MAX;
-    if (may_wait_for_other_host(service, request)) {
-        finish_acquire(service, client, SLOTSHARE_FULL, slot, retry_ms);
-        return;
-    }
-    client->counting = choose_when_to_count_message(service, client, to);
-    if (client->counting == COUNT_BLOCKED) {
-        if (!schedule_request_retry(service, client, answer_take_slot)) {
-            finish_acquire(service, client, SLOTSHARE_FULL, slot, retry_ms);
-        }
-        return;
-    }
-    const int result = try_acquire(service, client, &to, &slot);
-    if (result == SLOTSHARE_FULL &&
-        slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
-        const struct slotshare_limit *limit = &why.counter[0];
-        if (ms_until_deadline(client) > 0 && !waiting_is_futile(service, client, to, &why) &&
-            begin_wait(service, client, &to) == SLOTSHARE_OK) {
-            client->waits = true;
-            backlog_note_message_waiting(service, request);
-            memcpy(client->counter, limit->counter, sizeof client->counter);
-            client->takes =
-                request->burst ? count_acquires(service->segment.handle, client->counter) : 0;
-            return;
-        }
-        retry_ms = limit->seconds != 0 ? limit->retry_ms : UINT64_MAX;
-    }
-    finish_acquire(service, client, result, slot, retry_ms);
-}
-
-void finish_waiting_request(struct service *service, struct client *client, int result,
-                            slotshare_slot slot) {
-    client->waits = client->polls = false;
-    const bool advances = result == SLOTSHARE_FULL && client->request.burst &&
-                          count_acquires(service->segment.handle, client->counter) != client->takes;
-    if (advances ||
-        result == SLOTSHARE_ERECIPIENTS) { /* only the queue knows the latter's reason */
-        answer_take_slot(service, client);
-    } else if (result == SLOTSHARE_OK && client->counting == COUNT_LATER &&
-               choose_when_to_count_message(service, client,
-                                            names_for_limits(service, &client->request)) !=
-                   COUNT_LATER) { /* others have used the capacity meanwhile */
-        (void)slotshare_release(service->segment.handle, slot);
-        answer_take_slot(service, client);
-    } else {
-        finish_acquire(service, client, result, slot, UINT64_MAX);
     }
 }
 
@@ -487,6 +318,225 @@ static struct lease *find_lease_with_valid_slot(const struct service *service,
                    service->segment.handle != NULL
                ? lease
                : NULL;
+}
+
+static void answer_with_lease(struct service *service, struct client *client, struct lease *lease) {
+    const struct request *request = &client->request;
+    const bool owes_quotas = client->cost.quotas == QUOTAS_BEFORE_DATA;
+    if (client->counting == COUNT_LATER || owes_quotas) {
+        booking_reserve(&lease->booking, &client->limits, client->cost.recipients);
+    }
+    if (client->counting == COUNT_NOW || client->counting == COUNT_APART) {
+        booking_keep_quotas(&lease->booking);
+        note_message_counted(client);
+    }
+
+    client_append(client, "ok %s", lease->id);
+    if (owes_quotas) { /* no key, because the next attempt must count again */
+        client_append(client, " stages=%saccepted",
+                      client->counting == COUNT_LATER ? "attempt," : "");
+    } else if (client->limits.message_key != 0) {
+        client_append(client, " %s=%" PRIx64, client->counting == COUNT_LATER ? "due" : "counted",
+                      client->limits.message_key);
+    }
+    client_append(client, "\n");
+
+    backlog_note_slot_granted(service, request);
+    if (request->hooks == NULL && !request->staged) {
+        backlog_note_sent(service, request);
+    } else if (request->hooks != NULL && request->hooks->granted != NULL) {
+        request->hooks->granted(service, client, lease);
+    }
+}
+
+static bool count_may_succeed_in_time(const struct client *client, int result, uint64_t retry_ms) {
+    return result == SLOTSHARE_FULL &&
+           (retry_ms == UINT64_MAX || retry_ms <= (uint64_t)ms_until_deadline(client));
+}
+
+/* The second half of COUNT_APART. */
+static void count_and_answer_with_lease(struct service *service, struct client *client) {
+    struct lease *lease = find_lease_with_valid_slot(service, client);
+    uint64_t retry_ms = UINT64_MAX;
+    if (lease == NULL) {
+        refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
+        return;
+    }
+
+    const int result = count_message_of_lease(service, client, lease, &retry_ms);
+    if (result == SLOTSHARE_OK) {
+        lease->until = INT64_MAX;
+        answer_with_lease(service, client, lease);
+    } else if (!count_may_succeed_in_time(client, result, retry_ms) ||
+               !schedule_request_retry(service, client, count_and_answer_with_lease)) {
+        lease_end(service, lease);
+        refuse_slot(service, client, result, retry_ms);
+    }
+}
+
+static void grant_lease(struct service *service, struct client *client, slotshare_slot slot) {
+    static const struct lease_kind kind = {.size = sizeof(struct line_lease)};
+    const struct site_slots slots = {.count = 1, .slot = {slot}};
+    struct refusal *awaited = find_awaited_host(service, &client->request);
+    struct lease *lease =
+        lease_add(service, &service->leases, &kind, client, client->request.until_exit != 0);
+    if (awaited != NULL && !client->request.equal) {
+        awaited->recipient = 0; /* if the host is down, the next one can get the mail */
+    }
+    if (lease == NULL) {
+        (void)slotshare_release(service->segment.handle, slot);
+        client_append(client, "error the process has ended, or out of memory\n");
+        return;
+    }
+
+    lease_set_slots(service, lease, &slots);
+    const struct slotshare_connection to = names_for_limits(service, &client->request);
+    struct line_lease *own = line_lease_of(lease);
+    memcpy(own->binding, identity_split(to.binding).binding, sizeof own->binding);
+    (void)snprintf(own->identity, sizeof own->identity, "%s", empty_if_null(to.binding));
+    (void)snprintf(own->domain, sizeof own->domain, "%s", empty_if_null(to.domain));
+    (void)snprintf(own->host, sizeof own->host, "%s", empty_if_null(to.host));
+    (void)snprintf(lease->id, sizeof lease->id, "%llu", (unsigned long long)++service->last_id);
+
+    if (client->counting != COUNT_APART) {
+        answer_with_lease(service, client, lease);
+        return;
+    }
+    memcpy(client->lease_id, lease->id, sizeof client->lease_id);
+    client->request.id = client->lease_id;
+    lease->until = client->deadline + IDLE_MS; /* in case the client gives up */
+    count_and_answer_with_lease(service, client);
+}
+
+static void finish_acquire(struct service *service, struct client *client, int result,
+                           slotshare_slot slot, uint64_t retry_ms) {
+    if (result == SLOTSHARE_OK) {
+        grant_lease(service, client, slot);
+    } else {
+        refuse_slot(service, client, result, retry_ms);
+    }
+}
+
+/* If the segment was replaced, open the new one. */
+static int try_acquire(struct service *service, const struct client *client,
+                       struct slotshare_connection *to, slotshare_slot *slot) {
+    const unsigned recipients = client->cost.recipients;
+    int result = SLOTSHARE_EGONE;
+    for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
+        result = service_ensure_segment_open(service);
+        if (result == SLOTSHARE_OK) {
+            do {
+                result = client->counting == COUNT_NOW
+                             ? slotshare_acquire_for(service->segment.handle, to, recipients, slot,
+                                                     0, -1)
+                             : slotshare_acquire(service->segment.handle, to, slot);
+            } while (result == SLOTSHARE_ENAME && omit_invalid_name(service->segment.handle, to));
+        }
+        service_handle_error(service, result);
+    }
+    return result;
+}
+
+static int begin_wait(struct service *service, struct client *client,
+                      const struct slotshare_connection *to) {
+    const int left = ms_until_deadline(client);
+    const int wait_ms = client->request.burst && left > BURST_SLICE_MS ? BURST_SLICE_MS : left;
+    return client->counting == COUNT_NOW
+               ? slotshare_queue_add_for(service->segment.queue, to, client->cost.recipients,
+                                         client, wait_ms)
+               : slotshare_queue_add(service->segment.queue, to, client, wait_ms);
+}
+
+/* Should a refused client get its answer at once? why: has the limit that has refused it */
+static bool waiting_is_futile(struct service *service, const struct client *client,
+                              struct slotshare_connection to,
+                              const struct slotshare_explanation *why) {
+    const struct request *request = &client->request;
+    struct slotshare_explanation all;
+    struct limits_view refusing, limits;
+    limits_from_explanation(service->segment.handle, &to, why, &refusing);
+    if (!request->attempt) {
+        /* For a rate limit of connections, only a process of one delivery gets its answer at once,
+         * because other clients may ask again at once. */
+        const struct bound *rate = limits_find_exhausted_rate(&refusing, request->wait_ms);
+        return rate != NULL && (request->until_exit || bound_counts_messages(rate));
+    }
+    if (explain_connection(service, &to, client->cost.recipients, &all, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+    const bool is_new = client->counter[0] == '\0'; /* has not waited yet */
+    if (is_new && request->waiters > 0 && has_too_many_waiters(service, request, &all)) {
+        return true;
+    }
+    /* Unless the message is counted with the slot, its rate limits do not matter. */
+    return limits_find_closed(&limits) != NULL ||
+           limits_find_exhausted_rate(client->counting == COUNT_NOW ? &limits : &refusing,
+                                      ms_until_deadline(client)) != NULL;
+}
+
+void answer_take_slot(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    struct slotshare_connection to = names_for_limits(service, request);
+    struct slotshare_explanation why;
+    slotshare_slot slot = {0};
+    uint64_t retry_ms = UINT64_MAX;
+    if (may_wait_for_other_host(service, request)) {
+        refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
+        return;
+    }
+
+    client->counting = choose_when_to_count_message(service, client, to);
+    if (client->counting == COUNT_REFUSED ||
+        (client->counting == COUNT_APART &&
+         limits_find_futile(&client->limits, ms_until_deadline(client)) != NULL)) {
+        backlog_note_wait_explained();
+        refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
+        return;
+    }
+    if (client->counting == COUNT_BLOCKED) {
+        if (!schedule_request_retry(service, client, answer_take_slot)) {
+            refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
+        }
+        return;
+    }
+
+    const int result = try_acquire(service, client, &to, &slot);
+    if (result == SLOTSHARE_FULL &&
+        slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
+        const struct slotshare_limit *limit = &why.counter[0];
+        if (ms_until_deadline(client) > 0 && !waiting_is_futile(service, client, to, &why) &&
+            begin_wait(service, client, &to) == SLOTSHARE_OK) {
+            client->waits = true;
+            backlog_note_message_waiting(service, request);
+            memcpy(client->counter, limit->counter, sizeof client->counter);
+            client->takes =
+                request->burst ? count_acquires(service->segment.handle, client->counter) : 0;
+            return;
+        }
+        retry_ms = limit->seconds != 0 ? limit->retry_ms : UINT64_MAX;
+    }
+    finish_acquire(service, client, result, slot, retry_ms);
+}
+
+void finish_waiting_request(struct service *service, struct client *client, int result,
+                            slotshare_slot slot) {
+    client->waits = client->polls = false;
+    const bool advances =
+        result == SLOTSHARE_FULL && client->request.burst &&
+        (count_acquires(service->segment.handle, client->counter) != client->takes ||
+         request_waits_only_for_pace(service, &client->request));
+    if (advances ||
+        result == SLOTSHARE_ERECIPIENTS) { /* only the queue knows the latter's reason */
+        answer_take_slot(service, client);
+    } else if (result == SLOTSHARE_OK && client->counting == COUNT_LATER &&
+               choose_when_to_count_message(service, client,
+                                            names_for_limits(service, &client->request)) !=
+                   COUNT_LATER) { /* others have used the capacity meanwhile */
+        (void)slotshare_release(service->segment.handle, slot);
+        answer_take_slot(service, client);
+    } else {
+        finish_acquire(service, client, result, slot, UINT64_MAX);
+    }
 }
 
 static void answer_unknown_slot_id(struct client *client) {
@@ -581,20 +631,20 @@ void answer_smtp_reply_report(struct service *service, struct client *client) {
     }
 }
 
-/* Count a message for the sender of the request, or else for that of the slot. */
-static int count_message(slotshare *handle, const struct line_lease *lease,
-                         const struct request *request, unsigned recipients, uint64_t *retry_ms) {
-    char identity[SLOTSHARE_BINDING_MAX + 1];
-    if (request->sender == NULL) {
-        return slotshare_message_for(handle, lease->lease.slots.slot[0], recipients, retry_ms);
+static void answer_outcome(struct service *service, struct client *client) {
+    struct request *request = &client->request;
+    struct lease *lease = find_own_lease(service, client);
+    if (request->outcome == MAIL_OUTCOMES) {
+        client_append(client,
+                      "error result=accepted, deferred, rejected or unreachable is missing\n");
+    } else if (lease == NULL) {
+        answer_unknown_slot_id(client);
+    } else {
+        struct request attempt = *request;
+        attempt.to = names_of_lease(lease);
+        record_outcome(service, &attempt, (enum mail_outcome)request->outcome);
+        client_append(client, "ok\n");
     }
-    struct slotshare_connection to = {sender_word_join(lease->binding, request->sender, identity),
-                                      lease->domain, lease->host};
-    int result;
-    do {
-        result = slotshare_count(handle, &to, recipients, SLOTSHARE_COUNT_MESSAGE, retry_ms);
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
-    return result;
 }
 
 /* Answer "send": may a message be sent now in the connection of this slot? */
@@ -606,13 +656,19 @@ void answer_send_request(struct service *service, struct client *client) {
         answer_unknown_slot_id(client);
         return;
     }
+
     const bool is_due = booking_is_reserved(&lease->booking);
-    const unsigned recipients =
-        request->recipients == 0 && is_due ? lease->booking.recipients : count_recipients(request);
-    const int result = count_message(service->segment.handle, line_lease_of(lease), request,
-                                     recipients, &retry_ms);
-    if (result == SLOTSHARE_FULL &&
-        (retry_ms == UINT64_MAX || retry_ms <= (uint64_t)ms_until_deadline(client)) &&
+    client->cost = (struct cost){.recipients = count_recipients(request)};
+    if (request->hooks != NULL && request->hooks->price != NULL) {
+        struct slotshare_explanation why;
+        (void)read_limits_of_request(service, request, &why, &client->limits);
+        client->cost = request->hooks->price(client, NULL);
+    } else if (request->recipients == 0 && is_due) {
+        client->cost.recipients = lease->booking.recipients;
+    }
+
+    const int result = count_message_of_lease(service, client, lease, &retry_ms);
+    if (count_may_succeed_in_time(client, result, retry_ms) &&
         schedule_request_retry(service, client, answer_send_request)) {
         return;
     }
@@ -625,8 +681,14 @@ void answer_send_request(struct service *service, struct client *client) {
         request->attempt = true;
         store_refusal(service, request);
     }
-    booking_cancel(&lease->booking);
+
+    if (result == SLOTSHARE_OK && request->stage == SLOTSHARE_COUNT_ATTEMPT) {
+        booking_keep_quotas(&lease->booking);
+    } else {
+        booking_cancel(&lease->booking);
+    }
     if (result == SLOTSHARE_OK) {
+        note_message_counted(client);
         client_append(client, "ok\n");
     } else {
         answer_limit_is_full(service, client, result, retry_ms);
@@ -702,6 +764,7 @@ void dispatch_line_request(struct service *service, struct client *client) {
                  {"send", answer_send_request},
                  {"tie", answer_tie_slot_to_connection},
                  {"report", answer_smtp_reply_report},
+                 {"outcome", answer_outcome},
                  {"give", answer_release_slot},
                  {"refused", answer_list_refused_hosts},
                  {"waits", answer_whether_recipient_waits},
@@ -727,5 +790,5 @@ void dispatch_line_request(struct service *service, struct client *client) {
     }
     client_append(client,
                   "error no such verb: hello, look, take, send, tie, report, give, refused, "
-                  "waits, looks\n");
+                  "waits, looks, outcome\n");
 }

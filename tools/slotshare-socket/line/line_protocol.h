@@ -9,8 +9,10 @@ struct line_lease {
     struct lease lease;
     /* The names of its connection, for a message of another sender. */
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
+    char identity[SLOTSHARE_BINDING_MAX + 1]; /**< the binding with its sender */
     struct {
-        uint64_t part;        /**< key of the mail whose transport has yet to claim it; 0: none */
+        uint64_t part;        /**< key of its mail (struct part) */
+        bool is_unclaimed;    /**< it is reserved for a transport that has yet to come */
         uint64_t limits;      /**< hash_limits_of_request() when it began */
         uint64_t message_key; /**< as in struct limits_view */
         int64_t recipients;   /**< the number of recipients of its message */
@@ -21,12 +23,22 @@ static inline struct line_lease *line_lease_of(struct lease *lease) {
     return (struct line_lease *)lease;
 }
 
+static inline struct slotshare_connection names_of_lease(struct lease *lease) {
+    const struct line_lease *own = line_lease_of(lease);
+    return (struct slotshare_connection){own->identity, own->domain, own->host};
+}
+
 /** What becomes of a request that the service has made up for a client. */
 struct request_hooks {
     /** Called when the client has got this lease, and the answer "ok". Can be NULL. */
     void (*granted)(struct service *, const struct client *, struct lease *);
     /** Answer the client when it has got no slot, or its message cannot be counted. */
     void (*refused)(struct service *, struct client *, int result);
+    /** Return what the message costs under client->limits. NULL: all its recipients
+     * @param ahead  leases whose reserved messages come first */
+    struct cost (*price)(const struct client *, struct lease *ahead);
+    /** Called when client->cost is counted. Can be NULL. */
+    void (*counted)(const struct client *);
 };
 
 void answer_take_slot(struct service *service, struct client *client);

@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: MIT
+"""Sites in which Exim and Haraka send lists and retries under quotas, and report what receivers do."""
+
+import collections
+import contextlib
+import json
+import time
+
+from namespaces import Failed
+from sites import EXIM, HARAKA
+from sites_hosting import MALLORY, Recipe, runbook
+from sites_senders import EXIM_LOGIN
+from trial import SENDER, site, to
+
+SHORT = "exim-light", "haraka"
+
+
+def people(count, domain="one.example", name="u"):
+    return [f"{name}{n}@{domain}" for n in range(count)]
+
+
+def require_used(t, counter, wanted):
+    if t.with_slotshare:
+        counters = json.loads(t.servers[0].host.run("shmstat", "--json", "--idle"))["counters"]
+        used = sum(one["in_use"] for one in counters if one["name"].endswith(f"{counter},recipients"))
+        t.require(used == wanted, f"{counter} has used {used} instead of {wanted}")
+
+
+def defers(times, text):
+    """Return a receiver's refuse(), which defers each recipient so often."""
+    asked = collections.Counter()
+
+    def refuse(recipient):
+        asked[recipient] += 1
+        return text if asked[recipient] <= times else None
+    return refuse
+
+
+@site(*EXIM, short=SHORT)
+def hosting_with_exim(t):
+    """200 an hour for each login. Lists and greylisted mail count once. A hacked login gets its limit, and the runbook ends that."""
+    def send(login, recipients):
+        return t.send([(SENDER, recipients)], login=login)
+
+    def has_deleted():
+        with contextlib.suppress(Failed):  # a queue runner can have locked a message
+            runbook(server, "exim delete")
+        return server.queued() == 1
+
+    t.receiver("mx.one.example", "one.example", message_s=0)
+    t.receiver("mx1.grey.example", "grey.example", message_s=0, refuse=defers(1, "451 4.7.1 greylisted"))
+    t.receiver("mx2.grey.example", "grey.example", preference=20, refuse=lambda _: "451 4.7.1 greylisted")
+    t.limits = [Recipe()]
+    t.options.nodes = 1
+    t.start(bridge=True, quick_retries=True, files={"conf.d/auth/10_any": EXIM_LOGIN})
+    server = t.servers[0]
+
+    honest = send("club", people(180)) + send("alice", people(120, "grey.example") + people(5))
+    t.until_arrived(honest, "the mail under the limit has arrived")
+    require_used(t, "club", 180)
+    require_used(t, "alice", 125)
+
+    large = send("league", people(500))
+    t.until("two parts of the large list have arrived", lambda: t.missing(large) <= 300)
+    t.until_arrived(send("bob", people(1)), "other mail passes it")
+    t.require(t.missing(large) == 300, "the large list has passed its limit")
+
+    if t.with_slotshare:
+        flood = t.send([(f"forged{n}@sender.example", people(50)) for n in range(6)], login=MALLORY, prefix="flood")
+        t.until("the hacked login has used its limit", lambda: t.missing(flood) <= 100)
+        runbook(server, "override set")
+        t.until("its mail is deleted", has_deleted)
+        runbook(server, "override clear")
+        runbook(server, "quota set-used")
+        t.ignored += [sent.identity for sent in flood]
+    t.until_arrived(send(MALLORY, people(1)), "the login sends again")
+    if t.with_slotshare:
+        t.require(t.missing(flood) == 100, "the hacked login has passed its limit")
+
+    for left in 100, 0:
+        if t.with_slotshare:  # in place of an hour
+            server.host.run("slotshare", "quota", "set-used", "limit:each,sender:league,recipients", "0")
+        t.until("further parts of the large list have arrived", lambda left=left: t.missing(large) <= left)
+    t.finish()
+    require_used(t, "league", 100)
+
+    if t.with_slotshare:
+        server.host.write("/etc/exim4/conf.d/transport/30_exim4-config_remote_smtp", "  max_rcpt = 500\n", "a")
+        server.host.run("update-exim4.conf")
+        t.require("max_rcpt of the" in server.host.run("slotshare", "exim", "check", check=False), "check misses that parts have grown")
+
+
+def outage(t, messages):
+    t.receiver("relay.example", message_s=0, refuse=defers(4, "451 4.3.0 local error"))
+    t.limit(host="relay.example", recipients=(10, 86400), messages=messages)
+    t.options.nodes = 1
+    t.start(bridge=True, relay="relay.example:25", quick_retries=True)
+    t.send([(SENDER, people(5, name=name)) for name in "ab"])
+
+
+@site(*EXIM, *HARAKA, short=SHORT)
+def outage_of_a_relay(t):
+    """A relay defers everything four times. The mail then leaves under a daily quota that has room for it only once."""
+    outage(t, messages=(100, 1))
+    t.finish()
+    require_used(t, "relay.example", 10)
+
+
+@site(*EXIM)
+def forced_runs_in_an_outage(t):
+    """The same if the operator forces the attempts, which also wait for a rate limit."""
+    outage(t, messages=(1, 2))
+    t.until("all mail was tried", lambda: len({recipient for recipient, _ in t.ledger.refusals}) == 10)
+    t.until("the mail has arrived", lambda: t.servers[0].host.run("exim4", "-qff") is not None and not t.missing(t.sent))
+    t.finish()
+    require_used(t, "relay.example", 10)
+
+
+@site(*EXIM, *HARAKA, short=SHORT)
+def status_of_outcomes(t):
+    """Each attempt has one outcome, however many recipients it has."""
+    def totals():
+        time.sleep(0.5)
+        try:
+            rows = json.loads(t.servers[0].host.run("sh", "-c", "cat /run/slotshare/*.report-*", check=False))["limits"]
+        except ValueError:  # it is being written
+            return None
+        return {row["name"]: row.get("outcomes", {}).get("total") for row in rows}
+
+    t.receiver("mx.one.example", "one.example", message_s=0,
+               refuse=lambda recipient: {"g": "450 4.2.0 greylisted", "x": "550 5.1.1 no such user"}.get(recipient[0]),
+               refuse_text=lambda recipients: "554 5.7.1 spam" if recipients[0][0] == "s" else None)
+    t.address("mx.down.example")
+    t.mx("mx.down.example", ["down.example"])
+    for name in "one", "down":
+        t.limit(host=f"mx.{name}.example", connections=9)
+    t.options.nodes = 1
+    t.start()
+    t.send([(SENDER, people(3, name=name)) for name in "ugxs"] + [(SENDER, ["x@one.example", "u@one.example"])] + to("down.example", 1))
+    if t.with_slotshare:
+        wanted = {"host:mx.one.example": [2, 1, 2, 0], "host:mx.down.example": [0, 0, 0, 1]}
+        t.until("the report has all outcomes", lambda: totals() == wanted)
+    t.finish(stays=2)
+
+
+@site(*EXIM, *HARAKA)
+def mail_waits_for_a_pace(t):
+    """A receiver defers all but one message in three seconds. Its replies start a pace, under which all mail leaves."""
+    def refuse(_):
+        if t.with_slotshare and time.monotonic() < accepted[-1] + 3:
+            return "451 4.7.1 Too many messages, slow down"
+        accepted.append(time.monotonic())
+        return None
+
+    accepted = [0]
+    t.receiver("mx.one.example", "one.example", message_s=0, refuse=refuse)
+    t.limit(host="mx.one.example", connections=2)
+    t.start(quick_retries=True)
+    t.send(to("one.example", 25))
+    if t.with_slotshare:
+        t.until("the receiver has a pace", lambda: time.sleep(1) or "slow down" in t.servers[0].host.run("slotshare", "override", "list"))
+    t.finish()

@@ -1,0 +1,189 @@
+# SPDX-License-Identifier: MIT
+"""slotshare-socket: what lists and retries count, the outcomes, and random clients under the service's invariants.
+SOCKET_SEEDS=N runs N seeds of the latter."""
+import contextlib
+import glob
+import json
+import multiprocessing
+import os
+import random
+import select
+import socket
+import subprocess
+import unittest
+import uuid
+
+from support import BUILD, SLOTSHARE, Case, eventually
+from test_socket import Client
+from test_socket_exim import request
+
+LIMITS = """\
+[limit "each"]
+count_per = sender
+recipient_rate = 200/h
+[host "relay.example"]
+message_rate = 1/1
+recipient_rate = 10/1d
+[host "two.example"]
+connections = 2
+[host "shut.example"]
+connections = 0
+"""
+
+
+def resp(*words):
+    """Without the last newline, which Client.send() adds."""
+    return f"*{len(words)}\r" + "".join(f"\n${len(str(word))}\r\n{word}\r" for word in words)
+
+
+class ServiceCase(Case):
+    def setUp(self):
+        super().setUp()
+        os.mkdir(self.path("run"))
+        self.socket = self.path("run/socket")
+        config = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{LIMITS}")
+        self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", config, "--found", stderr=subprocess.DEVNULL)
+        self.service = self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.socket,
+                                  "--redis", self.path("run/redis"))
+        for names in "sender=a", "host=relay.example":
+            eventually("the quota has room", lambda names=names: " due=" in (request(self.socket, f"take attempt {names}") or ""))
+
+    def connect(self, name="socket"):
+        client = Client(self.path(f"run/{name}"))
+        self.addCleanup(client.close)
+        return client
+
+    def used(self):
+        return self.in_use("limit:each,sender:a,recipients")
+
+    def until_outcomes(self, totals):
+        def reported():
+            with contextlib.suppress(IndexError, KeyError, ValueError), open(glob.glob(self.path("*.report-*"))[0], "rb") as file:
+                return json.load(file)["outcomes"]["total"]
+        eventually(f"the outcomes are {totals}", lambda: reported() == totals)
+
+
+class StagesTest(ServiceCase):
+    def test_a_quota_is_reserved_until_the_accepted_recipients_are_counted(self):
+        client = self.connect()
+        for result in "deferred reply=451 try later", "rejected reply=550 no", "accepted":
+            self.assertRegex(client.ask("take attempt staged sender=a recipients=150"), r"^ok \d+ stages=attempt,accepted$")
+            self.assertEqual(client.ask("send stage=attempt"), "ok")
+            self.assertRegex(client.ask("take attempt staged sender=a recipients=51"), "^full")
+            if result == "accepted":
+                self.assertEqual(client.ask("send stage=accepted recipients=120 wait=50"), "ok")
+                self.assertRegex(client.ask("send stage=accepted recipients=81"), "^full")
+            self.assertRegex(client.ask("outcome"), "^error result=")
+            self.assertEqual(client.ask(f"outcome result={result}"), "ok")
+            client.ask("give untied")
+        self.assertEqual(client.ask("outcome result=accepted"), "error no such slot")
+        self.assertEqual(self.used(), 120)
+        self.until_outcomes([1, 1, 1, 0])
+
+    def test_a_retry_waits_for_a_short_window_without_using_the_quota(self):
+        client = self.connect()
+        for _ in range(3):
+            self.assertRegex(client.ask("take attempt staged retry send host=relay.example recipients=10 wait=50"), " stages=accepted$")
+            client.ask("give untied")
+        self.assertEqual(self.counter("host:relay.example,messages")["takes"], 3)
+        self.assertEqual((self.counter("host:relay.example,recipients") or {"in_use": 0})["in_use"], 0)
+
+    def test_kumomta_counts_a_tenant_once_and_has_outcomes(self):
+        client = self.connect("redis")
+        for counted in 0, 2, 2:
+            eventually("it passes", lambda counted=counted: client.ask(resp("SENDER", "a", "d.example", "two.example", counted)) == ":3600")
+        self.assertEqual(self.used(), 1)
+        for protocol, response in (("smtp_client", "250 ok"), ("maildir", "200 ok"), ("smtp_client", "550 no"),
+                                   ("smtp_client", "400 KumoMTA internal: failed to connect to any candidate hosts"),
+                                   ("smtp_client", '400 KumoMTA internal: Response { code: 421, content: "busy" }')):
+            client.ask(resp("OUTCOME", f"s->two.example@{protocol}", "d.example", "", response, "id", 5))
+        self.until_outcomes([1, 1, 1, 1])
+
+
+class EximTest(ServiceCase):
+    def in_process(self, *events, words="outcomes max_rcpt=100"):
+        """Send these events from a new process, and return the answers."""
+        facts = f"exim message=m recipients=1 sender=a domain=d.example host=mx.example address=192.0.2.1 port=25 wait=50 {words}"
+        with multiprocessing.get_context("fork").Pool(1) as process:
+            return [process.apply(request, (self.socket, f"{facts} event={event}")) for event in events]
+
+    def deliver(self, recipients, **options):
+        """Exim sends the first batch. The port makes it count before the connection, where it can wait for long."""
+        return self.in_process(*["address"] * recipients, "routed", "host", "tcp:connect port=465", **options)[recipients:]
+
+    def test_a_retry_is_paid_for_unless_its_sender_is_stopped(self):
+        for routed in 30, 30, 0:  # a forced delivery is not routed
+            self.assertRegex(self.deliver(routed)[-1], "^ok")
+        self.assertEqual(self.used(), 30)
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "0", "--sender", "a", "--for", "1d")[0], 0)
+        eventually("it is stopped", lambda: self.deliver(0)[0].startswith("no"))
+
+    def test_an_earlier_configuration_counts_each_attempt(self):
+        for _ in range(2):
+            self.assertRegex(self.deliver(30, words="")[-1], "^ok")
+        self.assertEqual(self.used(), 60)
+
+    def test_a_batch_that_can_never_leave_reaches_a_transport_only_once(self):
+        self.assertEqual([self.deliver(0, words="recipients=300")[0][:2] for _ in range(2)], ["ok", "no"])
+
+    def test_a_full_sender_does_not_probe_a_failed_host(self):
+        self.assertRegex(request(self.socket, "take sender=a recipients=200 wait=50"), "^ok")
+        self.assertRegex(self.in_process("msg:host:defer", "routed")[1], "^no mail waits for")
+        self.assertEqual(self.in_process("routed host=mx.example message=n sender="), ["ok"])
+
+
+EVENTS = ("address routed routed host tcp:connect tcp:connect smtp:connect smtp:ehlo tcp:close msg:delivery msg:host:defer msg:defer "
+          "msg:rcpt:host:defer msg:fail:delivery").split()
+HOSTS = "two.example", "two.example", "relay.example", "shut.example", "free.example"
+
+
+def random_line(rng, ends):
+    def some(*words):
+        return " ".join(word for word in words if rng.random() < 0.5)
+
+    names = f"host={rng.choice(HOSTS)} domain=d.example message=m{rng.randrange(3)} {some('sender=a', 'recipients=2')} wait=0.02"
+    return rng.choice([
+        f"take {names} {some('attempt', 'staged', 'retry', 'send', 'until=exit')}", f"look {names}", f"tie ends={ends}",
+        f"send {some('stage=attempt', 'stage=accepted', 'wait=0.02')}", "give untied", f"give ends={ends}", "outcome result=deferred",
+        *[f"exim event={rng.choice(EVENTS)} {names} address=192.0.2.1 port={rng.choice([25, 465])} ends={ends} "
+          f"{some('outcomes', 'single', 'data=x: 451 no')}"] * 5])
+
+
+def random_command(rng):
+    name, lease = f"slotshare binding=b domain=d.example host={rng.choice(HOSTS)}", uuid.UUID(int=rng.randrange(3))
+    return resp(*rng.choice([("EVALSHA", "x", 1, name, 0, 1, 100, lease), ("ZADD", name, "XX", "CH", 10 ** 10, lease),
+                             ("ZREM", name, lease), ("CL.THROTTLE", f"{name}:1:1:1", 1, 1, 1, 1)]))
+
+
+def act_at_random(folder, seed):
+    """Send requests, hang up while some of them wait, and end without giving anything back."""
+    rng = random.Random(seed)
+    with socket.create_server(("127.0.0.1", 0)) as receiver, socket.create_connection(receiver.getsockname()) as mail:
+        ends = ",".join(map(str, mail.getsockname() + mail.getpeername()))
+        for _ in range(6):
+            name = rng.choice(["socket", "socket", "redis"])
+            with contextlib.closing(Client(f"{folder}/{name}")) as client:
+                for _ in range(rng.randrange(20)):
+                    client.send(random_line(rng, ends) if name == "socket" else random_command(rng))
+                    if select.select([client.socket], [], [], 0.03)[0]:
+                        client.socket.recv(4096)
+
+
+class RandomTest(ServiceCase):
+    def test_random_clients_leave_no_slot_and_no_reservation(self):
+        for seed in range(int(os.environ.get("SOCKET_SEEDS", "4"))):
+            clients = [multiprocessing.get_context("fork").Process(target=act_at_random, args=(self.path("run"), f"{seed} {n}"))
+                       for n in range(4)]
+            for client in clients:
+                client.start()
+            for client in clients:
+                client.join()
+            self.assertEqual([client.exitcode for client in clients] + [self.service.poll()], [0] * 4 + [None], f"seed {seed}")
+
+        eventually("all slots are free", lambda: not any(one["in_use"] for one in self.json()["counters"] if "," not in one["name"]))
+        self.assertEqual(self.call(SLOTSHARE, "quota", "set-used", "limit:each,sender:a,recipients", "0")[0], 0)
+        eventually("the whole quota can be reserved", lambda: " due=" in request(self.socket, "take attempt sender=a recipients=200"))
+
+
+if __name__ == "__main__":
+    unittest.main()

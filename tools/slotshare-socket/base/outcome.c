@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare-socket/base/outcome.h"
+
+#include "tools/lib/receiver_health.h"
+#include "tools/slotshare-socket/base/backlog.h"
+
+void record_outcome(struct service *service, const struct request *request,
+                    enum mail_outcome outcome) {
+    const int64_t now = service_clock();
+    struct backlog_class *class = backlog_class_of_request(service, request);
+    if (class != NULL) {
+        class->explained_at = now;
+    }
+    sent_meter_record(class != NULL ? &class->meter : NULL, outcome, request->reply, now);
+
+    const struct delivery_result result = {.outcome = outcome,
+                                           .reply = request->reply,
+                                           .domain = request->to.domain,
+                                           .host = request->to.host,
+                                           .message = request->message,
+                                           .age_s = request->queued_ms / 1000,
+                                           .is_relay = request->alias != NULL};
+    receiver_health_note(&result, now / 1000);
+    service->knows_outcomes = true;
+}

@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Count the recipients of a message in one domain once, however Exim divides and retries them.
+ *
+ * Exim has no step between the replies to RCPT TO and the data, and does not say how large a batch
+ * is. So each batch counts before MAIL FROM, as the largest that it can be. But the number in the
+ * whole domain is known, and so is each delivered recipient. What the quotas have counted and no
+ * receiver has accepted is the account's *credit*, which pays for further batches. It expires with
+ * the shortest window. Windows of up to a minute count each attempt.
+ *
+ * Invariant: no more recipients have been accepted than counted. A forgotten account only makes its
+ * mail count again.
+ */
+#include "tools/slotshare-socket/base/client.h"
+
+/** Some batches. Each is a message to its receiver. */
+struct tally {
+    unsigned batches, recipients;
+};
+
+/** All 0: nothing is known. */
+struct account {
+    uint64_t quotas;   /**< identifies the quotas that have counted `paid` */
+    struct tally paid; /**< the credit from earlier deliveries, and all that this one has counted */
+    int64_t paid_at;   /**< when the oldest of that was counted, in ms */
+    /* The rest is about one delivery. */
+    pid_t parent;
+    unsigned recipients; /**< at most so many were left when it began; 0: unknown */
+    unsigned carried;    /**< the recipients of its credit then */
+    unsigned delivered;
+    struct tally begun;
+    uint64_t message_key; /**< of the limits that the first of `begun` has had */
+};
+
+/** Begin a delivery.
+ * @param routed        its recipients; 0: unknown, because it is forced
+ * @param has_outcomes  this Exim reports each delivered recipient */
+void account_begin_delivery(struct account *account, pid_t parent, unsigned routed,
+                            bool has_outcomes);
+
+/** Return what a batch with at most so many recipients costs.
+ * @param ahead  batches that are not counted yet, but come first */
+struct cost account_price(const struct account *account, const struct limits_view *limits,
+                          unsigned most, struct tally ahead);
+
+void account_note_counted(struct account *account, const struct limits_view *limits,
+                          struct cost cost);
+
+/** A receiver has accepted one recipient. */
+void account_note_delivered(struct account *account, struct service *service,
+                            const struct request *request, bool is_first_of_batch);

@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare-socket/line/counting.h"
+
+#include <stdlib.h>
+
+#include "tools/lib/sender_word.h"
+#include "tools/slotshare-socket/line/late_mail.h"
+
+/* Return only the quotas, or only the other limits. */
+static struct limits_view select_limits(const struct limits_view *limits, bool quotas) {
+    struct limits_view out = *limits;
+    out.count = 0;
+    out.can_count_later = true;
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (bound_counts_accepted(at) == quotas) {
+            out.bound[out.count++] = *at;
+            out.can_count_later &= !bound_counts_messages(at) || (at->admits && at->waiting == 0);
+        }
+    }
+    return out;
+}
+
+/* Only the library's queue gives turns and priority, and it counts all limits at once. So new mail
+ * that must wait for a rate limit pays its quotas there. A retry waits outside. */
+static bool can_count_quotas_before_data(const struct client *client) {
+    const struct request *request = &client->request;
+    const struct limits_view quotas = select_limits(&client->limits, true);
+    if (!request->staged || quotas.count == 0) {
+        return false;
+    }
+    return client->limits.can_count_later || (request->is_retry && quotas.can_count_later);
+}
+
+static void set_cost_of_attempt(struct service *service, struct client *client,
+                                struct slotshare_connection to) {
+    const struct request_hooks *hooks = client->request.hooks;
+    if (hooks != NULL && hooks->price != NULL) {
+        client->cost = hooks->price(client, service->leases);
+    } else if (can_count_quotas_before_data(client)) {
+        client->cost.quotas = QUOTAS_BEFORE_DATA;
+    }
+
+    if (client->cost.recipients != count_recipients(&client->request)) {
+        struct slotshare_explanation why;
+        (void)explain_connection(service, &to, client->cost.recipients, &why, &client->limits);
+    }
+    if (client->cost.quotas == QUOTAS_PAID) {
+        client->limits = select_limits(&client->limits, false);
+    }
+}
+
+enum counting choose_when_to_count_message(struct service *service, struct client *client,
+                                           struct slotshare_connection to) {
+    const struct request *request = &client->request;
+    struct limits_view *limits = &client->limits;
+    struct slotshare_explanation why;
+    *limits = (struct limits_view){0};
+    client->cost = (struct cost){.recipients = count_recipients(request)};
+    if (!request->attempt) {
+        return request->sends || request->recipients != 0 ? COUNT_NOW : COUNT_NEVER;
+    }
+
+    if (explain_connection(service, &to, client->cost.recipients, &why, limits) != SLOTSHARE_OK ||
+        limits->message_key == 0) {
+        return COUNT_NOW;
+    }
+    if (limits->message_key == strtoull(empty_if_null(request->counted), NULL, 16)) {
+        return COUNT_NEVER;
+    }
+
+    set_cost_of_attempt(service, client, to);
+    const unsigned recipients = client->cost.recipients;
+    const enum counting with_slot =
+        client->cost.quotas == QUOTAS_WITH_ATTEMPT ? COUNT_NOW : COUNT_APART;
+    if (late_mail_leaves_no_room(limits, recipients,
+                                 limits->can_count_later ? 0 : client->deadline)) {
+        return COUNT_REFUSED;
+    }
+    if (!limits->can_count_later) {
+        return with_slot;
+    }
+    if (booking_find_exhausted_limit(NULL, limits, recipients) != NULL) {
+        return COUNT_BLOCKED;
+    }
+    return request->sends ? with_slot : COUNT_LATER;
+}
+
+void note_message_counted(const struct client *client) {
+    const struct request_hooks *hooks = client->request.hooks;
+    if (hooks != NULL && hooks->counted != NULL && client->limits.message_key != 0) {
+        hooks->counted(client);
+    }
+}
+
+int count_message_of_lease(struct service *service, const struct client *client,
+                           struct lease *lease, uint64_t *retry_ms) {
+    slotshare *handle = service->segment.handle;
+    const struct request *request = &client->request;
+    const unsigned recipients = client->cost.recipients;
+    const int64_t stage =
+        client->cost.quotas == QUOTAS_WITH_ATTEMPT ? request->stage : SLOTSHARE_COUNT_ATTEMPT;
+    if (request->sender == NULL && stage == 0) {
+        return slotshare_message_for(handle, lease->slots.slot[0], recipients, retry_ms);
+    }
+
+    struct slotshare_connection to = names_of_lease(lease);
+    char identity[SLOTSHARE_BINDING_MAX + 1];
+    if (request->sender != NULL) {
+        to.binding = sender_word_join(line_lease_of(lease)->binding, request->sender, identity);
+    }
+
+    const enum slotshare_counting what = (enum slotshare_counting)(SLOTSHARE_COUNT_MESSAGE | stage);
+    int result;
+    do {
+        result = slotshare_count(handle, &to, recipients, what, retry_ms);
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    return result;
+}
