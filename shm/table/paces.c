@@ -2,12 +2,12 @@
 #include "shm/table/paces.h"
 
 #include <stdio.h>
+#include <time.h>
 
 #include "base/macros.h"
 #include "conf/backoff/policy.h"
 #include "conf/base/hash.h"
 #include "shm/segment/atomic_copy.h"
-#include "shm/system/clock.h"
 
 enum {
     KEEP_MS = 15 * 60 * 1000, /* after its pause. Steady mail ends even the widest gap sooner */
@@ -214,7 +214,9 @@ static void begin_pause(const struct segment *segment, struct pace_row *row, con
 
 /* With the time, it is also later than a version that only other hosts know. */
 static void raise_version(struct pace_row *row) {
-    advance(&row->version, (uint64_t)clock_read_ms(CLOCK_REALTIME), 1);
+    struct timespec now = {0};
+    (void)timespec_get(&now, TIME_UTC);
+    advance(&row->version, (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000, 1);
 }
 
 unsigned paces_note_refusal(const struct segment *segment, const struct pace_names *names,

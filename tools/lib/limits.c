@@ -100,7 +100,9 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
             .waiting = limit->waiting,
             .window_ms = INT64_C(1000) * limit->seconds,
             .retry_ms = limit->retry_ms <= INT64_MAX ? (int64_t)limit->retry_ms : -1};
-        if (is_limited && !bound_is_pace(&bound)) {
+        if (bound_is_pace(&bound)) {
+            out->units |= 1U << SLOTSHARE_UNIT_MESSAGES; /* it must see each message */
+        } else if (is_limited) {
             out->key += bound_is_by_sender(&bound) ? 0 : bound.id;
             out->units |= 1U << bound.unit;
             out->has_quota |= bound_counts_accepted(&bound);

@@ -295,7 +295,7 @@ const struct command command_reply = {
         "The meanings are:\n"
         "\n"
         "  too_many   too many connections are open: back_off lowers their limit\n"
-        "  too_fast   connections or messages come too fast: back_off lowers their rate\n"
+        "  too_fast   connections or messages come too fast: back_off slows them down\n"
         "  blocked    the receiver refuses all mail of this sender: lowers nothing\n"
         "  ignored    about one recipient, message, connection or sender's domain: lowers nothing\n"
         "  other      anything else: lowers nothing\n"

@@ -57,7 +57,9 @@ static void print_limit_usage(const struct found *found, const struct slotshare_
     if (found->file == NULL) {
         (void)snprintf(used, sizeof used, "%d of ", limit->cluster_in_use);
     }
-    if (limit->seconds != 0) {
+    if ((explain_details_of_limit(found, limit)->flags & SLOTSHARE_DETAIL_PACE) != 0) {
+        (void)snprintf(what, sizeof what, "about %d messages a minute", limit->limit);
+    } else if (limit->seconds != 0) {
         (void)snprintf(what, sizeof what, "%s%d %s in %s", used, limit->limit, unit,
                        text_duration_seconds(limit->seconds).text);
     } else {
