@@ -9,17 +9,14 @@
  * stands among them, so no field stores it:
  *
  *     state      limit               event                             next state
- *     (none)                         enough refusals                   HALVED
- *     HALVED     below bad - 1       a connection has to wait          MEASURING
- *                                    the sum of all hosts is known     HOLDING at the sum
+ *     (none)                         enough refusals                   MEASURING
  *     MEASURING  bad - 1, not good   the sum of all hosts is known     HOLDING at the sum
  *     HOLDING    good                a refusal                         MEASURING
  *                                    in use when its hold is over      PROBING with one more
  *     PROBING    bad, or more        a refusal                         HOLDING at good, for longer
  *                                    in use after ten seconds          PROBING with a larger step
  *
- * HALVED is half of the open connections, which is what programs see after slotshare_report() in
- * all releases. MEASURING exists because no host knows at once what the others have open. No host
+ * MEASURING exists because no host knows at once what the others have open. No host
  * replaces a refused connection (throttle.h), so after BACK_OFF_SUM_MS their sum is what the
  * receiver accepts. A single host knows both bounds at once, and so skips that state. Each step of
  * a probe is twice the last, but at most half of the limit, and the configured limit ends the
@@ -105,15 +102,16 @@ static inline bool back_off_is_adaptive(struct conf_back_off by) {
     return by.percent == BACK_OFF_LEARNS_PERCENT && by.seconds == BACK_OFF_LEARNS_S;
 }
 
-enum back_off_state { BACK_OFF_HALVED, BACK_OFF_MEASURING, BACK_OFF_HOLDING, BACK_OFF_PROBING };
+enum back_off_state { BACK_OFF_MEASURING, BACK_OFF_HOLDING, BACK_OFF_PROBING };
 
 enum back_off_state back_off_state_of(const struct conf_override *throttle);
 
 /** Return whether a throttle that learns is at a step that is not worth a line in a log. */
 static inline bool back_off_is_provisional(const struct conf_override *throttle) {
     const enum back_off_state state = back_off_state_of(throttle);
+    const bool is_first = throttle->lowered.before == throttle->lowered.goal;
     return back_off_is_adaptive(throttle->lowered.by) &&
-           (state == BACK_OFF_MEASURING || state == BACK_OFF_PROBING);
+           ((state == BACK_OFF_MEASURING && !is_first) || state == BACK_OFF_PROBING);
 }
 
 /** Return how long the current step of a throttle lasts, unless a reply or its use ends it. */
@@ -139,10 +137,8 @@ bool back_off_lower_limit(struct conf_override *throttle, const struct back_off_
 
 /** Let a throttle that learns see how many connections are open on all hosts. That can change its
  * state, or make it `over`. `until` does not change.
- * @param waits  a further connection has just got no slot
  * @return whether it has changed */
-bool back_off_note_open_connections(struct conf_override *throttle, uint32_t open, bool waits,
-                                    uint64_t now);
+bool back_off_note_open_connections(struct conf_override *throttle, uint32_t open, uint64_t now);
 
 /** When the time of a step is up, raise the throttle to the next step, which begins at that time.
  * @return false: there is none, so the throttle ends; it is unchanged. */

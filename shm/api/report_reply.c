@@ -214,7 +214,7 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
         return back_off_apply(segment, found->index, &next, false);
     }
     if (back_off_is_adaptive(next.lowered.by)) {
-        const bool changed = throttle_note_open_connections(segment, found->index, false);
+        const bool changed = throttle_note_open_connections(segment, found->index);
         if (changed) {
             caps_apply_throttle(segment, found->index);
         }

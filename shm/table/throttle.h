@@ -60,7 +60,7 @@ uint32_t throttle_count_open_connections(const struct segment *segment, uint32_t
 
 /** Apply back_off_note_open_connections() to the throttle of a counter, if it has one.
  * @return true: it has changed, so call caps_apply_throttle() */
-bool throttle_note_open_connections(const struct segment *segment, uint32_t index, bool waits);
+bool throttle_note_open_connections(const struct segment *segment, uint32_t index);
 
 /** Return how many of this node's connections the receiver kept, if it has just refused one of a
  * shared counter; otherwise UINT32_MAX. The node opens no more than that until the cluster has the

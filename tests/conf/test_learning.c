@@ -123,8 +123,7 @@ static struct result run(struct model *model, uint32_t ticks) {
             model->known_sum = model->sent_sum;
             model->sent_sum = model->open;
         }
-        (void)back_off_note_open_connections(&model->throttle, known_open(model), !model->idle,
-                                             now_ms(model));
+        (void)back_off_note_open_connections(&model->throttle, known_open(model), now_ms(model));
         if (model->throttle.over) {
             model->throttle = new_model(0, 0, 0).throttle;
         }
@@ -214,15 +213,12 @@ TEST(a_lull_during_a_measurement_lowers_nothing) {
     struct back_off_refusal refusal = {
         .by = back_off_default(), .open = 12, .accepted = 9, .shared = true};
     assert_true(back_off_lower_limit(&throttle, &refusal));
-    assert_int_equal(throttle.limit, 6);
-    assert_false(back_off_note_open_connections(&throttle, 12, false, 100));
-    assert_int_equal(back_off_state_of(&throttle), BACK_OFF_HALVED);
-    assert_true(back_off_note_open_connections(&throttle, 12, true, 100));
+    assert_false(back_off_note_open_connections(&throttle, 12, 100));
     assert_int_equal(back_off_state_of(&throttle), BACK_OFF_MEASURING);
     refusal.accepted = 8;
     refusal.now = 200;
     assert_true(back_off_lower_limit(&throttle, &refusal));
-    assert_true(back_off_note_open_connections(&throttle, 2, false, BACK_OFF_SUM_MS));
+    assert_true(back_off_note_open_connections(&throttle, 2, BACK_OFF_SUM_MS));
     assert_int_equal(back_off_state_of(&throttle), BACK_OFF_HOLDING);
     assert_int_equal(throttle.limit, 8);
 }
@@ -233,15 +229,13 @@ TEST(a_penalty_is_served_first) {
     struct back_off_refusal refusal = {.by = {50, 3600}, .open = 20};
     assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 10);
-    assert_false(back_off_note_open_connections(&throttle, 10, true, 600000));
+    assert_false(back_off_note_open_connections(&throttle, 10, 600000));
     refusal = (struct back_off_refusal){.by = back_off_default(), .open = 10, .accepted = 4};
     assert_true(back_off_lower_limit(&throttle, &refusal));
     assert_int_equal(throttle.limit, 5);
     assert_int_equal(throttle.ms, 3600000);
     assert_true(back_off_recover_step(&throttle));
     assert_true(back_off_lower_limit(&throttle, &refusal));
-    assert_int_equal(throttle.limit, 3);
-    assert_true(back_off_note_open_connections(&throttle, 3, false, BACK_OFF_SUM_MS));
     assert_int_equal(throttle.limit, 4);
     assert_true(back_off_is_adaptive(throttle.lowered.by));
 }

@@ -240,19 +240,10 @@ PLACE_TEST(learns_what_is_accepted, NODE_SMALL "[host \"mx\"]\n" MAX "auto\n") {
     clock_stands_at = 0;
 }
 
-/* Half of the open connections is only the first step. */
-PLACE_TEST(starts_with_half, NODE_SMALL "[host \"mx\"]\n" MAX "auto\n") {
+PLACE_TEST(starts_with_what_is_accepted, NODE_SMALL "[host \"mx\"]\n" MAX "auto\n") {
     slotshare *handle = place_open(place);
-    clock_stands_at = clock_boot() / 1000 + 1;
     assert_int_equal(burst(handle, 20, 16), 4);
-    assert_int_equal(burst(handle, 20, 16), 0);
-    assert_lowered(handle, "host:mx=10 ");
-    clock_stands_at += 3;
-    assert_int_equal(burst(handle, 5, 16), 0);
-    assert_lowered(handle, "host:mx=10 ");
-    assert_int_equal(burst(handle, 20, 16) + burst(handle, 20, 16), 0);
     assert_lowered(handle, "host:mx=16 ");
-    clock_stands_at = 0;
 }
 
 PLACE_TEST(learns_below_a_number, NODE_SMALL GOOGLE) {
@@ -271,7 +262,7 @@ PLACE_TEST(a_cluster_measures, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "
     clock_stands_at = clock_boot() / 1000 + 1;
     assert_int_equal(burst(handle, 20, 1), 19);
     assert_int_equal(send_all(handle, from("a"), 9, NULL), 1);
-    assert_lowered(handle, "host:mx=10 ");
+    assert_lowered(handle, "host:mx=39 ");
     assert_true(control_next_throttle(control, &next, &found));
     control_set_cluster_in_use(control, found.index, 6);
     assert_false(control_correct_reply_throttle(control, &found));
@@ -377,7 +368,7 @@ PLACE_TEST(nothing_is_learned_from_a_cut_reply,
             control, "mta2",
             &(struct back_off_report){
                 .counter = "host:mx", .in_use = 20, .connection = i, .reply = replies[i / 3]});
-        assert_lowered(handle, i < 5 ? "" : "host:mx=10 ");
+        assert_lowered(handle, i < 5 ? "" : "host:mx=39 ");
     }
 }
 

@@ -249,7 +249,7 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
         if (weight > 1) {
             throttle_raise_to_fit_message(&handle->segment, counters->counter[i].index, weight);
         }
-        (void)throttle_note_open_connections(&handle->segment, counters->counter[i].index, true);
+        (void)throttle_note_open_connections(&handle->segment, counters->counter[i].index);
         caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }
     if (counters->count > 1) {
