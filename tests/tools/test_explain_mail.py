@@ -37,7 +37,7 @@ class Mail(SendersCase):
         sender, far = {"name": "limit:each,sender:mallory", "queued": 50}, {"name": "limit:far", "queued": 5}
         self.assertNotIn("sender", self.answer(sender))
         self.assertNotIn("sender", self.answer(sender, far))
-        self.assertRegex(self.answer(sender, far | {"elsewhere": 5}), "a sender's mail WAITS.*mallory is full")
+        self.assertRegex(self.answer(sender, far | {"held_by_senders": 5}), "a sender's mail WAITS.*mallory is full")
         self.assertIn("bob: no limit delays", self.answer(about=("--sender", "bob"), untried=1, untried_stuck_s=70))
 
     def test_the_command_that_stops_a_sender(self):

@@ -264,8 +264,8 @@ class Backlog(SendersCase):
             return self.call(SLOTSHARE, "explain", "--domain", domain, "--host", "mx.example")[1]
 
         self.assertEqual([self.take("bob", "b.example", message) for message in "abcd"], ["ok", "ok", "ok", "full"])
-        eventually("the receiver has the sender's forecast", lambda: self.hours_until_empty("domain:b.example") == [1])
-        self.assertIn("sender:bob is full", explanation("b.example"))
+        eventually("the sender has a forecast", lambda: self.hours_until_empty("limit:each,sender:bob") == [1])
+        self.assertRegex(explanation("b.example"), "a sender's mail WAITS.*sender:bob is full")
         self.assertNotIn("bob", explanation("c.example"))
 
     def test_the_note_ends_with_the_mail_of_its_own_sender(self):

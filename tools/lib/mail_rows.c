@@ -263,6 +263,9 @@ static void add_mail_held_elsewhere(json_t *row, const struct mail_class_view *c
     if (is_of_receiver) {
         promote_row(row, mail.queued > 0);
     }
+    if (is_of_receiver && class->mail.queued > mail.queued) {
+        add_to_number_field(row, "held_by_senders", class->mail.queued - mail.queued);
+    }
 }
 
 void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class) {

@@ -27,6 +27,7 @@
  *       queued, recipients  what its limit still has to admit
  *       elsewhere   the part of `queued` that another row holds, or that repeats a message
  *       oldest_s    of the other part
+ *       held_by_senders  of a receiver: further mail for it, which limits of senders hold
  *       retrying, retrying_recipients  of a sender: mail that receivers have deferred
  *       sent        messages accepted in the last minute; without `outcomes`, those attempted
  *       outcomes    of the row's mail

@@ -58,12 +58,10 @@ static bool is_reported_here(const struct found *found, const char *name, const 
 
 bool explain_mail_is_held_elsewhere(const struct found *found) {
     for (uint32_t i = 0; i < found->why.count; i++) {
-        const struct slotshare_limit *limit = &found->why.counter[i];
-        /* The narrowest limit comes first. A wider one also has the mail of other receivers. */
-        if (limit->limit >= 0 && !limit->observed) {
-            char row[SLOTSHARE_COUNTER_MAX + 1];
-            mail_row_name(limit->counter, row);
-            return is_reported_here(found, row, "elsewhere");
+        char row[SLOTSHARE_COUNTER_MAX + 1];
+        mail_row_name(found->why.counter[i].counter, row);
+        if (is_reported_here(found, row, "held_by_senders")) {
+            return true;
         }
     }
     return false;
