@@ -116,6 +116,29 @@ def forced_runs_in_an_outage(t):
     require_used(t, "relay.example", 10)
 
 
+@site(*HARAKA)
+def stopped_before_the_content(t):
+    """The operator stops a sender while the receiver answers RCPT TO. The message waits, and then arrives once."""
+    def override(*words):
+        t.servers[0].host.run("slotshare", "override", *words, "--sender", f"from:{SENDER}")
+
+    def stop_once(_):
+        receiver.refuse = None
+        override("set", "0", "--for", "1d")
+
+    receiver = t.receiver("mx.one.example", "one.example", refuse=stop_once if t.with_slotshare else None)
+    t.limits = [Recipe()]
+    t.options.nodes = 1
+    t.start(bridge=True)
+    sent = t.send([(SENDER, people(3))])
+    if t.with_slotshare:
+        t.until("the connection has ended", lambda: receiver.refuse is None and receiver.open == 0)
+        t.require(t.missing(sent) == 3, "the content has left")
+        override("clear")
+    t.finish()
+    require_used(t, SENDER, 3)
+
+
 @site(*EXIM, *HARAKA, short=SHORT)
 def status_of_outcomes(t):
     """Each attempt has one outcome, however many recipients it has."""

@@ -61,7 +61,7 @@ class EximTest(Case):
             client = socket.socket(socket.AF_UNIX)
             self.addCleanup(client.close)
             client.connect(self.path("run/socket"))
-            client.sendall(f"hello\nexim event=routed message={binding}{number} recipients=1 binding={binding} "
+            client.sendall(f"hello\nexim event=routed message={binding}{number} recipients=3 binding={binding} "
                            "host=one.example address=192.0.2.1\n".encode())
             client.recv(1, socket.MSG_PEEK)
             request(self.path("run/socket"), "hello")

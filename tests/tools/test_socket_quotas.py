@@ -26,6 +26,8 @@ message_rate = 1/1
 recipient_rate = 10/1d
 [host "two.example"]
 connections = 2
+[host "paced.example"]
+connections = 9
 [host "shut.example"]
 connections = 0
 """
@@ -125,6 +127,13 @@ class EximTest(ServiceCase):
 
     def test_a_batch_that_can_never_leave_reaches_a_transport_only_once(self):
         self.assertEqual([self.deliver(0, words="recipients=300")[0][:2] for _ in range(2)], ["ok", "no"])
+
+    def test_a_queue_runner_outwaits_the_turns_of_a_pace(self):
+        for _ in range(12):
+            request(self.socket, "report host=paced.example reply=451 4.7.1 Too many messages, slow down")
+        self.assertIn("slow down", self.call(SLOTSHARE, "override", "list")[1])
+        answers = self.in_process(*(f"routed message=m{n}" for n in range(3)), words="runner sender= host=paced.example wait=0.002")
+        self.assertEqual([answer[:2] for answer in answers], ["ok"] * 3)
 
     def test_a_full_sender_does_not_probe_a_failed_host(self):
         self.assertRegex(request(self.socket, "take sender=a recipients=200 wait=50"), "^ok")
