@@ -7,9 +7,9 @@
 
 /** Return the time of a clock in milliseconds. */
 static inline int64_t clock_read_ms(clockid_t clock) {
-    struct timespec now = {0};
-    (void)clock_gettime(clock, &now);
-    return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
+    struct timespec reading = {0};
+    (void)clock_gettime(clock, &reading);
+    return (int64_t)reading.tv_sec * 1000 + reading.tv_nsec / 1000000;
 }
 
 /** Return the time of CLOCK_MONOTONIC in milliseconds. */

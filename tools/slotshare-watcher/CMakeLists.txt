@@ -1,7 +1,10 @@
 # slotshare-watcher: holds the slots of Postfix's connections. Only Postfix starts it.
 file(GLOB_RECURSE sources CONFIGURE_DEPENDS *.c)
-add_executable(slotshare_watcher ${sources})
-target_link_libraries(slotshare_watcher PRIVATE slotshare_tools)
+list(FILTER sources EXCLUDE REGEX "/main\\.c$")
+add_library(slotshare_watcher_parts STATIC ${sources}) # also for tests/watcher
+target_link_libraries(slotshare_watcher_parts PUBLIC slotshare_tools)
+add_executable(slotshare_watcher main.c)
+target_link_libraries(slotshare_watcher PRIVATE slotshare_watcher_parts)
 # The folder does not depend on the system, because `slotshare postfix` finds it beside its own.
 file(RELATIVE_PATH to_lib ${CMAKE_INSTALL_PREFIX}/libexec/slotshare ${CMAKE_INSTALL_FULL_LIBDIR})
 set_target_properties(slotshare_watcher PROPERTIES OUTPUT_NAME slotshare-watcher

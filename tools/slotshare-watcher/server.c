@@ -46,6 +46,7 @@ struct client {
 static LIST_HEAD(, client) clients;
 static int listener = -1; /* -1: this watcher retires */
 static int starter_line = -1;
+static pid_t master_group; /* of Postfix's daemons; 0: unknown */
 static struct stat own_socket;
 static volatile sig_atomic_t was_signalled;
 
@@ -170,19 +171,16 @@ static bool listening_socket_is_still_ours(void) {
            named.st_ctim.tv_nsec == own_socket.st_ctim.tv_nsec;
 }
 
-static bool program_file_was_replaced(pid_t master) {
+static bool program_file_was_replaced(void) {
     static const char mark[] = " (deleted)";
-    static int64_t next;
     char program[4096];
-    if (now < next) {
-        return false;
-    }
-    next = now + QUIET_MS;
     const ssize_t length = readlink("/proc/self/exe", program, sizeof program);
-    const bool is_upgraded = length >= (ssize_t)strlen(mark) &&
-                             memcmp(program + length - strlen(mark), mark, strlen(mark)) == 0;
-    return is_upgraded || !listening_socket_is_still_ours() ||
-           (master > 1 && kill(-master, 0) != 0 && errno == ESRCH) || settings_update();
+    return length >= (ssize_t)strlen(mark) &&
+           memcmp(program + length - strlen(mark), mark, strlen(mark)) == 0;
+}
+
+static bool postfix_has_ended(void) {
+    return master_group > 1 && kill(-master_group, 0) != 0 && errno == ESRCH;
 }
 
 static void stop_listening(void) {
@@ -206,6 +204,59 @@ static void drop_clients_without_connection(void) {
     }
     TAILQ_FOREACH(connection, &connections, link) {
         connection_send_quit(connection);
+    }
+}
+
+/* ---- the loop ---- */
+
+static void look_for_changes(struct event_timer *timer) {
+    if (listener < 0) {
+        return;
+    }
+    if (program_file_was_replaced() || !listening_socket_is_still_ours() || postfix_has_ended()) {
+        stop_listening();
+        return;
+    }
+
+    const bool segment_has_moved = settings_update();
+    if (segment_has_moved) {
+        stop_listening();
+    }
+    events_set_timer(timer, QUIET_MS);
+}
+
+/* Draw the consequences of the last events. @return when to do so again without one, in ms */
+static int run_pass(void) {
+    segment_open_or_check_health();
+    if (listener >= 0 && (was_signalled || supervisor_is_retiring(&segment))) {
+        stop_listening();
+    }
+
+    lifetimes_detect_qmgr_restart(master_group);
+    if (listener < 0) {
+        drop_clients_without_connection();
+    } else {
+        presence_warn_if_shim_is_missing();
+        report_update(master_group);
+    }
+
+    const bool is_closing = connections_sweep();
+    const bool is_waiting = scheduler_run();
+    const bool has_backlog = listener >= 0 && backlog_tick();
+    watcher_check_invariants();
+
+    if (is_closing || is_waiting) {
+        return URGENT_MS;
+    }
+    return has_backlog || !TAILQ_EMPTY(&connections) ? BUSY_MS : QUIET_MS;
+}
+
+static void serve_until_retired(void) {
+    static struct event_timer next_pass, next_look = {.handle = look_for_changes};
+    events_set_timer(&next_look, 0);
+    while (listener >= 0 || !TAILQ_EMPTY(&connections)) {
+        events_run();
+        events_set_timer(&next_pass, run_pass());
     }
 }
 
@@ -261,7 +312,9 @@ int server_run(int fd, pid_t master, int starter) {
     if (!events_open()) {
         return log_fatal_error("epoll_create1");
     }
+
     listener = fd;
+    master_group = master;
     starter_line = starter;
     if (starter >= 0) {
         presence_note_shim_is_loaded();
@@ -271,28 +324,9 @@ int server_run(int fd, pid_t master, int starter) {
     if (!events_add(listener, EPOLLIN, &accepting)) {
         stop_listening();
     }
-    for (int timeout_ms = 0; listener >= 0 || !TAILQ_EMPTY(&connections);) {
-        events_run(timeout_ms);
-        segment_open_or_check_health();
-        if (listener >= 0 && (was_signalled || supervisor_is_retiring(&segment) ||
-                              program_file_was_replaced(master))) {
-            stop_listening();
-        }
-        lifetimes_detect_qmgr_restart(master);
-        if (listener < 0) {
-            drop_clients_without_connection();
-        } else {
-            presence_warn_if_shim_is_missing();
-            report_update(master);
-        }
-        const bool is_closing = connections_sweep();
-        const bool is_waiting = scheduler_run();
-        const bool has_backlog = listener >= 0 && backlog_tick();
-        watcher_check_invariants();
-        timeout_ms = is_closing || is_waiting                    ? URGENT_MS
-                     : has_backlog || !TAILQ_EMPTY(&connections) ? BUSY_MS
-                                                                 : QUIET_MS;
-    }
+
+    serve_until_retired();
+
     /* Nothing is held, so the slots need not wait for the keeper. */
     keeper_end();
     slotshare_queue_close(segment.queue);
