@@ -31,6 +31,7 @@
 
 #include <slotshare/stat.h>
 
+#include "base/invariant.h"
 #include "shm/system/smtp_ports.h"
 #include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
@@ -198,6 +199,9 @@ static bool job_may_keep_waiting(const struct job *job, const struct route *rout
 static void try_acquire_without_waiting(struct job *job, const struct candidate *candidate) {
     const struct slotshare_connection names = route_connection_names(&candidate->route);
     slotshare_slot slot;
+
+    /* A slot of its own must not be the reason why none is free. */
+    INVARIANT(!job->has_slot || job->slot_route.limits.key != candidate->route.limits.key);
     if (!candidate->is_queued && !has_other_waiters(job, &candidate->route, WAITERS_QUEUED) &&
         segment_note_result(slotshare_acquire(segment.handle, &names, &slot)) == SLOTSHARE_OK) {
         job_hold_slot(job, slot, &candidate->route);
@@ -260,7 +264,9 @@ static void fetch_granted_slots(void) {
         struct candidate *candidate = ready.cookie;
         candidate->is_queued = false;
         if (segment_note_result(ready.result) == SLOTSHARE_OK) {
-            job_hold_slot(find_job_for_slot(candidate), ready.slot, &candidate->route);
+            struct job *job = find_job_for_slot(candidate);
+            INVARIANT(!job->has_slot || job->prepaid > 0); /* else a slot was acquired in vain */
+            job_hold_slot(job, ready.slot, &candidate->route);
         }
     }
 }
