@@ -6,7 +6,7 @@
 #include "tools/slotshare-watcher/invariants.h"
 
 #include "base/invariant.h"
-#include "tools/slotshare-watcher/deliveries/connection.h"
+#include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 
 static bool job_exists(const struct job *wanted) {

@@ -18,14 +18,14 @@
 #include <unistd.h>
 
 #include "shm/system/fd_passing.h"
+#include "tools/lib/events.h"
 #include "tools/lib/service.h"
 #include "tools/slotshare-watcher/base/child.h"
-#include "tools/slotshare-watcher/base/events.h"
+#include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/keeper.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
-#include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/deliveries/scheduler.h"
 #include "tools/slotshare-watcher/invariants.h"

@@ -17,13 +17,13 @@
 #include <unistd.h>
 
 #include "base/macros.h"
-#include "tools/slotshare-watcher/base/events.h"
+#include "tools/lib/events.h"
+#include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/keeper.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
-#include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 
 enum {

@@ -15,11 +15,11 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "tools/slotshare-watcher/base/events.h"
+#include "tools/lib/events.h"
+#include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
-#include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/deliveries/idle.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/deliveries/rates.h"

@@ -10,13 +10,13 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "tools/slotshare-watcher/base/events.h"
+#include "tools/lib/events.h"
+#include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/recent.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
-#include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 

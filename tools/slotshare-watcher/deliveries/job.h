@@ -33,9 +33,9 @@
 #include <sys/queue.h>
 
 #include "tools/lib/booking.h"
+#include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/request.h"
 #include "tools/slotshare-watcher/base/route.h"
-#include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/deliveries/result.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare-watcher/queue/census.h"
-#include "tools/slotshare-watcher/base/events.h"
+#include "tools/lib/events.h"
+#include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/route.h"
-#include "tools/slotshare-watcher/deliveries/connection.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 
 #include <ctype.h>

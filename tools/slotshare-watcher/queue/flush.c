@@ -7,8 +7,8 @@
 #include <sys/socket.h>
 #include <sys/un.h>
 
+#include "tools/lib/events.h"
 #include "tools/slotshare-watcher/base/child.h"
-#include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/request.h"
 

@@ -11,7 +11,7 @@
 
 #include "shm/util/text.h"
 #include "tools/lib/children.h"
-#include "tools/slotshare-watcher/base/events.h"
+#include "tools/lib/events.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 

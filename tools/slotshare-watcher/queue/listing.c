@@ -6,8 +6,8 @@
 #include <sys/stat.h>
 
 #include "base/macros.h"
+#include "tools/lib/events.h"
 #include "tools/slotshare-watcher/base/child.h"
-#include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"

@@ -10,8 +10,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "tools/lib/events.h"
 #include "tools/slotshare-watcher/base/child.h"
-#include "tools/slotshare-watcher/base/events.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 
 enum { CHUNK_BYTES = 16384, LINE_MAX_BYTES = 64 * 1024 * 1024 };
