@@ -62,7 +62,7 @@ class Case(unittest.TestCase):
 
     def tearDown(self) -> None:
         if os.path.exists(os.path.join(self.host.folder, "log")):
-            self.assertNotRegex(self.host.log(), "Sanitizer|runtime error")
+            self.assertNotRegex(self.host.log(), "Sanitizer|runtime error|invariant violated")
 
     def listen(self, address: str, port: int = 25, **behaviour: Any) -> Receiver:
         return receive(self.stack, address, port, message_s=0.03, **behaviour)

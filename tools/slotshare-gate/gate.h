@@ -81,6 +81,9 @@ void gate_unwatch_fd(int fd);
 /** Handle events for this time. */
 void gate_handle_events(int64_t for_ms);
 
+/** What gate_handle_events() calls after each event; NULL: nothing. */
+extern void (*gate_after_event)(void);
+
 /** The binding is the address that receivers see, unless --bindings has "ADDRESS=NAME". Then
  * the address follows the name, as in conf/base/sender.h. */
 void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BINDING_MAX + 1]);

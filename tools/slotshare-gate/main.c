@@ -107,9 +107,12 @@ static int run_event_loop(void) {
     if (!firewall_upkeep_start()) {
         return EX_OSERR;
     }
+
+    gate_after_event = flows_check_invariants;
     do {
         gate_handle_events(SWEEP_MS);
         flows_sweep();
+        flows_check_invariants();
         status_expire_old_notes();
     } while (gate_segment_maintain() && !restarts && !firewall_upkeep_has_failed());
     firewall_upkeep_stop();

@@ -78,11 +78,9 @@ static void close_both_sides(struct flow *flow) {
     close_relay_socket(&flow->relayed->client);
 }
 
-/* Close the connection to the receiver, release its slot, and go on in this stage. */
+/* Close the connection to the receiver, and go on in a stage without a slot. */
 static void close_server(struct flow *flow, enum flow_stage stage) {
     close_relay_socket(&flow->relayed->server);
-    cancel_first_message_reservation(flow);
-    flow_release_slot(flow, CLAIM_NEEDLESS);
     flow_set_stage(flow, stage);
 }
 
@@ -365,7 +363,6 @@ static void reconnect_on_client_command(struct flow *flow) {
         end_connection(flow);
     } else if (size > 0 && clock_ms() - flow->since >= SWEEP_MS) {
         flow->paused_at = flow->excess_at = flow->look_at = 0;
-        flow->claim = CLAIM_MISSING;
         flow_set_stage(flow, FLOW_WAITING);
         admission_request_slot(flow);
     }

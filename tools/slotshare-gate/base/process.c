@@ -12,6 +12,7 @@
 #include "tools/slotshare-gate/gate.h"
 
 static int epoll = -1;
+void (*gate_after_event)(void);
 
 bool gate_parse_option_list(const char *option, const char *list, const char *what,
                             bool (*take)(void *arg, const char *word), void *arg) {
@@ -73,6 +74,9 @@ void gate_handle_events(int64_t for_ms) {
         for (int i = 0; i < count; i++) {
             struct watcher *watcher = event[i].data.ptr;
             watcher->handle(watcher, event[i].events);
+            if (gate_after_event != NULL) {
+                gate_after_event();
+            }
         }
     }
 }

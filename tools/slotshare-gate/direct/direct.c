@@ -211,8 +211,7 @@ static bool take_over_previous_gate_flows(int kept) {
     count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
         if (restored_flow_had_slot(flow) && result >= 0 && slots[count++].tag != 0) {
-            flow->claim = CLAIM_HELD;
-            gate_segment.uses++;
+            flow_set_claim(flow, CLAIM_HELD);
             counting_precount_after_restart(flow);
         }
     }

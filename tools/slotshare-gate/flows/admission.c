@@ -13,7 +13,7 @@ static pid_t exhausted_asker; /* it had no slot to spare in this sweep */
 
 static void admit_flow(struct flow *flow, enum flow_claim claim) {
     const bool is_new = flow->stage == FLOW_WAITING;
-    flow->claim = claim;
+    flow_set_claim(flow, claim);
     if (is_new) {
         flow->payment = claim == CLAIM_HELD ? flow->payment : PAYMENT_NONE;
         flow_set_stage(flow, FLOW_CONNECTING);
@@ -35,10 +35,9 @@ static bool use_slot_held_by_program(struct flow *flow) {
 
 static void apply_acquire_result(struct flow *flow, int result) {
     flow->result = result;
-    flow->claim = CLAIM_MISSING;
+    flow_set_claim(flow, CLAIM_MISSING);
     gate_segment_note_result(result);
     if (result == SLOTSHARE_OK) {
-        gate_segment.uses++;
         admit_flow(flow, CLAIM_HELD);
     }
 }
@@ -154,8 +153,7 @@ static void ask_library_for_slot(struct flow *flow, bool may_queue) {
     const int result = with_message ? slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1)
                                     : slotshare_queue_add(gate_segment.queue, &to, flow, -1);
     if (result == SLOTSHARE_OK) {
-        gate_segment.uses++;
-        flow->claim = CLAIM_QUEUED;
+        flow_set_claim(flow, CLAIM_QUEUED);
     }
 }
 
@@ -216,7 +214,6 @@ void admission_handle_granted_slots(struct watcher *self, uint32_t events) {
     while (slotshare_queue_next(gate_segment.queue, &ready) == SLOTSHARE_OK) {
         struct flow *flow = ready.cookie;
         flow->slot = ready.slot;
-        gate_segment.uses--;
         apply_slot_and_message_result(flow, ready.result);
     }
 }
@@ -231,12 +228,19 @@ static bool cannot_succeed_in_time(struct flow *flow, int64_t now, int64_t left_
     return limits_find_futile(&flow_look_up_limits(flow)->view, left_ms) != NULL;
 }
 
+static const char *reason_for_no_slot(const struct flow *flow) {
+    if (flow->result >= SLOTSHARE_OK) {
+        return no_slot;
+    }
+    return flow->result == gate_segment.result ? gate_segment.reason
+                                               : slotshare_strerror(flow->result);
+}
+
 void admission_begin_sweep(void) {
     exhausted_asker = 0;
 }
 
 void admission_check_flow(struct flow *flow, int64_t now) {
-
     if (flow->claim == CLAIM_QUEUED && (gate_segment.result != SLOTSHARE_OK ||
                                         flow_admission_readiness(flow) == STANDING_HOPELESS)) {
         flow_release_slot(flow, CLAIM_MISSING);
@@ -259,9 +263,6 @@ void admission_check_flow(struct flow *flow, int64_t now) {
     const int64_t left_ms = flow->since + settings.slot_wait_ms - now;
     if (flow->stage == FLOW_WAITING &&
         (left_ms <= 0 || cannot_succeed_in_time(flow, now, left_ms))) {
-        settings.mode->refuse(flow, flow->result >= SLOTSHARE_OK ? no_slot
-                                    : flow->result == gate_segment.result
-                                        ? gate_segment.reason
-                                        : slotshare_strerror(flow->result));
+        settings.mode->refuse(flow, reason_for_no_slot(flow));
     }
 }

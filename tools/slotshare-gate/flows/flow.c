@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/invariant.h"
 #include "conf/base/sender.h"
 #include "shm/system/clock.h"
 
@@ -42,7 +43,43 @@ bool flows_are_waiting(void) {
     return waiting_count > 0;
 }
 
+static bool claim_uses_segment(enum flow_claim claim) {
+    return claim == CLAIM_QUEUED || claim == CLAIM_HELD;
+}
+
+void flow_set_claim(struct flow *flow, enum flow_claim claim) {
+    gate_segment.uses -= claim_uses_segment(flow->claim);
+    gate_segment.uses += claim_uses_segment(claim);
+    flow->claim = claim;
+    flow->is_dirty = true;
+}
+
+void flow_release_slot(struct flow *flow, enum flow_claim claim) {
+    if (flow->claim == CLAIM_QUEUED) {
+        (void)slotshare_queue_cancel(gate_segment.queue, flow);
+    } else if (flow->claim == CLAIM_HELD) {
+        (void)slotshare_release(gate_segment.handle, flow->slot);
+    }
+
+    booking_cancel(&flow->booking);
+    flow_set_claim(flow, claim);
+}
+
 void flow_set_stage(struct flow *flow, enum flow_stage stage) {
+    INVARIANT(flow->stage != FLOW_GONE);
+    INVARIANT(stage != FLOW_WAITING || flow->stage == FLOW_PARKED);
+    INVARIANT(stage != FLOW_CONNECTING ||
+              (flow->stage == FLOW_WAITING && flow->claim > CLAIM_QUEUED));
+
+    if (stage == FLOW_GONE) {
+        settings.mode->ended(flow);
+        flow_count--;
+    }
+    if (stage == FLOW_WAITING || stage >= FLOW_PARKED) {
+        cancel_first_message_reservation(flow);
+        flow_release_slot(flow, stage == FLOW_WAITING ? CLAIM_MISSING : CLAIM_NEEDLESS);
+    }
+
     waiting_count -= flow->stage == FLOW_WAITING;
     waiting_count += stage == FLOW_WAITING;
     flow->stage = stage;
@@ -50,25 +87,9 @@ void flow_set_stage(struct flow *flow, enum flow_stage stage) {
     flow->is_dirty = true;
 }
 
-void flow_release_slot(struct flow *flow, enum flow_claim claim) {
-    if (flow->claim == CLAIM_QUEUED) {
-        (void)slotshare_queue_cancel(gate_segment.queue, flow);
-        gate_segment.uses--;
-    } else if (flow->claim == CLAIM_HELD) {
-        (void)slotshare_release(gate_segment.handle, flow->slot);
-        gate_segment.uses--;
-    }
-    flow->claim = claim;
-    flow->is_dirty = true;
-}
-
 void flow_end(struct flow *flow) {
     if (flow->stage != FLOW_GONE) {
-        settings.mode->ended(flow);
-        cancel_first_message_reservation(flow);
-        flow_release_slot(flow, CLAIM_NEEDLESS);
         flow_set_stage(flow, FLOW_GONE);
-        flow_count--;
     }
 }
 

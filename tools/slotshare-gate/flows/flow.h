@@ -22,6 +22,14 @@
  *            PARKED -> WAITING -> CONNECTING -> RESUMING -> OPEN     at the program's next command
  *            any -> ENDING          the receiver has closed, or the gate has sent a 421
  *
+ * Only flow_set_stage() changes the stage, and it releases what the new one may not hold:
+ *
+ *   WAITING                                     a place in the library's queue
+ *   CONNECTING, RESUMING, OPEN, LEAVING, CUT    a slot, or a place if it has lost its slot
+ *   PARKED, ENDING, GONE                        nothing
+ *
+ * A flow has a reservation only together with a slot of the gate. invariants.c checks all that.
+ *
  * Its claim says which slot it has. An open flow is MISSING again if the program releases the slot
  * that it has borrowed, or if a restart has lost its own. So is one that leaves the queue without a
  * slot, and a parked one that resumes:
@@ -151,9 +159,14 @@ struct flow *flow_add(const struct flow *initial);
 
 /** Is any flow in the stage FLOW_WAITING? */
 bool flows_are_waiting(void);
+
+/** Enter a stage, and release what it may not hold. */
 void flow_set_stage(struct flow *flow, enum flow_stage stage);
 
-/** Release its slot, or leave the queue. Then it has this claim. */
+/** Note a claim that the flow has got or lost in the library. This releases nothing. */
+void flow_set_claim(struct flow *flow, enum flow_claim claim);
+
+/** Release its slot and its reservation, or leave the queue. Then it has this claim. */
 void flow_release_slot(struct flow *flow, enum flow_claim claim);
 
 /** Release its slot, and forget it. It stays valid until the end of the next sweep. */
@@ -192,6 +205,11 @@ void flow_format_421(char out[PACKET_TEXT_MAX], const struct flow *flow, const c
 
 /** Report a line of a reply that may be a refusal, but not those of an endless reply. */
 void flow_report_reply(struct flow *flow, const char *line);
+
+/* ---- invariants.c ---- */
+
+/** In a test build, abort unless each flow holds only what it may. Call this between events. */
+void flows_check_invariants(void);
 
 /* ---- admission.c ---- */
 
