@@ -61,6 +61,8 @@ static void as_dialogue(const char *data, size_t size) {
         must(dialogue_recipients_to_count(&whole) == dialogue_recipients_to_count(&cut) &&
                  dialogue_is_idle(&whole) == dialogue_is_idle(&cut),
              "the cuts matter");
+        must(whole.refused == cut.refused, "the cuts change what was refused");
+        must(whole.refused <= whole.recipients, "more recipients were refused than named");
         at += part + (bar != NULL);
     }
 }

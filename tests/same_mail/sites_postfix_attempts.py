@@ -2,9 +2,10 @@
 """Sites in which Postfix's attempts could cost a receiver, a quota or other mail more than without slotshare."""
 
 import json
+import threading
 import time
 
-from sites import POSTFIX
+from sites import POSTFIX, greylist
 from trial import SENDER, site, to
 
 
@@ -80,3 +81,78 @@ def dead_host_of_a_provider(t):
     time.sleep(2)
     t.send(to("one.example", 5))
     t.finish(stays=len(stuck))
+
+
+def outage_under_a_quota(t, **behaviour):
+    messages, each = 4, 3
+    relay = t.receiver("relay.example", refuse=lambda _: "451 4.3.0 out of order", **behaviour)
+    t.limit(host="relay.example", messages=(messages + 2, 86400), recipients=((messages + 2) * each, 86400))
+    t.start(relay="relay.example:25", bridge=True)
+    t.send([(SENDER, [f"r{n}x{i}@one.example" for i in range(each)]) for n in range(messages)])
+    t.until("the relay has deferred four attempts", lambda: len(t.ledger.refusals) >= 4 * messages * each,
+            lambda: len(t.ledger.refusals), lambda: t.each("flush"))
+    relay.refuse = None
+    t.finish(flush=True)
+
+
+@site(*POSTFIX, short=POSTFIX)
+def relay_outage(t):
+    """A relay defers everything for four attempts. The mail then leaves under a daily quota that two would have used up."""
+    outage_under_a_quota(t)
+
+
+@site(*POSTFIX)
+def plain_relay_outage(t):
+    """The same without TLS and PIPELINING, so that Postfix reuses its connections."""
+    outage_under_a_quota(t, tls="none", pipelining=False)
+
+
+def content_without_a_count(t, tls="starttls", **settings):
+    may_answer, is_asked = threading.Event(), threading.Event()
+
+    def hesitate(_):
+        is_asked.set()
+        may_answer.wait()
+    t.receiver("mx1.one.example", "one.example", refuse=hesitate, tls=tls)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.limit(host="mx1.one.example", recipients=(10, 86400))
+    padding = "regexp:{ {/^/ PREPEND X-Padding: %s} }" % ("x" * 30000)  # so that the content takes several writes
+    t.start(bridge=True, smtp_header_checks=padding, **settings)
+    t.send(to("one.example", 1))
+    t.until("the receiver is asked", is_asked.is_set)
+    t.each("kill_slotshare")
+    may_answer.set()
+    t.finish(flush=True)
+    t.require("while sending message body" in t.log(), "the content was not held back")
+
+
+@site(*POSTFIX)
+def killed_before_content(t):
+    """The watcher dies while a quota is owed. The message is deferred at once, and goes to no backup host."""
+    content_without_a_count(t)
+
+
+@site(*POSTFIX)
+def killed_before_plain_content(t):
+    """The same without TLS."""
+    content_without_a_count(t, tls="none")
+
+
+@site(*POSTFIX)
+def killed_before_proxied_content(t):
+    """The same through tlsproxy."""
+    content_without_a_count(t, tls_reuse=True)
+
+
+@site(*POSTFIX)
+def greylisting_under_a_quota(t):
+    """Two MX hosts defer the first attempt for a third of the recipients, over reused TLS connections. A quota that just fits
+    the mail is enough."""
+    later = greylist()
+    for name in ("mx1.one.example", "mx2.one.example"):
+        t.receiver(name, "one.example", refuse=lambda recipient: later(recipient) if "x0" in recipient else None)
+    t.alike("host", "mx1.one.example", "mx2.one.example")
+    t.limit(domain="one.example", connections=3, recipients=(90, 86400))
+    t.start(bridge=True, quick_retries=True, tls_reuse=True)
+    t.send([(SENDER, [f"r{n}x{i}@one.example" for i in range(3)]) for n in range(30)])
+    t.finish()
