@@ -264,6 +264,16 @@ static int visit_blocking_receiver(const struct slotshare_blocked_stat *stat, vo
     return 0;
 }
 
+static int visit_pace(const struct slotshare_pace_stat *stat, void *arg) {
+    struct snapshot *out = arg;
+
+    if (out->paces < SNAPSHOT_PACES) {
+        out->pace[out->paces] = *stat;
+    }
+    out->paces++;
+    return 0;
+}
+
 /* ---- relations between rows, which are in the order of their indexes ---- */
 
 static struct owner_row *find_owner(const struct snapshot *in, uint32_t index) {
@@ -417,7 +427,7 @@ int segment_reader_stat(struct segment_reader *source, struct slotshare_segment_
 /* Remove all rows. */
 static void clear_rows(struct snapshot *out) {
     out->counters = out->owners = out->slots = out->members = out->idle = out->left_out = 0;
-    out->nodes = out->events = out->waits = out->blocked_count = 0;
+    out->nodes = out->events = out->waits = out->blocked_count = out->paces = 0;
     out->from = NULL;
     out->answered = false;
     json_decref(out->answer);
@@ -463,6 +473,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     int counters = slotshare_stat_details(source->handle, visit_counter, &reading);
     int members = slotshare_stat_members(source->handle, visit_member, &reading);
     (void)slotshare_stat_blocked(source->handle, visit_blocking_receiver, out);
+    (void)slotshare_stat_paces(source->handle, visit_pace, out);
     for (int i = 0; i < SNAPSHOT_TABLES; i++) {
         (void)slotshare_stat_table(source->handle, (enum slotshare_table)i, &out->table[i].used,
                                    &out->table[i].max);

@@ -116,6 +116,18 @@ class Advice(Case):
         self.assertEqual([self.call(SLOTSHARE, *words)[0] for words in (("reload", config), ("override", "clear", "--all"))], [0, 0])
         self.assertEqual((self.problems("table-full"), segment.explain(host="mx7.test").counter[0].limit), ([], limits["mx7.test"]))
 
+    def test_a_relay_refuses_its_quota(self):
+        """status and explain say that its mail is paused. The printed command ends that, and so does the relay's name."""
+        segment = self.open("[global]\ncount_per = address domain\nconnections = 20\n")
+        for command in (None, "slotshare override clear relay.test"):
+            with segment.acquire(domain="one.test", host="relay.test") as slot:
+                slot.report("550 5.4.5 Daily SMTP relay limit exceeded")
+            self.assertFalse(segment.explain(domain="two.test", host="relay.test").would_admit)
+            self.assertRegex(self.problems("paced")[0]["cost"], 'paused until .* after the reply "550 5.4.5')
+            answer = self.type("slotshare explain --domain two.test --host relay.test")[1]
+            printed = re.search("mail is paused until .*To end it now: (.*)", answer)[1]
+            self.assertEqual((self.type(command or printed)[0], self.problems("paced")), (0, []))
+
     def test_a_receiver_blocks_an_address(self):
         """slotshare lowers nothing, and so holds back no mail from another address."""
         segment = self.open(CONFIG)

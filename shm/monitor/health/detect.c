@@ -8,6 +8,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "conf/ruleset/describe.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/gate_problems.h"
@@ -280,6 +281,24 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
     }
 }
 
+/* Hosts share a pace, so it is one note of the cluster. */
+static void add_pace_notes(const struct snapshot *snapshot, struct problem_list *out) {
+    for (size_t i = 0; i < snapshot->paces && i < SNAPSHOT_PACES; i++) {
+        const struct slotshare_pace_stat *pace = &snapshot->pace[i];
+        char cost[DESCRIBE_CAUSE_TEXT], name[SLOTSHARE_COUNTER_MAX + 1];
+        const struct problem_facts facts = {
+            .kind = "paced", .node = "", .about = pace->counter, .cost = cost};
+        describe_pace(pace->per_minute, pace->paused_until,
+                      text_day_and_time(pace->paused_until).text, pace->reply, cost);
+        mail_row_name(pace->name, name);
+        problem_add(out, &facts, "%s has asked for less mail", name);
+    }
+    if (snapshot->paces > SNAPSHOT_PACES) {
+        problem_add(out, &(struct problem_facts){.kind = "paced", .node = ""},
+                    "more receivers are slowed: 'slotshare override list' has all");
+    }
+}
+
 struct mail_server {
     const char *user, *name, *command;
 };
@@ -369,6 +388,7 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
         problems_detect_in_mail_table(snapshot->mail, out);
     }
     add_blocking_receiver_problems(snapshot, out);
+    add_pace_notes(snapshot, out);
     add_bypass_problem(snapshot->without_slot, out);
     add_idle_slots_problem(snapshot->without_slot, out);
     problems_detect_in_gate(&snapshot->gate, out);
