@@ -165,11 +165,13 @@ static json_t *find_or_add_row(json_t *rows, const char *name) {
 /* The lowest is the tightest. Connections in use do not matter, so that rows stay from one report
  * to the next, and hosts agree on them. */
 static int64_t looseness(const struct bound *bound) {
-    enum { CLOSED, USED_UP, CONNECTIONS, OTHER };
+    enum { CLOSED, USED_UP, CONNECTIONS, OTHER, PACE };
     const int64_t limit = bound->limit;
     int64_t kind = OTHER;
     if (bound->is_closed) {
         kind = CLOSED;
+    } else if (bound_is_pace(bound)) {
+        kind = PACE;
     } else if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS) {
         kind = CONNECTIONS;
     } else if (!bound->admits || INT64_C(10) * slots_in_use_of_limit(bound) >= 9 * limit) {
