@@ -184,7 +184,8 @@ void sample(enum wire_kind kind, struct name_table *table, struct wire_message *
                                            .lost_of = some};
         break;
     case WIRE_CHANGES:
-        out->changes = (struct wire_changes){"[changes]\nversion = 1\n", UINT64_MAX - 1, "", ""};
+        out->changes = (struct wire_changes){
+            "[changes]\nversion = 1\n", UINT64_MAX - 1, "", "", {"", "", "", "", .version = 0}};
         break;
     case WIRE_FILE:
         out->file = (struct wire_file){
