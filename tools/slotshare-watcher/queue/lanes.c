@@ -109,6 +109,11 @@ static struct lane *find_or_add_lane(const struct destination *destination) {
     if (line->slept_at != 0 && (line_is_empty(line) || destination->goes_first)) {
         wake_line(line);
     }
+    if (destination->goes_first) { /* or it could wait for the turns of thousands of lines */
+        TAILQ_REMOVE(&awake, line, link);
+        TAILQ_INSERT_HEAD(&awake, line, link);
+    }
+
     lane->line = line;
     lane->list = destination->goes_first ? &line->first : &line->others;
     TAILQ_INSERT_TAIL(lane->list, lane, link);
