@@ -9,6 +9,7 @@
 #include "shm/util/text.h"
 #include "tools/slotshare-socket/base/backlog.h"
 #include "tools/slotshare-socket/exim/delivery.h"
+#include "tools/slotshare-socket/exim/large_message.h"
 
 enum {
     /* Exim forks a transport only when one of its processes is free (deliver.c:4621), which is
@@ -81,6 +82,7 @@ static void on_slot_reserved(struct service *service, const struct client *clien
         limits_any_enforced_with_unit(&client->limits, SLOTSHARE_UNIT_CONNECTIONS) ||
         (client->limits.message_key != 0 && client->counting != COUNT_LATER);
     record_limits_in_lease(service, client, lease);
+    large_message_note_slot(&client->request, &client->limits);
     line_lease_of(lease)->exim.is_unclaimed = true;
     lease->until = service_clock() + (is_counted ? COUNTED_MS : RESERVED_MS);
 }
@@ -90,6 +92,9 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
     struct parent *parent = find_parent_delivery_process(service, request);
     if (parent != NULL && client->counter[0] != '\0') {
         parent->waited_in_vain = true;
+    }
+    if (result == SLOTSHARE_FULL) {
+        large_message_note_refusal(service, request);
     }
 
     /* The transport knows better how many there are. But its refusal can hold up other mail. */
@@ -148,6 +153,8 @@ static void reserve(struct service *service, struct client *client) {
                !sender_is_over_limit(service, request)) {
         part->probe = (struct probe){.host = host, .until = service_clock() + PROBE_MS};
         client_append(client, "ok\n");
+    } else if (large_message_comes_first(service, request)) {
+        on_slot_reservation_failed(service, client, SLOTSHARE_FULL);
     } else {
         acquire_slot_until_process_exit(service, client, &hooks);
     }
