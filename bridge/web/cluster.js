@@ -3,39 +3,12 @@
 
 const ofKind = (status, kind) => status.trouble.filter(entry => entry.kind === kind);
 
-function firstSentence(status) {
-  const waits = ofKind(status, "mail-waits"), down = ofKind(status, "down");
-  const others = status.trouble.filter(entry => !isAboutLimit(entry) && entry.kind !== "down" && entry.level !== "note");
-  const more = ofKind(status, "more").length > 0 ? "at least " : "";
-  return listed([
-    mailSentence(status.mail) || (waits.length === 0 ? "No mail waits for a limit"
-      : waits.length === 1 ? `Mail ${nameOf(waits[0].about).mail} waits` : `Mail waits for ${more}${waits.length} limits`),
-    down.length > 0 && `${down.length} of ${status.members.length} hosts ${down.length === 1 ? "is" : "are"} down`,
-    others.length > 0 && `there ${others.length === 1 ? "is" : "are"} ${counted(others.length, down.length > 0 ? "more thing" : "thing")} to do`,
-    down.length + others.length === 0 && "there is nothing to repair",
-  ].filter(Boolean));
-}
-
-/* Count the connections that this node has refused in the last minute; -1: unknown. */
-function refusedLately(status, counter) {
-  const series = status.history.counters[counter];
-  return series ? sum(series.refused.slice(-60000 / status.history.interval_ms)) : -1;
-}
-
-function showWaits(facts) {
-  const {status, changes, today} = facts;
-  const use = counter => status.needs.filter(need => need.counter === counter).slice(0, 1).map(need => usage(figuresOf(need, facts)));
-  const full = new Map(today.counters.map(counter => [counter.name, counter.full_s]));
-  const entries = [...ofKind(status, "mail-waits"), ...ofKind(status, "override")];
-  const rows = entries.map(entry => [[entry.kind, entry.about], counterLink(entry.about),
-    [entry.level !== "note" && make("b", {class: entry.level}, `${LEVELS[entry.level]}: `),
-      entry.kind === "override" ? "No mail waits. " : entry.since > 0 && `Since ${when(entry.since)}: `,
-      sentence(entry.cost || entry.what), line("quiet", causeOf(entry.about, changes.changes))],
-    use(entry.about), entry.wait_ms > 0 ? duration(entry.wait_ms / 1000) : "–", number(refusedLately(status, entry.about)),
-    full.get(entry.about) > 0 ? duration(full.get(entry.about)) : "–"]);
-  show("waits", rows.length === 0 ? note(mailSentence(status.mail) ? "No delivery waits for a slot now. The queued mail is above." : "No limit holds mail back.") : table("What waits",
-    ["receiver", "why, and until when", "#in use", "#longest wait of a process", "#delays here per minute", "#full today"], rows),
-  ofKind(status, "more").map(entry => note(sentence(entry.text))));
+/* Return the verdict, and its level. */
+function verdictOf(status) {
+  const alarms = status.trouble.filter(entry => entry.level !== "note");
+  const worst = alarms.find(entry => entry.level === "critical") ?? alarms[0];
+  if (!worst) return [`OK. ${mailSentence(status.mail, ofKind(status, "mail-waits"))}`, "ok"];
+  return [`${LEVELS[worst.level]}: ${worst.what}${alarms.length > 1 ? ` (and ${alarms.length - 1} more)` : ""}`, worst.level];
 }
 
 function showNodes({cluster, segment}) {
@@ -72,9 +45,9 @@ function showCounters(status) {
   show("counters", find && note(make("a", {href: addressOf(find)}, `Show the limits of ${find}`)),
     status.counters.length === 0 ? note(find ? "This host has no such counter." : "This host has no slots in use.")
       : shortened("limits", status.counters, shown => table("Limits",
-        ["receiver", "remark", "#in use", "#on this host", "#its share", "#processes waiting here", "#delays here per minute"],
+        ["receiver", "remark", "#in use", "#on this host", "#its share", "#processes waiting here"],
         shown.map(c => [c.name, counterLink(c.name), remark(c), usage({...c, in_use: c.cluster_in_use, partial: isPartial(status)}),
-          number(c.in_use), number(c.share), number(c.waiting), number(refusedLately(status, c.name))])), status.left_out),
+          number(c.in_use), number(c.share), number(c.waiting)])), status.left_out),
     note(status.left_out > 0 && "Type a part of a name to find the others. ",
       status.idle > 0 && `${counted(status.idle, "idle counter")} can be found by name.`));
 }
@@ -86,20 +59,22 @@ function showEvents({events}) {
       [e.event, line({error: "critical", warning: "warning"}[e.level] ?? "quiet", e.level)], e.text]))));
 }
 
-/* Show the page. Return its first sentence. */
+/* Show the page. Return its verdict. */
 function showCluster(facts) {
   const {status} = facts;
-  const todo = status.trouble.filter(entry => !isAboutLimit(entry));
-  show("sections", [["all-mail", "Mail"], ["to-do", `To do (${todo.length})`], ["what-waits", `What waits (${ofKind(status, "mail-waits").length})`],
+  const todo = status.trouble.filter(entry => entry.level !== "note");
+  const notes = status.trouble.filter(entry => entry.level === "note" && !isAboutLimit(entry));
+  show("sections", [todo.length > 0 && ["to-do", `To do (${todo.length})`], ["all-mail", "Mail"],
     status.segment.clustered && ["all-nodes", "Hosts"], ["last-changes", "Changes"], ["full-today", "Full today"],
     ["all-limits", "Limits"]].filter(Boolean).map(([id, text]) => make("a", {href: `#${id}`}, text)));
-  show("tasks", todo.length > 0 ? tasks(todo) : note("Nothing."));
-  showMail(status.mail, status.mail_history);
-  showWaits(facts);
+  byId("alarms").hidden = todo.length === 0;
+  show("tasks", shortened("problems", todo, tasks));
+  show("notes", notes.length > 0 && shortened("notes", notes, tasks));
+  showMail(facts);
   showNodes(status);
   showChanges(facts.changes);
   showToday(facts.today);
   showCounters(status);
   showEvents(status);
-  return firstSentence(status);
+  return verdictOf(status);
 }

@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: MIT
 /* The table of mail: what waits in the queues of all nodes, and until when. A figure that no node has reported is null. */
-/* global byId, make, note, show, table, number, counted, listed, nameOf, counterLink, usage, clock */
+/* global byId, make, note, show, table, number, counted, listed, nameOf, counterLink, usage, line, sentence, shortened, causeOf,
+   figuresOf, isAboutLimit, mailChart */
 
 /**
  * @typedef {{name: string, state: string, connections: ?number, connection_limit: ?number, queued: ?number,
- *   sent_per_minute: ?number, oldest_ms: ?number, empty_in_ms: ?number, opens_at: ?number}} MailRow
+ *   sent_per_minute: ?number, oldest_ms: ?number, empty_in_ms: ?number, opens_at: ?number, deferred_percent: ?number,
+ *   rejected_percent: ?number, unreachable_percent: ?number, last_reply: ?string, last_reply_at: ?number}} MailRow
+ * @typedef {{kind: string, about: string, what: string, cost: string}} Entry of the list of what is wrong
  * @typedef {{limits: MailRow[], untried: number, uncounted_on: string[], left_out: boolean, tried_only: boolean}} Mail
  */
 
@@ -37,62 +40,91 @@ function forecastOf(row, mail) {
   if (row.state === "empty") return "–";
   if (row.state === "stuck") return make("b", {class: "critical"}, "stuck");
   if (row.state === "closed") return row.opens_at ? `opens ${when(row.opens_at)}` : "closed";
-  return row.empty_in_ms === null ? "unknown" : roughly(row.empty_in_ms) + orMore(mail);
+  return (row.empty_in_ms ?? null) === null ? "unknown" : roughly(row.empty_in_ms) + orMore(mail);
 }
 
 /**
- * Say what waits under the first limit. A message can be under several, so the rows have no sum.
- * @param {Mail} mail
- * @returns {string} "": no node reports queued mail
+ * @param {string} counter
+ * @returns {string} the name of its row, which adds up all options and source addresses
  */
-function mailSentence(mail) { // eslint-disable-line no-unused-vars -- cluster.js calls it
-  const [row, ...others] = mail.limits.filter(each => (each.queued ?? 0) > 0);
-  if (!row) return "";
-  const one = row.queued === 1;
-  const what = `${counted(row.queued, "message")}${orMore(mail)} ${nameOf(row.name).mail}`;
-  if (row.state === "stuck") return `Mail ${nameOf(row.name).mail} is stuck`;
-  const end = row.opens_at ? ` until ${when(row.opens_at)}` : row.empty_in_ms ? ` for about ${roughly(row.empty_in_ms)}${orMore(mail)}` : "";
-  return `${what} ${one ? "waits" : "wait"}${end}${others.length > 0 ? ` (${counted(others.length, "more limit")} below)` : ""}`;
-}
-
-/**
- * Draw one figure over time, from 0 to its highest value.
- * @param {string} title
- * @param {(?number)[]} series
- * @param {number} interval in ms
- * @returns {Element}
- */
-function mailChart(title, series, interval) {
-  const most = Math.max(...series), last = series.length - 1;
-  const path = series.map((n, i) => n === null ? "" : `${(series[i - 1] ?? null) === null ? "M" : "L"}${i} ${98 - 94 * n / Math.max(most, 1)}h0`);
-  const label = `${title}, up to ${number(most)}`;
-  return make("div", {}, note(label),
-    make("svg", {class: "chart", viewBox: `0 0 ${last} 100`, preserveAspectRatio: "none", role: "img", "aria-label": label},
-      make("path", {class: "used", d: path.join("")})),
-    make("p", {class: "axis quiet"}, make("span", {}, when(clock.now - last * interval / 1000)), make("span", {}, when(clock.now))));
+function rowNameOf(counter) {
+  const parts = counter.split(",").filter((part, i) => i === 0 || part.includes(":"));
+  return parts.filter(part => !part.startsWith("address:")).join() || parts[0];
 }
 
 /**
  * @param {Mail} mail
- * @param {{interval_ms: number, limits: {name: string, queued: (?number)[], sent_per_minute: (?number)[]}[]}} past
+ * @returns {MailRow[]} single senders first, and without the sum of all senders
  */
-function showMail(mail, past) { // eslint-disable-line no-unused-vars -- cluster.js calls it
-  const figure = (/** @type {?number} */ n) => n === null ? "unknown" : number(n);
-  const rows = mail.limits.map(row => [row.name, row.name === "senders" ? "limits of senders" : counterLink(row.name),
-    row.connections === null ? "–" : usage({in_use: row.connections, limit: row.connection_limit}),
-    figure(row.queued) + (row.queued === null ? "" : orMore(mail)), figure(row.sent_per_minute),
-    row.oldest_ms !== null ? roughly(row.oldest_ms) : row.state === "empty" ? "–" : "unknown", forecastOf(row, mail)]);
+function rowsOf(mail) {
+  const rank = row => Number(!row.name.includes(",sender:"));
+  return mail.limits.filter(row => row.name !== "senders").sort((a, b) => rank(a) - rank(b));
+}
+
+/**
+ * Say what waits under the limit with the longest queue.
+ * @param {Mail} mail
+ * @param {Entry[]} waits for which deliveries wait, also if no mail server reports its queue
+ * @returns {string}
+ */
+function mailSentence(mail, waits) { // eslint-disable-line no-unused-vars -- cluster.js calls it
+  const [row] = rowsOf(mail).filter(each => each.queued > 0).sort((a, b) => b.queued - a.queued);
+  if (!row) return waits.length > 0 ? `Mail ${nameOf(waits[0].about).mail} waits` : "No mail waits for a limit";
+
+  const count = counted(row.queued, "message") + orMore(mail), verb = row.queued === 1 ? "waits" : "wait", {title} = nameOf(row.name);
+  const what = row.name.includes(",sender:") ? `${count} of ${title} ${verb}` : `${count} ${verb} for ${title}`;
+  if (row.opens_at) return `${what}, until ${when(row.opens_at)}`;
+  return row.empty_in_ms ? `${what}, about ${roughly(row.empty_in_ms)}${orMore(mail)}` : what;
+}
+
+/**
+ * @param {MailRow} row
+ * @param {Entry[]} entries about its counters
+ * @param {object} facts as from gather()
+ * @returns {Array} its key and cells
+ */
+function cellsOf(row, entries, facts) {
+  const {cluster, mail, needs} = facts.status;
+  const figure = (n, text) => typeof n === "number" ? text(n) : "–";
+  const percent = n => make(n >= 10 ? "b" : "span", {class: n >= 10 ? "warning" : ""}, `${n}%`);
+  const need = needs.find(each => each.counter === row.name);
+  const connections = need ? usage(figuresOf(need, facts)) : figure(row.connections, n => usage({in_use: n, limit: row.connection_limit}));
+  /* That the connections of the file are in use is what the row says anyway. */
+  const isPlain = entry => entry.kind === "mail-waits" && cluster.every(node => node.state === "works") &&
+    needs.some(each => each.counter === entry.about && each.seconds === 0 && each.cause === "file");
+  const remarks = [
+    entries.map(entry => !isPlain(entry) && line("quiet", sentence(entry.cost || entry.what), " ", causeOf(entry.about, facts.changes.changes))),
+    row.unreachable_percent > 0 && line("warning", `${row.unreachable_percent}% of the attempts could not connect.`),
+    row.last_reply && line("quiet", `Last refusal, ${when(row.last_reply_at)}: “${row.last_reply}”`)];
+
+  return [row.name, [counterLink(row.name), remarks], connections, figure(row.queued, n => number(n) + orMore(mail)),
+    figure(row.sent_per_minute, number), figure(row.deferred_percent, percent), figure(row.rejected_percent, percent),
+    figure(row.oldest_ms, roughly), forecastOf(row, mail)];
+}
+
+/** @param {object} facts as from gather() */
+function showMail(facts) { // eslint-disable-line no-unused-vars -- cluster.js calls it
+  const {mail, mail_history: past, trouble} = facts.status;
+  const entries = trouble.filter(entry => isAboutLimit(entry) && entry.kind !== "more");
+  const rows = rowsOf(mail);
+  for (const {kind, about} of entries) {
+    const name = rowNameOf(about);
+    if (!rows.some(row => row.name === name)) rows.push({name, state: kind === "mail-waits" ? "unknown" : "empty"});
+  }
+
+  const titles = ["receiver or sender", "#connections", "#queued", "#sent/min", "#deferred", "#rejected", "#oldest", "#empty in"];
+  const cells = row => cellsOf(row, entries.filter(entry => rowNameOf(entry.about) === row.name), facts);
   const uncounted = mail.uncounted_on.map(node => node || "this host");
   show("queues",
-    rows.length > 0 && table("Mail", ["limit", "#connections", "#queued", "#sent per minute", "#oldest", "#empty in"], rows),
+    rows.length > 0 && shortened("receivers", rows, shown => table("Mail", titles, shown.map(cells))),
     rows.length + uncounted.length + mail.untried === 0 && !mail.tried_only && note("No mail waits for a limit."),
     mail.tried_only && note("Mail that Exim has not tried yet is not counted."),
-    mail.left_out && note("Further limits have shorter queues."),
+    (mail.left_out || rows.length >= 20 || trouble.some(entry => entry.kind === "more")) &&
+      note("These are the busiest. The search under Limits finds the others."),
     mail.untried > 0 && note(`Not tried yet, so under no known limit: ${counted(mail.untried, "message")}.`),
     uncounted.length > 0 && note(`Queued mail is not counted on ${listed(uncounted)}: no mail server there reports its queue.`));
-  const drawn = past.limits.filter(limit => limit.queued.length > 1);
+
+  const drawn = past.limits.filter(limit => limit.name !== "senders" && limit.queued.length > 1);
   byId("flow").hidden = drawn.length === 0;
-  show("flows", drawn.map(limit => [
-    mailChart(`Queued ${nameOf(limit.name).mail}`, limit.queued, past.interval_ms),
-    mailChart(`Sent per minute ${nameOf(limit.name).mail}`, limit.sent_per_minute, past.interval_ms)]));
+  show("flows", shortened("charts", drawn, shown => make("div", {class: "charts"}, shown.map(one => mailChart(one, past.interval_ms)))));
 }

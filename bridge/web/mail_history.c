@@ -4,10 +4,9 @@
 #include "conf/base/sender.h"
 #include "shm/util/json_fields.h"
 
-enum { LIMITS_DRAWN = 3 };
-enum figure { QUEUED, SENT };
+enum figure { QUEUED, SENT, DEFERRED };
 
-/* Senders are drawn together, as the row MAIL_ROW_OF_SENDERS. */
+/* Senders are kept together, as the row MAIL_ROW_OF_SENDERS. */
 static bool row_is_kept_in_history(const json_t *row) {
     return json_is_integer(json_object_get(row, "queued")) &&
            !counter_is_of_sender(field_text(row, "name"));
@@ -20,9 +19,11 @@ void mail_history_add(struct mail_history *history, const json_t *table, int64_t
     json_t *row;
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         if (row_is_kept_in_history(row)) {
-            (void)json_object_set_new(point, field_text(row, "name"),
-                                      json_pack("[II]", (json_int_t)field_number(row, "queued"),
-                                                (json_int_t)field_number(row, "sent_per_minute")));
+            (void)json_object_set_new(
+                point, field_text(row, "name"),
+                json_pack("[IIo?]", (json_int_t)field_number(row, "queued"),
+                          (json_int_t)field_number(row, "sent_per_minute"),
+                          json_deep_copy(json_object_get(row, "deferred_per_minute"))));
         }
     }
     for (int64_t at = interval; at > history->last && at > interval - MAIL_HISTORY_POINTS; at--) {
@@ -54,11 +55,12 @@ json_t *mail_history_json(const struct mail_history *history, const json_t *tabl
     json_t *row;
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         const char *name = field_text(row, "name");
-        if (i < LIMITS_DRAWN && row_is_kept_in_history(row)) {
-            (void)json_array_append_new(limits, json_pack("{s:s, s:o, s:o}", "name", name, "queued",
-                                                          series_json(history, name, QUEUED),
-                                                          "sent_per_minute",
-                                                          series_json(history, name, SENT)));
+        if (row_is_kept_in_history(row)) {
+            (void)json_array_append_new(
+                limits, json_pack("{s:s, s:o, s:o, s:o}", "name", name, "queued",
+                                  series_json(history, name, QUEUED), "sent_per_minute",
+                                  series_json(history, name, SENT), "deferred_per_minute",
+                                  series_json(history, name, DEFERRED)));
         }
     }
     return json_pack("{s:i, s:o}", "interval_ms", MAIL_HISTORY_INTERVAL_MS, "limits", limits);

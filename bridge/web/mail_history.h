@@ -9,7 +9,7 @@ enum { MAIL_HISTORY_POINTS = 240, MAIL_HISTORY_INTERVAL_MS = 15000 };
 
 /** Zero it before its first use. */
 struct mail_history {
-    json_t *point[MAIL_HISTORY_POINTS]; /**< a ring of {LIMIT: [queued, sent]}; NULL: no reading */
+    json_t *point[MAIL_HISTORY_POINTS]; /**< a ring of {LIMIT: [FIGURE...]}; NULL: no reading */
     int64_t last;                       /**< the number of the latest interval */
 };
 
@@ -17,8 +17,9 @@ struct mail_history {
 void mail_history_add(struct mail_history *history, const json_t *table, int64_t now_ms);
 
 /**
- * Convert the readings of the first limits of a table: {"interval_ms": N, "limits": [{"name",
- * "queued": [...], "sent_per_minute": [...]}]}. They start with the oldest; null: none.
+ * Convert the readings of the limits of a table: {"interval_ms": N, "limits": [{"name",
+ * "queued": [...], "sent_per_minute": [...], "deferred_per_minute": [...]}]}. They start with the
+ * oldest; null: none.
  * @return a new object; NULL: out of memory
  */
 json_t *mail_history_json(const struct mail_history *history, const json_t *table);

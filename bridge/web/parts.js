@@ -127,14 +127,13 @@ const suffixText = suffix =>
 /* Split the name of a counter into what people call it, and the rest. */
 function nameOf(counter) {
   const parts = counter.split(",").map((part, i) => i > 0 && !part.includes(":") ? ["", suffixText(part)] : part.split(/:(.*)/s));
-  const receiver = parts.findLast(([kind]) => kind === "host" || kind === "domain");
+  const main = parts.find(([kind]) => kind === "sender") ?? parts.findLast(([kind]) => kind === "host" || kind === "domain") ?? parts[0];
   const words = ([kind, name]) => name === undefined ? kind : kind === "" ? name : `${kind} “${name}”`;
-  const rest = parts.filter(part => part !== (receiver ?? parts[0])).map(words);
-  return {
-    title: receiver ? receiver[1] : words(parts[0]),
-    rest: [...receiver ? [receiver[0]] : [], ...rest].join(", "),
-    mail: receiver ? `to ${receiver[1]}` : `under ${words(parts[0])}`,
-  };
+  const rest = parts.filter(part => part !== main && String(part) !== "address,private").map(words);
+  const [kind, name] = main;
+  if (kind === "sender") return {title: `sender ${name}`, rest: rest.join(", "), mail: `of sender ${name}`};
+  if (kind === "host" || kind === "domain") return {title: name, rest: [kind, ...rest].join(", "), mail: `to ${name}`};
+  return {title: kind === "limit" ? name : words(main), rest: rest.join(", "), mail: `under ${words(main)}`};
 }
 
 const addressOf = counter => `#${new URLSearchParams({counter})}`;
@@ -174,7 +173,7 @@ function figuresOf(need, {status, holders}) {
 
 /* ---- the list of what is wrong, and changes ---- */
 
-const LEVELS = {critical: "Urgent", warning: "Warning", note: "Note"};
+const LEVELS = {critical: "Critical", warning: "Warning", note: "Note"};
 const isAboutLimit = entry => ["mail-waits", "override", "more"].includes(entry.kind);
 
 const adviceOf = ({advice, command}) =>

@@ -118,9 +118,11 @@ function chart(series, limit, interval, partial) {
 function showPast({status, today, changes}, limit) {
   const series = status.history.counters[limit.counter], day = today.counters.find(c => c.name === limit.counter);
   const own = changes.changes.filter(change => isChangeOf(limit, change));
-  show("chart", series?.cluster_in_use.some(n => n !== null)
-    ? chart(series, limit.limit, status.history.interval_ms, isPartial(status)) : note("This host has no readings of it yet."),
-  day && make("p", {}, day.full_s > 0 ? `Full for ${duration(day.full_s)} today` : "Not full today",
+  const mail = status.mail_history.limits.find(past => past.name === rowNameOf(limit.counter) && past.queued.length > 1);
+  if (mail) show("chart", mailChart(mail, status.mail_history.interval_ms));
+  else show("chart", series?.cluster_in_use.some(n => n !== null)
+    ? chart(series, limit.limit, status.history.interval_ms, isPartial(status)) : note("This host has no readings of it yet."));
+  show("full", day && make("p", {}, day.full_s > 0 ? `Full for ${duration(day.full_s)} today` : "Not full today",
     day.longest_wait_ms > 0 && `; the longest wait was ${duration(day.longest_wait_ms / 1000)}`, "."));
   show("past", own.length === 0 ? note(changes.error ?? "None is recorded.") : shortened("changes", own, shown =>
     make("ul", {}, shown.map(change => make("li", {"data-key": keyOfChange(change)},

@@ -29,7 +29,9 @@ async function gather(asked) {
 /* What is shown; null: nothing yet. */
 let shown = null;
 
-function showFirst(text) {
+function showFirst(text, level) {
+  if (level) byId("first").dataset.level = level;
+  else delete byId("first").dataset.level;
   show("first", text);
   document.title = clean(`${text} – slotshare`);
 }
@@ -37,7 +39,8 @@ function showFirst(text) {
 function showAll() {
   const {asked, status: {segment, cluster, zone}} = shown;
   for (const part of document.querySelectorAll(".of-cluster, .of-receiver")) part.hidden = part.matches(".of-cluster") === Boolean(asked);
-  showFirst(asked ? showReceiver(shown, asked) : showCluster(shown));
+  if (asked) showFirst(showReceiver(shown, asked));
+  else showFirst(...showCluster(shown));
   show("facts", `${segment.clustered ? "All hosts" : "This host"}, ${when(clock.now)} ${zone.name}`, !asked &&
     `, ${counted(segment.clustered ? sum(cluster.map(node => node.connections)) : segment.slots_used, "connection")} open`);
 }
@@ -57,7 +60,7 @@ async function refresh() {
     if (moved) byId("first").focus();
   } catch (error) {
     if (turn !== turns) return;
-    showFirst("No current status");
+    showFirst("No current status", "critical");
     show("stale", error instanceof TypeError || error.name === "TimeoutError"
       ? "The bridge of this host does not answer. Try the page of another host." : sentence(error.message),
     shown && ` The figures below are from ${when(shown.status.time_ms / 1000)}.`);

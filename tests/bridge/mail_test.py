@@ -10,11 +10,12 @@ from bridges import wait_for
 from holder_report import reporting  # found through bridges
 from web_test import Served
 
-ROW = {"name": "limit:google", "queued": 2105, "oldest_s": 420, "sent": 305, "pace": 305, "connections": {"used": 5, "limit": 5}}
+ROW = {"name": "limit:google", "queued": 2105, "oldest_s": 420, "sent": 305, "pace": 305, "connections": {"used": 5, "limit": 5},
+       "outcomes": {"minute": [305, 20, 0, 0], "recent": [80, 15, 5, 0], "total": [80, 15, 5, 0], "reply": "451 <b>", "reply_at": 1}}
 
 
-def report(node, row, **fields):
-    return reporting(os.path.join(node.directory, node.segment), row, **fields)
+def report(node, *rows, **fields):
+    return reporting(os.path.join(node.directory, node.segment), *rows, **fields)
 
 
 class InACluster(page_test.Case):
@@ -26,16 +27,20 @@ class InACluster(page_test.Case):
                     wait_for("the sums", lambda node=node: [(row["queued"], row["oldest_ms"], row["connections"]) for row in (
                         node.status().get("mail", {}).get("limits", []))] == [(4210, 420000, 5)])
                 self.open(cluster)
-                self.see("h1", "^4,210 messages under limit “google” wait for about 7 min")
-                self.see("#queues", "google” 5 of 5 4,210 610 7 min 7 min .*Queued mail is not counted on mta1:")
-                self.see("#flows", "Queued under limit “google”, up to 4,210 .*Sent per minute under limit “google”, up to 610")
-                self.check_access("Mail", "To do", "Mail over time", "What waits", "Hosts", "Changes since yesterday",
-                                  "Full today", "Limits")
+                self.see("h1[data-level=ok]", "^OK. 4,210 messages wait for google, about 7 min$")
+                self.see("#queues", "google Last refusal, .*“451 <b>” 5 of 5 4,210 610 15% 5% 7 min 7 min .*is not counted on mta1:")
+                self.see("#flows", "^google . queued .* 6,000 3,000 0 800 400 0 ")
+                wait_for("the chart", lambda: "google: up to 4,210 queued, 610 sent a minute, 40 deferred a minute" in (
+                    name for _, name in self.page.spoken()))
+                self.check_access("Mail", "Mail over time", "Hosts", "Changes since yesterday", "Full today", "Limits")
                 self.assertIn('slotshare_mail_queued{limit="limit:google"} 4210\n', cluster.get("/metrics")[2])
+            with report(second, ROW, {"name": "senders", "queued": 9000}, {"name": "limit:each,sender:eve", "queued": 50}):
+                self.see("#queues tbody", "^sender eve limit “each” – 50 .* google ")
+                self.assertNotIn("9,000", self.text("body"))
             with report(second, ROW, tried_only=True):
-                self.see("#queues", "2,105 or more 305 7 min 7 min or more .*Exim has not tried")
+                self.see("#queues", "2,105 or more 305 15% 5% 7 min 7 min or more .*Exim has not tried")
             with report(second, ROW | {"stuck_s": 70}, warnings=[{"about": "expiry", "text": page_test.MARKUP}]):
-                self.see("h1", "^Mail under limit “google” is stuck")
+                self.see("h1[data-level=warning]", "^Warning: mta2: ")
                 self.see("#tasks", "mta2: Postfix needs attention.*<img src=x.*mta2: mail under limit:google is stuck")
                 self.assertEqual(first.ask("status", "--check")[0], 1)
                 self.assertIn('kind="stuck",level="warning",member="mta2"', cluster.get("/metrics")[2])

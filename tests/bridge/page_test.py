@@ -98,7 +98,7 @@ class InACluster(Case):
         with Served(limits=limits(), count=4, session="6") as cluster:
             a, b, c, d = cluster.nodes
             self.open(cluster)
-            self.see("h1", "^No mail waits for a limit and there is nothing to repair$")
+            self.see("h1", "^OK. No mail waits for a limit$")
             workers = [cluster.worker(1), cluster.worker(2)]
             wait_for("a slot", cluster.worker(1, "blue.example").take)
             d.kill()
@@ -110,11 +110,11 @@ class InACluster(Case):
                 for worker in workers:
                     worker.shed()
                     worker.take()
-            self.see("h1", "^Mail to mx.example.com waits, 1 of 4 hosts is down, and there is 1 more thing to do$", want)
-            self.see("#tasks", r"(Warning|Urgent): mta4 is down since .*slotshare member remove mta4 --dead")
+            self.see("h1:not([data-level=ok])", r"^(Warning|Critical): mta[34] .* \(and \d more\)$", want)
+            self.see("#tasks", r"(Warning|Critical): mta4 is down since .*slotshare member remove mta4 --dead")
             self.see("#tasks", r"Warning: mta3 has another file")
-            self.see("#waits", r"mx.example.com host Since \S+ .*1 is kept for mta4.* [1-5] of 6 ", want)
-            self.see("#waits", rf"blue.example host .*override until .*Was 12 until .* {name_of('anna')}, on mta2: for anna")
+            self.see("#queues", r"mx.example.com host .*1 is kept for mta4.* [1-5] of 6 ", want)
+            self.see("#queues", rf"blue.example host .*override until .*Was 12 until .* {name_of('anna')}, on mta2: for anna")
             self.see("#nodes", r"mta2 .* mta4 mta3 .* mta4 down since ", want)
             self.see("#changes", rf'the file of mta3 \[host "mx.example.com"\] 6 → 60 {re.escape(MARKUP)} waiting .* '
                                  rf'{name_of("anna")}, on mta2 \[host "blue.example"\] 12 → 5 until .* for anna in force')
@@ -126,10 +126,10 @@ class InACluster(Case):
                 want()
                 return re.search(r"\nhost:mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None
             wait_for("the history", lambda: all(map(was_full, (a, b, c))))
-            self.check_access("Mail", "To do", "What waits", "Hosts", "Changes since yesterday", "Full today", "Limits")
+            self.check_access("To do", "Mail", "Hosts", "Changes since yesterday", "Full today", "Limits")
 
             # With the keyboard: to the receiver, and to a command that stops its mail.
-            self.tab_to("#waits a[href*='mx.example']")
+            self.tab_to("#queues a[href*='mx.example']")
             self.page.press("Enter")
             self.see("h1", "^Mail to mx.example.com waits since ", want)
             self.assertEqual(self.page.run("document.activeElement.id"), "first")
@@ -139,7 +139,7 @@ class InACluster(Case):
             self.see("#happens", "at most 3 open connections from now on.*That end waits while mta3 has another file. mta4 gets")
             self.enter("[name=limit]", "9")
             self.see("#happens", "up to 9 open connections.*A higher limit waits while mta3")
-            self.check_access("The last 5 minutes", "Who has the slots", "What a connection needs", "Change it for a time",
+            self.check_access("Over time", "Who has the slots", "What a connection needs", "Change it for a time",
                               "Changes of this limit")
             self.page.run("document.querySelector('[value=stop]').click()")
             self.tab_to("[name=reason]")
@@ -184,7 +184,7 @@ class OnASingleHost(Case):
             query = urllib.parse.urlencode({"counter": name})
             return int(json.loads(cluster.get(f"/status.json?{query}")[2])["needs"][0]["limit"])
         self.open(cluster)
-        self.see("h1", "^No mail waits")
+        self.see("h1", "^OK. No mail waits")
         part, other = "limit:each,host:a.example.org", "limit:each,host:b.example.org"
         for name, title, to, neighbour, wide in (
                 ("domain:a.example", "a.example", 40, "domain:b.example", False),
@@ -249,7 +249,7 @@ class OnASingleHost(Case):
         self.assertEqual(self.page.run("[document.activeElement.textContent, String(getSelection())]"), ["mx.example.com"] * 2)
 
         self.enter("#find", "4999")
-        self.see("#counters tbody", r"^\S*4999\S* domain 1 of 20 \S+ \S+ \S+ \S+$")
+        self.see("#counters tbody", r"^\S*4999\S* domain 1 of 20 \S+ \S+ \S+$")
         self.enter("#find", "blue.example")
         self.page.press("Enter")
         self.see("#why", "^Host: 0 of 12 in use.$")
