@@ -6,29 +6,40 @@
 #include "tools/lib/sender_word.h"
 #include "tools/slotshare-socket/line/late_mail.h"
 
-/* Return only the quotas, or only the other limits. */
-static struct limits_view select_limits(const struct limits_view *limits, bool quotas) {
-    struct limits_view out = *limits;
-    out.count = 0;
-    out.can_count_later = true;
+static void drop_quotas(struct limits_view *limits) {
+    unsigned kept = 0;
+    limits->can_count_later = true;
     for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (bound_counts_accepted(at) == quotas) {
-            out.bound[out.count++] = *at;
-            out.can_count_later &= !bound_counts_messages(at) || (at->admits && at->waiting == 0);
+        if (!bound_counts_accepted(at)) {
+            limits->can_count_later &=
+                !bound_counts_messages(at) || (at->admits && at->waiting == 0);
+            limits->bound[kept++] = *at;
         }
     }
-    return out;
+    limits->count = kept;
+}
+
+/* Unlike `admits`, this also holds while the bridge stores more of the quota on the disk. */
+static bool has_room(const struct bound *quota, unsigned recipients) {
+    return !quota->is_closed &&
+           bound_cost_of_message(quota, recipients) <= quota->share - quota->in_use;
 }
 
 /* Only the library's queue gives turns and priority, and it counts all limits at once. So new mail
  * that must wait for a rate limit pays its quotas there. A retry waits outside. */
 static bool can_count_quotas_before_data(const struct client *client) {
     const struct request *request = &client->request;
-    const struct limits_view quotas = select_limits(&client->limits, true);
-    if (!request->staged || quotas.count == 0) {
-        return false;
+    const struct limits_view *limits = &client->limits;
+    bool has_quotas = false, all_have_room = true;
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (bound_counts_accepted(at)) {
+            has_quotas = true;
+            all_have_room &= has_room(at, client->cost.recipients);
+        }
     }
-    return client->limits.can_count_later || (request->is_retry && quotas.can_count_later);
+
+    return request->staged && has_quotas &&
+           (limits->can_count_later || (request->is_retry && all_have_room));
 }
 
 static void set_cost_of_attempt(struct service *service, struct client *client,
@@ -45,7 +56,7 @@ static void set_cost_of_attempt(struct service *service, struct client *client,
         (void)explain_connection(service, &to, client->cost.recipients, &why, &client->limits);
     }
     if (client->cost.quotas == QUOTAS_PAID) {
-        client->limits = select_limits(&client->limits, false);
+        drop_quotas(&client->limits);
     }
 }
 
