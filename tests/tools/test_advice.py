@@ -128,6 +128,14 @@ class Advice(Case):
             printed = re.search("mail is paused until .*To end it now: (.*)", answer)[1]
             self.assertEqual((self.type(command or printed)[0], self.problems("paced")), (0, []))
 
+    def test_many_receivers_are_slowed(self):
+        segment = self.open(EACH_HOST)
+        for number in range(15):
+            with segment.acquire(host=f"mx{number}.test") as slot:
+                slot.report("550 5.4.5 Daily SMTP relay limit exceeded")
+        (command,) = (entry["what"].split("'")[1] for entry in self.problems("paced") if "has all" in entry["what"])
+        self.assertEqual(self.type(command)[1].count("after the reply"), 15)
+
     def test_a_receiver_blocks_an_address(self):
         """slotshare lowers nothing, and so holds back no mail from another address."""
         segment = self.open(CONFIG)
