@@ -44,9 +44,10 @@ static void flag_quotas_without_bridge(struct snapshot *snapshot, slotshare *han
 bool snapshot_shows_unreported_flood(const struct snapshot *snapshot,
                                      const struct slotshare_counter_stat *stat) {
     enum { MINUTE_S = 60 };
+    const bool has_queue = json_object_get(json_array_get(snapshot->reports, 0), "untried") != NULL;
     return stat->seconds >= MINUTE_S && stat->limit > 0 && stat->cluster_in_use >= stat->limit &&
-           stat->refusals > stat->takes + (uint64_t)stat->limit &&
-           json_array_size(snapshot->reports) == 0 && counter_is_of_sender(stat->name);
+           stat->refusals > stat->takes + (uint64_t)stat->limit && !has_queue &&
+           counter_is_of_sender(stat->name);
 }
 
 /* For a single host, and for a member whose bridge is dead or publishes no table. */

@@ -65,7 +65,8 @@ class Stage(Trial):
         return int(code), [entry for entry in json.loads(text)["trouble"] if entry["level"] != "note"] if text.startswith("{") else []
 
     def follow_advice(self):
-        self.type(self.status()[1][0]["command"])
+        """Type the command of the problem that was expected last."""
+        self.type(self.trouble[0]["command"])
 
     def expect(self, code=0, kind=""):
         """Wait for this verdict, and return the metrics. A busy machine can cause other problems for a moment."""
@@ -76,8 +77,8 @@ class Stage(Trial):
             metrics = self.metrics()
             if metrics and alarms(metrics) != kinds:
                 return False
-            found, problems = self.status()
-            return (found, {entry["kind"] for entry in problems}) == (code, kinds)
+            found, self.trouble = self.status()
+            return (found, {entry["kind"] for entry in self.trouble}) == (code, kinds)
 
         self.wait(f"the verdict is {code} {kind}", agrees)
         return metrics

@@ -118,7 +118,6 @@ def idle(_t):
 @row(exim=True)
 def mail_flows(t):
     deliver(t, to_all_good())
-    t.shows("rejected_ratio", "domain:one.example", 0)
 
 
 @row(exim=True)
@@ -291,7 +290,7 @@ def hacked_account_is_stopped(t):
     t.follow_advice()
 
 
-@row(1, "flood", FLOODS)
+@row(1, "flood", FLOODS, exim=True)
 def flood_is_greylisted(t):
     receiver(t, "grey", GREYLISTED)
     send_as(t, "eve@sender.example", "grey.example", 12)

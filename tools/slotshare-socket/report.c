@@ -25,15 +25,18 @@ static void add_mail_class_to_rows(slotshare *handle, json_t *rows, json_t *send
     view.mail.queued = class->queued;
     view.mail.recipients = class->recipients;
     view.mail.oldest_s = class->oldest_s;
+    view.mail.repeated = class->repeated;
+    view.mail.retrying = class->retrying;
+    view.mail.retrying_recipients = class->retrying_recipients;
     if (!class->is_certain) {
         class->explained_at = now;
     }
-    if (class->queued == 0 && view.mail.sent == 0 &&
-        mail_outcomes_attempts(view.mail.outcomes.recent) == 0) {
+    if (!mail_figures_matter(&view.mail)) {
         return;
     }
     const int64_t each = class->queued > 0 ? (class->recipients - 1) / class->queued + 1 : 1;
     (void)limits_read(handle, &to, (unsigned)each, &view.why, &view.limits);
+    class->holding_id = limits_holding_id(&view.limits);
     if (class->queued > 0 && wait_is_explained(&view.limits)) {
         class->explained_at = now;
         backlog_note_wait_explained();

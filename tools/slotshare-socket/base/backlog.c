@@ -2,12 +2,15 @@
 #include "tools/slotshare-socket/base/backlog.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
+#include "tools/lib/mail_rows.h"
 #include "tools/lib/service.h"
 
 enum {
     MESSAGES = 1 << 18,
     FORGET_S = 300,
+    RETRY_S = 1200, /* Exim retries after 15 minutes */
     MISSED_ATTEMPTS = 3,
     REPORTED_S = 35, /* Haraka repeats each number after 20 s */
     SILENT_S = 15    /* and sends some report after 5 s */
@@ -21,6 +24,8 @@ static struct waiting {
     int32_t forget_s;    /* 0: it is from backlog_replace() */
     uint32_t recipients; /* of each message */
     uint32_t count;      /* messages that share this name */
+    uint32_t name;       /* a hash of the name of the message alone */
+    bool is_retrying;    /* it is from backlog_note_retry() */
 } messages[MESSAGES];
 
 static struct backlog_class classes[BACKLOG_CLASSES];
@@ -56,6 +61,7 @@ struct backlog_class *backlog_class_of_request(struct service *service,
         (void)snprintf(class->host, sizeof class->host, "%s", empty_if_null(to.host));
     }
     class->cached.used_at = now_s();
+    class->holding_id = limits_holding_id(&limits);
     return class;
 }
 
@@ -77,6 +83,8 @@ static struct waiting *note_waits(struct service *service, const struct request 
     message->class = class;
     message->recipients = clamp_recipient_count((unsigned)request->recipients);
     message->count = count;
+    message->name = (uint32_t)limits_hash_name(request->message);
+    message->is_retrying = false;
     service->names_messages = any_has_waited = true;
     return message;
 }
@@ -86,6 +94,16 @@ void backlog_note_message_waiting(struct service *service, const struct request 
         request->message != NULL ? backlog_class_of_request(service, request) : NULL;
     if (class != NULL) {
         (void)note_waits(service, request, class->cached.key, 1);
+    }
+}
+
+void backlog_note_retry(struct service *service, const struct request *request,
+                        const struct backlog_class *class) {
+    const bool client_counts = reported_s != 0; /* its grants do not name single messages */
+    if (class != NULL && request->message != NULL && service->names_messages && !client_counts) {
+        struct waiting *message = note_waits(service, request, class->cached.key, 1);
+        message->is_retrying = true;
+        message->forget_s = RETRY_S;
     }
 }
 
@@ -165,7 +183,30 @@ static bool is_forgotten(const struct waiting *message, int64_t now) {
                                   : reported_s - message->cached.used_at > REPORTED_S;
 }
 
-static void add_to_class(struct backlog_class *class, const struct waiting *message, int64_t now) {
+/* Has another domain of this message been counted under the same limit?
+ * @param seen  a cache of MESSAGES entries; NULL: there was no memory */
+static bool note_and_find_repeat(struct cached *seen, const struct backlog_class *class,
+                                 const struct waiting *message) {
+    const uint64_t key = (class->holding_id + 2 * (uint64_t)message->name) | 1;
+    if (seen == NULL || message->forget_s == 0) {
+        return false;
+    }
+
+    struct cached *place = cache_place(seen, MESSAGES, sizeof *seen, key);
+    const bool is_repeat = place->key == key;
+    *place = (struct cached){key, 1};
+    return is_repeat;
+}
+
+static void add_to_class(struct backlog_class *class, const struct waiting *message,
+                         struct cached *seen, int64_t now) {
+    if (message->is_retrying) {
+        class->retrying++;
+        class->retrying_recipients += message->recipients;
+        return;
+    }
+
+    class->repeated += note_and_find_repeat(seen, class, message);
     class->is_certain |= message->forget_s == 0;
     class->queued += message->count;
     class->recipients += (int64_t)message->count * message->recipients;
@@ -180,9 +221,12 @@ struct backlog_class *backlog_sum_by_class(struct backlog_class *untried) {
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
             classes[i].queued = classes[i].recipients = classes[i].oldest_s = 0;
+            classes[i].repeated = classes[i].retrying = classes[i].retrying_recipients = 0;
             classes[i].is_certain = false;
         }
     }
+
+    struct cached *seen = any_has_waited ? calloc(MESSAGES, sizeof *seen) : NULL;
     for (size_t i = 0; i < MESSAGES && any_has_waited; i++) {
         const struct waiting *message = &messages[i];
         if (message->cached.key == 0 || is_forgotten(message, now)) {
@@ -191,8 +235,9 @@ struct backlog_class *backlog_sum_by_class(struct backlog_class *untried) {
         struct backlog_class *class =
             message->class != 0 ? CACHE_PLACE(classes, message->class) : untried;
         if (class->cached.key == message->class) {
-            add_to_class(class, message, now);
+            add_to_class(class, message, seen, now);
         }
     }
+    free(seen);
     return classes;
 }

@@ -26,6 +26,8 @@ struct backlog_class {
     /** Queued messages, their recipients, and the age of the oldest; set by
      * backlog_sum_by_class(). */
     int64_t queued, recipients, oldest_s;
+    int64_t repeated, retrying, retrying_recipients; /**< as in struct mail_figures */
+    uint64_t holding_id;                             /**< limits_holding_id() at its last use */
     bool is_certain; /**< its client has counted some of them, so they were not deleted */
 };
 
@@ -35,6 +37,10 @@ struct backlog_class *backlog_class_of_request(struct service *service,
 
 /** The message of this request waits for a slot. */
 void backlog_note_message_waiting(struct service *service, const struct request *request);
+
+/** A receiver has deferred it. It then waits for no limit, but can be part of a flood. */
+void backlog_note_retry(struct service *service, const struct request *request,
+                        const struct backlog_class *class);
 
 /** For a client that asks only for the first of its waiting mail: `waiters` messages now wait under
  * the name of the request's message. Without a domain, they are not tried yet, and `queued` is the

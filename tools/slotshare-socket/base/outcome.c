@@ -12,6 +12,9 @@ void record_outcome(struct service *service, const struct request *request,
         class->explained_at = now;
     }
     sent_meter_record(class != NULL ? &class->meter : NULL, outcome, request->reply, now);
+    if (outcome == MAIL_DEFERRED) {
+        backlog_note_retry(service, request, class);
+    }
 
     const struct delivery_result result = {.outcome = outcome,
                                            .reply = request->reply,
