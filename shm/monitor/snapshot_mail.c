@@ -79,10 +79,27 @@ static void add_rows_for_delaying_limits(struct snapshot *snapshot, slotshare *h
     }
 }
 
+static bool closes_any_receiver(slotshare *handle) {
+    const struct slotshare_connection to = {.domain = "any.invalid", .host = "mx.any.invalid"};
+    struct slotshare_explanation why;
+    if (slotshare_explain(handle, &to, &why) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (size_t i = 0; i < why.count; i++) {
+        if (why.counter[i].limit == 0 && !why.counter[i].observed) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void snapshot_read_mail_queue_table(struct snapshot *snapshot, slotshare *handle) {
     json_t *published = json_object_get(snapshot->status_file, "mail");
     snapshot->mail =
         json_is_object(published) ? json_incref(published) : build_local_mail_table(snapshot);
     add_rows_for_delaying_limits(snapshot, handle);
     flag_quotas_without_bridge(snapshot, handle);
+    snapshot->closes_all = json_array_size(json_object_get(snapshot->mail, "limits")) > 0 &&
+                           closes_any_receiver(handle);
 }

@@ -363,6 +363,13 @@ def stopped_on_a_drained_host(t):
     return repair
 
 
+@row()
+def segment_has_another_name(t):
+    t.type(f"""mkdir /run/other; export SLOTSHARE_DIR=/run/other; sed -i '1a segment = other' {CONFIG}
+        slotshare run --config {CONFIG} --name other --host mx.one.example true; slotshare status | grep other.seg""")
+    t.write_limits()
+
+
 @row(2, "all-held", TROUBLE, exim=True)
 def all_mail_is_held(t):
     def repair():

@@ -73,7 +73,10 @@ class MailTableTest(Case):
         def failing(seconds, queued):
             return GOOGLE | {"queued": queued, "outcomes": {"failures": 5, "failing_since": 1, "reply_at": 1 + seconds, "reply": "421"}}
 
-        shut = {"name": "global", "queued": 1, "closed": 1, "connections": {"limit": 0}}
+        shut = {"name": "domain:a.example", "queued": 1, "closed": 1}
+        with self.report(shut):
+            self.assertEqual(self.status()["trouble"], [], "other receivers are open")
+        self.call(SLOTSHARE, "reload", self.config(f"[node]\n{SIZES}[global]\nconnections = 0\n"))
         slow = GOOGLE | {"queued": 9000, "pace": 1}
         for kind, well, unwell in [
                 ("flood", bob(200), bob(201)), ("flood", bob(600, 10, 1), bob(601, 10, 1)),

@@ -387,6 +387,7 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
     if (json_object_get(snapshot->status_file, "mail") == NULL) { /* else, the bridge judges it */
         problems_detect_in_mail_table(snapshot->mail, out);
     }
+    problem_add_if_all_mail_is_held(snapshot, out);
     add_blocking_receiver_problems(snapshot, out);
     add_pace_notes(snapshot, out);
     add_bypass_problem(snapshot->without_slot, out);

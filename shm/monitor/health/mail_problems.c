@@ -188,17 +188,23 @@ static void add_outlives_queue_problem(const json_t *row, struct problem_list *o
     problem_add(out, &facts, "mail under %s will bounce before its turn", facts.about);
 }
 
-/* Hours and overrides end by themselves. */
-static void add_problem_if_all_is_closed(const json_t *row, struct problem_list *out) {
+/* Hours and overrides end by themselves, and a file can open single receivers. */
+void problem_add_if_all_mail_is_held(const struct snapshot *snapshot, struct problem_list *out) {
     const struct problem_facts facts = {.kind = "all-held",
                                         .level = PROBLEM_CRITICAL,
                                         .node = "",
-                                        .cost = "[global] allows 0 connections",
+                                        .cost = "a limit for all receivers is 0",
                                         .advice = "raise that limit in the file, then",
                                         .command = "slotshare reload"};
-    if (field_equals(row, "name", "global") && field_equals(row, "state", MAIL_CLOSED) &&
-        json_is_integer(json_object_get(row, "connection_limit")) &&
-        field_number(row, "connection_limit") == 0 && field_number(row, "opens_at") == 0) {
+    bool is_held = false, leaves = false;
+    size_t i;
+    json_t *row;
+    json_array_foreach(json_object_get(snapshot->mail, "limits"), i, row) {
+        is_held |= field_equals(row, "state", MAIL_CLOSED) && field_number(row, "opens_at") == 0;
+        leaves |= field_number(row, "sent_per_minute") > 0;
+    }
+
+    if (snapshot->closes_all && is_held && !leaves) {
         problem_add(out, &facts, "all mail is held");
     }
 }
@@ -214,6 +220,5 @@ void problems_detect_in_mail_table(const json_t *table, struct problem_list *out
                    !field_equals(row, "name", MAIL_ROW_OF_SENDERS)) {
             add_outlives_queue_problem(row, out);
         }
-        add_problem_if_all_is_closed(row, out);
     }
 }

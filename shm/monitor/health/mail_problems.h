@@ -12,3 +12,6 @@ void problems_detect_in_mail_table(const json_t *table, struct problem_list *out
 
 /** Add that the sender of this counter or row floods. */
 void problem_add_flood(struct problem_list *out, const char *counter, const char *cost);
+
+/** Add that mail waits for a limit of 0 that applies to all receivers. */
+void problem_add_if_all_mail_is_held(const struct snapshot *snapshot, struct problem_list *out);
