@@ -66,7 +66,7 @@ class Stage(Trial):
 
     def follow_advice(self):
         """Type the command of the problem that was expected last."""
-        self.type(self.trouble[0]["command"])
+        self.type(self.trouble[0]["command"].removeprefix("sudo "))
 
     def expect(self, code=0, kind=""):
         """Wait for this verdict, and return the metrics. A busy machine can cause other problems for a moment."""

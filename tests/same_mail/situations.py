@@ -397,7 +397,7 @@ def bridge_is_stopped(t):
     for pid in t.servers[0].host.processes(lambda name: name == "slotshare-bridg"):
         os.kill(pid, signal.SIGTERM)
     t.wait("it has ended", lambda: not t.metrics())
-    t.send(to("two.example", 12))
+    t.send(to("two.example", 25))
     return t.follow_advice
 
 
