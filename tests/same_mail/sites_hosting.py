@@ -57,6 +57,7 @@ def defers_at_first():
 def follow_advice(t, server, recipe):
     said = server.run("slotshare", "postfix", "check", check=False)
     t.require("loses its login" in said and "mynetworks=" in said, f"check printed: {said}")
+    t.require("does not stop" in runbook(server, "override set", "eve"), "a stop does not say that the filter hides the login")
     for command in re.findall(r"(?m)^    sudo (postconf .*(?:sasl|mynetworks|mailq).*)", said):
         server.run("sh", "-c", command)
     server.run("sh", "-ec", "postfix stop; postfix start")  # after a reload, an old smtpd could take the next client
@@ -91,7 +92,7 @@ def hosting_provider(t):
 
     if t.with_slotshare:
         t.until("the login has used its limit", lambda: flood_arrived() >= QUOTA)
-        runbook(server, "override set")
+        t.require("warning" not in runbook(server, "override set"), "the stop has a warning")
         t.until("the rest of the flood waits", lambda: len(listed(server, "postfix", MALLORY)) == 3)
         runbook(server, "postfix delete")
         t.finish()

@@ -2,7 +2,9 @@
 #include "tools/slotshare/sender_option.h"
 
 #include <limits.h>
+#include <stdlib.h>
 #include <sysexits.h>
+#include <unistd.h>
 
 #include <slotshare/stat.h>
 
@@ -12,6 +14,7 @@
 #include "conf/check/senders.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/subprocess.h"
 
 enum { SENDER = 3 }; /* the part of section_matches_name() */
 
@@ -221,6 +224,26 @@ static void print_how_to_stop_sender(const struct ask *ask, const struct conf *c
     }
 }
 
+/* Only Postfix's configuration shows whether a content filter hides logins from the limits. */
+static void warn_of_lost_logins(const struct ask *ask) {
+    char self[PATH_MAX] = "";
+    if (ask->directory != NULL || getenv("SLOTSHARE_DIR") != NULL ||
+        access("/etc/postfix", F_OK) != 0 ||
+        readlink("/proc/self/exe", self, sizeof self - 1) <= 0) {
+        return;
+    }
+
+    pid_t child;
+    FILE *output =
+        subprocess_open((const char *const[]){self, "postfix", "__lost_logins", NULL}, &child);
+    if (output != NULL) {
+        for (char line[256]; fgets(line, sizeof line, output) != NULL;) {
+            fputs(line, stderr);
+        }
+        (void)subprocess_close(output, child);
+    }
+}
+
 static int choose_limit(const struct ask *ask, slotshare *handle, const struct conf *conf,
                         enum sender_action action, struct slotshare_section *names,
                         struct sender_counter *found) {
@@ -255,6 +278,9 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
                    "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
                    best->binding, sender);
         print_limit_to_add(ask, conf, sender);
+    }
+    if (action == SENDER_STOP && strchr(sender, ':') == NULL) {
+        warn_of_lost_logins(ask);
     }
     memcpy(found->limit, best->binding, sizeof found->limit);
     names->limit = found->limit;
