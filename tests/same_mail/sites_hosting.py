@@ -92,7 +92,7 @@ def hosting_provider(t):
 
     if t.with_slotshare:
         t.until("the login has used its limit", lambda: flood_arrived() >= QUOTA)
-        t.require("warning" not in runbook(server, "override set"), "the stop has a warning")
+        t.require("does not stop" not in runbook(server, "override set"), "the stop has a warning")
         t.until("the rest of the flood waits", lambda: len(listed(server, "postfix", MALLORY)) == 3)
         runbook(server, "postfix delete")
         t.finish()
@@ -105,7 +105,7 @@ def hosting_provider(t):
 
 def send_as_user(server, uid, identity):
     server.host.run("setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups", "/usr/sbin/sendmail", "-i", "-f", ALICE,
-                    "u@one.example", input=(AS_ALICE + fates.text(identity, ALICE)).replace("\r", ""))
+                    f"{identity}@one.example", input=(AS_ALICE + fates.text(identity, ALICE)).replace("\r", ""))
 
 
 @site(*POSTFIX, *EXIM, short=(*POSTFIX, "exim-light"))
@@ -121,8 +121,8 @@ def deleting_a_senders_mail(t):
     send_as_user(server, 34, "local")
 
     if t.with_slotshare:
-        t.send([(ALICE, "u@one.example"), ("", "v@one.example")], prefix="x", login=MALLORY.title())
-        t.send([(f"List+{n}@shop.example", "u@one.example") for n in range(2)], prefix="x")
+        t.send([(ALICE, "x@one.example"), ("", "x@one.example")], prefix="x", login=MALLORY.title())
+        t.send([(f"List+{n}@shop.example", "x@one.example") for n in range(2)], prefix="x")
         send_as_user(server, 33, "x-local")
         t.until("all mail was tried", lambda: not is_postfix(t) or "uid:33" in counted_senders(t))
         if is_postfix(t):
@@ -131,7 +131,7 @@ def deleting_a_senders_mail(t):
             t.until("the mail is requeued", lambda: not server.files("/var/spool/postfix/maildrop"))
         for sender in MALLORY, "from:list@shop.example", "uid:www-data":
             runbook(server, f"{program} delete", sender)
-    receiver.refuse = None
+    receiver.refuse = lambda recipient: "451 4.3.0 this should be deleted" if recipient.startswith("x") else None
     t.finish(flush=True)
 
 

@@ -16,7 +16,8 @@ from mailserver import FULL, UNAVAILABLE, USAGE, Failure
 
 COMMANDS = "list", "delete"
 ROUNDS, PAUSE_S = 30, 1  # Exim cannot remove a message while its delivery waits for a slot
-IDS_AT_ONCE = 1000
+IDS_AT_ONCE, PASSES = 1000, 4
+POSTFIX_QUEUES = "maildrop", "incoming", "active", "deferred", "hold"
 
 
 class Queue(Protocol):
@@ -51,11 +52,15 @@ class PostfixQueue:
         self.directory, self.owner = mailserver.must("postconf", "-c", config, "-xh", "queue_directory", "mail_owner").splitlines()
 
     def find(self, sender: str) -> set[str]:
+        """Postfix moves files between its queues meanwhile, so each pass reads those that the earlier ones have missed."""
         found: set[str] = set()
-        for queue in "maildrop", "incoming", "active", "deferred", "hold", "incoming", "active":  # as messages move
-            paths = files_below(os.path.join(self.directory, queue))
+        read: set[str] = set()
+        for _ in range(PASSES):
+            paths = [path for queue in POSTFIX_QUEUES for path in files_below(os.path.join(self.directory, queue))
+                     if os.path.basename(path) not in read]
             numbers = select(map(os.fsencode, paths), sender, str(pwd.getpwnam(self.owner).pw_uid), self.trust)
             found.update(os.path.basename(paths[number]) for number in numbers)
+            read.update(os.path.basename(path) for path in paths if os.path.exists(path))
         return found
 
     def delete(self, ids: list[str]) -> str:
