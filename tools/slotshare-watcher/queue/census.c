@@ -1,9 +1,5 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare-watcher/queue/census.h"
-#include "tools/lib/events.h"
-#include "tools/slotshare-watcher/base/connection.h"
-#include "tools/slotshare-watcher/base/route.h"
-#include "tools/slotshare-watcher/deliveries/job.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -14,7 +10,12 @@
 
 #include "base/macros.h"
 #include "shm/util/json_fields.h"
+#include "tools/lib/events.h"
 #include "tools/lib/mail_rows.h"
+#include "tools/slotshare-watcher/base/connection.h"
+#include "tools/slotshare-watcher/base/route.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
+#include "tools/slotshare-watcher/queue/queue.h"
 
 enum {
     CLASSES_MAX = 20000,
@@ -361,9 +362,14 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
 
 void census_note_deferral(const struct deferral *deferral) {
     struct mail_class *class = learn_class_of_deferral(deferral);
-    if (class != NULL) {
-        count_message_once_per_class(class,
-                                     (struct tally){1, deferral->recipients, deferral->arrival, 0});
+    if (class == NULL) {
+        return;
+    }
+
+    count_message_once_per_class(class,
+                                 (struct tally){1, deferral->recipients, deferral->arrival, 0});
+    if (next_hop_is_paused(next_hop_id(deferral->service, deferral->domain))) {
+        class->explained_at = now;
     }
 }
 
