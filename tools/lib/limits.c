@@ -111,7 +111,8 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
             out->bound[out->count++] = bound;
         }
         if (is_limited && !limit->observed && bound_counts_messages(&bound)) {
-            out->message_key = (out->message_key + bound.id) | 1;
+            /* Never 0, and the same in any order of the limits. */
+            out->message_key = (out->message_key + (bound.id & ~UINT64_C(1))) | 1;
             out->can_count_later &= limit->waiting == 0 && rate_admits_soon(handle, limit);
         }
     }
