@@ -1,0 +1,43 @@
+# The seeded day of slotshare-watcher (day.h).
+if(NOT SLOTSHARE_TOOLS OR SLOTSHARE_SANITIZE STREQUAL "thread") # a day has one thread
+    return()
+endif()
+
+add_library(watcher_world OBJECT checks.c holdings.c machine.c main.c plan.c postfix.c smtp.c wires.c)
+target_link_libraries(watcher_world PUBLIC slotshare_watcher_parts slotshare_shm)
+foreach(function child_run_and_capture_output child_start clock_gettime connection_tcp_state keeper_ensure_running
+        mail_report_publish pthread_create queues_sleep time waitpid)
+    target_link_options(watcher_world INTERFACE LINKER:--wrap=${function})
+endforeach()
+
+# The objects of the library take the place of the shared one, which would read the real clock.
+function(watcher_day_program name)
+    add_executable(${name} $<TARGET_OBJECTS:slotshare_shm> ${ARGN})
+    target_link_libraries(${name} PRIVATE watcher_world)
+    set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
+endfunction()
+
+watcher_day_program(watcher_day)
+add_test(NAME watcher_day COMMAND watcher_day 1 8)
+set_tests_properties(watcher_day PROPERTIES TIMEOUT 1200)
+slotshare_label(quick watcher_day)
+
+# The copies take the place of their originals in slotshare_watcher_parts.
+if(NOT SLOTSHARE_SANITIZE)
+    set(files base/connection.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c queue/census.c)
+    set(script ${CMAKE_CURRENT_SOURCE_DIR}/mutants.py)
+    list(TRANSFORM files PREPEND ${CMAKE_SOURCE_DIR}/tools/slotshare-watcher/ OUTPUT_VARIABLE originals)
+    list(TRANSFORM files PREPEND ${CMAKE_CURRENT_BINARY_DIR}/mutants/ OUTPUT_VARIABLE copies)
+    add_custom_command(
+        OUTPUT ${copies}
+        COMMAND ${slotshare_python} -B ${script} copy ${CMAKE_CURRENT_BINARY_DIR}/mutants ${files}
+        DEPENDS ${originals} ${script}
+        VERBATIM)
+    watcher_day_program(watcher_mutants ${copies})
+    target_compile_options(watcher_mutants PRIVATE -include ${CMAKE_CURRENT_SOURCE_DIR}/mutants.h)
+    set_source_files_properties(${copies} PROPERTIES COMPILE_OPTIONS -Wno-parentheses)
+    slotshare_mutant_programs(watcher_mutants)
+    add_test(NAME watcher_mutants COMMAND ${slotshare_python} -B ${script} run $<TARGET_FILE:watcher_mutants>)
+    set_tests_properties(watcher_mutants PROPERTIES TIMEOUT 1800)
+    slotshare_label(mutants watcher_mutants)
+endif()

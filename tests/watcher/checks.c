@@ -1,0 +1,160 @@
+/* SPDX-License-Identifier: MIT */
+/* What operators rely on, judged from outside the watcher. */
+#include <slotshare/stat.h>
+
+#include "base/macros.h"
+#include "shm/util/json_fields.h"
+#include "tests/watcher/day.h"
+
+enum { RATE_MAX_MS = 60000 }; /* a limit with a longer window is a quota */
+
+/* ---- no limit is exceeded ---- */
+
+struct history {
+    int count;
+    struct {
+        int64_t at;
+        int recipients;
+    } sent[4 * MESSAGES_MAX];
+};
+
+/* An answer can be under way during a reload, and a message can have been counted with its slot. */
+static void check_limit(const char *name, const struct allowance *allowance, enum measure measure,
+                        int used) {
+    enum { UNDER_WAY_MS = 1000 };
+    static const char *const units[MEASURES] = {"connections", "new connections", "messages",
+                                                "recipients"};
+    int most = allowance->most[measure];
+    if (day_ms - plan.reloaded_at < UNDER_WAY_MS) {
+        most = MAX(most, allowance->earlier[measure]);
+    }
+
+    if (most != 0 && used > most) {
+        fail("exceeded: %s has %d %s under a limit of %d", name, used, units[measure], most);
+    }
+}
+
+void check_new_connection(enum host_id host) {
+    check_limit(host_names[host], &plan.host[host], CONNECTIONS, wires_open_to(host));
+}
+
+/* A connection is counted with its slot, which it can have got a second earlier. */
+void check_new_session(enum host_id host) {
+    enum { SLOT_AGE_MS = 1000 };
+    static struct history of_host[HOSTS];
+    struct history *history = &of_host[host];
+    NEED(history->count < (int)ARRAY_SIZE(history->sent));
+    history->sent[history->count++].at = day_ms;
+
+    int sessions = 0;
+    for (int i = 0; i < history->count; i++) {
+        sessions += day_ms - history->sent[i].at < plan.host[host].window_ms - SLOT_AGE_MS;
+    }
+    check_limit(host_names[host], &plan.host[host], SESSIONS, sessions);
+}
+
+static void check_window(const char *name, const struct allowance *allowance,
+                         struct history *history, int more) {
+    NEED(history->count < (int)ARRAY_SIZE(history->sent));
+    history->sent[history->count].at = day_ms;
+    history->sent[history->count++].recipients = more;
+
+    int messages = 0, recipients = 0;
+    for (int i = history->count - 1; i >= 0 && day_ms - history->sent[i].at < allowance->window_ms;
+         i--) {
+        messages++;
+        recipients += history->sent[i].recipients;
+    }
+    check_limit(name, allowance, MESSAGES, messages);
+    check_limit(name, allowance, RECIPIENTS, recipients);
+}
+
+void check_rates(const struct message *message, enum host_id host, bool is_attempt,
+                 bool is_content) {
+    static struct history of_host[HOSTS], of_sender[SENDERS];
+    if (plan.host[host].window_ms > RATE_MAX_MS ? is_content : is_attempt) {
+        check_window(host_names[host], &plan.host[host], &of_host[host], message->recipients);
+    }
+    if (plan.sender.window_ms > RATE_MAX_MS ? is_content : is_attempt) {
+        check_window("a sender", &plan.sender, &of_sender[message->sender], message->recipients);
+    }
+}
+
+/* ---- all mail leaves, and none is overtaken for ever ---- */
+
+static int64_t moved_at; /* when a message last left */
+
+/* A sender can be behind by its own limit, or because senders take turns. */
+static bool stand_in_one_line(const struct message *one, const struct message *other) {
+    const bool senders_differ = plan.has_first || plan.sender.window_ms != 0;
+    return one->domain == other->domain && (one->sender == other->sender || !senders_differ);
+}
+
+void check_order(const struct message *leaving) {
+    enum { WINDOWS = 4, SLACK_MS = 60000 };
+    const int window_ms =
+        MAX(plan.host[domains[leaving->domain].first_host].window_ms, plan.sender.window_ms);
+    moved_at = day_ms;
+
+    for (int i = 0; i < plan.messages; i++) {
+        const struct message *older = &plan.message[i];
+        const int64_t lead_ms = leaving->born_at - older->born_at;
+        if (older->place != GONE && !older->had_mishap && stand_in_one_line(older, leaving) &&
+            lead_ms > WINDOWS * window_ms + SLACK_MS) {
+            fail("starved: M%d with %d recipients is overtaken by M%d, which came %d s later",
+                 older->number, older->recipients, leaving->number, (int)(lead_ms / 1000));
+        }
+    }
+}
+
+bool check_progress(void) {
+    enum { STANDSTILL_MS = 900000, DEAD_MS = 200000 };
+    for (int i = 0; i < plan.messages; i++) {
+        const struct message *message = &plan.message[i];
+        if (message->place == GONE ||
+            (message->domain == DOMAIN_DEAD && day_ms > message->born_at + DEAD_MS)) {
+            continue;
+        }
+        if (day_ms - moved_at > STANDSTILL_MS) {
+            fail("stranded: M%d does not leave: %s", message->number, message->reason);
+        }
+        return false;
+    }
+    return true;
+}
+
+/* ---- no false alarm ---- */
+
+void check_report(const json_t *report) {
+    size_t i;
+    json_t *row;
+    json_array_foreach(json_object_get(report, "limits"), i, row) {
+        if (field_number(row, "stuck_s") > 0) {
+            fail("false alarm: mail under %s is called stuck", field_text(row, "name"));
+        }
+    }
+
+    if (field_number(report, "untried_stuck_s") > 0) {
+        fail("false alarm: untried mail is called stuck");
+    }
+}
+
+/* ---- nothing leaks ---- */
+
+static int check_counter(const struct slotshare_counter_stat *counter, void *unused) {
+    (void)unused;
+    if (counter->waiting != 0 || (counter->seconds == 0 && counter->in_use != 0)) {
+        fail("leak: %s has %d in use and %d waiting", counter->name, counter->in_use,
+             counter->waiting);
+    }
+    return 0;
+}
+
+void check_nothing_is_held(slotshare *handle) {
+    NEED(slotshare_stat_counters(handle, check_counter, NULL) == SLOTSHARE_OK);
+    for (enum host_id host = 0; host < HOSTS; host++) {
+        if (wires_open_to(host) != 0) {
+            fail("leak: a connection to %s stays open", host_names[host]);
+        }
+    }
+}

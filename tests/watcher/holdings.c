@@ -1,0 +1,43 @@
+/* SPDX-License-Identifier: MIT */
+/* No job keeps capacity that it cannot use. That would exceed no limit, and end with the job, so it
+ * does not show from outside. These rules hold only for clients that follow the protocol, and so
+ * they are not among the watcher's own invariants. */
+#include "tests/watcher/day.h"
+#include "tools/slotshare-watcher/base/connection.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
+
+static void check_counted_message(const struct job *job) {
+    const struct connection *connection = connection_of_job(job);
+    const bool awaits_content =
+        job->owes_quota && connection != NULL && connection->use == USE_BUSY;
+    for (unsigned i = 0; i < job->booking.count; i++) {
+        if (!awaits_content || !job->booking.part[i].counts_accepted) {
+            fail("waste: %s is booked in a limit that will not count it again", job->queue_id);
+        }
+    }
+}
+
+/* A job waits either for a rate, with nothing, or for a slot, with its booking. */
+static void check_wait_for_turn(const struct job *job) {
+    const struct candidate *only = &job->candidate[0];
+    if (job->candidates == 1 && job->prepaid == 0 && route_has_message_rate_limit(&only->route) &&
+        only->is_queued != booking_is_reserved(&job->booking)) {
+        fail("waste: %s waits for a rate with its %s", job->queue_id,
+             only->is_queued ? "place" : "booking");
+    }
+}
+
+void check_holdings(void) {
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        if (job->has_slot && job->prepaid == 0 && job->candidate[0].is_queued) {
+            fail("waste: %s keeps a slot while it waits for another", job->queue_id);
+        }
+
+        if (job->state == JOB_CONNECTED && job->counted > 0) {
+            check_counted_message(job);
+        } else if (job->state == JOB_WAITING && job->request.verb == VERB_TURN) {
+            check_wait_for_turn(job);
+        }
+    }
+}
