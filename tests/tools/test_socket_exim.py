@@ -72,6 +72,15 @@ class EximTest(Case):
         for binding, room in ("news", 5), ("alerts", 2), ("bills", 2), ("late", 1):
             self.assertEqual([is_turned_away(binding, number) for number in range(room + 1)], [False] * room + [True], binding)
 
+    def test_the_last_reply_stands_for_each_host_that_has_deferred(self):
+        """Exim has no event for the others. The third refusal begins a pace."""
+        for host in "mx1.example", "mx2.example", "mx3.example":
+            self.ask("host", host)
+            for event in "tcp:connect", "smtp:connect", "tcp:close":
+                self.assertRegex(self.ask(event, host), "^ok")
+        self.ask("msg:defer", "mx3.example", "data=-45:SMTP error from remote mail server after DATA: 451 4.7.1 unusual rate")
+        self.assertIn("slowed to about", self.call(SLOTSHARE, "override", "list")[1])
+
     def test_a_reservation_expires(self):
         self.assertRegex(self.ask("routed", "one.example"), "^ok")
         eventually("the slot is free", lambda: self.is_free("one.example"))

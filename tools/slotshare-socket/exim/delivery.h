@@ -42,6 +42,7 @@ struct part {
     /* The rest is about one delivery. */
     pid_t parent;
     unsigned recipients;   /**< 0: unknown, because the delivery is forced */
+    unsigned greetings;    /**< of receivers, since the last event about an outcome */
     bool is_postponed;     /**< some of its addresses have had no slot */
     uint64_t stopped_host; /**< hash of the first host of batches that are postponed at once */
     /** A batch whose first host has failed before, until it is greeted, refused, or has ended. */

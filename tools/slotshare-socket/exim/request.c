@@ -140,6 +140,21 @@ static void answer_settings_check(struct service *service, struct client *client
     }
 }
 
+/* If several MX hosts defer a message at MAIL or DATA, Exim tells only the last reply. A pace would
+ * take the other attempts for accepted, and never pause. So that reply stands for theirs, too. */
+static void report_replies_of_earlier_hosts(struct service *service, const struct request *request,
+                                            unsigned greetings) {
+    enum { HOSTS_MAX_TRY = 5 };
+    if (request->reply == NULL || request->reply[0] != '4' || service->segment.handle == NULL) {
+        return;
+    }
+
+    const struct slotshare_connection to = names_for_limits(service, request);
+    for (unsigned i = 1; i < greetings && i < HOSTS_MAX_TRY; i++) {
+        (void)slotshare_report_closed(service->segment.handle, &to, request->reply);
+    }
+}
+
 /* The events about a failure. A refusal has such events, too. */
 static void report_smtp_failure_event(struct service *service, struct client *client,
                                       const struct facts *facts) {
@@ -154,12 +169,19 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
     if (!was_refused) {
         attempt_note_failure(service, client, facts->event);
     }
+
+    struct part *part = part_of(&client->request);
+    if (strcmp(facts->event, "msg:defer") == 0) {
+        report_replies_of_earlier_hosts(service, &client->request, part->greetings);
+    }
+    part->greetings = 0;
     answer_smtp_reply_report(service, client);
 }
 
 static void answer_delivered_recipient(struct service *service, struct client *client) {
     const struct request *request = &client->request;
     const bool is_first_of_batch = attempt_note_delivery(service, request);
+    part_of(request)->greetings = 0;
     account_note_delivered(&part_of(request)->account, service, request, is_first_of_batch);
     client_append(client, "ok\n");
 }

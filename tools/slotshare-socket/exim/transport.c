@@ -234,6 +234,7 @@ void exim_answer_smtp_greeting_event(struct service *service, struct client *cli
     } else {
         struct probe *probe = &part_of(&client->request)->probe;
         probe->host = probe->transport == client->pid ? 0 : probe->host;
+        part_of(&client->request)->greetings += is_banner;
         attempt_note_greeting(service, client);
         if (lease != NULL && !lease_is_tied(lease) && !facts->has_outcomes) {
             backlog_note_sent(service, &client->request);
