@@ -10,6 +10,7 @@ enum {
     STRIKES_MAX = 20,
     PAUSE_MAX_MS = 240000,
     BOUNCE_PAUSE_MS = 60000,
+    PROBE_TURNS = 3,     /* that a probe can take, with dead addresses or a slow reply */
     BOUNCE_STRIKES = 10, /* a bounce counts as so many, so that a probe has time for its reply */
 };
 
@@ -72,6 +73,10 @@ static uint32_t pause_after_bounce_ms(struct pace *pace) {
 }
 
 uint32_t pace_note_refusal(struct pace *pace, bool bounces) {
+    if (bounces && pace->sent <= PROBE_TURNS) {
+        pace->sent = MIN(pace->sent, 1);
+    }
+
     const bool is_strike = count_refusal(pace);
     const bool is_slow = pace->gap_us >= (pace->peers + 1U) * SLOW_US;
 

@@ -244,6 +244,7 @@ static void end_row(struct pace_row *row) {
     store(&row->state, 0);
     store(&row->turn, 0);
     store(&row->paused, 0);
+    store(&row->prepaid, 0);
     store(&row->refused, 0);
 }
 

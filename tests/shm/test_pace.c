@@ -214,6 +214,15 @@ PLACE_TEST(a_quota_that_bounces_is_probed_rarely, NULL) {
     assert_int_equal(attempts_within(handle, 5, NULL), 1); /* the probe's reply takes time */
 }
 
+PLACE_TEST(a_probe_that_takes_two_turns_lengthens_the_pause, NULL) {
+    (void)place;
+    struct pace pace = {0};
+    const uint32_t first_ms = pace_note_refusal(&pace, true);
+    (void)pace_note_message(&pace);
+    (void)pace_note_message(&pace);
+    assert_int_equal(pace_note_refusal(&pace, true), 4 * first_ms);
+}
+
 PLACE_TEST(a_full_table_keeps_its_pauses, NULL) {
     slotshare *handle = open_with(place, "");
     assert_true(attempt(handle, usual, QUOTA));

@@ -100,15 +100,6 @@ uint64_t route_wait_queue_id(const struct route *route, const struct bound *boun
     return bound->id + (bound->window_ms == 0 ? limits_hash_name(route->binding) : 0);
 }
 
-bool route_is_in_wait_queue(const struct route *route, uint64_t line) {
-    for (unsigned i = 0; i < route->limits.count; i++) {
-        if (route_wait_queue_id(route, &route->limits.bound[i]) == line) {
-            return true;
-        }
-    }
-    return false;
-}
-
 bool route_has_message_rate_limit(const struct route *route) {
     return route->limits.message_key != 0;
 }

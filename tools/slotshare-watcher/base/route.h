@@ -31,7 +31,6 @@ struct slotshare_connection route_connection_names(const struct route *route);
  * all mail that is served in the order of arrival. Bindings take turns for slots, so each has a
  * line of its own there. */
 uint64_t route_wait_queue_id(const struct route *route, const struct bound *bound);
-bool route_is_in_wait_queue(const struct route *route, uint64_t line);
 bool route_has_message_rate_limit(const struct route *route);
 bool route_has_flag(const struct route *route, enum slotshare_detail_flag flag);
 
