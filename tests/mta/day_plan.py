@@ -17,7 +17,8 @@ PROVIDERS_FILE = os.path.join(HERE, "../../conf/providers.ini.example")
 CAMPAIGN, TRANSACTIONAL = "news@sender.example", "app@sender.example"
 TRANSACTIONAL_PART = 0.2
 DELAYS = 3  # of a message: EHLO, EHLO within TLS, and the text. Postfix does not reuse such a connection
-RATE = 40  # messages a second under the true numbers, so that two processors have time left
+# The providers that also limit a rate, and for how many seconds each blocks a sender that exceeds it.
+BLOCKS_S = {"google": 0, "outlook.com": 0, "yahoo": 120}
 TAIL, TAIL_PERCENT, TAIL_ACCEPTS = 200, 26, 10
 NUMBER = re.compile(r"(?m)^((?:cluster_max_outbound_)?connections = )(\d+)")
 
@@ -30,6 +31,8 @@ class Host(Server):
 
     provider: str = ""
     greylists_s: int = 0
+    per_minute: int = 0
+    blocks_s: int = 0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -62,9 +65,12 @@ def sections() -> list[tuple[str, str]]:
     return [(found[1] if (found := re.match(r'\[limit "(.*?)"', part)) else "", part) for part in parts]
 
 
-def providers_file(numbers: dict[str, Any]) -> str:
-    """Return the providers' file with other numbers of connections for these providers."""
-    return "".join(NUMBER.sub(rf"\g<1>{numbers[name]}", part) if name in numbers else part for name, part in sections())
+def providers_file(numbers: dict[str, Any], rates: dict[str, int]) -> str:
+    """Return the providers' file with other numbers of connections for these providers, and with their messages a minute."""
+    def changed(name: str, part: str) -> str:
+        rate = f"message_rate = {rates[name]}/min\n" if name in rates else ""
+        return NUMBER.sub(rf"{rate}\g<1>{numbers[name]}", part)
+    return "".join(changed(name, part) if name in numbers else part for name, part in sections())
 
 
 class Plan:
@@ -72,8 +78,8 @@ class Plan:
 
     NODES, RECEIVER = 3, os.path.join(HERE, "quick_receiver.py")
 
-    def __init__(self, seed: int, seconds: float, record: str) -> None:
-        """seconds: what all five variants together need for their mail, if only the limits delay it"""
+    def __init__(self, seed: int, total: int, rate: int, limits_rates: bool, record: str) -> None:
+        """total: messages; rate: how many of them the hidden limits of connections allow in a second"""
         self.dice = random.Random(seed)
         known = {name: int(found[2]) for name, part in sections() if (found := NUMBER.search(part))}
         self.ours = {one.name: known[one.name] for one in PROVIDERS}
@@ -85,11 +91,11 @@ class Plan:
         self.dead: set[str] = set()
         self.SERVERS: list[Host] = []
         self.record = record
-        true = self.delays_for_each_message(self.hidden)
-        cautious = self.delays_for_each_message({name: min(ours, self.hidden[name]) for name, ours in self.ours.items()})
-        self.latency_ms = round(1000 / RATE / true)
-        self.span = seconds / (3 + 2 * cautious / true)  # of the transactional mail
-        total = round(self.span * RATE)
+        self.latency_ms = round(1000 / rate / self.delays_for_each_message(self.hidden))
+        self.span = total / rate  # of the transactional mail
+        # In a minute, such a provider takes from a quarter to three quarters of all its mail.
+        self.rates = {one.name: math.ceil(total * sum(one.domains.values()) / 100 * self.dice.uniform(0.25, 0.75))
+                      for one in PROVIDERS if limits_rates and one.name in BLOCKS_S}
         self.add_providers()
         self.add_tail()
         domains = self.dice.choices(list(self.weights), list(self.weights.values()), k=total)
@@ -105,7 +111,8 @@ class Plan:
     def add_providers(self) -> None:
         for one in PROVIDERS:
             for _, name in one.hosts:
-                self.add_host(name, provider=one.name, accepts=self.hidden[one.name])
+                self.add_host(name, provider=one.name, accepts=self.hidden[one.name], per_minute=self.rates.get(one.name, 0),
+                              blocks_s=BLOCKS_S.get(one.name, 0))
             self.mx |= dict.fromkeys(one.domains, [[preference, name, 60] for preference, name in one.hosts])
             self.weights |= one.domains
 

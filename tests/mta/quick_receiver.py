@@ -3,7 +3,8 @@
 
 It has the arguments and the log of tests/demo/receiver.py, and its delays for EHLO, a message and QUIT. A server's `record` gets
 the number of open connections, as a line for each new one, or "refused". Servers with the same `provider` count their connections
-together. One with `greylists_s` defers each recipient for so long.
+together. One with `greylists_s` defers each recipient for so long. One with `per_minute` refuses further messages, and then
+all for `blocks_s`.
 A message takes from half of the delay to one and a half times that, evenly. With equal times, all connections of a
 sender fall into step, and then each message waits for the sender's work on all others.
 """
@@ -30,6 +31,8 @@ class Connection(asyncio.BufferedProtocol):
     buffer = bytearray(65536)  # asyncio would allocate one for each read
     counts: collections.Counter[str] = collections.Counter()  # of open connections, by provider
     first_seen: dict[bytes, float] = {}  # by recipient
+    begun: dict[str, collections.deque[float]] = collections.defaultdict(collections.deque)  # the last minute's messages, by provider
+    blocked_until: dict[str, float] = {}
 
     def __init__(self, server: dict[str, Any], tls: ssl.SSLContext | None, log: int, record: int) -> None:
         self.server, self.tls, self.log, self.record = server, tls, log, record
@@ -70,6 +73,9 @@ class Connection(asyncio.BufferedProtocol):
             later(self.server["latency_ms"] / 1000, lambda: self.transport.write(offer))
         elif verb == b"STAR":
             self.handshake = asyncio.create_task(self.start_tls())
+        elif verb == b"MAIL" and (refusal := self.count_message()):
+            os.write(self.record, b"refused\n")
+            self.end(refusal)
         elif verb == b"QUIT":
             later(self.server["closes_ms"] / 1000, self.end)
         else:
@@ -77,6 +83,21 @@ class Connection(asyncio.BufferedProtocol):
             self.in_message = verb == b"DATA"
             self.transport.write(b"354 Go on\r\n" if self.in_message else
                                  b"450 4.2.0 Greylisted\r\n" if verb == b"RCPT" and self.greylists() else b"250 Ok\r\n")
+
+    def count_message(self) -> bytes:
+        """Return the refusal, if there is one."""
+        if not self.server.get("per_minute"):
+            return b""
+        begun, now = self.begun[self.provider], time.monotonic()
+        while begun and begun[0] < now - 60:
+            begun.popleft()
+        if now < self.blocked_until.get(self.provider, 0):
+            return b"421 4.7.0 [TSS04] Messages temporarily deferred due to unexpected volume\r\n"
+        if len(begun) >= self.server["per_minute"]:
+            self.blocked_until[self.provider] = now + self.server["blocks_s"]
+            return b"421 4.7.28 Mail from your IP address has been temporarily rate limited\r\n"
+        begun.append(now)
+        return b""
 
     def greylists(self) -> bool:
         seconds, now = self.server.get("greylists_s", 0), time.monotonic()
