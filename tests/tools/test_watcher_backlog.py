@@ -56,6 +56,8 @@ class OrderTest(BacklogCase):
         self.begin(ONE.replace("= 1", "= 0") + limits, main_cf=ONE_AT_A_TIME,
                    deferred=[(name, of(sender, domain=domain)) for name, sender, domain in mail])
         eventually("all are known", lambda: f'"queued":{len(mail)}' in self.call(SLOTSHARE, "status", "--json")[1].replace(" ", ""))
+        time.sleep(0.1)  # then its next pass is due, which puts them in line
+        self.assertTrue(test_watcher.WatcherTest.is_waiting(self, self.dial()))
         self.assertEqual(self.call(SLOTSHARE, "reload", "--config", self.config(f"[node]\n{test_watcher.SIZES}{ONE}{limits}"))[0], 0)
         domains = {name: domain for name, _, domain in mail}
         for index in range(len(mail)):
