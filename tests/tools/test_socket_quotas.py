@@ -14,6 +14,7 @@ import unittest
 import uuid
 
 from support import BUILD, SLOTSHARE, Case, eventually
+from members import cluster_section, free_ports  # found through support
 from test_socket import Client
 from test_socket_exim import request
 
@@ -39,11 +40,14 @@ def resp(*words):
 
 
 class ServiceCase(Case):
+    def limits(self):
+        return LIMITS
+
     def setUp(self):
         super().setUp()
         os.mkdir(self.path("run"))
         self.socket = self.path("run/socket")
-        config = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{LIMITS}")
+        config = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{self.limits()}")
         self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", config, "--found", stderr=subprocess.DEVNULL)
         self.service = self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.socket,
                                   "--redis", self.path("run/redis"))
@@ -102,7 +106,7 @@ class StagesTest(ServiceCase):
         self.until_outcomes([1, 1, 1, 1])
 
 
-class EximTest(ServiceCase):
+class EximCase(ServiceCase):
     def in_process(self, *events, words="outcomes max_rcpt=100"):
         """Send these events from a new process, and return the answers."""
         facts = f"exim message=m recipients=1 sender=a domain=d.example host=mx.example address=192.0.2.1 port=25 wait=50 {words}"
@@ -113,6 +117,19 @@ class EximTest(ServiceCase):
         """Exim sends the first batch. The port makes it count before the connection, where it can wait for long."""
         return self.in_process(*["address"] * recipients, "routed", "host", "tcp:connect port=465", **options)[recipients:]
 
+
+class EximClusterTest(EximCase):
+    def limits(self):
+        cluster = cluster_section({"one": f"tcp://127.0.0.1:{free_ports(1)[0]}"})
+        return f'name = one\n{cluster}{LIMITS}[host "mx.example"]\nrecipient_rate = 100/1d\n'
+
+    def test_a_retry_counts_again_in_the_quota_of_a_receiver(self):
+        for _ in range(2):
+            eventually("it has a slot", lambda: self.deliver(30)[-1].startswith("ok"))
+        self.assertEqual(self.in_use("host:mx.example,recipients"), 60)
+
+
+class EximTest(EximCase):
     def test_a_retry_is_paid_for_unless_its_sender_is_stopped(self):
         for routed in 30, 30, 0:  # a forced delivery is not routed
             self.assertRegex(self.deliver(routed)[-1], "^ok")

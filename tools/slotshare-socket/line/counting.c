@@ -3,6 +3,8 @@
 
 #include <stdlib.h>
 
+#include <slotshare/stat.h>
+
 #include "tools/lib/sender_word.h"
 #include "tools/slotshare-socket/line/late_mail.h"
 
@@ -42,11 +44,30 @@ static bool can_count_quotas_before_data(const struct client *client) {
            (limits->can_count_later || (request->is_retry && all_have_room));
 }
 
+/* Other members leave no room for this host's late mail, so the receiver could get too much. */
+static bool shares_quota_of_receiver(struct service *service, const struct limits_view *limits) {
+    struct slotshare_segment_stat stat;
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (bound_counts_accepted(at) && !bound_is_by_sender(at)) {
+            return slotshare_stat_segment(service->segment.handle, &stat) != SLOTSHARE_OK ||
+                   stat.clustered;
+        }
+    }
+    return false;
+}
+
+void set_cost_by_hook(struct service *service, struct client *client, struct lease *ahead) {
+    client->cost = client->request.hooks->price(client, ahead);
+    if (client->cost.quotas == QUOTAS_PAID && shares_quota_of_receiver(service, &client->limits)) {
+        client->cost.quotas = QUOTAS_WITH_ATTEMPT;
+    }
+}
+
 static void set_cost_of_attempt(struct service *service, struct client *client,
                                 struct slotshare_connection to) {
     const struct request_hooks *hooks = client->request.hooks;
     if (hooks != NULL && hooks->price != NULL) {
-        client->cost = hooks->price(client, service->leases);
+        set_cost_by_hook(service, client, service->leases);
     } else if (can_count_quotas_before_data(client)) {
         client->cost.quotas = QUOTAS_BEFORE_DATA;
     }
