@@ -51,7 +51,7 @@ static void make_or_renew_claim(const struct request *request, const struct boun
     }
 }
 
-void large_message_note_refusal(struct service *service, const struct request *request) {
+void large_message_note_request(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
     if (count_recipients(request) == 1 ||
@@ -61,8 +61,10 @@ void large_message_note_refusal(struct service *service, const struct request *r
     }
 
     for (unsigned i = 0; i < limits.count; i++) {
-        if (limits.bound[i].unit == SLOTSHARE_UNIT_RECIPIENTS && !limits.bound[i].admits) {
-            make_or_renew_claim(request, &limits.bound[i]);
+        const struct bound *bound = &limits.bound[i];
+        if (bound->unit == SLOTSHARE_UNIT_RECIPIENTS && !bound->admits &&
+            request->recipients <= bound->limit) {
+            make_or_renew_claim(request, bound);
         }
     }
 }

@@ -10,8 +10,8 @@
  */
 #include "tools/slotshare-socket/base/request.h"
 
-/** Note that a request has got no slot. */
-void large_message_note_refusal(struct service *service, const struct request *request);
+/** Make a claim on each limit that does not admit this request now, before it begins to wait. */
+void large_message_note_request(struct service *service, const struct request *request);
 
 /** Note that a request with these limits has got its slot. */
 void large_message_note_slot(const struct request *request, const struct limits_view *limits);

@@ -93,9 +93,6 @@ static void on_slot_reservation_failed(struct service *service, struct client *c
     if (parent != NULL && client->counter[0] != '\0') {
         parent->waited_in_vain = true;
     }
-    if (result == SLOTSHARE_FULL) {
-        large_message_note_refusal(service, request);
-    }
 
     /* The transport knows better how many there are. But its refusal can hold up other mail. */
     const struct oversized *known = &part_of(request)->oversized;
@@ -226,5 +223,6 @@ void exim_answer_after_routing(struct service *service, struct client *client,
     request->recipients = estimate_recipients(facts, 1);
     drop_alias_of_other_host(request);
     allow_for_pace(service, request);
+    large_message_note_request(service, request);
     reserve(service, client);
 }
