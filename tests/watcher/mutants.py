@@ -20,7 +20,7 @@ CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|bookin
 KINDS = [
     (rf"(\(void\))?({CLEAN_UP})", "if (!{}) ", ""),
     (r"backlog_saves_capacity_of\(", "!{} && ", "starved"),
-    (r"next_hop_is_paused\(next_hop_id\(deferral", "!{} && ", "mx.dead.example is called stuck"),
+    (r"next_hop_is_failing\(", "!{} && ", "mx.dead.example is called stuck"),
 ]
 
 

@@ -368,7 +368,7 @@ void census_note_deferral(const struct deferral *deferral) {
 
     count_message_once_per_class(class,
                                  (struct tally){1, deferral->recipients, deferral->arrival, 0});
-    if (next_hop_is_paused(next_hop_id(deferral->service, deferral->domain))) {
+    if (next_hop_is_failing(next_hop_id(deferral->service, deferral->domain))) {
         class->explained_at = now;
     }
 }

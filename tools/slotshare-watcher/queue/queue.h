@@ -18,6 +18,9 @@ void next_hops_note_outcome(uint64_t id, enum outcome outcome);
 /** Would Postfix have suspended it, if the watcher had retried no mail? */
 bool next_hop_is_paused(uint64_t id);
 
+/** Is it paused, or can the first attempts after that pause still be waiting for their timeouts? */
+bool next_hop_is_failing(uint64_t id);
+
 /* ---- the lifetimes of mail (lifetimes.c) ---- */
 
 /** Notice when the queue manager among the children of this process has been replaced. */
