@@ -18,7 +18,7 @@ struct history {
     } sent[4 * MESSAGES_MAX];
 };
 
-/* An answer can be under way during a reload, and a message can have been counted with its slot. */
+/* An answer can be under way during a reload. */
 static void check_limit(const char *name, const struct allowance *allowance, enum measure measure,
                         int used) {
     enum { UNDER_WAY_MS = 1000 };
@@ -53,17 +53,23 @@ void check_new_session(enum host_id host) {
     check_limit(host_names[host], &plan.host[host], SESSIONS, sessions);
 }
 
+/* A message that was counted together with its slot leaves the window by that earlier time. */
 static void check_window(const char *name, const struct allowance *allowance,
-                         struct history *history, int more) {
+                         struct history *history, const struct message *message) {
+    const int64_t at = message->prepaid_at != 0 ? message->prepaid_at : day_ms;
     NEED(history->count < (int)ARRAY_SIZE(history->sent));
-    history->sent[history->count].at = day_ms;
-    history->sent[history->count++].recipients = more;
+    history->sent[history->count].at = at;
+    history->sent[history->count++].recipients = message->recipients;
+    if (at <= plan.reloaded_at) {
+        return;
+    }
 
     int messages = 0, recipients = 0;
-    for (int i = history->count - 1; i >= 0 && day_ms - history->sent[i].at < allowance->window_ms;
-         i--) {
-        messages++;
-        recipients += history->sent[i].recipients;
+    for (int i = 0; i < history->count; i++) {
+        if (day_ms - history->sent[i].at < allowance->window_ms) {
+            messages++;
+            recipients += history->sent[i].recipients;
+        }
     }
     check_limit(name, allowance, MESSAGES, messages);
     check_limit(name, allowance, RECIPIENTS, recipients);
@@ -73,10 +79,10 @@ void check_rates(const struct message *message, enum host_id host, bool is_attem
                  bool is_content) {
     static struct history of_host[HOSTS], of_sender[SENDERS];
     if (plan.host[host].window_ms > RATE_MAX_MS ? is_content : is_attempt) {
-        check_window(host_names[host], &plan.host[host], &of_host[host], message->recipients);
+        check_window(host_names[host], &plan.host[host], &of_host[host], message);
     }
     if (plan.sender.window_ms > RATE_MAX_MS ? is_content : is_attempt) {
-        check_window("a sender", &plan.sender, &of_sender[message->sender], message->recipients);
+        check_window("a sender", &plan.sender, &of_sender[message->sender], message);
     }
 }
 
@@ -92,8 +98,11 @@ static bool stand_in_one_line(const struct message *one, const struct message *o
 
 void check_order(const struct message *leaving) {
     enum { WINDOWS = 4, SLACK_MS = 60000 };
-    const int window_ms =
-        MAX(plan.host[domains[leaving->domain].first_host].window_ms, plan.sender.window_ms);
+    const struct domain *domain = &domains[leaving->domain];
+    int window_ms = plan.sender.window_ms;
+    for (int i = 0; i < domain->hosts; i++) {
+        window_ms = MAX(window_ms, plan.host[(int)domain->first_host + i].window_ms);
+    }
     moved_at = day_ms;
 
     for (int i = 0; i < plan.messages; i++) {

@@ -158,6 +158,8 @@ void plan_choose(unsigned seed) {
     dice = seed * UINT64_C(0x9e3779b97f4a7c15);
     plan.processes = pick(6, PROCESSES_MAX);
     plan.concurrency = pick(3, 12);
+    /* If one dead domain could take all processes, other mail would really be stuck. */
+    plan.concurrency = MIN(plan.concurrency, plan.processes - 2);
     plan.wait_s = chance(50) ? 20 : pick(1, 10);
     plan.cache_percent = 45 * pick(0, 2);
     plan.mishap_percent = 3 * pick(0, 2);
