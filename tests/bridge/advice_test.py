@@ -550,7 +550,8 @@ class Members(Case):
         poll("the advice", lambda: any("add --all" in line for line in on_terminal(one, "slotshare reload --wait 0")))
         self.succeeds(one, "slotshare reload --all --wait 150")
         cluster.take_until(workers, 14, 14)
-        lines = re.search(r"(?ms)^file.*outdated.*^in force", "\n".join(on_terminal(two, "slotshare status")))[0].splitlines()
+        poll("the older file", lambda: "its own file is older" in " ".join(on_terminal(two, "slotshare status")))
+        lines = re.search(r"(?ms)^file.*outdated.*^in force", "\n".join(on_terminal(two, "slotshare status --verbose")))[0].splitlines()
         self.assertEqual([line for line in lines if len(line) > 80 and " " in line.strip()], [])
 
     def test_a_command_waits_as_long_as_it_was_told(self):

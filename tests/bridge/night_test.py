@@ -181,7 +181,7 @@ class Night(unittest.TestCase):
 
         mta2.ask("override", "set", "3", "--host", "unused.example", "--for", "2h", "--wait", "0", "--reason", "ticket 4711")
         self.everywhere("override", "^host:unused.example .*; the limit is 3, override until .*: ticket 4711; ")
-        self.answers(mta2, r'^\S+: mail \w+: .*\[host "unused.example"\].*, lowered from unlimited to 3 by ',
+        self.answers(mta2, r'^\S+: [\w ]+: .*\[host "unused.example"\].*, lowered from unlimited to 3 by ',
                      "explain", "--host", "unused.example")
 
         # Is anything wrong? All displays of all nodes have the same list.

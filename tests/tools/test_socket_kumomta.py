@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import re
+import select
 import shutil
 import signal
 import socket
@@ -446,6 +447,10 @@ class ReadyQueueTest(KumoCase):
         def cost(requests: int) -> int:
             before = used_ns()
             for number in itertools.islice(numbers, requests):
+                if select.select([waiting], [], [], 0)[0]:  # on a busy machine, its wait ends meanwhile
+                    waiting.recv(4096)
+                    sender.send_request(waiting, "EVALSHA", "0", 1, f"slotshare host={HOST}", 0, 9, 9, "0" * 36)
+                    time.sleep(1)
                 self.pool.ask("EVALSHA", "0", 1, f"slotshare binding={'b' * 1000}{number:05}", 0, 9, 9, "0" * 36)
             return used_ns() - before
 
