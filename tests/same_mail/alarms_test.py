@@ -111,6 +111,7 @@ def play(options, layer, folder, story):
     try:
         story.begin(stage)
         stage.wait("the bridge serves metrics", stage.metrics)
+        stage.expect()  # the bridge can have seen the mail server before its start
         for row in story.rows:
             if not (stage.is_postfix or row.has_exim):
                 continue

@@ -404,7 +404,6 @@ def bridge_is_stopped(t):
 @story(nodes=2)
 def cluster(t):
     start(t, EACH_SENDER.replace("3/h", "6/h") + EACH_DOMAIN)
-    t.expect()
 
 
 @row(1, "flood", FLOODS)
