@@ -58,6 +58,7 @@ TEST(built_in) {
         {"450 4.7.1 max 5 recip/hour", REPLY_TOO_FAST},
         {"450 4.7.1 only 5 recipients per 5 minutes allowed", REPLY_TOO_FAST},
         {"450 4.7.1 Policy rejection; Message count exceeded", REPLY_TOO_FAST},
+        {"550 5.7.1 <a@b.example>: Sender address rejected: rate limit exceeded", REPLY_IGNORED},
         {"552 5.2.2 Policy rejection: quota exceeded", REPLY_IGNORED},
         {"554 5.7.1 <a@b.example>: Sender address rejected: quota exceeded", REPLY_IGNORED},
         {"450 4.7.230 Exchange server version is out-of-date; connection throttled", REPLY_IGNORED},

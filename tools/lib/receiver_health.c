@@ -126,6 +126,7 @@ static void note_reply(struct refusals *run, const struct delivery_result *resul
     run->rejected += result->outcome == MAIL_REJECTED;
     run->deferred += result->outcome != MAIL_REJECTED;
     (void)snprintf(run->reply, sizeof run->reply, "%s", result->reply);
+    run->reply[strcspn(run->reply, "\r\n")] = '\0';
     note_refused_message(run, result->message, now_s);
 }
 
