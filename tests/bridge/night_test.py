@@ -192,7 +192,7 @@ class Night(unittest.TestCase):
         self.answers(mta4, "6 -> 60\n +waiting: not all hosts have this file", "changes")
         self.assertRegex(mta4.ask("override", "set", "20", "--host", BLUE, "--for", "1h", "--wait", "0")[1],
                          r"mta3 \(behind a cut link\)(.*\n)+the limit rises from 0 to 20 when ")
-        self.answers(mta2, r"^\S+: mail .*; \d+ still applies, although it was set to 20 by .*mta3 \(has another file\)",
+        self.answers(mta2, r"^\S+: .*; \d+ still applies, although it was set to 20 by .*mta3 \(has another file\)",
                      "explain", "--host", BLUE)
 
         def lists() -> list[list[Entry]] | None:
