@@ -370,7 +370,11 @@ TEST(each_line_counts) {
     for (size_t i = 0; reply_get_built_in_rule(i, &rule) != REPLY_UNKNOWN; i++) {
         const enum reply_meaning meaning = reply_get_built_in_rule(i, &rule);
         char reply[200] = "421 ";
-        const char *words = rule.text + (strncmp(rule.text, "4xx ", 4) == 0 ? 4 : 0);
+        const char *words = rule.text;
+        if (strncmp(words + 1, "xx ", 3) == 0) {
+            reply[0] = words[0];
+            words += 4;
+        }
         size_t length = 4;
         for (; *words != '\0' && length < sizeof reply - 1; words++) {
             words += *words == '|' ? strcspn(words, "}") : 0; /* the first of a list */

@@ -78,7 +78,7 @@ class BootedHost:
             self.nspawn = subprocess.Popen(
                 ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', self.group, "systemd-nspawn", "--quiet", "--boot",
                  "--register=no", "--keep-unit", "--resolv-conf=off", "--link-journal=no", "--system-call-filter=pidfd_getfd",
-                 f"--directory={self.disk}", f"--machine={self.name}", f"--network-namespace-path={net}"],
+                 "--capability=CAP_NET_ADMIN", f"--directory={self.disk}", f"--machine={self.name}", f"--network-namespace-path={net}"],
                 env={**ENVIRONMENT, "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1", "SYSTEMD_NSPAWN_LOCK": "0"},
                 stdin=subprocess.DEVNULL, stdout=console, stderr=console)
         self.init = wait_for(f"systemd on {self.name}", self.find_init)
