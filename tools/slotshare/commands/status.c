@@ -378,7 +378,8 @@ static int show_status(const struct settings *settings, const struct segment_rea
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     stopped_servers_set_problems(stopped_servers_find(ask->path),
                                  snapshot->segment.stat.drained != 0, &problems);
-    postfix_health_add_problems(reading == SLOTSHARE_ENOSEGMENT, &problems);
+    postfix_health_add_problems(reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE,
+                                &problems);
     if (result != EX_OK) {
         tables_print_problem_list(settings->check ? stdout : stderr, &problems);
         if (result == EX_UNAVAILABLE && problems.count == 0 &&
