@@ -50,6 +50,7 @@ class BootedHost:
         directory.mkdir()
         shell(f"""cd '{directory}'; mkdir upper work disk; touch net
             mount -t overlay overlay -o 'lowerdir={root},upperdir=upper,workdir=work' disk
+            ln -sf /dev/null disk/etc/systemd/system/systemd-networkd.service  # a boot would wait two minutes for it
             rm -f disk/etc/machine-id disk/etc/resolv.conf; unshare --net=net true""")
         self.write("/etc/hostname", f"{self.name}\n")
         self.write("/etc/resolv.conf", f"nameserver {NAME_SERVER}\n")
