@@ -53,14 +53,12 @@ void check_new_session(enum host_id host) {
     check_limit(host_names[host], &plan.host[host], SESSIONS, sessions);
 }
 
-/* A message that was counted together with its slot leaves the window by that earlier time. */
 static void check_window(const char *name, const struct allowance *allowance,
                          struct history *history, const struct message *message) {
-    const int64_t at = message->prepaid_at != 0 ? message->prepaid_at : day_ms;
     NEED(history->count < (int)ARRAY_SIZE(history->sent));
-    history->sent[history->count].at = at;
+    history->sent[history->count].at = day_ms;
     history->sent[history->count++].recipients = message->recipients;
-    if (at <= plan.reloaded_at) {
+    if (day_ms <= plan.reloaded_at) {
         return;
     }
 

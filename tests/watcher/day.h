@@ -64,9 +64,8 @@ struct message {
     enum domain_id domain;
     enum place place;
     int64_t born_at;
-    int64_t due_at;     /**< when it became active, or will */
-    int64_t prepaid_at; /**< when this delivery was counted with a slot; 0: it was not */
-    bool had_mishap;    /**< something else than a limit has delayed it */
+    int64_t due_at;  /**< when it became active, or will */
+    bool had_mishap; /**< something else than a limit has delayed it */
     char reason[REASON_MAX];
 };
 

@@ -2,8 +2,6 @@
 /* No job keeps capacity that it cannot use. That would exceed no limit, and end with the job, so it
  * does not show from outside. These rules hold only for clients that follow the protocol, and so
  * they are not among the watcher's own invariants. */
-#include <stdlib.h>
-
 #include "tests/watcher/day.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
@@ -29,18 +27,9 @@ static void check_wait_for_turn(const struct job *job) {
     }
 }
 
-static void note_prepayment(const struct job *job) {
-    struct message *message = &plan.message[strtol(job->queue_id + 1, NULL, 10)];
-    if (job->prepaid > 0 && message->prepaid_at == 0) {
-        message->prepaid_at = day_ms;
-        trace("%s is counted with a slot", job->queue_id);
-    }
-}
-
 void check_holdings(void) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
-        note_prepayment(job);
         if (job->has_slot && job->prepaid == 0 && job->candidate[0].is_queued) {
             fail("waste: %s keeps a slot while it waits for another", job->queue_id);
         }

@@ -100,7 +100,6 @@ void postfix_step(void) {
     struct message *message;
     while ((message = find_next_message()) != NULL && smtp_deliver(message)) {
         message->place = IN_DELIVERY;
-        message->prepaid_at = 0;
         destinations[message->domain].deliveries++;
     }
 }

@@ -101,6 +101,7 @@ int segment_note_message_result(int result, unsigned recipients) {
     return segment_note_result(result);
 }
 
-bool segment_may_hold_our_rate_claim(void) {
-    return now < claim_lapses_at;
+bool segment_may_refuse_for_our_claim(const struct bound *bound, unsigned recipients) {
+    return now < claim_lapses_at && bound->unit == SLOTSHARE_UNIT_RECIPIENTS &&
+           bound->in_use + (int)recipients <= bound->share;
 }

@@ -3,6 +3,7 @@
 /** The watcher's one segment. */
 #include <stdbool.h>
 
+#include "tools/lib/limits.h"
 #include "tools/lib/supervisor.h"
 
 /** It is never closed. When it retires, this watcher finishes its connections and exits. */
@@ -25,6 +26,6 @@ int segment_note_result(int result);
 /** As segment_note_result(), for a call that counts a message with so many recipients. */
 int segment_note_message_result(int result, unsigned recipients);
 
-/** May the library have claimed capacity for a large message of this watcher (rate_claim.h)? A
- * snapshot then refuses other messages, but the watcher's own calls pass the claim. */
-bool segment_may_hold_our_rate_claim(void);
+/** May a snapshot refuse this message only because the library has claimed capacity for a large one
+ * of this watcher (rate_claim.h)? The watcher's own calls pass that claim, and would count it. */
+bool segment_may_refuse_for_our_claim(const struct bound *bound, unsigned recipients);

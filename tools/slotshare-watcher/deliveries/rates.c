@@ -78,12 +78,13 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
         return NULL;
     }
     const bool is_booked = job->booking.key == route->limits.message_key;
-    if (!is_booked) {
-        if (find_blocked_rate_limit(route) != NULL) {
-            return find_blocked_rate_limit(route);
-        }
+    if (!is_booked && find_blocked_rate_limit(route) != NULL) {
+        return find_blocked_rate_limit(route);
+    }
+    if (!is_booked || find_exhausted_rate_limit(route) != NULL) {
         route_refresh_limits(route, job->recipients, 0);
     }
+
     const struct bound *lack = find_exhausted_rate_limit(route);
     if (lack == NULL) {
         lack = booking_find_exhausted_limit(&job->booking, &route->limits, job->recipients);
@@ -96,11 +97,11 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
     return lack;
 }
 
-/* The bridge learns of demand from refusals, so the first job in line provokes one. If the limit
- * admits it after all, its message is counted already. */
+/* The bridge learns of demand from refusals, so the first job in line provokes one. If capacity has
+ * become free in the microseconds since the snapshot, its message is counted already. */
 void rates_register_demand(struct job *job, const struct route *route, const struct bound *bound) {
     if (!bound->admits && !rate_limit_is_blocked(bound->id) && now >= job->next_try &&
-        !job->has_slot) {
+        !job->has_slot && !segment_may_refuse_for_our_claim(bound, job->recipients)) {
         const struct slotshare_connection names = route_connection_names(route);
         slotshare_slot slot;
         job->next_try = now + DEMAND_EVERY_MS;

@@ -137,15 +137,13 @@ static bool retry_needs_larger_share(const struct bound *bound) {
 /* The share may never come, and each retry also asks the message's other receivers again. So the
  * watcher provokes the refusal from which the bridge learns of the demand.
  *
- * If the call succeeds, a message is counted that is not sent. So it is not made if only the
- * watcher's own claim may stand in the way. That leaves the microseconds since the snapshot, in
- * which the share can have grown. */
+ * If the call succeeds, a message is counted that is not sent. That takes a share that has grown in
+ * the microseconds since the snapshot. */
 static void request_larger_share(const struct route *route, const struct bound *bound,
                                  unsigned recipients) {
     const struct slotshare_connection names = route_connection_names(route);
     slotshare_slot slot;
-    if (bound->unit == SLOTSHARE_UNIT_RECIPIENTS && segment_may_hold_our_rate_claim() &&
-        bound->in_use + (int)recipients <= bound->share) {
+    if (segment_may_refuse_for_our_claim(bound, recipients)) {
         return;
     }
     const int result = slotshare_acquire_for(segment.handle, &names, recipients, &slot, 0, -1);
