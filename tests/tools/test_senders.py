@@ -277,6 +277,10 @@ class Backlog(SendersCase):
             return waiting() == ["sender:bob", "sender:eve"]
 
         self.assertEqual([self.sends("bob"), self.sends("eve")], [3, 3])
+        # A wait for the bridge causes a note, too, and hides the refusals of the same reading.
+        self.assertEqual(self.take("other", "b.example", "first"), "ok")
+        eventually("a later reading", lambda: any(row["name"] == "domain:b.example" for row in self.status()["mail"]["limits"]))
+        eventually("none waits", lambda: waiting() == [])
         eventually("both wait", both_wait)
         self.assertEqual(self.take("other", "b.example", "bob"), "ok")  # so the service forgets it
         eventually("one waits", lambda: waiting() == ["sender:eve"])
