@@ -82,10 +82,6 @@ bool segment_is_absent(void) {
     return segment.result == SLOTSHARE_ENOSEGMENT && settings->hold == 0;
 }
 
-bool segment_limits_depend_on_sender(void) {
-    return slotshare_uses_senders(segment.handle) != 0;
-}
-
 int segment_note_result(int result) {
     if (segment.result == SLOTSHARE_OK &&
         (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {

@@ -17,9 +17,6 @@ void segment_open_or_check_health(void);
 /** Does this host have no limits, so that mail leaves without slots? */
 bool segment_is_absent(void);
 
-/** Does a limit or `first` in force depend on the sender? */
-bool segment_limits_depend_on_sender(void);
-
 /** Note the result of a call of the library. @return result */
 int segment_note_result(int result);
 

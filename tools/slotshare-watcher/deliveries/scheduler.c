@@ -13,13 +13,7 @@
  * Each waiting job blocks an smtp process. When half of those of a service wait, further mail for
  * the same limits is deferred at once, so that the other half stays free for other mail.
  *
- * Mail also waits in the active queue, whose size is limited. So when that is nearly full, mail
- * that stands in line is deferred, and then all further mail for its limits, even if a slot is
- * free: only an unbroken series of failures makes Postfix move a whole destination to its deferred
- * queue. The slots then go to the watcher's retries.
- *
- * Where limits depend on senders, a deferral affects no other mail, and another rule replaces that
- * one. Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
+ * Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
  * there: see job_would_block_other_senders(). It must leave before another sender's mail comes,
  * because each deferral is a delivery, and that mail would wait for all of them. In the deferred
  * queue, senders take turns, and `first` applies (queue/lanes.h).
@@ -53,19 +47,7 @@ enum {
 
 /* ---- slots ---- */
 
-enum waiters { WAITERS_QUEUED, WAITERS_OF_SERVICE, WAITERS_OF_SENDER };
-
-static bool candidate_matches_waiter_kind(const struct job *job, const struct candidate *theirs,
-                                          enum waiters which) {
-    switch (which) {
-    case WAITERS_QUEUED:
-        return theirs->is_queued;
-    case WAITERS_OF_SERVICE:
-        return strcmp(theirs->job->service, job->service) == 0;
-    default:
-        return strcmp(job_sender(theirs->job), job_sender(job)) == 0;
-    }
-}
+enum waiters { WAITERS_QUEUED, WAITERS_OF_SENDER };
 
 /* Do other jobs wait for a limit of this route? */
 static bool has_other_waiters(const struct job *job, const struct route *route,
@@ -75,7 +57,8 @@ static bool has_other_waiters(const struct job *job, const struct route *route,
         for (unsigned i = 0; other != job && other->state == JOB_WAITING && i < other->candidates;
              i++) {
             const struct candidate *theirs = &other->candidate[i];
-            const bool counts = candidate_matches_waiter_kind(job, theirs, which);
+            const bool counts = which == WAITERS_QUEUED ? theirs->is_queued
+                                                        : strcmp(other->sender, job->sender) == 0;
             for (unsigned k = 0; counts && k < theirs->route.limits.count; k++) {
                 const struct bound *bound = &theirs->route.limits.bound[k];
                 if ((theirs->route.limits.key == route->limits.key || !bound->admits) &&
@@ -119,21 +102,6 @@ static bool job_was_retried_by_watcher(const struct job *job) {
     return !may_defer_early(job) || recent_facts_contain(RECENT_RETRIED, job->queue_id);
 }
 
-/* A few deferrals of any mail make Postfix suspend the destination, and defer all its mail. */
-static bool deferral_could_bounce(const struct job *job) {
-    const struct job *other;
-    if (segment_limits_depend_on_sender()) {
-        return job->is_last_attempt;
-    }
-    TAILQ_FOREACH(other, &jobs, link) {
-        if (other->is_last_attempt && strcmp(other->domain, job->domain) == 0 &&
-            strcmp(other->service, job->service) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static bool route_has_slow_limit(const struct job *job, const struct route *route) {
     const unsigned processes = settings_find_service(job->service)->processes;
     for (unsigned i = 0; i < route->limits.count; i++) {
@@ -159,14 +127,11 @@ static unsigned count_jobs_at_slow_limits(const char *service) {
  * process. But behind a slow or closed limit, it would stall other mail for hours. */
 static bool must_wait_to_avoid_bounce(const struct job *job, const struct route *route) {
     const unsigned processes = settings_find_service(job->service)->processes;
-    if (job->standing == STANDING_BEHIND || now >= job->last_deadline ||
-        !deferral_could_bounce(job)) {
+    if (job->standing == STANDING_BEHIND || now >= job->last_deadline || !job->is_last_attempt) {
         return false;
     }
-    const bool is_clogged =
-        active_queue_pressure() == PRESSURE_ACUTE || route_sender_is_over_own_limit(route);
     return !route_has_slow_limit(job, route) ||
-           (!is_clogged &&
+           (!route_sender_is_over_own_limit(route) &&
             (job->state == JOB_WAITING || count_jobs_at_slow_limits(job->service) < processes / 2));
 }
 
@@ -182,18 +147,10 @@ static bool job_would_block_other_senders(const struct job *job, const struct ro
            (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
 }
 
-static bool would_clog_active_queue(const struct job *job, const struct route *route) {
-    if (segment_limits_depend_on_sender()) {
-        return job_would_block_other_senders(job, route);
-    }
-    return (active_queue_pressure() == PRESSURE_ACUTE &&
-            has_other_waiters(job, route, WAITERS_OF_SERVICE)) ||
-           backlog_is_waiting_for_route(route) != PRESSURE_NONE;
-}
-
 static bool job_may_keep_waiting(const struct job *job, const struct route *route) {
-    return now < job->deadline && (!may_defer_early(job) || (!would_clog_active_queue(job, route) &&
-                                                             !has_too_many_waiters(job)));
+    return now < job->deadline &&
+           (!may_defer_early(job) ||
+            (!job_would_block_other_senders(job, route) && !has_too_many_waiters(job)));
 }
 
 static void try_acquire_without_waiting(struct job *job, const struct candidate *candidate) {
@@ -277,7 +234,7 @@ static void add_candidate_host(struct job *job, const char *domain, const char *
     struct candidate *candidate = &job->candidate[job->candidates];
     candidate->job = job;
     candidate->is_queued = false;
-    route_init_and_read_limits(&candidate->route, job->service, job_sender(job), domain, host,
+    route_init_and_read_limits(&candidate->route, job->service, job->sender, domain, host,
                                job->recipients);
     if (route_max_recipients(&candidate->route, job->recipients) < job->recipients) {
         job->recipients = route_max_recipients(&candidate->route, job->recipients);
@@ -314,18 +271,16 @@ static void refresh_candidate_limits(struct job *job) {
             route_refresh_limits(route, job->recipients, SNAPSHOT_MS);
         } else if (segment.handle != NULL || route->result != segment.result) {
             const struct route names = *route;
-            route_init_and_read_limits(route, names.service, job_sender(job), names.domain,
-                                       names.host, job->recipients);
+            route_init_and_read_limits(route, names.service, job->sender, names.domain, names.host,
+                                       job->recipients);
         }
     }
 }
 
-static bool must_defer_behind_backlog(const struct job *job) {
-    bool must = may_defer_early(job) && !deferral_could_bounce(job);
+static bool must_defer_for_large_message(const struct job *job) {
+    bool must = may_defer_early(job) && !job->is_last_attempt;
     for (unsigned i = 0; must && i < job->candidates; i++) {
-        const struct route *route = &job->candidate[i].route;
-        must = backlog_is_waiting_for_route(route) == PRESSURE_ACUTE ||
-               backlog_saves_capacity_of(route);
+        must = backlog_saves_capacity_of(&job->candidate[i].route);
     }
     return must;
 }
@@ -339,7 +294,7 @@ static void try_to_admit_job(struct job *job) {
         for (unsigned i = 0; i < job->candidates; i++) {
             idle_on_new_delivery(&job->candidate[i].route);
         }
-        if (must_defer_behind_backlog(job)) {
+        if (must_defer_for_large_message(job)) {
             job->standing = STANDING_BEHIND;
             job->deadline = now;
         }
@@ -438,9 +393,7 @@ static void open_connection(struct job *job, const struct route *route) {
     }
     job->has_slot = false;
     job->counted = 0;
-    /* The slot can have been acquired for another sender's message. */
-    const struct route *names = segment_limits_depend_on_sender() ? route : &job->slot_route;
-    if (connection_open(names, job->slot, job, request) == NULL) {
+    if (connection_open(route, job->slot, job, request) == NULL) {
         job_refuse(job, route);
     } else {
         job_send_verdict(job, route_has_message_rate_limit(route) ? VERDICT_GO_RATED : VERDICT_GO,
@@ -450,7 +403,7 @@ static void open_connection(struct job *job, const struct route *route) {
 
 static bool other_host_has_capacity(const struct job *job, const struct mx_host *host) {
     struct route route;
-    route_init_and_read_limits(&route, job->service, job_sender(job), job->domain, host->name,
+    route_init_and_read_limits(&route, job->service, job->sender, job->domain, host->name,
                                job->recipients);
     bool admits =
         route.limits.key != job->candidate[0].route.limits.key && route.result == SLOTSHARE_OK;
@@ -471,7 +424,7 @@ static enum verdict find_alternative_host(struct job *job) {
     }
     /* If the other host fails, Postfix does not come back to this one, but defers the message. */
     const bool may_risk =
-        !deferral_could_bounce(job) || route_has_slow_limit(job, &job->candidate[0].route);
+        !job->is_last_attempt || route_has_slow_limit(job, &job->candidate[0].route);
     for (unsigned i = 0; i < job->hosts && job->connects < settings->address_limit; i++) {
         if (may_risk && !job->was_tried[i] &&
             !recent_facts_contain(RECENT_PUT_OFF, job->host[i].name) &&
@@ -518,7 +471,7 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
 
     job_enter_state(job, JOB_PARKED);
     job->deadline = now + settings->wait_ms; /* this is no wait for a limit */
-    if (recent_facts_contain(RECENT_DEAD, path.text) && !deferral_could_bounce(job)) {
+    if (recent_facts_contain(RECENT_DEAD, path.text) && !job->is_last_attempt) {
         job->detour = *route;
         job_send_verdict(job, VERDICT_NOT_THIS, "not tried: other connections to it time out");
     }
@@ -541,7 +494,7 @@ static void try_to_admit_connect(struct job *job) {
         return;
     }
     if (job_was_retried_by_watcher(job) && next_hop_is_paused(job->next_hop) &&
-        !deferral_could_bounce(job)) {
+        !job->is_last_attempt) {
         job_defer(job, route, "not tried: the last deliveries to this destination have failed");
         return;
     }
