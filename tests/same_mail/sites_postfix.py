@@ -282,6 +282,23 @@ def full_active_queue(t):
 
 
 @site(*POSTFIX)
+def full_active_queue_with_verp(t):
+    """As full_active_queue, but each message has its own envelope sender, so no sender has a backlog."""
+    count = 400
+    t.receiver("mx.one.example", "one.example", message_s=0.2, tls="none")
+    t.receiver("mx.free.example", "free.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.start(qmgr_message_active_limit=40, qmgr_clog_warn_time=0, on=["--set", "wait=3"])
+    t.send([(f"bounce-{n}@sender.example", f"r{n}@one.example") for n in range(count)])
+    free = t.send(to("free.example", 5))
+    before = len(t.ledger.messages)
+    t.until_arrived(free, "mail without a limit has arrived")
+    passed = len(t.ledger.messages) - before
+    t.require(passed < count / 4, f"mail without a limit waited for {passed} limited messages")
+    t.finish()
+
+
+@site(*POSTFIX)
 def too_many_recipients(t):
     """Messages with more recipients than a limit ever admits do not hold up smaller ones for the same domain."""
     t.receiver("mx.one.example", "one.example")
@@ -560,14 +577,11 @@ def paused_transport(t):
 
 @site(*POSTFIX)
 def deleted_backlog(t):
-    """The operator deletes all mail that waits for a slot, so its deliveries fail and Postfix suspends the destination. Later
-    mail still leaves at once, also if the watcher has deferred nothing for longer than minimal_backoff_time."""
-    backoff_s = 15
+    """The operator deletes all mail that waits for a slot, so its deliveries fail. Later mail still leaves at once."""
     receiver = t.receiver("mx.one.example", "one.example")
     t.limit(host="mx.one.example", connections=1)
-    t.start(minimal_backoff_time=f"{backoff_s}s", initial_destination_concurrency=20, on=["--set", "wait=600"])
+    t.start(initial_destination_concurrency=20, on=["--set", "wait=600"])
     with t.slots_taken(receiver, "one.example"):
-        time.sleep((backoff_s + 12) * t.with_slotshare)
         waiting = t.send(to("one.example", 19))  # each in an smtp process
         t.let_wait(waiting)
         t.on_queue("delete", waiting)

@@ -508,14 +508,22 @@ class WatcherTest(WatcherCase):
 
     def test_a_campaign_is_deferred_before_it_has_a_rival(self):
         """Another sender's message waits in its process, although it is overdue, too."""
-        self.begin(ONE + '[limit "other"]\nsenders = nobody\nmessage_rate = 99/1\n')
+        self.begin(ONE, "wait=600")
         self.connected()
-        single = self.job(name=f"B1 {int(time.time())} 1 1 other")
-        campaign = [self.job(name=f"Q{n} {int(time.time())} 1 1 news") for n in range(2)]
+        due = int(time.time()) - 5
+        single = self.job(name=f"B1 {due} 1 {due} other")
+        campaign = [self.job(name=f"Q{n} {due} 1 {due} news") for n in range(2)]
         first = select.select(campaign, [], [], PATIENCE)[0][0]
         self.assertTrue(self.is_waiting(single))
         self.assertEqual([first.recv(9), first.recv(9)], [b"s", b"y"])
         self.assertEqual([self.connect(first)[0], first.recv(999)[:1]], ["s", b"d"])
+
+    def test_a_campaign_with_a_sender_for_each_message_is_deferred_after_the_wait(self):
+        self.begin(ONE, "wait=600")
+        self.connected()
+        due = int(time.time()) - 601
+        campaign = [self.job(name=f"Q{n} {due} 1 {due} from:bounce-{n}@news.example") for n in range(2)]
+        self.assertTrue(select.select(campaign, [], [], PATIENCE)[0])
 
     def test_one_message_of_each_sender_may_wait_while_a_campaign_has_half_of_the_processes(self):
         """But a quarter of them stays free."""

@@ -82,6 +82,10 @@ bool segment_is_absent(void) {
     return segment.result == SLOTSHARE_ENOSEGMENT && settings->hold == 0;
 }
 
+const char *segment_sender_for_limits(const char *sender) {
+    return slotshare_uses_senders(segment.handle) != 0 ? sender : "";
+}
+
 int segment_note_result(int result) {
     if (segment.result == SLOTSHARE_OK &&
         (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {

@@ -71,7 +71,7 @@ enum holding {
 enum standing {
     STANDING_NEW,    /**< it may wait if its service has processes to spare */
     STANDING_WAITER, /**< it has waited before, and keeps that right */
-    STANDING_BEHIND  /**< deferred mail goes first, so it gets no connection */
+    STANDING_BEHIND  /**< a large deferred message goes first, so it gets no connection */
 };
 
 /** A delivery of one smtp process. */

@@ -10,8 +10,8 @@
  * Slots come from a slotshare_queue, which applies `first` and the round-robin of bindings together
  * with the other programs of this host, and shows the demand to the cluster.
  *
- * Each waiting job blocks an smtp process. When half of those of a service wait, further mail for
- * the same limits is deferred at once, so that the other half stays free for other mail.
+ * Each waiting job blocks an smtp process. When half of those of a service wait, further mail of
+ * a waiting sender is deferred at once, and at three quarters that of any sender.
  *
  * Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
  * there: see job_would_block_other_senders(). It must leave before another sender's mail comes,
@@ -47,7 +47,19 @@ enum {
 
 /* ---- slots ---- */
 
-enum waiters { WAITERS_QUEUED, WAITERS_OF_SENDER };
+enum waiters { WAITERS_ANY, WAITERS_QUEUED, WAITERS_OF_SENDER };
+
+static bool candidate_matches_waiter_kind(const struct job *job, const struct candidate *theirs,
+                                          enum waiters which) {
+    switch (which) {
+    case WAITERS_QUEUED:
+        return theirs->is_queued;
+    case WAITERS_OF_SENDER:
+        return strcmp(theirs->job->sender, job->sender) == 0;
+    default:
+        return true;
+    }
+}
 
 /* Do other jobs wait for a limit of this route? */
 static bool has_other_waiters(const struct job *job, const struct route *route,
@@ -57,8 +69,7 @@ static bool has_other_waiters(const struct job *job, const struct route *route,
         for (unsigned i = 0; other != job && other->state == JOB_WAITING && i < other->candidates;
              i++) {
             const struct candidate *theirs = &other->candidate[i];
-            const bool counts = which == WAITERS_QUEUED ? theirs->is_queued
-                                                        : strcmp(other->sender, job->sender) == 0;
+            const bool counts = candidate_matches_waiter_kind(job, theirs, which);
             for (unsigned k = 0; counts && k < theirs->route.limits.count; k++) {
                 const struct bound *bound = &theirs->route.limits.bound[k];
                 if ((theirs->route.limits.key == route->limits.key || !bound->admits) &&
@@ -142,9 +153,12 @@ static bool job_would_block_other_senders(const struct job *job, const struct ro
         return false; /* the operator has flushed it, and the watcher would not retry it */
     }
 
-    const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > OVERDUE_S;
+    /* A campaign can have another sender for each message, and must not fill the active queue. */
+    const int64_t queued_s = job->due_at != 0 ? time(NULL) - job->due_at : 0;
+    const enum waiters rivals =
+        queued_s > settings->wait_ms / 1000 ? WAITERS_ANY : WAITERS_OF_SENDER;
     return route_sender_is_over_own_limit(route) || backlog_has_mail_for(route) ||
-           (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
+           (queued_s > OVERDUE_S && has_other_waiters(job, route, rivals));
 }
 
 static bool job_may_keep_waiting(const struct job *job, const struct route *route) {

@@ -6,7 +6,7 @@
  *
  * The watcher knows the messages that it has refused. Listings of the queue find those of an
  * earlier watcher by the route tag in their reason. They also find the mail that Postfix suspends,
- * with a copy of that reason, while smtp(8) runs the shim of an older release.
+ * with a copy of that reason, while smtp(8) runs a shim before 0.4.0.
  *
  * A message is forgotten when it is tried again for its next hop, by whomever, because the reason
  * can be another one afterwards.
