@@ -282,23 +282,6 @@ def full_active_queue(t):
 
 
 @site(*POSTFIX)
-def full_active_queue_with_verp(t):
-    """As full_active_queue, but each message has its own envelope sender, so no sender has a backlog."""
-    count = 400
-    t.receiver("mx.one.example", "one.example", message_s=0.2, tls="none")
-    t.receiver("mx.free.example", "free.example")
-    t.limit(host="mx.one.example", connections=2)
-    t.start(qmgr_message_active_limit=40, qmgr_clog_warn_time=0, on=["--set", "wait=3"])
-    t.send([(f"bounce-{n}@sender.example", f"r{n}@one.example") for n in range(count)])
-    free = t.send(to("free.example", 5))
-    before = len(t.ledger.messages)
-    t.until_arrived(free, "mail without a limit has arrived")
-    passed = len(t.ledger.messages) - before
-    t.require(passed < count / 4, f"mail without a limit waited for {passed} limited messages")
-    t.finish()
-
-
-@site(*POSTFIX)
 def too_many_recipients(t):
     """Messages with more recipients than a limit ever admits do not hold up smaller ones for the same domain."""
     t.receiver("mx.one.example", "one.example")
@@ -365,12 +348,12 @@ def last_attempt_beside_dead_mx(t):
 @site(*POSTFIX)
 def equal_mx_without_address(t):
     """One of two equal MX hosts has no address, so Postfix never tries it. Mail waits for the other one, and is not
-    deferred. No sender has a backlog, which would be."""
+    deferred."""
     t.mx("mx1.one.example", ["one.example"])
     t.receiver("mx2.one.example", "one.example", message_s=0.3, tls="none")
     t.limit(host="mx2.one.example", connections=2)
     t.start(on=["--set", "wait=600"])
-    sent = t.send([(f"s{n}@sender.example", f"r{n}@one.example") for n in range(60)])
+    sent = t.send(to("one.example", 60))
     t.finish()
     deferrals = t.log().count("status=deferred")
     t.require(deferrals == 0, f"{len(sent)} messages were deferred {deferrals} times")
@@ -439,18 +422,17 @@ def status_filter(t):
 @site(*POSTFIX)
 def status_filter_beside_deferring_mx(t):
     """A filter turns each deferral into a bounce, and one of two equal MX hosts says "later". Postfix then tries the other
-    one, so mail that was sent on from that one must not bounce. Each of Postfix's own retries can ask the first one again, so
-    they keep their usual times."""
+    one, so mail that was sent on from that one must not bounce."""
     t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 temporary lookup failure")
     t.receiver("mx2.one.example", "one.example")
     closed = t.limit(host="mx2.one.example", connections=2, closed=True)
-    t.start(default_delivery_status_filter="regexp:/etc/postfix/no_retries")
+    t.start(default_delivery_status_filter="regexp:/etc/postfix/no_retries", quick_retries=True)
     for server in t.servers:
         server.host.write("/etc/postfix/no_retries", "/^4(.*)/ 5$1\n")
     t.send(to("one.example", 30))
     time.sleep(4)
     t.open(closed)
-    t.finish(flush=True)
+    t.finish()
 
 
 @site(*POSTFIX)
@@ -578,11 +560,14 @@ def paused_transport(t):
 
 @site(*POSTFIX)
 def deleted_backlog(t):
-    """The operator deletes all mail that waits for a slot, so its deliveries fail. Later mail still leaves at once."""
+    """The operator deletes all mail that waits for a slot, so its deliveries fail and Postfix suspends the destination. Later
+    mail still leaves at once, also if the watcher has deferred nothing for longer than minimal_backoff_time."""
+    backoff_s = 15
     receiver = t.receiver("mx.one.example", "one.example")
     t.limit(host="mx.one.example", connections=1)
-    t.start(initial_destination_concurrency=20, on=["--set", "wait=600"])
+    t.start(minimal_backoff_time=f"{backoff_s}s", initial_destination_concurrency=20, on=["--set", "wait=600"])
     with t.slots_taken(receiver, "one.example"):
+        time.sleep((backoff_s + 12) * t.with_slotshare)
         waiting = t.send(to("one.example", 19))  # each in an smtp process
         t.let_wait(waiting)
         t.on_queue("delete", waiting)

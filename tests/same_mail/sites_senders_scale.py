@@ -165,7 +165,7 @@ def probe_of_senders(t):
     t.send(to("one.example", 2))
     t.finish()
     script = ("import sys; sys.path.insert(0, '/usr/share/slotshare'); import socket, postfix_probe as probe; {}; "
-              "print(probe.failed_assumptions('libslotshare-postfix.so'))")
+              "print(probe.failed_assumptions('libslotshare-postfix.so', True))")
     faults = {"probe.LOGIN = 'Other'": "see the sender",  # which the shim does not report in this spelling
               "send = socket.socket.send; socket.socket.send = lambda to, data: data == b's' or send(to, data)": "defer one sender's mail"}
     for server in t.servers * t.with_slotshare:

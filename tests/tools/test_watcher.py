@@ -271,15 +271,16 @@ class WatcherTest(WatcherCase):
         self.assertEqual(self.job(hosts="10:free.example").recv(9), b"y")
 
     def test_mail_that_a_deferral_would_bounce_waits_longer(self):
-        """A lifetime without a unit is in days."""
+        """So does other mail for its domain, whose deferrals would suspend it. A lifetime without a unit is in days."""
         self.begin(ONE + '[host "closed.example"]\ncluster_max_outbound_connections = 0\n', "wait=0",
                    main_cf="maximal_queue_lifetime = 2\n")
         self.connected()
         old, young = (f"A1 {int(time.time()) - days * 86400}" for days in (2, 1))
         for _ in range(5):  # more than half of the processes
             self.assertTrue(self.is_waiting(self.job(name=old)))
+        self.assertTrue(self.is_waiting(self.job(name=young)))
         self.assertTrue(self.is_waiting(self.job(name=old, domain="c.example", hosts="10:closed.example")))
-        self.assertEqual(self.job(name=young).recv(9), b"y")
+        self.assertEqual(self.job(name=young, domain="b.example").recv(9), b"y")
 
     def test_old_mail_for_a_closed_limit_leaves_processes_free(self):
         self.begin(ONE.replace("= 1", "= 0"), main_cf="maximal_queue_lifetime = 0\n")
@@ -508,22 +509,14 @@ class WatcherTest(WatcherCase):
 
     def test_a_campaign_is_deferred_before_it_has_a_rival(self):
         """Another sender's message waits in its process, although it is overdue, too."""
-        self.begin(ONE, "wait=600")
+        self.begin(ONE + '[limit "other"]\nsenders = nobody\nmessage_rate = 99/1\n')
         self.connected()
-        due = int(time.time()) - 5
-        single = self.job(name=f"B1 {due} 1 {due} other")
-        campaign = [self.job(name=f"Q{n} {due} 1 {due} news") for n in range(2)]
+        single = self.job(name=f"B1 {int(time.time())} 1 1 other")
+        campaign = [self.job(name=f"Q{n} {int(time.time())} 1 1 news") for n in range(2)]
         first = select.select(campaign, [], [], PATIENCE)[0][0]
         self.assertTrue(self.is_waiting(single))
         self.assertEqual([first.recv(9), first.recv(9)], [b"s", b"y"])
         self.assertEqual([self.connect(first)[0], first.recv(999)[:1]], ["s", b"d"])
-
-    def test_a_campaign_with_a_sender_for_each_message_is_deferred_after_the_wait(self):
-        self.begin(ONE, "wait=600")
-        self.connected()
-        due = int(time.time()) - 601
-        campaign = [self.job(name=f"Q{n} {due} 1 {due} from:bounce-{n}@news.example") for n in range(2)]
-        self.assertTrue(select.select(campaign, [], [], PATIENCE)[0])
 
     def test_one_message_of_each_sender_may_wait_while_a_campaign_has_half_of_the_processes(self):
         """But a quarter of them stays free."""
@@ -541,6 +534,38 @@ class WatcherTest(WatcherCase):
         understood = self.job(name="A2 0 1 1", hosts="10:free.example")
         self.assertEqual([understood.recv(9), understood.recv(9)], [b"s", b"y"])
         self.assertEqual(self.ask(self.dial(), "status"), "y")
+
+    def test_new_mail_stands_back_while_the_active_queue_is_full(self):
+        """Even if a slot is free, because Postfix only clears a destination whose deliveries all fail."""
+        self.begin(ONE, main_cf="qmgr_message_active_limit = 8\n", deferred=[
+            *((f"active/A{n}", "") for n in range(7)), *((f"D{n}", refusal()) for n in range(100))])
+
+        def verdict(host):
+            with self.job(name="NEW", hosts=f"10:{host}") as client:
+                client.recv(9)
+                answer, _, theirs = self.connect(client, f"10:{host}")
+                if theirs is not None:
+                    theirs.close()
+                return answer[0]
+        eventually("retries", self.retried)
+        # Retries begin during the listing, but only its end tells how full the queue is.
+        eventually("a deferral", lambda: not (self.counter(COUNTER) or {}).get("in_use") and verdict(MX) == "d")
+        self.assertEqual(verdict("free.example"), "y")
+
+    def test_a_slow_listing_is_repeated_while_the_active_queue_can_fill(self):
+        """The usual pause, ten times as long as the listing, would outlast this test's patience."""
+        self.begin(ONE + '[host "closed.example"]\ncluster_max_outbound_connections = 0\n', main_cf="qmgr_message_active_limit = 8\n",
+                   deferred=[(f"C{n}", refusal(host="closed.example")) for n in range(5)])
+        self.connected()
+        os.chmod(self.write("slow", f"#!/bin/sh\necho listing >>retried; sleep {PATIENCE / 9}; cat listing\n"), 0o755)
+        os.rename(self.path("slow"), self.path("postqueue"))
+
+        def count_listings():
+            with self.job() as client:
+                self.assertTrue(self.is_waiting(client))
+            return len(self.retried())
+        eventually("a listing", count_listings)
+        eventually("the next one", lambda: count_listings() > 1)
 
     def test_no_slot_is_idle_during_slow_lookups(self):
         self.begin(ONE)

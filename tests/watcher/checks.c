@@ -90,7 +90,8 @@ static int64_t moved_at; /* when a message last left */
 
 /* A sender can be behind by its own limit, or because senders take turns. */
 static bool stand_in_one_line(const struct message *one, const struct message *other) {
-    return one->domain == other->domain && one->sender == other->sender;
+    const bool senders_differ = plan.has_first || plan.sender.window_ms != 0;
+    return one->domain == other->domain && (one->sender == other->sender || !senders_differ);
 }
 
 void check_order(const struct message *leaving) {

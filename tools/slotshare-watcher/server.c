@@ -92,7 +92,8 @@ static bool handle_request(struct client *client, const struct request *request)
     }
     presence_note_shim_is_loaded();
     end_job(client);
-    if (request->outcome == OUTCOME_REFUSED) { /* the shim can also refuse by itself */
+    if (request->outcome ==
+        OUTCOME_REFUSED) { /* also for deleted mail, which can suspend its destination */
         backlog_expect_more_deferrals();
     }
     if (request->verb == VERB_JOB) {

@@ -58,7 +58,8 @@ def serve(listener: socket.socket, talk: Callable[[socket.socket], None]) -> Non
 class Peers:
     """The watcher, which refuses the first connection, and a receiver that defers both recipients inside TLS."""
 
-    def __init__(self) -> None:
+    def __init__(self, by_sender: bool) -> None:
+        self.by_sender = by_sender
         self.requests: list[str] = []
         self.sessions = 0
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # anonymous, so that it needs no certificate
@@ -78,7 +79,8 @@ class Peers:
             answer = f"d{REFUSAL}" if verb == "connect" and not self.has(verb) else "r"
             self.requests.append(request)
             if verb in ("turn", "connect", "reuse", "send"):
-                client.send(b"s")  # VERDICT_BY_SENDER
+                if self.by_sender:
+                    client.send(b"s")  # VERDICT_BY_SENDER
                 client.send(answer.encode())
 
     def receive(self, client: socket.socket) -> None:
@@ -93,7 +95,7 @@ class Peers:
                     client, offer = stack.enter_context(self.tls.wrap_socket(client, server_side=True)), ""
 
 
-def prepare(directory: str, library: str, port: int) -> None:
+def prepare(directory: str, library: str, port: int, by_sender: bool) -> None:
     inherited = mailserver.must("postconf", "-x", *INHERITED)
     owner = pwd.getpwnam(mailserver.must("postconf", "-xh", "mail_owner"))
     os.chmod(directory, 0o755)
@@ -105,7 +107,7 @@ def prepare(directory: str, library: str, port: int) -> None:
         "maillog_file": f"{directory}/log", "maillog_file_prefixes": directory, "myhostname": "sender.invalid",
         "mydestination": "", "inet_protocols": "ipv4", "inet_interfaces": "127.0.0.1", "in_flow_delay": "0",
         "default_transport": f"probe:[127.0.0.1]:{port}", "smtp_tls_security_level": "may",
-        "initial_destination_concurrency": "1",  # so a single failure suspends the destination
+        "initial_destination_concurrency": "1" if by_sender else "5",  # with 1, a single failure suspends the destination
         "smtpd_authorized_xclient_hosts": "127.0.0.1", "mynetworks": "127.0.0.1", "smtpd_peername_lookup": "no",
         "local_recipient_maps": "", "alias_maps": "",
         "import_environment": f"MAIL_CONFIG LANG=C ${{{{$process_name}} == {{master}} ? {{LD_PRELOAD={library}}}}}"}
@@ -155,7 +157,7 @@ def deliver_twice(directory: str, library: str, peers: Peers) -> tuple[str, set[
         return mailserver.read(f"{directory}/log").count("status=deferred")
 
     with socket.create_server(("127.0.0.1", 0)) as receiver, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as watcher:
-        prepare(directory, library, receiver.getsockname()[1])
+        prepare(directory, library, receiver.getsockname()[1], peers.by_sender)
         watcher.bind(f"{directory}/slotshare/socket")
         os.chmod(f"{directory}/slotshare/socket", 0o666)
         watcher.listen()
@@ -164,7 +166,7 @@ def deliver_twice(directory: str, library: str, peers: Peers) -> tuple[str, set[
         sendmail = mailserver.must("postconf", "-xh", "sendmail_path")
         with running_master(directory) as master:
             for count in (2, 4):
-                if count == 4:
+                if peers.by_sender and count == 4:
                     status, text = 0, ""
                     senders |= {LOGIN} if submit_with_login(directory) else set()
                 else:
@@ -177,9 +179,10 @@ def deliver_twice(directory: str, library: str, peers: Peers) -> tuple[str, set[
     return mailserver.read(f"{directory}/log"), senders
 
 
-def failed_assumptions(library: str) -> list[str]:
-    """Return what the shim could not do in the smtp(8) of the selected Postfix. Needs root."""
-    peers = Peers()
+def failed_assumptions(library: str, by_sender: bool = False) -> list[str]:
+    """Return what the shim could not do in the smtp(8) of the selected Postfix. Needs root. by_sender: also what limits for
+    senders need"""
+    peers = Peers(by_sender)
     try:
         with tempfile.TemporaryDirectory(prefix="slotshare-probe.", dir="/tmp", ignore_cleanup_errors=True) as directory:
             log, senders = deliver_twice(directory, library, peers)
@@ -190,7 +193,7 @@ def failed_assumptions(library: str) -> list[str]:
     if "temporarily suspended" in log:
         return ["defer one sender's mail without that of the others"]
     named = {request.split()[-1] for request in peers.requests if request.startswith("job ")}
-    holds = {"see the sender of a message": senders <= named,
+    holds = {"see the sender of a message": senders <= named or not by_sender,
              "see its service and queue file": peers.has("job 1 probe ") and not peers.has("job 1 probe -"),
              "refuse a connection": peers.sessions == 1,
              "give the reason of a refusal": REFUSAL in log,

@@ -30,8 +30,7 @@ static int explain_route(struct route *route, unsigned recipients,
     char binding[SERVICE_BYTES];
     identity_join_binding_address(binding, route->binding,
                                   settings_find_service(route->service)->address);
-    if (slotshare_with_sender(route->identity, binding, segment_sender_for_limits(route->sender)) !=
-        SLOTSHARE_OK) {
+    if (slotshare_with_sender(route->identity, binding, route->sender) != SLOTSHARE_OK) {
         route->limits = (struct limits_view){0};
         return SLOTSHARE_ENAME;
     }

@@ -82,8 +82,8 @@ bool segment_is_absent(void) {
     return segment.result == SLOTSHARE_ENOSEGMENT && settings->hold == 0;
 }
 
-const char *segment_sender_for_limits(const char *sender) {
-    return slotshare_uses_senders(segment.handle) != 0 ? sender : "";
+bool segment_limits_depend_on_sender(void) {
+    return slotshare_uses_senders(segment.handle) != 0;
 }
 
 int segment_note_result(int result) {

@@ -17,8 +17,8 @@ void segment_open_or_check_health(void);
 /** Does this host have no limits, so that mail leaves without slots? */
 bool segment_is_absent(void);
 
-/** Return the sender as the limits see it; "": no limit or `first` in force depends on senders. */
-const char *segment_sender_for_limits(const char *sender);
+/** Does a limit or `first` in force depend on the sender? */
+bool segment_limits_depend_on_sender(void);
 
 /** Note the result of a call of the library. @return result */
 int segment_note_result(int result);

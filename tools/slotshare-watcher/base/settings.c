@@ -128,6 +128,8 @@ static void read_main_cf(const char *lines, struct settings *out) {
         parse_positive_number(find_postconf_value(lines, "smtp_mx_address_limit"), INT_MAX);
     out->process_limit =
         parse_positive_number(find_postconf_value(lines, "default_process_limit"), INT_MAX);
+    out->active_limit =
+        parse_positive_number(find_postconf_value(lines, "qmgr_message_active_limit"), INT_MAX);
     out->has_log_file = *find_postconf_value(lines, "maillog_file") == '/';
     copy_line(out->relays, sizeof out->relays, find_postconf_value(lines, "relayhost"));
     copy_line(out->paused, sizeof out->paused, find_postconf_value(lines, "defer_transports"));
@@ -238,6 +240,7 @@ static bool load_settings(bool *has_moved) {
                                                            "smtp_connection_cache_time_limit",
                                                            "smtp_destination_recipient_limit",
                                                            "smtp_tcp_port",
+                                                           "qmgr_message_active_limit",
                                                            "maximal_queue_lifetime",
                                                            "bounce_queue_lifetime",
                                                            "defer_transports",

@@ -257,13 +257,13 @@ static bool job_may_reuse_connection(struct job *job, struct connection *connect
     const bool knows_host = job->hosts == 0 || job_has_mx_host(job, connection->host);
     route_refresh_limits(&connection->route, job->recipients, 0);
     *route = connection->route;
-    if (job->hosts == 0 && strcmp(route->sender, job->sender) != 0) {
-        route_init_and_read_limits(route, job->service, job->sender, connection->route.domain,
+    if (job->hosts == 0 && strcmp(route->sender, job_sender(job)) != 0) {
+        route_init_and_read_limits(route, job->service, job_sender(job), connection->route.domain,
                                    connection->route.host, job->recipients);
     }
     for (unsigned i = 0; i < job->hosts && job->host[i].preference == job->host[0].preference;
          i++) {
-        route_init_and_read_limits(route, job->service, job->sender, job->domain,
+        route_init_and_read_limits(route, job->service, job_sender(job), job->domain,
                                    knows_host ? connection->host : job->host[i].name,
                                    job->recipients);
         if (route->limits.key != connection->route.limits.key &&
@@ -317,7 +317,9 @@ void idle_try_to_grant_reuse(struct job *job) {
         swap_promised_connections(job, connection);
         connection_assign_to_job(connection, job);
         memcpy(connection->last_domain, route.domain, sizeof connection->last_domain);
-        connection->route = route; /* the message counts by its own names */
+        if (segment_limits_depend_on_sender()) { /* the message counts by its own names */
+            connection->route = route;
+        }
         job->counted = 0;
         job_send_verdict(job, route_has_message_rate_limit(&route) ? VERDICT_GO_RATED : VERDICT_GO,
                          names);

@@ -107,6 +107,10 @@ void job_enter_state(struct job *job, enum job_state state) {
     }
 }
 
+const char *job_sender(const struct job *job) {
+    return segment_limits_depend_on_sender() ? job->sender : "";
+}
+
 static enum job_state state_after_verdict(enum verb verb, enum verdict verdict) {
     switch (verdict) {
     case VERDICT_DEFER:
@@ -124,7 +128,7 @@ void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
     job_enter_state(job, state_after_verdict(job->request.verb, verdict));
 
     char packet[1024];
-    if (job->due_at != 0) {
+    if (job->due_at != 0 && segment_limits_depend_on_sender()) {
         (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
     (void)snprintf(packet, sizeof packet, "%c%s", verdict, text);
@@ -189,7 +193,8 @@ static struct job *find_fair_position_for_sender(const char *sender) {
 
 /* The first job of a sender is served before the second one of any other. */
 static void insert_job_round_robin_by_sender(struct job *job) {
-    struct job *next = find_fair_position_for_sender(job->sender);
+    struct job *next =
+        segment_limits_depend_on_sender() ? find_fair_position_for_sender(job->sender) : NULL;
     if (next != NULL) {
         TAILQ_INSERT_BEFORE(next, job, link);
     } else {
@@ -198,8 +203,7 @@ static void insert_job_round_robin_by_sender(struct job *job) {
 }
 
 static void check_sender_is_known(const struct request *request) {
-    if ((request->recipients == 0 || request->due_at == 0) &&
-        slotshare_uses_senders(segment.handle) != 0) {
+    if (segment_limits_depend_on_sender() && (request->recipients == 0 || request->due_at == 0)) {
         problem_set(PROBLEM_SENDERS,
                     "limits for senders do not apply, because slotshare cannot read the sender of "
                     "a delivery: after an upgrade of slotshare, run 'postfix reload'; otherwise, "

@@ -71,7 +71,7 @@ enum holding {
 enum standing {
     STANDING_NEW,    /**< it may wait if its service has processes to spare */
     STANDING_WAITER, /**< it has waited before, and keeps that right */
-    STANDING_BEHIND  /**< a large deferred message goes first, so it gets no connection */
+    STANDING_BEHIND  /**< deferred mail goes first, so it gets no connection */
 };
 
 /** A delivery of one smtp process. */
@@ -83,7 +83,7 @@ struct job {
 
     /* The message */
     char service[SERVICE_BYTES], queue_id[QUEUE_ID_BYTES];
-    char sender[SENDER_BYTES]; /**< as the shim has named it; "": it has none */
+    char sender[SENDER_BYTES]; /**< as the shim has named it; see job_sender() */
     int64_t due_at; /**< when this attempt could have begun, in seconds since 1970; 0: unknown */
     char retried_for[NAME_BYTES]; /**< the domain for which the watcher has retried it; "": none */
     bool was_put_off;      /**< a receiver has deferred it, so the watcher does not retry it */
@@ -142,6 +142,9 @@ void job_end(struct job *job);
 /** Change its state, and release all that it may not hold there. */
 void job_enter_state(struct job *job, enum job_state state);
 bool job_may_hold(const struct job *job, enum holding holding);
+
+/** Return its sender; "": it has none, or the limits do not depend on senders. */
+const char *job_sender(const struct job *job);
 
 /** Handle a request that belongs to a job. copy: an attached descriptor, which this closes */
 void job_handle_request(struct job *job, const struct request *request, int copy);

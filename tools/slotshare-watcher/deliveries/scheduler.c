@@ -10,10 +10,16 @@
  * Slots come from a slotshare_queue, which applies `first` and the round-robin of bindings together
  * with the other programs of this host, and shows the demand to the cluster.
  *
- * Each waiting job blocks an smtp process. When half of those of a service wait, further mail of
- * a waiting sender is deferred at once, and at three quarters that of any sender.
+ * Each waiting job blocks an smtp process. When half of those of a service wait, further mail for
+ * the same limits is deferred at once, so that the other half stays free for other mail.
  *
- * Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
+ * Mail also waits in the active queue, whose size is limited. So when that is nearly full, mail
+ * that stands in line is deferred, and then all further mail for its limits, even if a slot is
+ * free: only an unbroken series of failures makes Postfix move a whole destination to its deferred
+ * queue. The slots then go to the watcher's retries.
+ *
+ * Where limits depend on senders, a deferral affects no other mail, and another rule replaces that
+ * one. Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
  * there: see job_would_block_other_senders(). It must leave before another sender's mail comes,
  * because each deferral is a delivery, and that mail would wait for all of them. In the deferred
  * queue, senders take turns, and `first` applies (queue/lanes.h).
@@ -47,17 +53,17 @@ enum {
 
 /* ---- slots ---- */
 
-enum waiters { WAITERS_ANY, WAITERS_QUEUED, WAITERS_OF_SENDER };
+enum waiters { WAITERS_QUEUED, WAITERS_OF_SERVICE, WAITERS_OF_SENDER };
 
 static bool candidate_matches_waiter_kind(const struct job *job, const struct candidate *theirs,
                                           enum waiters which) {
     switch (which) {
     case WAITERS_QUEUED:
         return theirs->is_queued;
-    case WAITERS_OF_SENDER:
-        return strcmp(theirs->job->sender, job->sender) == 0;
+    case WAITERS_OF_SERVICE:
+        return strcmp(theirs->job->service, job->service) == 0;
     default:
-        return true;
+        return strcmp(job_sender(theirs->job), job_sender(job)) == 0;
     }
 }
 
@@ -113,6 +119,21 @@ static bool job_was_retried_by_watcher(const struct job *job) {
     return !may_defer_early(job) || recent_facts_contain(RECENT_RETRIED, job->queue_id);
 }
 
+/* A few deferrals of any mail make Postfix suspend the destination, and defer all its mail. */
+static bool deferral_could_bounce(const struct job *job) {
+    const struct job *other;
+    if (segment_limits_depend_on_sender()) {
+        return job->is_last_attempt;
+    }
+    TAILQ_FOREACH(other, &jobs, link) {
+        if (other->is_last_attempt && strcmp(other->domain, job->domain) == 0 &&
+            strcmp(other->service, job->service) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool route_has_slow_limit(const struct job *job, const struct route *route) {
     const unsigned processes = settings_find_service(job->service)->processes;
     for (unsigned i = 0; i < route->limits.count; i++) {
@@ -138,11 +159,14 @@ static unsigned count_jobs_at_slow_limits(const char *service) {
  * process. But behind a slow or closed limit, it would stall other mail for hours. */
 static bool must_wait_to_avoid_bounce(const struct job *job, const struct route *route) {
     const unsigned processes = settings_find_service(job->service)->processes;
-    if (job->standing == STANDING_BEHIND || now >= job->last_deadline || !job->is_last_attempt) {
+    if (job->standing == STANDING_BEHIND || now >= job->last_deadline ||
+        !deferral_could_bounce(job)) {
         return false;
     }
+    const bool is_clogged =
+        active_queue_pressure() == PRESSURE_ACUTE || route_sender_is_over_own_limit(route);
     return !route_has_slow_limit(job, route) ||
-           (!route_sender_is_over_own_limit(route) &&
+           (!is_clogged &&
             (job->state == JOB_WAITING || count_jobs_at_slow_limits(job->service) < processes / 2));
 }
 
@@ -153,18 +177,23 @@ static bool job_would_block_other_senders(const struct job *job, const struct ro
         return false; /* the operator has flushed it, and the watcher would not retry it */
     }
 
-    /* A campaign can have another sender for each message, and must not fill the active queue. */
-    const int64_t queued_s = job->due_at != 0 ? time(NULL) - job->due_at : 0;
-    const enum waiters rivals =
-        queued_s > settings->wait_ms / 1000 ? WAITERS_ANY : WAITERS_OF_SENDER;
+    const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > OVERDUE_S;
     return route_sender_is_over_own_limit(route) || backlog_has_mail_for(route) ||
-           (queued_s > OVERDUE_S && has_other_waiters(job, route, rivals));
+           (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
+}
+
+static bool would_clog_active_queue(const struct job *job, const struct route *route) {
+    if (segment_limits_depend_on_sender()) {
+        return job_would_block_other_senders(job, route);
+    }
+    return (active_queue_pressure() == PRESSURE_ACUTE &&
+            has_other_waiters(job, route, WAITERS_OF_SERVICE)) ||
+           backlog_is_waiting_for_route(route) != PRESSURE_NONE;
 }
 
 static bool job_may_keep_waiting(const struct job *job, const struct route *route) {
-    return now < job->deadline &&
-           (!may_defer_early(job) ||
-            (!job_would_block_other_senders(job, route) && !has_too_many_waiters(job)));
+    return now < job->deadline && (!may_defer_early(job) || (!would_clog_active_queue(job, route) &&
+                                                             !has_too_many_waiters(job)));
 }
 
 static void try_acquire_without_waiting(struct job *job, const struct candidate *candidate) {
@@ -248,7 +277,7 @@ static void add_candidate_host(struct job *job, const char *domain, const char *
     struct candidate *candidate = &job->candidate[job->candidates];
     candidate->job = job;
     candidate->is_queued = false;
-    route_init_and_read_limits(&candidate->route, job->service, job->sender, domain, host,
+    route_init_and_read_limits(&candidate->route, job->service, job_sender(job), domain, host,
                                job->recipients);
     if (route_max_recipients(&candidate->route, job->recipients) < job->recipients) {
         job->recipients = route_max_recipients(&candidate->route, job->recipients);
@@ -285,16 +314,18 @@ static void refresh_candidate_limits(struct job *job) {
             route_refresh_limits(route, job->recipients, SNAPSHOT_MS);
         } else if (segment.handle != NULL || route->result != segment.result) {
             const struct route names = *route;
-            route_init_and_read_limits(route, names.service, job->sender, names.domain, names.host,
-                                       job->recipients);
+            route_init_and_read_limits(route, names.service, job_sender(job), names.domain,
+                                       names.host, job->recipients);
         }
     }
 }
 
-static bool must_defer_for_large_message(const struct job *job) {
-    bool must = may_defer_early(job) && !job->is_last_attempt;
+static bool must_defer_behind_backlog(const struct job *job) {
+    bool must = may_defer_early(job) && !deferral_could_bounce(job);
     for (unsigned i = 0; must && i < job->candidates; i++) {
-        must = backlog_saves_capacity_of(&job->candidate[i].route);
+        const struct route *route = &job->candidate[i].route;
+        must = backlog_is_waiting_for_route(route) == PRESSURE_ACUTE ||
+               backlog_saves_capacity_of(route);
     }
     return must;
 }
@@ -308,7 +339,7 @@ static void try_to_admit_job(struct job *job) {
         for (unsigned i = 0; i < job->candidates; i++) {
             idle_on_new_delivery(&job->candidate[i].route);
         }
-        if (must_defer_for_large_message(job)) {
+        if (must_defer_behind_backlog(job)) {
             job->standing = STANDING_BEHIND;
             job->deadline = now;
         }
@@ -407,7 +438,9 @@ static void open_connection(struct job *job, const struct route *route) {
     }
     job->has_slot = false;
     job->counted = 0;
-    if (connection_open(route, job->slot, job, request) == NULL) {
+    /* The slot can have been acquired for another sender's message. */
+    const struct route *names = segment_limits_depend_on_sender() ? route : &job->slot_route;
+    if (connection_open(names, job->slot, job, request) == NULL) {
         job_refuse(job, route);
     } else {
         job_send_verdict(job, route_has_message_rate_limit(route) ? VERDICT_GO_RATED : VERDICT_GO,
@@ -417,7 +450,7 @@ static void open_connection(struct job *job, const struct route *route) {
 
 static bool other_host_has_capacity(const struct job *job, const struct mx_host *host) {
     struct route route;
-    route_init_and_read_limits(&route, job->service, job->sender, job->domain, host->name,
+    route_init_and_read_limits(&route, job->service, job_sender(job), job->domain, host->name,
                                job->recipients);
     bool admits =
         route.limits.key != job->candidate[0].route.limits.key && route.result == SLOTSHARE_OK;
@@ -438,7 +471,7 @@ static enum verdict find_alternative_host(struct job *job) {
     }
     /* If the other host fails, Postfix does not come back to this one, but defers the message. */
     const bool may_risk =
-        !job->is_last_attempt || route_has_slow_limit(job, &job->candidate[0].route);
+        !deferral_could_bounce(job) || route_has_slow_limit(job, &job->candidate[0].route);
     for (unsigned i = 0; i < job->hosts && job->connects < settings->address_limit; i++) {
         if (may_risk && !job->was_tried[i] &&
             !recent_facts_contain(RECENT_PUT_OFF, job->host[i].name) &&
@@ -485,7 +518,7 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
 
     job_enter_state(job, JOB_PARKED);
     job->deadline = now + settings->wait_ms; /* this is no wait for a limit */
-    if (recent_facts_contain(RECENT_DEAD, path.text) && !job->is_last_attempt) {
+    if (recent_facts_contain(RECENT_DEAD, path.text) && !deferral_could_bounce(job)) {
         job->detour = *route;
         job_send_verdict(job, VERDICT_NOT_THIS, "not tried: other connections to it time out");
     }
@@ -508,7 +541,7 @@ static void try_to_admit_connect(struct job *job) {
         return;
     }
     if (job_was_retried_by_watcher(job) && next_hop_is_paused(job->next_hop) &&
-        !job->is_last_attempt) {
+        !deferral_could_bounce(job)) {
         job_defer(job, route, "not tried: the last deliveries to this destination have failed");
         return;
     }

@@ -4,9 +4,9 @@
  * The mail that slotshare has deferred. Mail that a receiver has deferred is not part of it, and
  * keeps Postfix's own back-off.
  *
- * The watcher knows the messages that it has refused. Listings of the queue find those of an
- * earlier watcher by the route tag in their reason. They also find the mail that Postfix suspends,
- * with a copy of that reason, while smtp(8) runs a shim before 0.4.0.
+ * The watcher knows the messages that it has refused. But after a few refusals, Postfix suspends
+ * the destination and defers further mail for it without asking. Listings of the queue find those
+ * by the route tag in their reason, and also the mail that an earlier watcher has refused.
  *
  * A message is forgotten when it is tried again for its next hop, by whomever, because the reason
  * can be another one afterwards.

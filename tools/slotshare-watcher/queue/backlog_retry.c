@@ -121,9 +121,11 @@ static bool service_has_room(const char *service) {
 
 /* How long before a rate limit admits it may a retry begin? */
 static int64_t retry_lead_ms(const struct bound *bound) {
-    enum { SENDER_MS = 500 }; /* many senders can wait for their own limits at one destination */
+    enum { PRESSED_MS = 500 }; /* a waiting retry can keep a full active queue from moving */
     const int64_t lead_ms = settings->wait_ms / 2;
-    return bound_is_by_sender(bound) ? MIN(lead_ms, SENDER_MS) : lead_ms;
+    /* Many senders can wait for limits of their own at one destination. */
+    const bool is_pressed = listing_pressure() != PRESSURE_NONE || bound_is_by_sender(bound);
+    return is_pressed ? MIN(lead_ms, PRESSED_MS) : lead_ms;
 }
 
 /* Could this limit only admit a retry in time if this node got a larger share? */
@@ -201,6 +203,21 @@ bool backlog_saves_capacity_of(const struct route *route) {
         }
     }
     return false;
+}
+
+enum pressure backlog_is_waiting_for_route(const struct route *route) {
+    if (listing_pressure() == PRESSURE_NONE || segment_limits_depend_on_sender()) {
+        return PRESSURE_NONE;
+    }
+
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        const struct line *line =
+            lanes_find_line(route_wait_queue_id(route, &route->limits.bound[i]));
+        if (line != NULL && line_was_full_lately(line)) {
+            return listing_pressure();
+        }
+    }
+    return PRESSURE_NONE;
 }
 
 /* Must a destination stand behind the mail in this line, even if the limit admits it? */

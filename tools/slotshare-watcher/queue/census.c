@@ -14,7 +14,6 @@
 #include "tools/lib/mail_rows.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/route.h"
-#include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 
@@ -178,7 +177,7 @@ void census_note_sent(const struct route *route) {
 /* ---- mail that receivers defer ---- */
 
 void census_note_retry(const struct route *route, const char *queue_id) {
-    if (segment_sender_for_limits(route->sender)[0] == '\0' || table_count(&retries) >= NAMES_MAX) {
+    if (route->sender[0] == '\0' || table_count(&retries) >= NAMES_MAX) {
         return;
     }
 
@@ -342,8 +341,7 @@ void census_note_message(const struct listed_message *message) {
 
 /* A snapshot for each message would double the cost of a listing, so take one for each route. */
 static struct mail_class *learn_class_of_deferral(const struct deferral *deferral) {
-    const uint64_t origin =
-        table_key(table_key(0, deferral->service), segment_sender_for_limits(deferral->sender));
+    const uint64_t origin = table_key(table_key(0, deferral->service), deferral->sender);
     const uint64_t key = table_key(table_key(origin, deferral->domain), deferral->host);
     const struct known_class *known = table_find(&listed_routes, key);
     if (known != NULL) {

@@ -34,7 +34,7 @@ bool line_is_empty(const struct line *line) {
     return TAILQ_EMPTY(&line->first) && TAILQ_EMPTY(&line->others);
 }
 
-static bool line_was_full_lately(const struct line *line) {
+bool line_was_full_lately(const struct line *line) {
     return line->refused_at != 0 && now - line->refused_at < LATELY_MS;
 }
 

@@ -69,6 +69,9 @@ void lanes_end_turn(const struct destination *destination);
 const struct line *lanes_find_line(uint64_t key);
 bool line_is_empty(const struct line *line);
 
+/** Has mail had to wait in it within the last few seconds? */
+bool line_was_full_lately(const struct line *line);
+
 /** Return the message whose turn it is, among the services that have room; NULL: none. */
 struct place *line_next_place(const struct line *line, bool (*has_room)(const char *service));
 

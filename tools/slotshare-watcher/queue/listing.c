@@ -9,11 +9,13 @@
 #include "tools/lib/events.h"
 #include "tools/slotshare-watcher/base/child.h"
 #include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/queue/backlog.h"
 #include "tools/slotshare-watcher/queue/census.h"
 
 enum {
+    SOON_MS = 1000,
     USUAL_MS = 10000,
     RARE_MS = 60000,
     EMPTY_MS = 5 * 60 * 1000,
@@ -24,10 +26,13 @@ enum {
 /* The present listing, or else the last one. */
 static struct listing {
     int64_t began_at, ended_at;
-    int64_t messages;
+    int64_t messages, active;
     uint64_t stamp; /* read_queue_stamp() before it; 0: unknown, or it has failed */
     bool is_running;
 } listing;
+
+static enum pressure pressure;
+static int64_t waited_at; /* when mail last waited in an smtp process */
 
 /* The last message that a limit can never admit, and when it was last known to be queued. */
 static struct {
@@ -41,10 +46,37 @@ void backlog_warn_of_oversized_message(const char *queue_id, const char *reason)
     oversized.at = now;
 }
 
+/* ---- the pressure on the active queue ---- */
+
+enum pressure listing_pressure(void) {
+    return pressure;
+}
+
+enum pressure active_queue_pressure(void) {
+    if (segment_limits_depend_on_sender()) {
+        return PRESSURE_NONE;
+    }
+    waited_at = now;
+    return pressure;
+}
+
+static int64_t active_queue_high_water_mark(void) {
+    return settings->active_limit - settings->active_limit / 4;
+}
+
+static enum pressure measure_pressure(void) {
+    if (listing.active >= active_queue_high_water_mark()) {
+        return PRESSURE_ACUTE;
+    }
+    const int64_t waiting = listing.active + (int64_t)backlog_count();
+    return waiting >= settings->active_limit / 2 ? PRESSURE_LATENT : PRESSURE_NONE;
+}
+
 /* ---- one listing ---- */
 
 static void on_message(const struct listed_message *message) {
     listing.messages++;
+    listing.active += message->is_active;
     if (!message->is_held && strcmp(message->queue_id, oversized.queue_id) == 0) {
         oversized.at = now;
     }
@@ -78,6 +110,7 @@ static void on_end(bool succeeded) {
         problem_clear(PROBLEM_RECIPIENTS);
     }
 
+    pressure = measure_pressure();
     listing.is_running = false;
     listing.ended_at = now;
 }
@@ -105,21 +138,37 @@ static bool queue_is_still_empty(void) {
            listing.stamp != 0 && listing.stamp == read_queue_stamp();
 }
 
-/* For the backlog, a listing only finds the few retries that came too early. */
+/* Postfix suspends a destination for up to minimal_backoff_time after a refusal. With senders, it
+ * suspends none, and a listing only finds the few retries that came too early. */
 static int64_t pause_for_backlog_ms(void) {
     const int64_t quiet = now - backlog_expected_more_at();
     const int64_t by_size = MS_PER_MESSAGE * (int64_t)backlog_count();
     if (quiet >= settings->backoff_ms + USUAL_MS) {
         return backlog_count() > 0 ? RARE_MS + by_size : INT64_MAX;
     }
-    return USUAL_MS + by_size;
+    if (segment_limits_depend_on_sender()) {
+        return USUAL_MS + by_size;
+    }
+    return MIN(SOON_MS + quiet / 4, USUAL_MS);
+}
+
+static int64_t ms_until_active_queue_can_fill(void) {
+    enum { MESSAGES_PER_MS = 5 }; /* assumed to be the most that the queue manager reads */
+    const int64_t ms = (active_queue_high_water_mark() - listing.active) / MESSAGES_PER_MS;
+    return pressure == PRESSURE_NONE ? MAX(ms, SOON_MS) : SOON_MS;
 }
 
 static bool listing_is_due(void) {
     const int64_t took = listing.ended_at - listing.began_at;
     const int64_t rested = now - listing.ended_at;
-    return rested >= MAX(pause_for_backlog_ms(), DUTY * took) ||
-           rested >= census_max_listing_interval_ms(took);
+    const bool may_clog = !segment_limits_depend_on_sender() &&
+                          (pressure == PRESSURE_ACUTE || now - waited_at < SOON_MS);
+    const bool is_wanted = rested >= pause_for_backlog_ms() ||
+                           (may_clog && rested >= ms_until_active_queue_can_fill());
+
+    /* A large backlog takes seconds to list, so the active queue could fill in the usual pause. */
+    const int64_t duty = may_clog && pressure == PRESSURE_LATENT ? 1 : DUTY;
+    return (is_wanted && rested >= duty * took) || rested >= census_max_listing_interval_ms(took);
 }
 
 void listing_start_if_due(void) {

@@ -5,3 +5,6 @@
 #include "tools/slotshare-watcher/queue/queue.h"
 
 void listing_start_if_due(void);
+
+/** Return the pressure that the last listing has shown. */
+enum pressure listing_pressure(void);

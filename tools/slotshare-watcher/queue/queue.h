@@ -79,6 +79,19 @@ void backlog_add(const char *queue_id, int64_t born_at, const struct route *rout
 /** Warn of a message with more recipients than a limit ever admits, while listings show it. */
 void backlog_warn_of_oversized_message(const char *queue_id, const char *reason);
 
+/** How near the waiting mail is to keeping other mail out of Postfix's active queue. */
+enum pressure {
+    PRESSURE_NONE,
+    PRESSURE_LATENT, /**< Postfix's next run through its deferred queue could fill it */
+    PRESSURE_ACUTE   /**< it is nearly full */
+};
+
+/** Call this while mail waits, so that the result stays current. */
+enum pressure active_queue_pressure(void);
+
+/** Under pressure: does deferred mail stand in line for a limit of this route? */
+enum pressure backlog_is_waiting_for_route(const struct route *route);
+
 /** Must new mail leave a limit of this route to a large message in the deferred queue? */
 bool backlog_saves_capacity_of(const struct route *route);
 
