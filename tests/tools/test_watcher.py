@@ -518,6 +518,19 @@ class WatcherTest(WatcherCase):
         self.assertEqual([first.recv(9), first.recv(9)], [b"s", b"y"])
         self.assertEqual([self.connect(first)[0], first.recv(999)[:1]], ["s", b"d"])
 
+    def test_a_backlog_defers_no_delivery_that_a_receiver_has_put_off(self):
+        """It would wait for Postfix's next retry, although its other host soon has a slot."""
+        self.begin(ONE + "[defaults]\nfirst = sender:app\n")
+        self.connected()
+        self.assertTrue(self.is_waiting(self.job(name=f"Q1 0 1 {int(time.time()) + 3600} news")))
+        overdue = self.job(name="Q2 0 1 1 news", hosts=f"10:other.example 20:{MX}")
+        self.assertEqual([overdue.recv(9), overdue.recv(9)], [b"s", b"y"])
+        for request in f"connect 1 127.0.0.1 {self.port} a.example 10:other.example", "send 1":
+            self.assertEqual([self.ask(overdue, request), overdue.recv(9)], ["s", b"y"])
+        for request in "reply 451 4.3.0 try again later", "left quit", f"connect 2 127.0.0.1 {self.port} a.example 20:{MX}":
+            overdue.send(request.encode())
+        self.assertTrue(self.is_waiting(overdue))
+
     def test_one_message_of_each_sender_may_wait_while_a_campaign_has_half_of_the_processes(self):
         """But a quarter of them stays free."""
         self.begin(ONE + "[defaults]\nfirst = sender:app\n")

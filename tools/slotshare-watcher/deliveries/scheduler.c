@@ -173,8 +173,8 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
 /* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
 static bool job_would_block_other_senders(const struct job *job, const struct route *route) {
     enum { OVERDUE_S = 1 };
-    if (service_is_in_defer_transports(job->service)) {
-        return false; /* the operator has flushed it, and the watcher would not retry it */
+    if (job->was_put_off || service_is_in_defer_transports(job->service)) {
+        return false; /* the watcher would not retry it */
     }
 
     const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > OVERDUE_S;
