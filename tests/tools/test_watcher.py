@@ -518,6 +518,12 @@ class WatcherTest(WatcherCase):
         self.assertEqual([first.recv(9), first.recv(9)], [b"s", b"y"])
         self.assertEqual([self.connect(first)[0], first.recv(999)[:1]], ["s", b"d"])
 
+    def test_the_deliveries_of_one_message_are_no_campaign(self):
+        self.begin(ONE + "[defaults]\nfirst = sender:app\n")
+        self.connected()
+        deliveries = [self.job(name="Q1 0 1 1 list", domain=f"d{n}.example") for n in range(3)]
+        self.assertTrue(all(map(self.is_waiting, deliveries)))
+
     def test_a_backlog_defers_no_delivery_that_a_receiver_has_put_off(self):
         """It would wait for Postfix's next retry, although its other host soon has a slot."""
         self.begin(ONE + "[defaults]\nfirst = sender:app\n")

@@ -53,7 +53,7 @@ enum {
 
 /* ---- slots ---- */
 
-enum waiters { WAITERS_QUEUED, WAITERS_OF_SERVICE, WAITERS_OF_SENDER };
+enum waiters { WAITERS_QUEUED, WAITERS_OF_SERVICE, WAITERS_OF_SENDER, WAITERS_OF_CAMPAIGN };
 
 static bool candidate_matches_waiter_kind(const struct job *job, const struct candidate *theirs,
                                           enum waiters which) {
@@ -62,6 +62,9 @@ static bool candidate_matches_waiter_kind(const struct job *job, const struct ca
         return theirs->is_queued;
     case WAITERS_OF_SERVICE:
         return strcmp(theirs->job->service, job->service) == 0;
+    case WAITERS_OF_CAMPAIGN: /* one message is none: each retry repeats all its deliveries */
+        return strcmp(job_sender(theirs->job), job_sender(job)) == 0 &&
+               strcmp(theirs->job->queue_id, job->queue_id) != 0;
     default:
         return strcmp(job_sender(theirs->job), job_sender(job)) == 0;
     }
@@ -179,7 +182,7 @@ static bool job_would_block_other_senders(const struct job *job, const struct ro
 
     const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > OVERDUE_S;
     return route_sender_is_over_own_limit(route) || backlog_has_mail_for(route) ||
-           (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
+           (is_overdue && has_other_waiters(job, route, WAITERS_OF_CAMPAIGN));
 }
 
 static bool would_clog_active_queue(const struct job *job, const struct route *route) {
