@@ -422,17 +422,18 @@ def status_filter(t):
 @site(*POSTFIX)
 def status_filter_beside_deferring_mx(t):
     """A filter turns each deferral into a bounce, and one of two equal MX hosts says "later". Postfix then tries the other
-    one, so mail that was sent on from that one must not bounce."""
+    one, so mail that was sent on from that one must not bounce. Each of Postfix's own retries can ask the first one again, so
+    they keep their usual times."""
     t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 temporary lookup failure")
     t.receiver("mx2.one.example", "one.example")
     closed = t.limit(host="mx2.one.example", connections=2, closed=True)
-    t.start(default_delivery_status_filter="regexp:/etc/postfix/no_retries", quick_retries=True)
+    t.start(default_delivery_status_filter="regexp:/etc/postfix/no_retries")
     for server in t.servers:
         server.host.write("/etc/postfix/no_retries", "/^4(.*)/ 5$1\n")
     t.send(to("one.example", 30))
     time.sleep(4)
     t.open(closed)
-    t.finish()
+    t.finish(flush=True)
 
 
 @site(*POSTFIX)
