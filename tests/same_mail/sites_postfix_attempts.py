@@ -116,8 +116,9 @@ def content_without_a_count(t, tls="starttls", **settings):
     t.receiver("mx1.one.example", "one.example", refuse=hesitate, tls=tls)
     t.receiver("mx2.one.example", "one.example", preference=20)
     t.limit(host="mx1.one.example", recipients=(10, 86400))
-    padding = "regexp:{ {/^/ PREPEND X-Padding: %s} }" % ("x" * 30000)  # so that the content takes several writes
-    t.start(bridge=True, smtp_header_checks=padding, **settings)
+    t.start(bridge=True, smtp_header_checks="regexp:/etc/postfix/padding", **settings)
+    for server in t.servers:  # so that the content takes several writes
+        server.host.write("/etc/postfix/padding", f"/^/ PREPEND X-Padding: {'x' * 30000}\n")
     t.send(to("one.example", 1))
     t.until("the receiver is asked", is_asked.is_set)
     t.each("kill_slotshare")
