@@ -149,7 +149,7 @@ class Joins(unittest.TestCase):
             cluster.add(nodes)
             cluster.check(nodes)
             first.write_config(text)
-            self.assertEqual(first.ask("reload", "--all")[0], 0)
+            self.assertEqual(first.ask("reload", "--all", "--wait", "50")[0], 0)
             for node in others:
                 wait_for("the file", lambda n=node: n.says("event=file_adopted"))
                 node.kill()
