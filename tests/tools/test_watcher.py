@@ -288,6 +288,17 @@ class WatcherTest(WatcherCase):
             self.assertTrue(self.is_waiting(self.job()))
         self.assertEqual(self.job().recv(9), b"y")
 
+    def test_no_watcher_starts_for_a_postfix_that_has_just_stopped(self):
+        """spawn(8) has ended by then, so the parent of the service is init."""
+        as_init = "unshare", "--map-current-user", "--pid", "--fork", "sh", "-c"
+        if self.call(*as_init, "true")[0] != 0:
+            self.skipTest("needs a PID namespace")
+        self.begin(ONE)
+        os.kill(self.watcher, signal.SIGTERM)
+        eventually("the watcher has ended", lambda: gone(self.watcher))
+        self.assertEqual(self.call(*as_init, '"$0" "$1"; echo $?', WATCHER, self.folder, cwd=self.folder)[1], "0\n")
+        self.assertFalse(os.path.exists(self.path("slotshare/socket")))
+
     def test_a_longer_lifetime_applies_when_the_queue_manager_has_it(self):
         """Until then, a deferral would still bounce the mail, and `check` says so."""
         self.begin(ONE.replace("= 1", "= 0"), main_cf=f"maximal_queue_lifetime = 2d\nconfig_directory = {self.folder}\n")

@@ -56,7 +56,12 @@ static void daemonize(const char *commands) {
 static int run_as_service(int caller) {
     enum { START_MS = 20000, MEND_MS = 3000, POLL_MS = 20 }; /* what a starter can take */
     /* master(8) leads the process group of its daemons, and the parent is one of those. */
-    const pid_t master = getpgid(getppid());
+    const pid_t parent = getppid();
+    const pid_t master = getpgid(parent);
+    if (parent == 1 || master < 0) {
+        return EX_OK; /* Postfix has just stopped, and a watcher would never notice that */
+    }
+
     const int64_t began = clock_ms();
     int lock = -1;
     while (!another_watcher_listens() && access(WATCHER_OFF, F_OK) != 0 &&
