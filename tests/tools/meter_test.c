@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* The record of outcomes: its windows, its sums, and its form in a report. */
 #include "tests/run.h"
+#include "tools/lib/mail_rows.h"
 #include "tools/lib/sent_meter.h"
 
 #define MINUTE_MS INT64_C(60000)
@@ -19,6 +20,15 @@ TEST(outcomes_leave_each_window) {
     assert_int_equal(mail_outcomes_attempts(read.recent), 1);
     assert_int_equal(mail_outcomes_attempts(read.total), 2);
     assert_string_equal(read.reply, "450 later");
+}
+
+TEST(accepted_mail_counts_for_as_long_as_refused_mail) {
+    struct sent_meter meter = {0};
+    sent_meter_record(&meter, MAIL_ACCEPTED, NULL, MINUTE_MS);
+    struct mail_figures mail = mail_figures_of_meter(&meter, 15 * MINUTE_MS);
+    assert_true(mail_figures_matter(&mail));
+    mail = mail_figures_of_meter(&meter, 16 * MINUTE_MS);
+    assert_false(mail_figures_matter(&mail));
 }
 
 TEST(a_sum_has_the_later_reply) {

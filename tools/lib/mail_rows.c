@@ -334,18 +334,17 @@ void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
 }
 
 bool mail_figures_matter(const struct mail_figures *mail) {
-    const int64_t *recent = mail->outcomes.recent;
-    return mail->queued + mail->retrying + mail->sent > 0 ||
-           mail_outcomes_attempts(recent) > recent[MAIL_ACCEPTED];
+    return mail->queued + mail->retrying + mail_outcomes_attempts(mail->outcomes.recent) > 0;
 }
 
 static int64_t weight(const json_t *row) {
-    const json_t *minute = json_object_get(json_object_get(row, "outcomes"), "minute");
-    const int64_t refused = json_integer_value(json_array_get(minute, MAIL_DEFERRED)) +
-                            json_integer_value(json_array_get(minute, MAIL_REJECTED));
+    const json_t *recent = json_object_get(json_object_get(row, "outcomes"), "recent");
+    const int64_t failed = json_integer_value(json_array_get(recent, MAIL_DEFERRED)) +
+                           json_integer_value(json_array_get(recent, MAIL_REJECTED)) +
+                           json_integer_value(json_array_get(recent, MAIL_UNREACHABLE));
     return mail_row_weight(field_number(row, "stuck_s") > 0,
                            field_number(row, "queued") + field_number(row, "retrying"),
-                           field_number(row, "sent") + refused);
+                           field_number(row, "sent") * MAIL_RECENT_MINUTES + failed);
 }
 
 /* Append the first rows of one kind. @return whether others of it have queued mail */

@@ -38,7 +38,7 @@ void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class)
 /** Return the id of the limit in whose row waiting mail is shown; 0: there is none. */
 uint64_t limits_holding_id(const struct limits_view *limits);
 
-/** Return whether a class has mail or recent failures to show. */
+/** Return whether a class has mail or recent attempts to show. */
 bool mail_figures_matter(const struct mail_figures *mail);
 
 /** Is one of these limits a reason for mail to wait? */
