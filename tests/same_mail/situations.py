@@ -349,6 +349,7 @@ def mail_server_is_stopped(t):
         t.type("postfix stop")
     else:
         t.servers[0].daemon.terminate()
+        t.servers[0].host.start("sh", "-c", "sleep 3000 | exim4 -be", log=OUTPUT)  # a query is no daemon
 
 
 @row(exim=True)

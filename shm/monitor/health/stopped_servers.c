@@ -2,6 +2,7 @@
 #include "shm/monitor/health/stopped_servers.h"
 
 #include <dirent.h>
+#include <fnmatch.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -52,6 +53,13 @@ static const struct server {
     {"Exim", "exim", " (exim", "exim -bd -q1m", other_exim_is_on},
 };
 
+/* Monitors, and `status` itself, run commands such as `exim -bpc`. Daemons have -bd or -bw. */
+static bool is_query(pid_t pid) {
+    char words[256] = "";
+    (void)read_proc_pid_file(pid, "cmdline", words, sizeof words - 1);
+    return fnmatch("-b[!dw]*", words + strlen(words) + 1, 0) == 0;
+}
+
 /* With hidepid, the processes of other users are unknown. */
 static bool is_known_to_be_stopped(const struct server *server) {
     char stat[64];
@@ -64,7 +72,8 @@ static bool is_known_to_be_stopped(const struct server *server) {
     for (const struct dirent *entry; !runs && (entry = readdir(all)) != NULL;) {
         const pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
         runs = pid > 0 && read_proc_pid_file(pid, "stat", stat, sizeof stat) &&
-               strstr(stat, server->process) != NULL && strstr(stat, ") Z ") == NULL;
+               strstr(stat, server->process) != NULL && strstr(stat, ") Z ") == NULL &&
+               !is_query(pid);
     }
     (void)closedir(all);
     return !runs;
