@@ -27,6 +27,7 @@ class Mail(SendersCase):
                 ([0, 0, 0, 0], 0, "no limit delays this mail"),
                 ([9, 0, 0, 0], now - 800, "no limit delays this mail"),
                 ([9, 1, 0, 0], now, "mail flows: .*10% were deferred"),
+                ([7, 0, 3, 0], now - 100, "no limit delays this mail: .*30% were rejected"),
                 ([2, 8, 0, 0], now, "much mail is NOT ACCEPTED.*80% were deferred; last refusal, at .*: 451 no"),
                 ([0, 0, 5, 5], 0, "mail is NOT ACCEPTED.*50% were rejected, 50% could not connect")):
             outcomes = {"recent": recent, "total": recent, "accepted_at": accepted_at, "reply": "451 no", "reply_at": now}
