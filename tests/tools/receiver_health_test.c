@@ -108,12 +108,36 @@ static void rejections_must_be_nearly_all_and_noticeable(void **state) {
     assert_int_equal(alarms(), 0);
 }
 
+static void removed_mailboxes_count_only_if_all_mail_bounces(void **state) {
+    (void)state;
+    attempt("removed", 25, MAIL_REJECTED, "550 5.1.1 no such user");
+    attempt("disabled", 25, MAIL_REJECTED, "550-5.2.1 disabled");
+    assert_int_equal(alarms(), 1);
+    attempt("good0", 150, MAIL_ACCEPTED, NULL);
+    assert_int_equal(alarms(), 0);
+}
+
+static void accepted_bounces_do_not_hide_a_blocklist(void **state) {
+    (void)state;
+    for (char domain[] = "a"; domain[0] < 'a' + 20; domain[0]++) {
+        assert_int_equal(alarms(), 0);
+        attempt(domain, 1, MAIL_REJECTED, "554 5.7.1 blocked");
+        attempt("ours", 1, MAIL_ACCEPTED, NULL);
+    }
+    attempt("good0", 1, MAIL_ACCEPTED, NULL);
+    assert_int_equal(alarms(), 1);
+    attempt("good1", 1, MAIL_ACCEPTED, NULL);
+    assert_int_equal(alarms(), 0);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup(dead_domains_are_no_outage, next_day),
         cmocka_unit_test_setup(an_outage_ends_with_a_reply_from_outside, next_day),
         cmocka_unit_test_setup(deferrals_must_last_and_be_of_many_messages, next_day),
         cmocka_unit_test_setup(rejections_must_be_nearly_all_and_noticeable, next_day),
+        cmocka_unit_test_setup(removed_mailboxes_count_only_if_all_mail_bounces, next_day),
+        cmocka_unit_test_setup(accepted_bounces_do_not_hide_a_blocklist, next_day),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

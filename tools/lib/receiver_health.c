@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/lib/receiver_health.h"
 
+#include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -85,9 +86,10 @@ static void note_failure(struct receiver *receiver, const struct delivery_result
 
 /* ---- a receiver refuses ---- */
 
-/* RFC 3463: 4.2.x is about one mailbox, such as a full one. */
-static bool defers_one_mailbox(const char *reply) {
-    return strlen(reply) > strlen("452 ") && strncmp(reply + strlen("452 "), "4.2.", 4) == 0;
+/* RFC 3463: X.2.x is about one mailbox, such as a full one, and X.1.1 about an unknown one. */
+static bool refuses_one_mailbox(const struct delivery_result *result) {
+    return result->outcome != MAIL_ACCEPTED && (fnmatch("????[45].2.*", result->reply, 0) == 0 ||
+                                                fnmatch("????[45].1.1 *", result->reply, 0) == 0);
 }
 
 static void note_refused_message(struct refusals *run, const char *name, int64_t now_s) {
@@ -114,9 +116,6 @@ static void note_reply(struct refusals *run, const struct delivery_result *resul
         }
         return;
     }
-    if (defers_one_mailbox(result->reply)) {
-        return;
-    }
 
     if (run->messages == 0 || now_s - run->last_at > FORGET_S) {
         *run = (struct refusals){.began_at = now_s, .attempts_before = attempts};
@@ -130,17 +129,52 @@ static void note_reply(struct refusals *run, const struct delivery_result *resul
     note_refused_message(run, result->message, now_s);
 }
 
+static void report_refusals(json_t *list, const char *domain, const struct refusals *run,
+                            int64_t now_s) {
+    if (now_s - run->last_at <= FORGET_S) {
+        (void)json_array_append_new(list, json_pack("{s:o, s:I, s:o}", "name",
+                                                    text_to_json_string(domain), "for_s",
+                                                    (json_int_t)(now_s - run->began_at), "reply",
+                                                    text_to_json_string(run->reply)));
+    }
+}
+
 static void report_if_refusing(json_t *list, const char *domain, const struct refusals *run,
                                int64_t now_s) {
     const int64_t refused = run->deferred + run->rejected;
     const bool is_large = run->messages == MAIL_MANY_MESSAGES &&
                           100 * refused >= LARGE_PERCENT * (attempts - run->attempts_before);
     const bool is_firm = run->rejected >= MAIL_MANY_MESSAGES || run->outlasts_greylisting;
-    if (is_large && is_firm && now_s - run->last_at <= FORGET_S) {
-        (void)json_array_append_new(list, json_pack("{s:o, s:I, s:o}", "name",
-                                                    text_to_json_string(domain), "for_s",
-                                                    (json_int_t)(now_s - run->began_at), "reply",
-                                                    text_to_json_string(run->reply)));
+    if (is_large && is_firm) {
+        report_refusals(list, domain, run, now_s);
+    }
+}
+
+/* Find the receiver that was used last before this attempt. @return NULL: none */
+static const struct receiver *find_replying_before(int64_t attempt) {
+    const struct receiver *last = NULL;
+    for (const struct receiver *each = receivers; each < receivers + RECEIVERS; each++) {
+        if (each->state == RECEIVER_REPLIED && each->used_at < attempt &&
+            (last == NULL || each->used_at > last->used_at)) {
+            last = each;
+        }
+    }
+    return last;
+}
+
+/* Where bounces leave by SMTP, half of a blocklisted host's mail is accepted. So count receivers.
+ */
+static void report_if_most_receivers_reject(json_t *list, int64_t now_s) {
+    enum { REJECTING = 20, OTHERS_MAX = 2 };
+    int rejecting = 0, others = 0;
+    for (const struct receiver *each = find_replying_before(INT64_MAX);
+         each != NULL && others <= OTHERS_MAX; each = find_replying_before(each->used_at)) {
+        if (each->refusals.rejected == 0) {
+            others++;
+        } else if (++rejecting == REJECTING) {
+            report_refusals(list, "", &each->refusals, now_s);
+            return;
+        }
     }
 }
 
@@ -183,7 +217,9 @@ void receiver_health_note(const struct delivery_result *result, int64_t now_s) {
     } else if (result->outcome == MAIL_ACCEPTED || is_known(result->reply)) {
         silence = (struct silence){.replied_at = now_s};
         receiver->state = RECEIVER_REPLIED;
-        note_reply(&receiver->refusals, result, now_s);
+        if (!refuses_one_mailbox(result)) {
+            note_reply(&receiver->refusals, result, now_s);
+        }
         note_reply(&of_all_mail, result, now_s);
     }
 }
@@ -201,6 +237,9 @@ void receiver_health_report(json_t *report, int64_t now_s) {
     /* In a quiet hour, all attempts can be retries of what a few small domains defer. */
     if (json_array_size(list) == 0 && of_all_mail.rejected >= MAIL_MANY_MESSAGES) {
         report_if_refusing(list, "", &of_all_mail, now_s);
+    }
+    if (json_array_size(list) == 0) {
+        report_if_most_receivers_reject(list, now_s);
     }
     (void)json_object_set_new(report, "refusing", list);
 }

@@ -9,8 +9,8 @@
  * failure is news only if its receiver worked before, or if its message came after that reply.
  *
  * *A large receiver refuses* if it has refused nine in ten attempts, for many different messages
- * that are a noticeable part of all mail. Deferrals must outlast greylisting, and those of a single
- * mailbox do not count.
+ * that are a noticeable part of all mail. Deferrals must outlast greylisting, and replies about a
+ * single mailbox count only if nearly all mail of this host is refused.
  */
 #include <jansson.h>
 

@@ -92,6 +92,18 @@ static void add_refused_backlog_problem(const json_t *row, struct problem_list *
     }
 }
 
+/* A provider can host many small domains, which only its [limit] shows as one receiver. */
+static void add_rejecting_provider_problem(const json_t *row, struct problem_list *out) {
+    enum { IN_A_ROW = 50 };
+    const struct mail_outcomes outcomes = mail_outcomes_read(row);
+    const char *name = field_text(row, "name");
+    if (outcomes.failures >= IN_A_ROW && outcomes.recent[MAIL_REJECTED] >= IN_A_ROW &&
+        strncmp(name, "limit:", strlen("limit:")) == 0 && strstr(name, ",domain:") == NULL &&
+        !counter_is_of_sender(name)) {
+        add_refused_problem(name, outcomes.failing_since, outcomes.reply, out);
+    }
+}
+
 static void add_refused_problems(const json_t *report, struct problem_list *out) {
     const json_t *refusing = json_object_get(report, "refusing");
     size_t i;
@@ -104,6 +116,7 @@ static void add_refused_problems(const json_t *report, struct problem_list *out)
     if (json_array_size(refusing) == 0) {
         json_array_foreach(json_object_get(report, "limits"), i, entry) {
             add_refused_backlog_problem(entry, out);
+            add_rejecting_provider_problem(entry, out);
         }
     }
 }
