@@ -73,8 +73,8 @@ class MailTableTest(Case):
         def failing(seconds, queued):
             return GOOGLE | {"queued": queued, "outcomes": {"failures": 5, "failing_since": 1, "reply_at": 1 + seconds, "reply": "421"}}
 
-        def rejecting(in_a_row, **more):
-            return GOOGLE | {"outcomes": {"failures": in_a_row, "recent": [9, 0, 50, 0], "reply": "550", "reply_at": 1}} | more
+        def rejecting(in_a_row, reply="550 5.7.1 no", **more):
+            return GOOGLE | {"outcomes": {"failures": in_a_row, "recent": [9, 0, 50, 0], "reply": reply, "reply_at": 1}} | more
 
         shut = {"name": "domain:a.example", "queued": 1, "closed": 1}
         with self.report(shut):
@@ -87,6 +87,7 @@ class MailTableTest(Case):
                 ("outlives-queue", GOOGLE | {"rates": [rate(1000, 86400, 0)]}, GOOGLE | {"rates": [rate(500, 86400, 0)]}),
                 ("outlives-queue", slow, slow | {"oldest_s": 3600}), ("all-held", shut | {"opens_at": 9}, shut),
                 ("refused", rejecting(49), rejecting(50)), ("refused", rejecting(50, name="domain:a.example"), rejecting(50)),
+                ("refused", rejecting(50, "550 5.1.1 unknown"), rejecting(50)),
                 ("refused", failing(1799, 20), failing(1800, 20)), ("refused", failing(1800, 19), failing(1800, 20))]:
             for row, kinds in (well, []), (unwell, [kind]):
                 with self.subTest(row), self.report(row, lifetime_s=5 * 86400):

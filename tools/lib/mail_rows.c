@@ -339,12 +339,14 @@ bool mail_figures_matter(const struct mail_figures *mail) {
 
 static int64_t weight(const json_t *row) {
     const json_t *recent = json_object_get(json_object_get(row, "outcomes"), "recent");
-    const int64_t failed = json_integer_value(json_array_get(recent, MAIL_DEFERRED)) +
-                           json_integer_value(json_array_get(recent, MAIL_REJECTED)) +
-                           json_integer_value(json_array_get(recent, MAIL_UNREACHABLE));
+    int64_t attempts = 0;
+    for (size_t i = 0; i < MAIL_OUTCOMES; i++) {
+        attempts += json_integer_value(json_array_get(recent, i));
+    }
+
     return mail_row_weight(field_number(row, "stuck_s") > 0,
                            field_number(row, "queued") + field_number(row, "retrying"),
-                           field_number(row, "sent") * MAIL_RECENT_MINUTES + failed);
+                           field_number(row, "sent") * MAIL_RECENT_MINUTES + attempts);
 }
 
 /* Append the first rows of one kind. @return whether others of it have queued mail */

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/lib/receiver_health.h"
 
-#include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -86,12 +85,6 @@ static void note_failure(struct receiver *receiver, const struct delivery_result
 
 /* ---- a receiver refuses ---- */
 
-/* RFC 3463: X.2.x is about one mailbox, such as a full one, and X.1.1 about an unknown one. */
-static bool refuses_one_mailbox(const struct delivery_result *result) {
-    return result->outcome != MAIL_ACCEPTED && (fnmatch("????[45].2.*", result->reply, 0) == 0 ||
-                                                fnmatch("????[45].1.1 *", result->reply, 0) == 0);
-}
-
 static void note_refused_message(struct refusals *run, const char *name, int64_t now_s) {
     const uint64_t hash = is_known(name) ? limits_hash_name(name) : (uint64_t)attempts;
     for (size_t i = 0; i < run->messages; i++) {
@@ -169,9 +162,9 @@ static void report_if_most_receivers_reject(json_t *list, int64_t now_s) {
     int rejecting = 0, others = 0;
     for (const struct receiver *each = find_replying_before(INT64_MAX);
          each != NULL && others <= OTHERS_MAX; each = find_replying_before(each->used_at)) {
-        if (each->refusals.rejected == 0) {
+        if (each->refusals.messages == 0) {
             others++;
-        } else if (++rejecting == REJECTING) {
+        } else if (each->refusals.rejected > 0 && ++rejecting == REJECTING) {
             report_refusals(list, "", &each->refusals, now_s);
             return;
         }
@@ -217,10 +210,14 @@ void receiver_health_note(const struct delivery_result *result, int64_t now_s) {
     } else if (result->outcome == MAIL_ACCEPTED || is_known(result->reply)) {
         silence = (struct silence){.replied_at = now_s};
         receiver->state = RECEIVER_REPLIED;
-        if (!refuses_one_mailbox(result)) {
+        const bool is_of_mailbox =
+            result->outcome != MAIL_ACCEPTED && mail_reply_refuses_mailbox(result->reply);
+        if (!is_of_mailbox) {
             note_reply(&receiver->refusals, result, now_s);
         }
-        note_reply(&of_all_mail, result, now_s);
+        if (!is_of_mailbox || result->outcome == MAIL_REJECTED) {
+            note_reply(&of_all_mail, result, now_s);
+        }
     }
 }
 

@@ -10,7 +10,9 @@
  *
  * *A large receiver refuses* if it has refused nine in ten attempts, for many different messages
  * that are a noticeable part of all mail. Deferrals must outlast greylisting, and replies about a
- * single mailbox count only if nearly all mail of this host is refused.
+ * single mailbox do not count.
+ *
+ * *All receivers refuse* if nine in ten of all attempts, or of the last domains, were rejected.
  */
 #include <jansson.h>
 

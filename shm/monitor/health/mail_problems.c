@@ -99,7 +99,7 @@ static void add_rejecting_provider_problem(const json_t *row, struct problem_lis
     const char *name = field_text(row, "name");
     if (outcomes.failures >= IN_A_ROW && outcomes.recent[MAIL_REJECTED] >= IN_A_ROW &&
         strncmp(name, "limit:", strlen("limit:")) == 0 && strstr(name, ",domain:") == NULL &&
-        !counter_is_of_sender(name)) {
+        !counter_is_of_sender(name) && !mail_reply_refuses_mailbox(outcomes.reply)) {
         add_refused_problem(name, outcomes.failing_since, outcomes.reply, out);
     }
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/monitor/mail/outcomes.h"
 
+#include <fnmatch.h>
 #include <string.h>
 
 #include "base/macros.h"
@@ -12,6 +13,10 @@ int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]) {
         sum += counts[i];
     }
     return sum;
+}
+
+bool mail_reply_refuses_mailbox(const char *reply) {
+    return fnmatch("????[45].2.*", reply, 0) == 0 || fnmatch("????[45].1.1 *", reply, 0) == 0;
 }
 
 void mail_outcomes_set_reply(struct mail_outcomes *outcomes, const char *reply, int64_t at) {

@@ -36,6 +36,9 @@ struct mail_outcomes {
 /** Return the sum of one of the arrays. */
 int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]);
 
+/** Return whether a reply is about one mailbox, such as a full or an unknown one (RFC 3463). */
+bool mail_reply_refuses_mailbox(const char *reply);
+
 /** Store the beginning of a reply, which can have any bytes. */
 void mail_outcomes_set_reply(struct mail_outcomes *outcomes, const char *reply, int64_t at);
 
