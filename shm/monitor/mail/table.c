@@ -350,7 +350,8 @@ static json_t *row_json(const struct row *row, bool is_reported) {
 
 static int64_t weight(const struct row *row) {
     return mail_row_weight(row->is_stuck, row->queued + row->retrying,
-                           MAX(row->sent, mail_outcomes_attempts(row->outcomes.minute)));
+                           row->sent * MAIL_RECENT_MINUTES +
+                               mail_outcomes_attempts(row->outcomes.recent));
 }
 
 static int compare_by_backlog(const void *one, const void *other) {
