@@ -204,6 +204,11 @@ bool rulesets_have_same_counters(const struct ruleset *one, const struct ruleset
     return true;
 }
 
+bool ruleset_drops_override(const struct ruleset *next, const struct ruleset_match *match) {
+    (void)next, (void)match;
+    return false; /* these rule sets have no overrides */
+}
+
 void ruleset_exclude_absent_members(const struct ruleset *rules, struct share_holders *members) {
     (void)rules, (void)members;
 }
