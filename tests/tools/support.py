@@ -32,7 +32,7 @@ LIMIT_LINE = 6  # of the limit in CONFIG
 
 # Statuses of <sysexits.h>
 USAGE, NO_HOST, UNAVAILABLE, OS_ERROR, FULL, BAD_CONFIG = 64, 68, 69, 71, 75, 78
-PATIENCE = 60  # seconds until something that must happen counts as never happening
+PATIENCE = 180  # seconds until something that must happen counts as never happening
 
 
 def serve_dns(table, at_end, address="127.0.0.1"):

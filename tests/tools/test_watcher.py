@@ -587,7 +587,7 @@ class WatcherTest(WatcherCase):
         self.begin(ONE + '[host "closed.example"]\ncluster_max_outbound_connections = 0\n', main_cf="qmgr_message_active_limit = 8\n",
                    deferred=[(f"C{n}", refusal(host="closed.example")) for n in range(5)])
         self.connected()
-        os.chmod(self.write("slow", f"#!/bin/sh\necho listing >>retried; sleep {PATIENCE / 9}; cat listing\n"), 0o755)
+        os.chmod(self.write("slow", "#!/bin/sh\necho listing >>retried; sleep 6.7; cat listing\n"), 0o755)
         os.rename(self.path("slow"), self.path("postqueue"))
 
         def count_listings():
