@@ -340,9 +340,27 @@ static bool stop_queue(struct world *world, struct actor *actor) {
     return good;
 }
 
+static bool first_thread_runs(const struct actor *actor) {
+    char text[64];
+    (void)snprintf(text, sizeof text, "/proc/%d/stat", (int)actor->pid);
+    FILE *file = fopen(text, "re");
+    if (file == NULL) {
+        return false;
+    }
+
+    const bool runs = fgets(text, sizeof text, file) != NULL &&
+                      (strstr(text, ") R ") != NULL || strstr(text, ") D ") != NULL);
+    (void)fclose(file);
+    return runs;
+}
+
 static bool stop_first(struct world *world, struct actor *actor, const struct op *op) {
     if (!await_stop(actor)) {
         return false;
+    }
+    /* On its way to pause(), the thread that is not traced could run into a trap in libc. */
+    while (op->threaded && op->second == NULL && first_thread_runs(actor)) {
+        (void)usleep(100);
     }
     (void)ptrace(PTRACE_SETOPTIONS, actor->tid, NULL, PTRACE_O_EXITKILL);
     while (actor->report->phase == PHASE_READY) { /* do not count the return from the stop */
