@@ -79,27 +79,30 @@ static void add_refused_problem(const char *receiver, int64_t since, const char 
 }
 
 /* A receiver that is paused gets too few attempts to look large, but its backlog shows its size. */
-static void add_refused_backlog_problem(const json_t *row, struct problem_list *out) {
+static bool has_refused_backlog(const json_t *row, const struct mail_outcomes *outcomes) {
     enum { LASTING_S = 1800, ATTEMPTS = 3 };
-    const struct mail_outcomes outcomes = mail_outcomes_read(row);
-    const char *name = field_text(row, "name");
     const int64_t held = mail_report_get_number_field(row, "queued") -
                          mail_report_get_number_field(row, "elsewhere");
-    if (held >= MAIL_MANY_MESSAGES && outcomes.failures >= ATTEMPTS &&
-        outcomes.reply_at - outcomes.failing_since >= LASTING_S && !counter_is_of_sender(name) &&
-        strcmp(name, MAIL_ROW_OF_SENDERS) != 0) {
-        add_refused_problem(name, outcomes.failing_since, outcomes.reply, out);
-    }
+    return held >= MAIL_MANY_MESSAGES && outcomes->failures >= ATTEMPTS &&
+           outcomes->reply_at - outcomes->failing_since >= LASTING_S;
 }
 
 /* A provider can host many small domains, which only its [limit] shows as one receiver. */
-static void add_rejecting_provider_problem(const json_t *row, struct problem_list *out) {
+static bool is_rejecting_provider(const char *name, const struct mail_outcomes *outcomes) {
     enum { IN_A_ROW = 50 };
-    const struct mail_outcomes outcomes = mail_outcomes_read(row);
+    return outcomes->failures >= IN_A_ROW && outcomes->recent[MAIL_REJECTED] >= IN_A_ROW &&
+           strncmp(name, "limit:", strlen("limit:")) == 0 && strstr(name, ",domain:") == NULL &&
+           !mail_reply_refuses_mailbox(outcomes->reply);
+}
+
+static void add_refused_problem_of_row(const json_t *row, struct problem_list *out) {
     const char *name = field_text(row, "name");
-    if (outcomes.failures >= IN_A_ROW && outcomes.recent[MAIL_REJECTED] >= IN_A_ROW &&
-        strncmp(name, "limit:", strlen("limit:")) == 0 && strstr(name, ",domain:") == NULL &&
-        !counter_is_of_sender(name) && !mail_reply_refuses_mailbox(outcomes.reply)) {
+    if (counter_is_of_sender(name) || strcmp(name, MAIL_ROW_OF_SENDERS) == 0) {
+        return;
+    }
+
+    const struct mail_outcomes outcomes = mail_outcomes_read(row);
+    if (has_refused_backlog(row, &outcomes) || is_rejecting_provider(name, &outcomes)) {
         add_refused_problem(name, outcomes.failing_since, outcomes.reply, out);
     }
 }
@@ -115,8 +118,7 @@ static void add_refused_problems(const json_t *report, struct problem_list *out)
     }
     if (json_array_size(refusing) == 0) {
         json_array_foreach(json_object_get(report, "limits"), i, entry) {
-            add_refused_backlog_problem(entry, out);
-            add_rejecting_provider_problem(entry, out);
+            add_refused_problem_of_row(entry, out);
         }
     }
 }
