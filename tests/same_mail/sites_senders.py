@@ -3,8 +3,10 @@
 
 import json
 
+from server_postfix import table
 from sites import ALL, EXIM, HARAKA, POSTFIX
-from trial import mixed, site, to
+from sites_postfix_cluster import release
+from trial import SENDER, mixed, site, to
 
 XCLIENT = {"smtpd_authorized_xclient_hosts": "127.0.0.1"}
 FIND_MAIL = "slotshare postfix list --sender mallory 2>/dev/null"
@@ -117,8 +119,11 @@ def behind_a_campaign(t, **limit):
     receiver = t.receiver("mx.one.example", "one.example", message_s=0.5)
     t.limit(host="mx.one.example", **limit)
     t.limit(scope=False, per="sender", messages=(100000, 1))
-    t.start(on=["--set", "wait=8"])
+    # On a busy machine, the campaign would leave as fast as it is submitted.
+    t.start(on=["--set", "wait=8"], smtpd_sender_restrictions=f"check_sender_access {table({SENDER: 'HOLD'})}")
     campaign = t.send(to("one.example", t.scaled(150)))
+    release(t)
+    t.until("the campaign has begun", lambda: t.ledger.messages)
     t.until_arrived(t.send(to("one.example", 1, "password@sender.example")), "the single message has arrived")
     t.require(t.missing(campaign) > len(campaign) / 4, "the single message has waited for the campaign")
     receiver.message_s = 0
