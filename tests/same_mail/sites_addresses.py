@@ -61,6 +61,7 @@ def services_of_one_address(t):
 @site(*POSTFIX)
 def interfaces_by_name(t):
     """Postfix binds to the only address of inet_interfaces, also if that is a name, but not if localhost is beside it."""
+    t.options.nodes = 1
     orange(t)
     t.dns.addresses["out.sender.example"].append("198.19.1.3")
     start_services(t, {"named": "-o smtp_bind_address= -o inet_interfaces=out.sender.example",

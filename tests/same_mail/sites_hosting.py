@@ -111,6 +111,7 @@ def send_as_user(server, uid, identity):
 @site(*POSTFIX, *EXIM, short=(*POSTFIX, "exim-light"))
 def deleting_a_senders_mail(t):
     """The runbook deletes all mail of each kind of sender, and none of the similar mail beside it."""
+    t.options.nodes = 1
     receiver = t.receiver("mx.one.example", "one.example", message_s=0, refuse=lambda _: f"451 4.3.0 later sender={MALLORY} ")
     t.uncompared.append(receiver)
     t.limit(scope=False, per="sender", messages=(1000, 2))

@@ -68,6 +68,7 @@ def template_and_reload(t):
     for server in t.servers * t.with_slotshare:
         server.run("slotshare", "postfix", "on")
         t.require("wait=77" in server.run("postconf", "slotshare_environment"), "on has forgotten the settings")
+    for server in t.servers * t.with_slotshare:  # status also has the problems of the other hosts
         t.until("status is content", lambda server=server: "main.cf" not in server.run("slotshare", "status"))
 
 
