@@ -131,7 +131,7 @@ class Node(Bridge):
 
     def await_start(self, says="event=started"):
         wait_for(f"start of {self.name}", lambda: self.says(says) or self.ended())
-        assert not self.ended(), f"{self.name} did not start: {self.log()}"
+        assert not self.ended(), f"{self.name} did not start, status {self.process.returncode}: {self.log()}"
 
     def start(self, found=True, says="event=started"):
         self.launch(found)

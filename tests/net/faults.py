@@ -153,6 +153,7 @@ class Faults:
         wait_for("the end of its bridge", node.ended)
         node.kill()
         node.launch()
+        wait_for("the first line of its next bridge", node.log)  # the SIGHUP of a reload would end it before main()
 
         def begin_again(i):
             self.cluster.fire(i)
@@ -262,8 +263,9 @@ class Faults:
 
     def advance(self):
         """End faults when their time is over, and restart bridges that ended by themselves."""
-        over = [end for until, end in self.going if until <= now()]
-        self.going = [(until, end) for until, end in self.going if until > now()]
+        moment = now()
+        over = [end for until, end in self.going if until <= moment]
+        self.going = [(until, end) for until, end in self.going if until > moment]
         for end in over:
             end()
         for i, node in enumerate(self.cluster.nodes):
