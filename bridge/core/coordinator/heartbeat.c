@@ -275,7 +275,7 @@ static void assume_usage_of_lost_state(const struct account *account, struct acc
     }
 }
 
-/* Rules 17, 39. */
+/* Rules 17, 39, 47. */
 static void start_member_session(struct core *core, uint64_t now,
                                  const struct core_heartbeat *heartbeat, struct peer *peer) {
     peer->lead.state = PEER_LIVE;
@@ -287,9 +287,11 @@ static void start_member_session(struct core *core, uint64_t now,
     peer->lead.grant_floor = core->lead.grant_sequence;
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         struct account_entry *entry = account_entry(core, &core->lead.account[i], peer);
-        int64_t left = account_free_slots(core, &core->lead.account[i]);
-        int64_t up = entry->base_share - entry->outstanding;
         int64_t room = account_grantable_slots(core, &core->lead.account[i]);
+        /* Without a session, `outstanding` can be the reserve of a higher limit. */
+        bool has_session = heartbeat->join == CORE_JOIN_VALID;
+        int64_t left = has_session ? account_free_slots(core, &core->lead.account[i]) : room;
+        int64_t up = entry->base_share - entry->outstanding;
         up = up < room ? up : room;
         if (up > 0) {
             entry->outstanding += (int32_t)up;

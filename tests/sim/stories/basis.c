@@ -142,6 +142,22 @@ void raise_back_begin(struct sim *sim, uint64_t seed) {
     step(sim, 42, WANT, OF_A, 60);
 }
 
+/* B receives no allocation messages from 29 s on, and C none for a little more than a session. */
+static double rejoin_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    const double s = seconds(sim);
+    bool is_deaf = (to == B && s > 29) || (to == C && s > 19.5 && s < 32);
+    return is_deaf && from == A && message->type == CORE_SEND_ALLOCATION ? -1 : 0;
+}
+
+/* C joins again before B knows of the raise. So all stay within 30, of which D can have 3. */
+void raise_rejoin_begin(struct sim *sim, uint64_t seed) {
+    start_raised(sim, seed, 4);
+    sim->intercept = rejoin_intercept;
+    step(sim, 4, WANT, OF_A, 60);
+    step(sim, 30, WANT, OF_C, 60);
+    step(sim, 34, AT_MOST, OF_ABC, 27);
+}
+
 /* ---- a limit of 30 is lowered to 4 while a host is down ---- */
 
 static void start_lowered(struct sim *sim, uint64_t seed, int nodes) {

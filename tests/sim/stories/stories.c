@@ -414,6 +414,7 @@ const struct sim_scenario sim_directed[] = {
     {"raise-gone", 48, false, raise_gone_begin},
     {"raise-drained", 53, false, raise_drained_begin},
     {"raise-untold", 45, false, raise_untold_begin},
+    {"raise-rejoin", 35, false, raise_rejoin_begin},
     {"raise-back", 46, false, raise_back_begin},
     {"lower-lent", 37, false, lower_lent_begin},
     {"lower-regained", 54, false, lower_regained_begin},
