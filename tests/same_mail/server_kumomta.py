@@ -89,7 +89,7 @@ class KumoMTA(MailServer):
                  "max_age": max_age, "egress_pool": "pool", "timerwheel_tick_interval": "1s",
                  **({"protocol": {"smtp": {"mx_list": [relay]}}} if relay else {})}
         path = {"enable_tls": "OpportunisticInsecure", "ehlo_domain": "mta.sender.example", "connection_limit": 20,
-                "connect_timeout": f"{connect_timeout or 60}s", **(path or {})}
+                "connect_timeout": f"{connect_timeout or 60}s", "data_dot_timeout": f"{connect_timeout or 60}s", **(path or {})}
         files = {"queues": {"default_tenant": "tenant", "tenant": {"tenant": {"overall_max_message_rate": "1000/s"}},
                             "queue": {"default": queue}},
                  "sources": {"source": {"ip-1": {"ehlo_domain": "mta.sender.example"}}, "pool": {"pool": {"ip-1": {"weight": 1}}}},

@@ -415,7 +415,7 @@ def slotshare_killed(t):
     for count in (5, 25):
         t.until("mail flows", lambda count=count: len(t.ledger.messages) >= count)
         t.each("kill_slotshare")
-    t.finish()
+    t.finish(flush=t.options.server == "kumomta")  # which counts an attempt for a message whose request gets no answer
 
 
 @site("exim-light", *HARAKA)
