@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: MIT
 """Sites in which two Postfixes share the limits of a cluster."""
 
-import collections
 import contextlib
 import hashlib
 import json
@@ -250,11 +249,18 @@ def quota_of_recipients(t):
     expect(5, 36)
 
 
+def mean_connections(t, receiver, seconds):
+    """Return how many connections the receiver had on average in the last seconds."""
+    now = time.monotonic()
+    return sum(max(0, min(session.ended, now) - max(session.began, now - seconds))
+               for session in list(t.ledger.sessions) if session.host == receiver.name) / seconds
+
+
 @site(*POSTFIX)
 def unknown_limit(t):
     """A receiver accepts fewer connections than the limit in the file. The cluster finds their number, and uses at least 90% of it
     for half a minute."""
-    t.options.nodes, counts = 2, collections.deque(maxlen=150)  # t.until() looks five times a second
+    t.options.nodes = 2
     strict = t.receiver("mx.strict.example", "strict.example", accepts=20, greeting_s=2, message_s=1)
     t.uncompared.append(strict)
     t.limit(host=strict.name, connections=30, back_off="90% for 10s")
@@ -264,4 +270,4 @@ def unknown_limit(t):
     release(t)
     t.until_arrived(t.sent[:1], "mail without a limit has arrived")
     if t.with_slotshare:
-        t.until("90% of 20 connections are open", lambda: counts.append(strict.open) or sum(counts) / counts.maxlen >= 0.9 * 20)
+        t.until("90% of 20 connections are open", lambda: mean_connections(t, strict, 30) >= 0.9 * 20)
