@@ -276,7 +276,7 @@ def full_active_queue(t):
     free = t.send(to("free.example", 5))
     before = len(t.ledger.messages)
     t.until_arrived(free, "mail without a limit has arrived")
-    passed = len(t.ledger.messages) - before
+    passed = max(n for n, mail in enumerate(t.ledger.messages, 1) if mail.session.host == "mx.free.example") - before
     t.require(passed < room, f"mail without a limit waited for {passed} limited messages")
     t.finish()
 
