@@ -390,7 +390,7 @@ def recipes(t):
             ("python", "python", "", 100, "PYTHONPATH=/usr/share/slotshare/python python3")) * t.with_slotshare:
         examples = re.findall(rf"(?ms)^```{language}\n(.*?)^```", host.read(f"/usr/share/slotshare/{folder}/README.md"))
         host.write("/opt/haraka/example", examples[language == "js"] + more)
-        before = len(receiver.mails)
+        before = len(t.ledger.messages)
         host.run("sh", "-ec", f"{command} /opt/haraka/example")
-        arrived = [mail.recipients[0] for mail in receiver.mails[before:]]
+        arrived = [mail.recipients[0] for mail in t.ledger.messages[before:]]
         t.require(len(arrived) == len(set(arrived)) == count, f"{folder}: {len(arrived)} of {count} messages have arrived")
