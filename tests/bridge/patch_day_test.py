@@ -72,7 +72,9 @@ class Steps(unittest.TestCase):
                  or node.status()["epoch"] > 1)
 
     def started(self, cluster):
-        """Wait until each member knows that the others have a state, and of which version they are."""
+        """Wait until each member knows that the others have a state, and of which version they are. Each must also have
+        joined the coordinator, or the loss of its state costs the whole quota (rule 57)."""
+        wait_for("sessions", lambda: all(node.says("event=session ") for node in cluster.nodes))
         wait_for("notes", lambda: all("served 7" in notes(node) for node in cluster.nodes))
         return cluster.nodes
 
