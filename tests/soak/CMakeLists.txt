@@ -3,6 +3,6 @@
 if(NOT SLOTSHARE_SANITIZE)
     add_test(NAME soak_short COMMAND ${slotshare_python} -B ${CMAKE_CURRENT_SOURCE_DIR}/run --minutes 1)
     set_tests_properties(soak_short PROPERTIES SKIP_RETURN_CODE 77 TIMEOUT 400
-                         ENVIRONMENT "SLOTSHARE_BUILD=${CMAKE_BINARY_DIR}")
+                         ENVIRONMENT "SLOTSHARE_BUILD=${PROJECT_BINARY_DIR}")
     slotshare_long(66 soak_short)
 endif()

@@ -14,7 +14,7 @@ endforeach()
 function(watcher_day_program name)
     add_executable(${name} $<TARGET_OBJECTS:slotshare_shm> ${ARGN})
     target_link_libraries(${name} PRIVATE watcher_world)
-    set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
+    set_target_properties(${name} PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
 endfunction()
 
 watcher_day_program(watcher_day)
@@ -26,7 +26,7 @@ slotshare_label(quick watcher_day)
 if(NOT SLOTSHARE_SANITIZE)
     set(files base/connection.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c queue/census.c)
     set(script ${CMAKE_CURRENT_SOURCE_DIR}/mutants.py)
-    list(TRANSFORM files PREPEND ${CMAKE_SOURCE_DIR}/tools/slotshare-watcher/ OUTPUT_VARIABLE originals)
+    list(TRANSFORM files PREPEND ${PROJECT_SOURCE_DIR}/tools/slotshare-watcher/ OUTPUT_VARIABLE originals)
     list(TRANSFORM files PREPEND ${CMAKE_CURRENT_BINARY_DIR}/mutants/ OUTPUT_VARIABLE copies)
     add_custom_command(
         OUTPUT ${copies}

@@ -8,5 +8,5 @@ target_link_libraries(slotshare_watcher PRIVATE slotshare_watcher_parts)
 # The folder does not depend on the system, because `slotshare postfix` finds it beside its own.
 file(RELATIVE_PATH to_lib ${CMAKE_INSTALL_PREFIX}/libexec/slotshare ${CMAKE_INSTALL_FULL_LIBDIR})
 set_target_properties(slotshare_watcher PROPERTIES OUTPUT_NAME slotshare-watcher
-    RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/libexec/slotshare INSTALL_RPATH "$ORIGIN/${to_lib}")
+    RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/libexec/slotshare INSTALL_RPATH "$ORIGIN/${to_lib}")
 install(TARGETS slotshare_watcher RUNTIME DESTINATION libexec/slotshare)
