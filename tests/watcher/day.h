@@ -14,8 +14,8 @@
 #include <jansson.h>
 #include <slotshare/slotshare.h>
 
-#include "tools/lib/events.h"
-#include "tools/lib/postfix_protocol.h"
+#include "tools/lib/postfix/protocol.h"
+#include "tools/lib/service/events.h"
 
 /* ---- what the seed chooses (plan.c) ---- */
 

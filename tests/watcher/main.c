@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 #include "tests/watcher/day.h"
-#include "tools/lib/service.h"
+#include "tools/lib/service/service.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/watcher.h"
 

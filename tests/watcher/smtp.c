@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Postfix's smtp processes with the shim. They speak tools/lib/postfix_protocol.h on the watcher's
+/* Postfix's smtp processes with the shim. They speak tools/lib/postfix/protocol.h on the watcher's
  * socket. Each step of a delivery names the next one, which follows a pause or an answer. */
 #include <netinet/tcp.h>
 #include <poll.h>

@@ -25,8 +25,8 @@
 #include "tools/lib/admin_client.h"
 #include "tools/lib/dns_cache.h"
 #include "tools/lib/safe_call.h"
-#include "tools/lib/service.h"
-#include "tools/lib/supervisor.h"
+#include "tools/lib/service/service.h"
+#include "tools/lib/service/supervisor.h"
 #include "tools/slotshare-gate/flows/smtp_tracker.h"
 #include "tools/slotshare-gate/netfilter/packet.h"
 

@@ -11,7 +11,7 @@
 #include "conf/base/array.h"
 #include "shm/system/clock.h"
 #include "shm/system/fd_passing.h"
-#include "tools/lib/keeper.h"
+#include "tools/lib/service/keeper.h"
 #include "tools/slotshare-gate/direct/wire.h"
 
 /* ---- the socket ---- */

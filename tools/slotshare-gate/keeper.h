@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Keep the gate's slots while no gate runs, because its connections go on (tools/lib/keeper.h).
- * When the gate has ended, its keeper hands the descriptor of the slots to the next gate, over the
- * socket NAME.keep. If none comes, it exits when the last connection has ended.
+ * Keep the gate's slots while no gate runs, because its connections go on
+ * (tools/lib/service/keeper.h). When the gate has ended, its keeper hands the descriptor of the
+ * slots to the next gate, over the socket NAME.keep. If none comes, it exits when the last
+ * connection has ended.
  */
 #include <stdbool.h>
 

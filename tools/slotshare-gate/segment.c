@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * When the gate opens and closes its segment (tools/lib/supervisor.h). A segment that was removed
- * or replaced stays open until its last connection has ended, because the new segment would not
- * count those connections.
+ * When the gate opens and closes its segment (tools/lib/service/supervisor.h). A segment that was
+ * removed or replaced stays open until its last connection has ended, because the new segment would
+ * not count those connections.
  */
 #include <slotshare/stat.h>
 #include <sys/epoll.h>

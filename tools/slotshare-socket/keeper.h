@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The keeper of the service (tools/lib/keeper.h). It cannot release single slots, and does not know
- * which connection belongs to a lease. So it keeps all slots while any connection is open that can
- * be one of them.
+ * The keeper of the service (tools/lib/service/keeper.h). It cannot release single slots, and does
+ * not know which connection belongs to a lease. So it keeps all slots while any connection is open
+ * that can be one of them.
  */
 #include "tools/slotshare-socket/base/service.h"
 

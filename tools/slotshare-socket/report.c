@@ -5,7 +5,7 @@
 #include "shm/util/text.h"
 #include "tools/lib/mail_rows.h"
 #include "tools/lib/receiver_health.h"
-#include "tools/lib/service.h"
+#include "tools/lib/service/service.h"
 #include "tools/slotshare-socket/base/backlog.h"
 
 enum { EVERY_MS = 2000 };

@@ -21,9 +21,9 @@
 #include <syslog.h>
 
 #include "shm/system/clock.h"
-#include "tools/lib/keeper.h"
-#include "tools/lib/postfix_starter.h"
-#include "tools/lib/service.h"
+#include "tools/lib/postfix/starter.h"
+#include "tools/lib/service/keeper.h"
+#include "tools/lib/service/service.h"
 #include "tools/slotshare-watcher/base/child.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/watcher.h"

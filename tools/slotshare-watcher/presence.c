@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <time.h>
 
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/presence.h"

@@ -18,8 +18,8 @@
 #include <unistd.h>
 
 #include "shm/system/fd_passing.h"
-#include "tools/lib/events.h"
-#include "tools/lib/service.h"
+#include "tools/lib/service/events.h"
+#include "tools/lib/service/service.h"
 #include "tools/slotshare-watcher/base/child.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/keeper.h"

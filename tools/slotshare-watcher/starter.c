@@ -4,7 +4,7 @@
  *
  * master(8) keeps the shim until it stops, but a reload can take the watcher's service away, and a
  * boot or `chown -R` its directories. So the shim runs the starter, while a new daemon is still
- * root (tools/lib/postfix_starter.h). The starter mends the directories, and forks a watcher
+ * root (tools/lib/postfix/starter.h). The starter mends the directories, and forks a watcher
  * without root's rights. When that one retires or dies, the starter runs its own program again,
  * which may be a newer one. It stays in the process group of master(8), and so ends with it.
  *
@@ -25,7 +25,7 @@
 #include <syslog.h>
 
 #include "shm/system/clock.h"
-#include "tools/lib/postfix_starter.h"
+#include "tools/lib/postfix/starter.h"
 #include "tools/slotshare-watcher/base/child.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"

@@ -3,7 +3,7 @@
 
 The shim relies on facts that Postfix does not document, so only a real delivery shows that they hold for this build. A
 message through the running Postfix would follow the site's routing and leave the host. So the probe starts a private
-instance in a temporary directory, and plays both its watcher (tools/lib/postfix_protocol.h) and its receiver, on loopback."""
+instance in a temporary directory, and plays both its watcher (tools/lib/postfix/protocol.h) and its receiver, on loopback."""
 from __future__ import annotations
 
 import contextlib

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 import mailserver
 
-VARIABLE = "SLOTSHARE_TRUST"  # see tools/lib/postfix_sender.h
+VARIABLE = "SLOTSHARE_TRUST"  # see tools/lib/postfix/sender.h
 FILTERS = "content_filter", "smtpd_proxy_filter"
 HEADER = "smtpd_sasl_authenticated_header"
 RELOAD = "postfix reload"

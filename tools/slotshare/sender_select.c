@@ -11,7 +11,7 @@
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
 #include "conf/check/senders.h"
-#include "tools/lib/postfix_sender.h"
+#include "tools/lib/postfix/sender.h"
 #include "tools/slotshare/commands.h"
 
 /* A file that has moved has no sender, nor has one that Postfix has not yet marked as complete. */

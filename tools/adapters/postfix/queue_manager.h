@@ -12,7 +12,7 @@
 #include <stddef.h>
 #include <sys/types.h>
 
-#include "tools/lib/postfix_protocol.h"
+#include "tools/lib/postfix/protocol.h"
 
 /** What the last request has said about its delivery. */
 struct delivery_request {

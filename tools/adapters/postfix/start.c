@@ -9,7 +9,7 @@
 #include <sys/wait.h>
 
 #include "tools/adapters/postfix/shim.h"
-#include "tools/lib/postfix_starter.h"
+#include "tools/lib/postfix/starter.h"
 
 static bool is_daemon_of_master(void) {
     return geteuid() == 0 && getppid() == getpgrp() && access("pid/master.pid", F_OK) == 0;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* The first message of a flow. With its slot, a flow only gets a reservation (tools/lib/booking.h),
- * and its message is counted at MAIL. But a flow that waits for a rate limit does so in the
- * library's queue, which counts the message with the slot. If that flow then sends nothing, its
- * count becomes a credit for the next flow under the same limits. A credit expires soon, because
- * the limit takes the message for as old as its count. */
+/* The first message of a flow. With its slot, a flow only gets a reservation
+ * (tools/lib/service/booking.h), and its message is counted at MAIL. But a flow that waits for a
+ * rate limit does so in the library's queue, which counts the message with the slot. If that flow
+ * then sends nothing, its count becomes a credit for the next flow under the same limits. A credit
+ * expires soon, because the limit takes the message for as old as its count. */
 #include "shm/system/clock.h"
 #include "tools/slotshare-gate/flows/flow.h"
 

@@ -49,7 +49,7 @@
  */
 #include <urcu/list.h>
 
-#include "tools/lib/booking.h"
+#include "tools/lib/service/booking.h"
 #include "tools/slotshare-gate/gate.h"
 #include "tools/slotshare-gate/netfilter/packet_queue.h"
 

@@ -20,8 +20,8 @@
 #include "shm/system/sock_diag.h"
 #include "shm/system/syscalls.h"
 #include "shm/util/text.h"
-#include "tools/lib/children.h"
-#include "tools/lib/keeper.h"
+#include "tools/lib/service/children.h"
+#include "tools/lib/service/keeper.h"
 #include "tools/slotshare-gate/flows/flow.h"
 
 enum { PATH_BYTES = 64 };

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include "tools/lib/mail_rows.h"
-#include "tools/lib/service.h"
+#include "tools/lib/service/service.h"
 
 enum {
     MESSAGES = 1 << 18,

@@ -18,7 +18,7 @@ struct protocol {
     void (*forget)(struct service *, struct client *);
 };
 
-/** When the message of a request for a slot is counted (tools/lib/booking.h). */
+/** When the message of a request for a slot is counted (tools/lib/service/booking.h). */
 enum counting {
     COUNT_NEVER,   /**< there is none, or it has been counted */
     COUNT_NOW,     /**< with the slot */

@@ -15,13 +15,13 @@
 #include <sys/types.h>
 
 #include "tools/lib/attempt.h"
-#include "tools/lib/booking.h"
-#include "tools/lib/keeper.h"
 #include "tools/lib/recipient_count.h"
 #include "tools/lib/refused_hosts.h"
 #include "tools/lib/safe_call.h"
-#include "tools/lib/service.h"
-#include "tools/lib/supervisor.h"
+#include "tools/lib/service/booking.h"
+#include "tools/lib/service/keeper.h"
+#include "tools/lib/service/service.h"
+#include "tools/lib/service/supervisor.h"
 #include "tools/lib/tcp_state.h"
 
 enum {

@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 #include "base/macros.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/keeper.h"
 #include "tools/slotshare-watcher/base/problems.h"

@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include <sys/queue.h>
 
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/lib/tcp_state.h"
 #include "tools/slotshare-watcher/base/request.h"
 #include "tools/slotshare-watcher/base/route.h"

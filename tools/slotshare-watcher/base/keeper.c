@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The watcher's keeper (tools/lib/keeper.h) knows each connection from a shared table. It waits for
- * one delivery at most, because the next watcher refuses to reuse these connections. */
+/* The watcher's keeper (tools/lib/service/keeper.h) knows each connection from a shared table. It
+ * waits for one delivery at most, because the next watcher refuses to reuse these connections. */
 #include <errno.h>
 #include <poll.h>
 #include <string.h>
@@ -9,8 +9,8 @@
 #include <unistd.h>
 
 #include "shm/system/clock.h"
-#include "tools/lib/keeper.h"
 #include "tools/lib/safe_call.h"
+#include "tools/lib/service/keeper.h"
 #include "tools/slotshare-watcher/base/keeper.h"
 #include "tools/slotshare-watcher/base/problems.h"
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The watcher's keeper, which holds its slots if it is killed (tools/lib/keeper.h). */
+/** The watcher's keeper, which holds its slots if it is killed (tools/lib/service/keeper.h). */
 #include <slotshare/slotshare.h>
 
 #include "tools/lib/tcp_state.h"

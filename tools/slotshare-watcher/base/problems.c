@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "shm/util/text.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/settings.h"
 

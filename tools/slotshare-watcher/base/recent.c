@@ -9,7 +9,7 @@
 #include <xxhash.h>
 
 #include "tools/lib/cache.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/recent.h"
 
 enum { ROWS = 8192, KEPT_MS = 60000, RETRIED_MS = 10000 };

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Parse what the watcher reads from outside: the shim's requests (tools/lib/postfix_protocol.h),
+/** Parse what the watcher reads from outside: the shim's requests (tools/lib/postfix/protocol.h),
  * and the lines of `postqueue -j`. Both can have any content. */
 #include <netinet/in.h>
 #include <stdint.h>
 
 #include "tools/lib/dns_cache.h"
-#include "tools/lib/postfix_protocol.h"
+#include "tools/lib/postfix/protocol.h"
 #include "tools/lib/tcp_state.h"
 
 enum {

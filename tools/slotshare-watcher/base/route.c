@@ -9,7 +9,7 @@
 
 #include "conf/base/sender.h"
 #include "shm/util/text.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"

@@ -7,7 +7,7 @@
 #include <sys/epoll.h>
 
 #include "shm/system/clock.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/keeper.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/segment.h"

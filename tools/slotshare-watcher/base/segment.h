@@ -4,7 +4,7 @@
 #include <stdbool.h>
 
 #include "tools/lib/limits.h"
-#include "tools/lib/supervisor.h"
+#include "tools/lib/service/supervisor.h"
 
 /** It is never closed. When it retires, this watcher finishes its connections and exits. */
 extern struct supervisor segment;

@@ -15,7 +15,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/base/segment.h"

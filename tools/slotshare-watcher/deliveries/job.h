@@ -32,7 +32,7 @@
 #include <stdint.h>
 #include <sys/queue.h>
 
-#include "tools/lib/booking.h"
+#include "tools/lib/service/booking.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/request.h"
 #include "tools/slotshare-watcher/base/route.h"

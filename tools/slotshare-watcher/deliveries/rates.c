@@ -15,7 +15,7 @@
 #include <stdio.h>
 
 #include "base/macros.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/recent.h"
 #include "tools/slotshare-watcher/base/route.h"

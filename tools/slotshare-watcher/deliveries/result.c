@@ -5,8 +5,8 @@
 #include <string.h>
 #include <time.h>
 
-#include "tools/lib/events.h"
 #include "tools/lib/receiver_health.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/queue/census.h"

@@ -33,7 +33,7 @@
 
 #include "base/invariant.h"
 #include "shm/system/smtp_ports.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/recent.h"

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/macros.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/settings.h"
 

@@ -3,7 +3,7 @@
  * lanes (lanes.h). A retry takes a while to reach smtp(8), so those on their way count as if they
  * had used their limits already. */
 #include "base/macros.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/recent.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"

@@ -10,8 +10,8 @@
 
 #include "base/macros.h"
 #include "shm/util/json_fields.h"
-#include "tools/lib/events.h"
 #include "tools/lib/mail_rows.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/deliveries/job.h"

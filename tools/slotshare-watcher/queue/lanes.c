@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare-watcher/queue/lanes.h"
 
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 
 enum {
     FIRST_TURNS = 3, /* as in shm/wait/priority.h */

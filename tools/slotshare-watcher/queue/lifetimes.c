@@ -10,8 +10,8 @@
 #include <string.h>
 
 #include "shm/util/text.h"
-#include "tools/lib/children.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/children.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 

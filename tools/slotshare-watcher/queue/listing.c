@@ -6,7 +6,7 @@
 #include <sys/stat.h>
 
 #include "base/macros.h"
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/child.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/segment.h"

@@ -9,7 +9,7 @@
  *
  * Losing an entry costs only a few connections, so a full table drops its oldest one.
  */
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 #include "tools/slotshare-watcher/queue/table.h"

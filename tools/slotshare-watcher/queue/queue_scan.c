@@ -10,7 +10,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/child.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 

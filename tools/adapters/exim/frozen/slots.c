@@ -37,7 +37,7 @@ static struct slot {
 static int64_t waited_ms;         /* all waits of this process */
 static char reported[HOST_BYTES]; /* a host whose reply counts already; empty: none */
 
-/* The message of a child, over its attempts: see tools/lib/booking.h. */
+/* The message of a child, over its attempts: see tools/lib/service/booking.h. */
 static struct {
     struct slot *unused;   /* has had no connection yet; NULL: none */
     char host[HOST_BYTES]; /* of the last slot */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/events.h"
+#include "tools/lib/service/events.h"
 
 #include <unistd.h>
 

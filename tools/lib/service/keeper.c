@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/keeper.h"
+#include "tools/lib/service/keeper.h"
 
 #include <errno.h>
 #include <fcntl.h>

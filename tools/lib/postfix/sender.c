@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/postfix_sender.h"
+#include "tools/lib/postfix/sender.h"
 
 #include <arpa/inet.h>
 #include <stdlib.h>

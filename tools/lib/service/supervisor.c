@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/supervisor.h"
+#include "tools/lib/service/supervisor.h"
 
 #include <stdio.h>
 #include <string.h>

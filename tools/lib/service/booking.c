@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/booking.h"
+#include "tools/lib/service/booking.h"
 
 #include <stddef.h>
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/children.h"
+#include "tools/lib/service/children.h"
 
 #include <glob.h>
 #include <stdio.h>

@@ -10,7 +10,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "tools/lib/postfix_protocol.h"
+#include "tools/lib/postfix/protocol.h"
 
 /** Create the watcher's directory if it is missing and that is allowed, and lock it.
  * @return its descriptor; -1 and errno, which is EWOULDBLOCK if another process has the lock */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/service.h"
+#include "tools/lib/service/service.h"
 
 #include <pthread.h>
 #include <stdarg.h>
