@@ -111,9 +111,9 @@ static void make_conf(struct cluster *cluster, uint32_t self, const char *scheme
         return;
     }
     make_certificate(cluster, "ca", conf->node, conf->node);
-    (void)snprintf(conf->certificate, sizeof conf->certificate, "%s/%s.crt", cluster->directory,
-                   conf->node);
-    (void)snprintf(conf->key, sizeof conf->key, "%s/%s.key", cluster->directory, conf->node);
+    (void)snprintf(conf->certificate, sizeof conf->certificate, "%s/m%u.crt", cluster->directory,
+                   self);
+    (void)snprintf(conf->key, sizeof conf->key, "%s/m%u.key", cluster->directory, self);
     (void)snprintf(conf->ca, sizeof conf->ca, "%s/ca.crt", cluster->directory);
 }
 
