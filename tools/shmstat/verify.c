@@ -38,7 +38,8 @@ static json_t *find_differences(const struct snapshot *snapshot) {
     for (size_t i = 0; i < snapshot->counters; i++) {
         const struct counter_row *row = &snapshot->counter[i];
         const int64_t count = row->stat.in_use - row->stat.earlier;
-        if (row->records != count) {
+        const bool has_slots = row->stat.seconds == 0; /* a rate limit counts past events */
+        if (has_slots && row->records != count) {
             add_difference(out, row->stat.name, count, row->records, row->stat.takes);
         }
     }
