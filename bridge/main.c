@@ -35,7 +35,8 @@ struct arguments {
 
 #define AT(field) offsetof(struct arguments, field)
 static const struct option_row option_rows[] = {
-    {'c', OPTION_TEXT, "config", "FILE", AT(options.config), 0, 0, "the configuration"},
+    {'c', OPTION_TEXT, "config", "FILE", AT(options.config), 0, 0,
+     "the configuration (default: this host's slotshare.ini)"},
     {'n', OPTION_TEXT, "name", "NAME", AT(options.name), 0, 0,
      "name of the segment, instead of the configured one"},
     {'d', OPTION_TEXT, "directory", "DIR", AT(options.directory), 0, 0,
@@ -57,7 +58,7 @@ static const struct option_row option_rows[] = {
 
 static const struct command command = {
     .program = "slotshare-bridge",
-    .synopsis = "--config FILE [OPTION]...",
+    .synopsis = "[--config FILE] [OPTION]...",
     .summary = "connect this host's segment to those of the other members",
     .details =
         "All members together keep to the limits in FILE. Runs in the foreground; logs to "
@@ -109,6 +110,9 @@ static int parse_arguments(int argc, char **argv, struct arguments *out) {
     if (out->version) {
         (void)puts("slotshare-bridge " SLOTSHARE_VERSION);
         return fflush(stdout) == 0 ? 0 : EXIT_START;
+    }
+    if (out->options.config == NULL) {
+        out->options.config = conf_find_usual_file();
     }
     if (out->options.config == NULL) {
         (void)command_print_usage_error(&command, "--config FILE is missing");

@@ -8,6 +8,7 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
+#include "conf/conf.h"
 #include "shm/system/clock.h"
 #include "tools/lib/safe_call.h"
 #include "tools/slotshare-gate/flows/flow.h"
@@ -20,7 +21,8 @@ static int open_segment(struct supervisor *self, slotshare **out, char *error, s
     int result = open_segment_at(&place, out, error, size);
     (void)self;
     if (result == SLOTSHARE_EGONE && place.config == NULL) {
-        place.config = GATE_CONFIG; /* on a single host, nobody else may create the segment */
+        /* On a single host, nobody else may create the segment. */
+        place.config = conf_find_usual_file();
         result = open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
     }
     if (result != SLOTSHARE_OK) {

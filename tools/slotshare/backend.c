@@ -259,15 +259,6 @@ void find_active_config_path(const struct ask *ask, char *path, size_t size) {
     }
 }
 
-const char *find_default_config_path(void) {
-    for (size_t i = 0; i < CONF_USUAL_FILES; i++) {
-        if (access(conf_usual_file[i], F_OK) == 0 || errno != ENOENT) {
-            return conf_usual_file[i];
-        }
-    }
-    return NULL;
-}
-
 struct conf *load_file(const char *path) {
     struct conf *conf = NULL;
     (void)conf_load(path, &conf, NULL);
@@ -288,7 +279,7 @@ enum { POLL_MS = 100 };
 static void choose_segment_of_usual_file(struct ask *ask) {
     static char name[SLOTSHARE_NAME_MAX + 1];
     struct slotshare_segment_stat stat;
-    const char *path = find_default_config_path();
+    const char *path = conf_find_usual_file();
     if (ask->name != NULL || path == NULL || read_segment_stat(NULL, ask->directory, &stat)) {
         return;
     }

@@ -14,6 +14,8 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from usual_file import CONFIGS
+
 WRONG, USAGE, UNAVAILABLE, FULL, BAD_CONFIG = 1, 64, 69, 75, 78
 
 NO_CLUSTER = 4  # of 'slotshare check --cluster'
@@ -22,7 +24,6 @@ USER = GROUP = "slotshare"
 STATE = "/var/lib/slotshare"
 SHARE = os.path.dirname(os.path.realpath(__file__))
 BIN = os.path.realpath(os.path.join(SHARE, "../../bin"))
-CONFIGS = "/etc/slotshare/slotshare.ini", "/usr/local/etc/slotshare/slotshare.ini"
 BRIDGE_UNIT, SOCKET_UNIT = "slotshare-bridge.service", "slotshare-socket.service"
 SELINUX = "/sys/fs/selinux/enforce"
 SYSTEMD = "/etc/systemd/system"

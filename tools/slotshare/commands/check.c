@@ -183,7 +183,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
     if (argc - first > 1) {
         return command_print_usage_error(self, "name one configuration file");
     }
-    const char *path = first < argc ? argv[first] : find_default_config_path();
+    const char *path = first < argc ? argv[first] : conf_find_usual_file();
     if (path == NULL) {
         return command_print_usage_error(self,
                                          "there is no /etc/slotshare/slotshare.ini: name a file");

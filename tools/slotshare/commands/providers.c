@@ -265,8 +265,7 @@ static int run_providers(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self,
                                          "the action is on or off; without one, it only shows");
     }
-    struct plan plan = {.path =
-                            settings.config != NULL ? settings.config : find_default_config_path()};
+    struct plan plan = {.path = settings.config != NULL ? settings.config : conf_find_usual_file()};
     plan.path = plan.path != NULL ? plan.path : conf_usual_file[0];
     char drop_in[PATH_MAX];
     plan.drop_in = drop_in;

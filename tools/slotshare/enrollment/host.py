@@ -22,13 +22,15 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import usual_file
+
 from . import config
 from .base import BAD_CONFIG, LATER, UNAVAILABLE, USAGE, Failure, read, write
 from .protocol import BRIDGE_PORT, NAME, Message, is_host, split_address
 
 BIN = Path(__file__).resolve().parents[3] / "bin"
 BRIDGE = BIN / "slotshare-bridge" if (BIN / "slotshare-bridge").exists() else BIN.parent / "sbin/slotshare-bridge"
-CONFIGS = Path("/etc/slotshare/slotshare.ini"), Path("/usr/local/etc/slotshare/slotshare.ini")
+CONFIGS = [Path(path) for path in usual_file.CONFIGS]
 BRIDGE_UNIT, ENROLL_UNIT = "slotshare-bridge", "slotshare-enroll"
 FORMAT = 1
 FIRST_COPY = ".before-cluster"  # is never replaced
