@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* The record of outcomes: its windows, its sums, and its form in a report. */
+#include "shm/monitor/mail/rows.h"
+#include "shm/monitor/mail/sent_meter.h"
 #include "tests/run.h"
-#include "tools/lib/mail_rows.h"
-#include "tools/lib/sent_meter.h"
 
 #define MINUTE_MS INT64_C(60000)
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The rules of tools/lib/receiver_health.h, each on both sides of its edge, on a given clock. */
+/* The rules of shm/monitor/mail/receiver_health.h, each on both sides of its edge, on a given
+ * clock. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -8,7 +9,7 @@
 
 #include <cmocka.h>
 
-#include "tools/lib/receiver_health.h"
+#include "shm/monitor/mail/receiver_health.h"
 
 static int64_t now_s;
 

@@ -5,8 +5,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "shm/monitor/mail/limits.h"
 #include "shm/system/clock.h"
-#include "tools/lib/limits.h"
 
 static uint64_t hash_string(const char *text) {
     return text != NULL ? limits_hash_name(text) | 1 : 0;

@@ -2,9 +2,9 @@
 /* Publish the service's last warning, and the backlog of its clients, for `slotshare status`. */
 #include <string.h>
 
+#include "shm/monitor/mail/receiver_health.h"
+#include "shm/monitor/mail/rows.h"
 #include "shm/util/text.h"
-#include "tools/lib/mail_rows.h"
-#include "tools/lib/receiver_health.h"
 #include "tools/lib/service/service.h"
 #include "tools/slotshare-socket/base/backlog.h"
 

@@ -3,8 +3,8 @@
 /**
  * Read the reports in which holders of slots publish their warnings and the mail that waits in
  * their server's queue. Each is a file NAME.report-* beside the segment, which its holder locks and
- * rewrites every few seconds (tools/lib/report.h). It has one JSON object. Readers ignore unknown
- * fields, and files of another format. Thread-safe.
+ * rewrites every few seconds (shm/util/report_file.h). It has one JSON object. Readers ignore
+ * unknown fields, and files of another format. Thread-safe.
  *
  *     format      MAIL_REPORT_FORMAT
  *     server      the mail server, such as "Postfix"
@@ -17,19 +17,16 @@
  *     left_out    whether further limits have queued mail
  *     outcomes    of all its mail, also that without a limit (outcomes.h); absent: none is known
  *     lifetime_s  after which the server bounces mail that a limit holds; 0: never, or unknown
- *     unreachable_s  for how long no receiver has been reachable (tools/lib/receiver_health.h)
- *     refusing    large receivers that refuse nearly all mail: [{"name", "for_s", "reply"}]. The
- *                 name "" stands for all receivers together
- *     limits      an array, the longest backlog first. Then, likewise, some minor ones, and each
- *                 sender whose own limit is full; its mail is also in the row MAIL_ROW_OF_SENDERS:
- *       name        that of its counters, without the part that names an option
- *       rank        an enum mail_rank
- *       queued, recipients  what its limit still has to admit
- *       elsewhere   the part of `queued` that another row holds, or that repeats a message
- *       oldest_s    of the other part
- *       held_by_senders  of a receiver: further mail for it, which limits of senders hold
- *       retrying, retrying_recipients  of a sender: mail that receivers have deferred
- *       sent        messages accepted in the last minute; without `outcomes`, those attempted
+ *     unreachable_s  for how long no receiver has been reachable
+ * (shm/monitor/mail/receiver_health.h) refusing    large receivers that refuse nearly all mail:
+ * [{"name", "for_s", "reply"}]. The name "" stands for all receivers together limits      an array,
+ * the longest backlog first. Then, likewise, some minor ones, and each sender whose own limit is
+ * full; its mail is also in the row MAIL_ROW_OF_SENDERS: name        that of its counters, without
+ * the part that names an option rank        an enum mail_rank queued, recipients  what its limit
+ * still has to admit elsewhere   the part of `queued` that another row holds, or that repeats a
+ * message oldest_s    of the other part held_by_senders  of a receiver: further mail for it, which
+ * limits of senders hold retrying, retrying_recipients  of a sender: mail that receivers have
+ * deferred sent        messages accepted in the last minute; without `outcomes`, those attempted
  *       outcomes    of the row's mail
  *       pace        messages per minute since sending began, if that was less than a minute ago
  *       idle_s      since the last message was sent; 0: unknown

@@ -20,7 +20,7 @@
  * Reservations are private to the process, which must use them from one thread. Another process can
  * take the capacity meanwhile. That can cost a connection, but exceeds no limit.
  */
-#include "tools/lib/limits.h"
+#include "shm/monitor/mail/limits.h"
 
 /** The reservation of one message. All 0: there is none. Cancel it before freeing it. */
 struct booking {

@@ -8,7 +8,7 @@
 #include <sys/stat.h>
 
 #include "conf/base/sender.h"
-#include "tools/lib/report.h"
+#include "shm/util/report_file.h"
 #include "tools/slotshare-gate/gate.h"
 
 static int epoll = -1;

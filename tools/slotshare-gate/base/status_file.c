@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "shm/system/clock.h"
-#include "tools/lib/report.h"
+#include "shm/util/report_file.h"
 #include "tools/slotshare-gate/gate.h"
 
 static int file = -1; /* open until the process ends, because that holds the lock */

@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "tools/lib/mail_rows.h"
+#include "shm/monitor/mail/rows.h"
 #include "tools/lib/service/service.h"
 
 enum {

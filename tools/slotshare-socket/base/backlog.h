@@ -10,8 +10,8 @@
  * Haraka's plugin counts its waiting mail itself, and repeats the numbers. They are forgotten only
  * while the plugin still reports, so the mail of a Haraka that hangs or has ended stays.
  */
+#include "shm/monitor/mail/sent_meter.h"
 #include "tools/lib/cache.h"
-#include "tools/lib/sent_meter.h"
 #include "tools/slotshare-socket/base/request.h"
 
 enum { BACKLOG_CLASSES = 1024 };

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare-socket/base/outcome.h"
 
-#include "tools/lib/receiver_health.h"
+#include "shm/monitor/mail/receiver_health.h"
 #include "tools/slotshare-socket/base/backlog.h"
 
 void record_outcome(struct service *service, const struct request *request,

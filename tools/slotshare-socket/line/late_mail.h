@@ -8,7 +8,7 @@
  * Example: 200 an hour. 100 are counted and greylisted at 9:00, and accepted at 9:15. From 10:00 to
  * 10:15, the quota then admits only 100 others. Other processes and hosts do not know this.
  */
-#include "tools/lib/limits.h"
+#include "shm/monitor/mail/limits.h"
 
 /** A receiver has just accepted mail that this quota has counted at that time, in ms. */
 void late_mail_note(const struct bound *quota, int64_t counted_at, unsigned cost);

@@ -5,7 +5,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "tools/lib/limits.h"
+#include "shm/monitor/mail/limits.h"
 #include "tools/slotshare-watcher/base/request.h"
 
 struct route {

@@ -3,7 +3,7 @@
 /** The watcher's one segment. */
 #include <stdbool.h>
 
-#include "tools/lib/limits.h"
+#include "shm/monitor/mail/limits.h"
 #include "tools/lib/service/supervisor.h"
 
 /** It is never closed. When it retires, this watcher finishes its connections and exits. */

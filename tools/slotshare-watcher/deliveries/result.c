@@ -5,7 +5,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "tools/lib/receiver_health.h"
+#include "shm/monitor/mail/receiver_health.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/deliveries/job.h"

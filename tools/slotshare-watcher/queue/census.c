@@ -9,8 +9,8 @@
 #include <jansson.h>
 
 #include "base/macros.h"
+#include "shm/monitor/mail/rows.h"
 #include "shm/util/json_fields.h"
-#include "tools/lib/mail_rows.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/route.h"

@@ -11,7 +11,7 @@
  */
 #include <sys/types.h>
 
-#include "tools/lib/sent_meter.h"
+#include "shm/monitor/mail/sent_meter.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/queue/table.h"
 

@@ -3,17 +3,17 @@
  * Publish the watcher's warnings and its census for `slotshare status`, in the format of
  * shm/monitor/mail/reports.h.
  *
- * tools/lib/mail_rows.h says when a class is stuck. Mail that Postfix has not tried has no class,
+ * shm/monitor/mail/rows.h says when a class is stuck. Mail that Postfix has not tried has no class,
  * and is stuck if none of it leaves while Postfix sends nothing else.
  */
 #include <string.h>
 #include <time.h>
 
 #include "base/macros.h"
+#include "shm/monitor/mail/receiver_health.h"
+#include "shm/monitor/mail/rows.h"
 #include "shm/system/clock.h"
 #include "shm/util/text.h"
-#include "tools/lib/mail_rows.h"
-#include "tools/lib/receiver_health.h"
 #include "tools/lib/service/children.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/connection.h"

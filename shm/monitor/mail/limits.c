@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/limits.h"
+#include "shm/monitor/mail/limits.h"
 
 #include <string.h>
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/report.h"
+#include "shm/util/report_file.h"
 
 #include <errno.h>
 #include <fcntl.h>

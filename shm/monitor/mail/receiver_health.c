@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/receiver_health.h"
+#include "shm/monitor/mail/receiver_health.h"
 
 #include <stdio.h>
 #include <string.h>
 
 #include "base/macros.h"
+#include "shm/monitor/mail/limits.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/util/text.h"
-#include "tools/lib/limits.h"
 
 enum {
     RECEIVERS = 512, /* large ones stay, because they are used often */

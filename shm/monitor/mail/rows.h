@@ -8,8 +8,8 @@
  * those that nobody has thought of. */
 #include <jansson.h>
 
-#include "tools/lib/limits.h"
-#include "tools/lib/sent_meter.h"
+#include "shm/monitor/mail/limits.h"
+#include "shm/monitor/mail/sent_meter.h"
 
 /** The mail of one class, named as in the report. */
 struct mail_figures {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/mail_rows.h"
+#include "shm/monitor/mail/rows.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,8 +13,8 @@
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/util/json_fields.h"
+#include "shm/util/report_file.h"
 #include "shm/util/text.h"
-#include "tools/lib/report.h"
 
 enum {
     MINUTE_MS = 60000,

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/sent_meter.h"
+#include "shm/monitor/mail/sent_meter.h"
 
 #include <string.h>
 #include <time.h>
