@@ -185,6 +185,20 @@ int find_message_counters(slotshare *handle, const struct slotshare_connection *
                : result;
 }
 
+void keep_only_limits_of_stages(const slotshare *handle, unsigned stages,
+                                slotshare_counters *counters) {
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < counters->count; i++) {
+        const bool is_short = rate_window_ms(&handle->segment, counters->counter[i].index) <=
+                              conf_padded_window_ms(CONF_SECONDS_STORED);
+        if ((stages & (is_short ? SLOTSHARE_COUNT_ATTEMPT : SLOTSHARE_COUNT_ACCEPTED)) != 0) {
+            counters->counter[kept++] = counters->counter[i];
+        }
+    }
+    counters->count = kept;
+    counters->rates = (uint16_t)kept;
+}
+
 __attribute__((hot)) int find_counters_of_connection(slotshare *handle,
                                                      const struct slotshare_connection *connection,
                                                      uint32_t recipients,
@@ -198,6 +212,9 @@ __attribute__((hot)) int find_counters_of_connection(slotshare *handle,
         return result;
     }
     result = find_message_counters(handle, connection, recipients, &message);
+    if (result == SLOTSHARE_OK && handle->leaves_quotas) {
+        keep_only_limits_of_stages(handle, SLOTSHARE_COUNT_ATTEMPT, &message);
+    }
     if (result == SLOTSHARE_OK) {
         memcpy(&counters->counter[counters->count], message.counter,
                message.count * sizeof message.counter[0]);

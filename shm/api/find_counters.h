@@ -21,6 +21,11 @@ int find_or_create_counter(slotshare *handle, struct thread *self,
 int find_message_counters(slotshare *handle, const struct slotshare_connection *connection,
                           uint32_t recipients, slotshare_counters *counters);
 
+/** Leave out the counters of a message that count at its other stage.
+ * @param stages  SLOTSHARE_COUNT_ATTEMPT, SLOTSHARE_COUNT_ACCEPTED, or both */
+void keep_only_limits_of_stages(const slotshare *handle, unsigned stages,
+                                slotshare_counters *counters);
+
 /** Find the counters of a connection, and those of its first message.
  * @param recipients  of that; 0: do as slotshare_counters_find()
  * @return as find_message_counters() */

@@ -86,6 +86,17 @@ static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thre
             !wait_may_bypass_waiters(entry, &self->pass));
 }
 
+static int check_each_rate_limit(const slotshare *handle, const struct thread *self,
+                                 const slotshare_counters *counters, struct waiter *waiter) {
+    for (uint32_t i = 0; i < counters->count; i++) {
+        if (!counter_admits_now(handle, self, counters, i, waiter->recipients)) {
+            waiter->refused = i;
+            return SLOTSHARE_FULL;
+        }
+    }
+    return SLOTSHARE_OK;
+}
+
 /* Try under the limits that are in the segment. */
 static int try_acquire_under_current_limits(slotshare *handle, struct thread *self,
                                             const slotshare_counters *counters,
@@ -104,6 +115,9 @@ static int try_acquire_under_current_limits(slotshare *handle, struct thread *se
             waiter->refused = i;
             return SLOTSHARE_FULL;
         }
+    }
+    if (waiter->only_checks) {
+        return check_each_rate_limit(handle, self, counters, waiter);
     }
     if (!ensure_free_slot_records(handle, self,
                                   count_connection_limits(counters) - waiter->acquired.count)) {
@@ -330,7 +344,7 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
              reload_remove_expired_overrides(handle));
     if (result == SLOTSHARE_FULL) {
         record_blocking_counter(handle, self, counters, waiter);
-    } else if (result == SLOTSHARE_OK) {
+    } else if (result == SLOTSHARE_OK && !waiter->only_checks) {
         if (pace != NULL) {
             paces_take_turn(pace, waiter->use);
         }

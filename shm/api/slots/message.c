@@ -3,8 +3,11 @@
  * slotshare_message() and its relatives: count a message or its recipients against the rate limits,
  * for a connection that already has its slot. Limits for senders are among those.
  */
+#include "shm/api/slots/message.h"
+
 #include <stdio.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "shm/api/find_counters.h"
 #include "shm/api/pacing.h"
@@ -14,22 +17,10 @@
 #include "shm/limits/recount.h"
 #include "shm/table/rate_window.h"
 
-enum { STAGES = SLOTSHARE_COUNT_ATTEMPT | SLOTSHARE_COUNT_ACCEPTED };
-
-/* Leave out the rate limits that count at the other stage of a message. */
-static void keep_only_limits_of_stages(const slotshare *handle, unsigned stages,
-                                       slotshare_counters *counters) {
-    uint32_t kept = 0;
-    for (uint32_t i = 0; i < counters->count; i++) {
-        const bool is_short = rate_window_ms(&handle->segment, counters->counter[i].index) <=
-                              conf_padded_window_ms(CONF_SECONDS_STORED);
-        if ((stages & (is_short ? SLOTSHARE_COUNT_ATTEMPT : SLOTSHARE_COUNT_ACCEPTED)) != 0) {
-            counters->counter[kept++] = counters->counter[i];
-        }
-    }
-    counters->count = kept;
-    counters->rates = (uint16_t)kept;
-}
+enum {
+    KINDS = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_FOR_SENDER,
+    STAGES = SLOTSHARE_COUNT_ATTEMPT | SLOTSHARE_COUNT_ACCEPTED
+};
 
 /* Leave out the rate limits that count messages. */
 static void keep_only_recipient_limits(const slotshare *handle, slotshare_counters *counters) {
@@ -73,12 +64,12 @@ static int keep_only_sender_limits(slotshare *handle, const struct slotshare_con
 /* A message needs no slots, so its counters are all rate limits.
  * @return as slotshare_message(); SLOTSHARE_ESTALE also if the counters have changed */
 static int try_count_message(slotshare *handle, const struct slotshare_connection *connection,
-                             uint32_t recipients, enum slotshare_counting what,
-                             uint64_t *retry_ms) {
-    const unsigned stages = (unsigned)what & STAGES, kind = (unsigned)what - stages;
+                             uint32_t recipients, unsigned what, uint64_t *retry_ms) {
+    const unsigned stages = what & STAGES, kind = what & KINDS;
     slotshare_counters counters;
     slotshare_slot none = {0};
-    struct waiter waiter = {.recipients = recipients};
+    struct waiter waiter = {.recipients = recipients,
+                            .only_checks = (what & COUNT_ONLY_CHECK) != 0};
     struct thread *self;
     int result = handle_get_thread_state(handle, &self);
     if (result == SLOTSHARE_OK) {
@@ -99,7 +90,7 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     struct ruleset_match match;
     struct pace_row *pace = NULL;
     if (kind == SLOTSHARE_COUNT_MESSAGE && stages != SLOTSHARE_COUNT_ACCEPTED &&
-        paces_may_exist(&handle->segment, self->known)) {
+        !waiter.only_checks && paces_may_exist(&handle->segment, self->known)) {
         pace = pacing_find(&handle->segment, connection, &match);
     }
     *retry_ms = pace != NULL ? paces_wait_ms(pace, PACE_MESSAGE) : 0;
@@ -122,6 +113,11 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
         if (self->claim.word != 0 && self->claim.count == recipients &&
             *retry_ms > RATE_CLAIM_MS / 2) {
             *retry_ms = RATE_CLAIM_MS / 2; /* to renew the claim */
+        }
+        if ((what & COUNT_EXPECT_SHARE) != 0 && segment_is_clustered(&handle->segment) &&
+            classify_why_counter_is_full(handle, &counters, waiter.refused, recipients) ==
+                SHORT_OF_SHARE) {
+            *retry_ms = MIN(*retry_ms, REAP_EVERY_MS);
         }
     }
     return result;
@@ -153,14 +149,10 @@ int slotshare_uses_senders(slotshare *handle) {
     return ruleset_summary(&rules).has_senders || ruleset_summary(&pending).has_senders;
 }
 
-int slotshare_count(slotshare *handle, const struct slotshare_connection *connection,
-                    unsigned recipients, enum slotshare_counting what, uint64_t *retry_ms) {
+int message_count(slotshare *handle, const struct slotshare_connection *connection,
+                  unsigned recipients, unsigned what, uint64_t *retry_ms) {
     uint64_t retry = 0;
     int result = SLOTSHARE_ESTALE;
-    if (handle == NULL || connection == NULL || !rate_count_is_valid(recipients) ||
-        ((unsigned)what & ~(unsigned)STAGES) > SLOTSHARE_COUNT_FOR_SENDER) {
-        return SLOTSHARE_EINVAL;
-    }
     for (int i = 0; result == SLOTSHARE_ESTALE && i < ACQUIRE_TRIES; i++) {
         result = try_count_message(handle, connection, recipients, what, &retry);
     }
@@ -168,6 +160,15 @@ int slotshare_count(slotshare *handle, const struct slotshare_connection *connec
         *retry_ms = retry > 0 ? retry : 1; /* room can have come since the refusal */
     }
     return result == SLOTSHARE_ESTALE ? SLOTSHARE_EDAMAGED : result;
+}
+
+int slotshare_count(slotshare *handle, const struct slotshare_connection *connection,
+                    unsigned recipients, enum slotshare_counting what, uint64_t *retry_ms) {
+    if (handle == NULL || connection == NULL || !rate_count_is_valid(recipients) ||
+        ((unsigned)what & ~(unsigned)STAGES) > SLOTSHARE_COUNT_FOR_SENDER) {
+        return SLOTSHARE_EINVAL;
+    }
+    return message_count(handle, connection, recipients, what, retry_ms);
 }
 
 static int count_message(slotshare *handle, slotshare_slot slot, unsigned recipients,

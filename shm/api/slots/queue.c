@@ -2,6 +2,8 @@
 /* Wait for slots on behalf of an event loop. Each queue has a thread. It sleeps on a futex that is
  * woken by every release on a watched counter (wait.h), tries for the requests in their order, and
  * notifies the loop through an eventfd. Its slots belong to the process, like all others. */
+#include "shm/api/slots/queue.h"
+
 #include <errno.h>
 #include <pthread.h>
 #include <search.h>
@@ -39,6 +41,7 @@ struct request {
     uint32_t recipients;
     uint32_t first; /* the counters at which it has priority, from find_priority_counters() */
     struct slotshare_ready ready;
+    queue_notify *notify; /* NULL: the result is announced by the eventfd */
     /* The names of the connection, to find its counters again after a reload. */
     char binding[SLOTSHARE_BINDING_MAX + 1];
     char domain[SLOTSHARE_DOMAIN_MAX + 1], host[SLOTSHARE_DOMAIN_MAX + 1];
@@ -194,6 +197,10 @@ static void complete_request(slotshare_queue *queue, struct request *request, in
     end_request_wait(queue, request);
     cds_list_add_tail(&request->place, &queue->ready);
     publish_oldest_wait(queue);
+    if (request->notify != NULL) {
+        request->notify(request->ready.cookie);
+        return;
+    }
     (void)!write(queue->event, &one, sizeof one); /* if this fails, it is full, and so readable */
 }
 
@@ -584,8 +591,8 @@ static struct request *enqueue_request(slotshare_queue *queue, struct cds_list_h
     return request;
 }
 
-static int add_request(slotshare_queue *queue, const struct slotshare_connection *connection,
-                       uint32_t recipients, void *cookie, int timeout_ms) {
+int queue_add_request(slotshare_queue *queue, const struct slotshare_connection *connection,
+                      uint32_t recipients, void *cookie, int timeout_ms, queue_notify *notify) {
     if (queue == NULL || connection == NULL || queue->pid != getpid()) {
         return SLOTSHARE_EINVAL;
     }
@@ -599,6 +606,7 @@ static int add_request(slotshare_queue *queue, const struct slotshare_connection
             name_normalize_domain(connection->domain, request->domain, SLOTSHARE_DOMAIN_MAX) >= 0 &&
             name_normalize_domain(connection->host, request->host, SLOTSHARE_DOMAIN_MAX) >= 0;
         request->recipients = recipients;
+        request->notify = notify;
         request->since = clock_boot();
         request->deadline = timeout_ms < 0 ? UINT64_MAX : request->since + (uint64_t)timeout_ms;
         result = named ? add_request_to_wait_group(queue, request) : SLOTSHARE_ENAME;
@@ -619,13 +627,13 @@ static int add_request(slotshare_queue *queue, const struct slotshare_connection
 
 int slotshare_queue_add(slotshare_queue *queue, const struct slotshare_connection *connection,
                         void *cookie, int timeout_ms) {
-    return add_request(queue, connection, 0, cookie, timeout_ms);
+    return queue_add_request(queue, connection, 0, cookie, timeout_ms, NULL);
 }
 
 int slotshare_queue_add_for(slotshare_queue *queue, const struct slotshare_connection *connection,
                             unsigned recipients, void *cookie, int timeout_ms) {
     return rate_count_is_valid(recipients)
-               ? add_request(queue, connection, recipients, cookie, timeout_ms)
+               ? queue_add_request(queue, connection, recipients, cookie, timeout_ms, NULL)
                : SLOTSHARE_EINVAL;
 }
 
@@ -657,6 +665,20 @@ int slotshare_queue_cancel(slotshare_queue *queue, const void *cookie) {
     }
     pthread_mutex_unlock(&queue->mutex);
     return count;
+}
+
+bool queue_take_result(slotshare_queue *queue, void *cookie, struct slotshare_ready *out) {
+    const struct request key = {.ready.cookie = cookie};
+    pthread_mutex_lock(&queue->mutex);
+    struct request *request = lower_bound_of_request(&queue->by_cookie, &key, compare_cookies);
+    const bool is_ready =
+        request != NULL && request->ready.cookie == cookie && request->group == NULL;
+    if (is_ready) {
+        *out = request->ready;
+        free_request(queue, request);
+    }
+    pthread_mutex_unlock(&queue->mutex);
+    return is_ready;
 }
 
 int slotshare_queue_next(slotshare_queue *queue, struct slotshare_ready *out) {
