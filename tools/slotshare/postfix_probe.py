@@ -10,6 +10,7 @@ import contextlib
 import fcntl
 import os
 import pwd
+import shutil
 import smtplib
 import socket
 import ssl
@@ -184,8 +185,11 @@ def failed_assumptions(library: str, by_sender: bool = False) -> list[str]:
     senders need"""
     peers = Peers(by_sender)
     try:
-        with tempfile.TemporaryDirectory(prefix="slotshare-probe.", dir="/tmp", ignore_cleanup_errors=True) as directory:
+        directory = tempfile.mkdtemp(prefix="slotshare-probe.", dir="/tmp")
+        try:
             log, senders = deliver_twice(directory, library, peers)
+        finally:
+            shutil.rmtree(directory, ignore_errors=True)  # its last daemons may still write
     except (OSError, mailserver.Failure) as error:
         raise Inconclusive(error.args[-1]) from None
     if not peers.has("connect"):
