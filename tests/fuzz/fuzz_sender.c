@@ -15,10 +15,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     }
     must(ftruncate(file, 0) == 0 && pwrite(file, data, size, 0) == (ssize_t)size, "no file");
 
-    char sender[SLOTSHARE_SENDER_MAX + 1], normal[SLOTSHARE_SENDER_MAX + 1];
+    char normal[SLOTSHARE_SENDER_MAX + 1];
     const struct own_hops own = {geteuid(), "port:10025+uid:120+192.0.2.0/25+2001:db8::/32"};
-    postfix_find_sender(file, &own, sender);
-    sender_normalize(sender, normal);
-    must(strcmp(sender, normal) == 0, "a sender would break the route tag");
+    const struct postfix_sender sender = postfix_find_sender(file, "active/1", &own);
+    sender_normalize(sender.name, normal);
+    must(strcmp(sender.name, normal) == 0, "a sender would break the route tag");
+    must(strpbrk(sender.host, "\t\n") == NULL && strpbrk(sender.address, "\t\n") == NULL,
+         "an origin would break its line");
     return 0;
 }

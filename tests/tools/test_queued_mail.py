@@ -1,16 +1,20 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """Whose a queued message is, and the advice about that. For real mail servers, see tests/same_mail/sites_hosting.py."""
+import contextlib
 import io
 import os
+import pwd
 import subprocess
 import sys
 import unittest
+from unittest import mock
 
 from support import BUILD, SLOTSHARE, USAGE, Case
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(BUILD, "share/slotshare"))
+import mailserver  # noqa: E402
 import postfix_senders  # noqa: E402
 import queued_mail  # noqa: E402
 import shared_accounts  # noqa: E402
@@ -49,10 +53,10 @@ def queue_file(headers, client="", port=25, sender="any@shop.example", login="",
 
 class Postfix(Case):
     def selects(self, sender, content, trust="", owner=None, mode=0o700):
-        with open(self.path("message"), "wb") as file:
+        with open(self.path("1"), "wb") as file:
             file.write(content)
         os.chmod(file.name, mode)
-        return queued_mail.select([file.name.encode()], sender, str(os.geteuid() if owner is None else owner), trust) == [0]
+        return 0 in queued_mail.select([file.name.encode()], sender, str(os.geteuid() if owner is None else owner), trust)
 
     def expect(self, sender, /, headers, trust="", **envelope):
         self.assertTrue(self.selects(sender, queue_file(headers, **envelope), trust), f"not {sender}:\n{headers}")
@@ -92,10 +96,14 @@ class Postfix(Case):
         self.expect("uid:4001", FORWARD + pickup(4001))
         self.assertTrue(self.selects(f"uid:{os.geteuid()}", queue_file(pickup(4001)), owner=4003))  # in the maildrop queue
 
-    def test_srs_counts_for_the_original_sender(self):
-        for address in "SRS0=a+/b=TT=shop.example=any+1", "srs0+ab=TT=shop.example=any", "SRS1=cd=one.example==ab=TT=shop.example=any":
-            self.expect(ENVELOPE, smtpd(OUTSIDE), client=OUTSIDE, sender=f"{address}@host.example")
+    def test_own_srs_counts_for_the_original_sender(self):
+        for address in "SRS0=a+/b=TT=shop.example=any+1", "srs0+ab=TT=shop.example=any":
+            self.expect(ENVELOPE, smtpd(OUTSIDE), "srs:1", client=OUTSIDE, sender=f"{address}@host.example")
         self.expect("from:srs0@host.example", smtpd(OUTSIDE), client=OUTSIDE, sender="SRS0=opaque@host.example")
+
+    def test_a_strangers_srs_counts_for_no_customer(self):
+        for address, trust in ("SRS0=ab=TT=shop.example=any", ""), ("SRS1=cd=one.example==ab=TT=shop.example=any", "srs:1"):
+            self.expect(f"{ENVELOPE}.srs", smtpd(OUTSIDE), trust, client=OUTSIDE, sender=f"{address}@host.example")
 
     def test_wrong_usage(self):
         for words in (["delete"], ["delete", "--sender="], ["on", "--sender", "a"], ["delete", "--sender", "a", "--sender", "b"],
@@ -103,6 +111,53 @@ class Postfix(Case):
             self.assertEqual(self.call(SLOTSHARE, "postfix", *words)[0], USAGE, words)
         for sender in "*", "uid:no-such-user":
             self.assertEqual(subprocess.run([SLOTSHARE, "__select", sender], input=b"", capture_output=True, check=False).returncode, USAGE)
+
+
+class TwoHosts(Case):
+    """This host and two clones of a web server have a user 2001."""
+
+    def setUp(self):
+        super().setUp()
+        os.mkdir(self.path("hold"))
+        for name, client in ("A", "192.0.2.1"), ("B", "192.0.2.2"), ("L", ""):
+            self.add(name, client)
+        with mock.patch("mailserver.must", return_value=f"{self.folder}\n{pwd.getpwuid(os.geteuid()).pw_name}"):
+            self.queue = queued_mail.PostfixQueue("", "192.0.2.0/28", "")
+        self.queue.delete = self.remove
+
+    def add(self, name, client):
+        headers = bool(client) * smtpd(client) + pickup(2001)
+        with open(self.path(f"hold/{name}"), "wb") as file:
+            file.write(queue_file(headers.replace("id 1", f"id {name}", 1), client))
+        os.chmod(file.name, 0o700)
+
+    def remove(self, ids):
+        for name in ids:
+            os.remove(self.path(f"hold/{name}"))
+        return ""
+
+    def delete(self, origin="", meanwhile=lambda _: None):
+        with mock.patch("queued_mail.time", sleep=meanwhile), contextlib.redirect_stdout(None):
+            queued_mail.run("delete", queued_mail.Selection("uid:2001", origin), [self.queue])
+
+    def left(self):
+        return "".join(sorted(os.listdir(self.path("hold"))))
+
+    def test_nothing_is_deleted_until_one_host_is_chosen(self):
+        for origin in "", "mta":
+            with self.assertRaisesRegex(mailserver.Failure, r"mta\[192.0.2.2]"):
+                self.delete(origin)
+        self.assertEqual(self.left(), "ABL")
+
+    def test_only_the_mail_of_the_chosen_host_is_deleted(self):
+        for origin, left in ("local", "AB"), ("mta[192.0.2.2]", "A"), ("192.0.2.1", ""):
+            self.delete(origin)
+            self.assertEqual(self.left(), left)
+
+    def test_mail_that_another_host_sends_meanwhile_stays(self):
+        self.remove("BL")
+        self.delete(meanwhile=lambda _: self.add("B", "192.0.2.2"))
+        self.assertEqual(self.left(), "B")
 
 
 class Exim(unittest.TestCase):

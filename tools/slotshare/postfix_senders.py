@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 import mailserver
 
 VARIABLE = "SLOTSHARE_TRUST"  # see tools/lib/postfix/sender.h
+OWN_SRS = "srs:1"
 FILTERS = "content_filter", "smtpd_proxy_filter"
 HEADER = "smtpd_sasl_authenticated_header"
 RELOAD = "postfix reload"
@@ -114,10 +115,15 @@ class Setup:
                     return str(table)
         return ""
 
+    def has_srs(self) -> bool:
+        """Return whether a daemon rewrites envelope senders, as postsrsd does."""
+        return any(re.search(r"\b(tcp|socketmap):", value) for name, value in self.parameters.items()
+                   if name.endswith("sender_canonical_maps"))
+
     def trust(self) -> str:
         """Return the value of VARIABLE."""
         found = [] if self.header_remover() else self.filter_hops()
-        return "+".join(dict.fromkeys(filter(None, (*map(parse_hop, self.given), *found))))
+        return "+".join(dict.fromkeys(filter(None, (*map(parse_hop, self.given), *found, OWN_SRS * self.has_srs()))))
 
     # ---- advice ----
 

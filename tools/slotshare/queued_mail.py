@@ -2,14 +2,16 @@
 """'list' and 'delete' of 'slotshare postfix' and 'slotshare exim': the queued mail of one sender, as the limits count it."""
 from __future__ import annotations
 
+import collections
 import os
 import pwd
 import re
+import shlex
 import subprocess
 import sys
 import time
 from collections.abc import Iterable, Sequence
-from typing import BinaryIO, Protocol
+from typing import BinaryIO, NamedTuple, Protocol
 
 import mailserver
 from mailserver import FULL, UNAVAILABLE, USAGE, Failure
@@ -20,11 +22,28 @@ IDS_AT_ONCE, PASSES = 1000, 4
 POSTFIX_QUEUES = "maildrop", "incoming", "active", "deferred", "hold"
 
 
+class Origin(NamedTuple):
+    """The host of a local user. Clones can have one name, and hosts behind NAT one address, so it takes both."""
+    name: str = ""
+    address: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.name}[{self.address}]" if self.address else "local"
+
+    def is_called(self, word: str) -> bool:
+        return word.lower() in (self.name, self.address, str(self))
+
+
+class Selection(NamedTuple):
+    sender: str
+    origin: str = ""  # the value of --origin
+
+
 class Queue(Protocol):
     label: str  # follows each ID in a list
 
-    def find(self, sender: str) -> set[str]:
-        """Return the IDs of the sender's messages."""
+    def find(self, sender: str) -> dict[str, Origin]:
+        """Return the sender's messages by their IDs."""
 
     def delete(self, ids: list[str]) -> str:
         """Return the mail server's last words."""
@@ -34,12 +53,14 @@ def feed(command: Sequence[str], data: bytes) -> subprocess.CompletedProcess[byt
     return subprocess.run(command, input=data, capture_output=True, check=False, env={**os.environ, "PATH": mailserver.search_path()})
 
 
-def select(items: Iterable[bytes], *operands: str) -> list[int]:
+def select(items: Iterable[bytes], *operands: str) -> dict[int, Origin]:
     """See sender_select.h."""
     done = feed([f"{mailserver.BIN}/slotshare", "__select", *operands], b"".join(item + b"\0" for item in items))
     if done.returncode != 0:
         raise Failure(USAGE if done.returncode == USAGE else UNAVAILABLE, done.stderr.decode(errors="replace").strip())
-    return [int(number) for number in done.stdout.split()]
+
+    lines = (line.split("\t") for line in done.stdout.decode().splitlines())
+    return {int(number): Origin(name, address) if name and address else Origin() for number, name, address in lines}
 
 
 def files_below(directory: str) -> list[str]:
@@ -51,15 +72,15 @@ class PostfixQueue:
         self.config, self.trust, self.label = config, trust, label
         self.directory, self.owner = mailserver.must("postconf", "-c", config, "-xh", "queue_directory", "mail_owner").splitlines()
 
-    def find(self, sender: str) -> set[str]:
+    def find(self, sender: str) -> dict[str, Origin]:
         """Postfix moves files between its queues meanwhile, so each pass reads those that the earlier ones have missed."""
-        found: set[str] = set()
+        found: dict[str, Origin] = {}
         read: set[str] = set()
         for _ in range(PASSES):
             paths = [path for queue in POSTFIX_QUEUES for path in files_below(os.path.join(self.directory, queue))
                      if os.path.basename(path) not in read]
             numbers = select(map(os.fsencode, paths), sender, str(pwd.getpwnam(self.owner).pw_uid), self.trust)
-            found.update(os.path.basename(paths[number]) for number in numbers)
+            found.update({os.path.basename(paths[number]): origin for number, origin in numbers.items()})
             read.update(os.path.basename(path) for path in paths if os.path.exists(path))
         return found
 
@@ -101,9 +122,9 @@ class EximQueue:
         except FileNotFoundError:
             return b""
 
-    def find(self, sender: str) -> set[str]:
+    def find(self, sender: str) -> dict[str, Origin]:
         paths = [path for path in files_below(self.directory) if path.endswith("-H")]
-        return {os.path.basename(paths[number]).removesuffix("-H") for number in select(map(self.sender_of, paths), sender)}
+        return {os.path.basename(paths[number]).removesuffix("-H"): Origin() for number in select(map(self.sender_of, paths), sender)}
 
     def delete(self, ids: list[str]) -> str:
         return "\n".join(mailserver.call(*self.command, "-Mrm", *ids[first:first + IDS_AT_ONCE])[1]
@@ -116,11 +137,29 @@ def exim_queues(program: str, spool: str, user: str) -> list[EximQueue]:
     return [EximQueue(program, spool, user, name) for name in ("", *names)]
 
 
-def delete_all(queue: Queue, sender: str) -> int:
+def find(queue: Queue, selection: Selection) -> dict[str, Origin]:
+    return {name: origin for name, origin in queue.find(selection.sender).items()
+            if not selection.origin or origin.is_called(selection.origin)}
+
+
+def only_origin(selection: Selection, queues: Sequence[Queue]) -> Origin | None:
+    """The same user ID on two hosts can be two customers, so the operator must choose. None: there is no such mail."""
+    if not selection.sender.lower().startswith("uid:"):
+        return Origin()
+
+    counts = collections.Counter(origin for queue in queues for origin in find(queue, selection).values())
+    if len(counts) > 1:
+        choices = " or ".join(f"--origin {shlex.quote(str(origin))} ({count} queued)" for origin, count in counts.most_common())
+        raise Failure(USAGE, f"nothing is deleted, because {selection.sender} has mail from {len(counts)} hosts, and can be another "
+                             f"user on each. Add {choices}")
+    return next(iter(counts), None)
+
+
+def delete_all(queue: Queue, sender: str, origin: Origin) -> int:
     """Look again until nothing is found, because messages move, and come back from a filter. Return their number."""
     deleted: set[str] = set()
     for _ in range(ROUNDS):
-        if not (ids := queue.find(sender)):
+        if not (ids := {name for name, found in queue.find(sender).items() if found == origin}):
             return len(deleted)
         answer = queue.delete(sorted(ids)).strip().rpartition("\n")[2]
         deleted |= ids
@@ -128,31 +167,45 @@ def delete_all(queue: Queue, sender: str) -> int:
     raise Failure(FULL, f"mail of {sender} is still in delivery, or keeps coming ({answer}). End its sessions, and repeat this command")
 
 
-def take_sender(arguments: list[str]) -> str:
-    """Remove the option --sender, and return its value; empty: the command is none of COMMANDS."""
-    at = next((at for at, word in enumerate(arguments) if word.partition("=")[0] == "--sender"), None)
+def take_option(arguments: list[str], name: str) -> str:
+    """Remove an option, and return its value; empty: it is not given."""
+    at = next((at for at, word in enumerate(arguments) if word.partition("=")[0] == name), None)
     if at is None:
-        if len(arguments) == 1 and arguments[0] in COMMANDS:
-            raise Failure(USAGE, f"'{arguments[0]}' needs --sender")
         return ""
 
-    _, equals, sender = arguments.pop(at).partition("=")
+    _, equals, value = arguments.pop(at).partition("=")
     if not equals and at < len(arguments):
-        sender = arguments.pop(at)
+        value = arguments.pop(at)
+    if not value:
+        raise Failure(USAGE, f"{name} needs a value")
+    return value
+
+
+def take_sender(arguments: list[str], has_origins: bool = False) -> Selection | None:
+    """Remove the options of COMMANDS, and return their values; None: it is another command."""
+    sender = take_option(arguments, "--sender")
     if not sender:
-        raise Failure(USAGE, "--sender needs a value")
+        if len(arguments) == 1 and arguments[0] in COMMANDS:
+            raise Failure(USAGE, f"'{arguments[0]}' needs --sender")
+        return None
+
+    origin = take_option(arguments, "--origin") if has_origins else ""
+    if origin and not sender.lower().startswith("uid:"):
+        raise Failure(USAGE, "--origin goes with --sender uid:USER")
     if len(arguments) != 1 or arguments[0] not in COMMANDS:
         raise Failure(USAGE, "--sender goes with 'list' or 'delete', and no other option")
     mailserver.need_root()
-    return sender
+    return Selection(sender, origin)
 
 
-def run(command: str, sender: str, queues: Sequence[Queue]) -> int:
+def run(command: str, selection: Selection, queues: Sequence[Queue]) -> int:
+    sender = selection.sender + bool(selection.origin) * f" from {selection.origin}"
     if command == "delete":
-        count = sum(delete_all(queue, sender) for queue in queues)
+        origin = only_origin(selection, queues)
+        count = sum(delete_all(queue, selection.sender, origin) for queue in queues if origin is not None)
         print(f"deleted {count} message{'s' * (count != 1)} of {sender}")
     else:
-        lines = [f"{name} {queue.label}".rstrip() + "\n" for queue in queues for name in sorted(queue.find(sender))]
+        lines = [f"{name} {queue.label}".rstrip() + "\n" for queue in queues for name in sorted(find(queue, selection))]
         count = len(lines)
         sys.stdout.writelines(lines)
 

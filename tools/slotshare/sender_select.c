@@ -15,7 +15,8 @@
 #include "tools/slotshare/commands.h"
 
 /* A file that has moved has no sender, nor has one that Postfix has not yet marked as complete. */
-static bool read_sender(const char *path, const struct own_hops *own, char *sender) {
+static bool read_sender(const char *path, const struct own_hops *own,
+                        struct postfix_sender *sender) {
     struct stat file;
     const int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0) {
@@ -23,7 +24,7 @@ static bool read_sender(const char *path, const struct own_hops *own, char *send
     }
 
     if (fstat(fd, &file) == 0 && (file.st_mode & S_IXUSR) != 0) {
-        postfix_find_sender(fd, own, sender);
+        *sender = postfix_find_sender(fd, path, own);
     }
     (void)close(fd);
     return true;
@@ -56,15 +57,15 @@ int select_by_sender(int argc, char **argv) {
     char *item = NULL;
     size_t size = 0;
     for (size_t i = 0; status == EX_OK && getdelim(&item, &size, '\0', stdin) > 0; i++) {
-        char sender[SLOTSHARE_SENDER_MAX + 1] = "";
+        struct postfix_sender sender = {.name = ""};
         if (argc == 1) {
-            sender_normalize(item, sender);
-        } else if (!read_sender(item, &own, sender)) {
+            sender_normalize(item, sender.name);
+        } else if (!read_sender(item, &own, &sender)) {
             print_line(stderr, "%s: %s", item, strerror(errno));
             status = EX_UNAVAILABLE;
         }
-        if (matches(wanted, sender)) {
-            printf("%zu\n", i);
+        if (matches(wanted, sender.name)) {
+            printf("%zu\t%s\t%s\n", i, sender.host, sender.address);
         }
     }
     free(item);

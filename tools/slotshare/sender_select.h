@@ -6,7 +6,8 @@
  *
  * Each item of standard input ends with a NUL, and is the sender of a message as the mail server
  * spells it. With the fields of struct own_hops, it is the path of a queue file of Postfix instead.
- * The numbers of the items that match are printed, from 0.
+ * Each item that matches gets a line with three fields between tabs: its number, from 0, and the
+ * host and the address of struct postfix_sender.
  *
  * @param argv  the one or three operands
  * @return the exit status

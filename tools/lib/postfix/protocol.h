@@ -9,10 +9,11 @@
  *
  *   log                                     with a socket to postlogd(8), in case the watcher
  *                                           cannot reach that by itself
- *   job VERSION SERVICE QUEUE_ID BIRTH RECIPIENTS DUE [SENDER]
+ *   job VERSION SERVICE QUEUE_ID BIRTH RECIPIENTS DUE [SENDER [LOSS]]
  *                                           a delivery begins. BIRTH: of its queue file, in seconds
  *                                           since 1970. DUE: when this attempt could have begun.
- *                                           "-" and 0 stand for unknown values
+ *                                           "-" and 0 stand for unknown values. SENDER can
+ *                                           be empty
  * ? turn DOMAIN PREFERENCE:HOST...          before Postfix looks in its connection cache
  * ? connect COOKIE ADDRESS PORT DOMAIN PREFERENCE:HOST...
  *                                           the host of that address, and then the others that
@@ -72,6 +73,20 @@ enum verdict {
     VERDICT_NEVER = 'n',         /**< the same, but an early retry would be refused again */
     VERDICT_BY_SENDER = 's' /**< a note that the limits depend on senders; the answer follows */
 };
+
+/** The last word of "job": why the login or local user of a message cannot be read (sender.h). */
+enum loss {
+    LOSS_NONE,
+    LOSS_UNNAMED,    /**< the header says that the client has logged in, but not as whom */
+    LOSS_UNREADABLE, /**< the header is missing, or has another form than Postfix's usual one */
+    LOSS_UNTRUSTED,  /**< the client may use XFORWARD, so it is the operator's, but is no hop */
+    LOSSES
+};
+
+static inline const char *loss_name(enum loss loss) {
+    static const char *const words[LOSSES] = {"", "unnamed", "unreadable", "untrusted"};
+    return words[loss];
+}
 
 /** The last word of "send". Before 0.5.0, the shim omits it, and the watcher ignores it. */
 enum stage {

@@ -140,8 +140,14 @@ static bool lists_address(const char *list, const char *address) {
 
 /* ---- the envelope ---- */
 
+enum { ID_BYTES = 40 };
+
 struct envelope {
-    char login[SLOTSHARE_SENDER_MAX + 1], from[SLOTSHARE_SENDER_MAX + 1]; /* as senders */
+    const char *queue_id;
+    char earlier_id[ID_BYTES]; /* the queue ID with which the message has come in; "": unknown */
+    char login[SLOTSHARE_SENDER_MAX + 1];
+    char from[TEXT_MAX + 1];
+    bool has_from;   /* `from` was read, even if it is empty */
     bool has_client; /* the message has come over the network */
     bool is_from_loopback;
     long port; /* the port on which it has come */
@@ -163,25 +169,31 @@ static const char *find_original_in_srs(const char *address) {
 }
 
 /* Anybody can write any envelope sender, so that gets a prefix, and cannot use up a login's count.
- * What follows a '+' or '=' differs for each message with VERP, so it is left out. */
-static void name_envelope_sender(const char *address, char out[SLOTSHARE_SENDER_MAX + 1]) {
+ * What follows a '+' or '=' differs for each message with VERP, so it is left out.
+ *
+ * Postfix has never checked the original in another forwarder's SRS address, so that gets a suffix,
+ * and matches no pattern for its domain. The operator's own SRS turns such an address into SRS1. */
+static void name_envelope_sender(const char *address, bool has_own_srs,
+                                 char out[SLOTSHARE_SENDER_MAX + 1]) {
     enum { USER_MAX = 64, DOMAIN_MAX = 255 };
     const char *original = find_original_in_srs(address);
     const char *at = strrchr(address, '@');
     const char *user = address, *domain = at != NULL ? at + 1 : "";
+    const char *suffix = "";
     size_t domain_length = strlen(domain);
     if (original != NULL) {
         domain = original;
         domain_length = strcspn(original, "=");
         user = original + domain_length + 1;
+        suffix = has_own_srs && address[strlen("SRS")] == '0' ? "" : ".srs";
     }
 
     char name[512] = "";
     const size_t fixed = strcspn(user, "+=@");
     if (address[0] != '\0') {
-        (void)snprintf(name, sizeof name, "from:%.*s%s%.*s", (int)MIN(fixed, (size_t)USER_MAX),
+        (void)snprintf(name, sizeof name, "from:%.*s%s%.*s%s", (int)MIN(fixed, (size_t)USER_MAX),
                        user, at != NULL ? "@" : "", (int)MIN(domain_length, (size_t)DOMAIN_MAX),
-                       domain);
+                       domain, suffix);
     }
     sender_normalize(name, out);
 }
@@ -194,6 +206,8 @@ static void read_attribute(char *text, struct envelope *out) {
 
     if (strcmp(name, "sasl_username") == 0) {
         sender_normalize(text, out->login);
+    } else if (strcmp(name, "log_ident") == 0 && strcmp(text, out->queue_id) != 0) {
+        (void)snprintf(out->earlier_id, sizeof out->earlier_id, "%s", text);
     } else if (strcmp(name, "log_client_address") == 0) {
         out->has_client = *text != '\0';
     } else if (strcmp(name, "client_address") == 0) {
@@ -212,7 +226,8 @@ static void read_envelope(struct reader *in, struct envelope *out) {
             (void)strtol(in->text, &second, 10);
             message = strtol(second, NULL, 10) & INT32_MAX;
         } else if (in->type == RECORD_SENDER) {
-            name_envelope_sender(in->text, out->from);
+            memcpy(out->from, in->text, sizeof out->from);
+            out->has_from = true;
         } else if (in->type == RECORD_ATTRIBUTE) {
             read_attribute(in->text, out);
         } else if ((in->type == RECORD_RECIPIENT || in->type == RECORD_DELIVERED) && message > 0) {
@@ -226,6 +241,7 @@ static void read_envelope(struct reader *in, struct envelope *out) {
 
 struct hop {
     enum {
+        HOP_NONE, /* there is no further header */
         HOP_UNKNOWN,
         HOP_LOGIN,   /* smtpd(8), of a client that has logged in */
         HOP_CLIENT,  /* smtpd(8): "from HELO (NAME [ADDRESS])" */
@@ -236,10 +252,12 @@ struct hop {
     long user;
     char address[INET6_ADDRSTRLEN];
     char login[SLOTSHARE_SENDER_MAX + 1]; /* "": the header does not name it */
+    char host[SLOTSHARE_SENDER_MAX + 1];  /* that of pickup(8) */
+    char id[ID_BYTES];                    /* "": it has none */
 };
 
 /* A client chooses its HELO, but Postfix replaces the spaces and parentheses in it. */
-static void parse_first_line(const char *text, struct hop *out) {
+static void parse_first_line(char *text, struct hop *out) {
     static const char before_user[] = ", from userid ";
     const char *comment = strchr(text, '(');
     if (comment == NULL || text[strlen(text) - 1] != ')') {
@@ -250,6 +268,9 @@ static void parse_first_line(const char *text, struct hop *out) {
         const char *user = strstr(comment, before_user);
         out->kind = user != NULL ? HOP_USER : HOP_INTERNAL;
         out->user = user != NULL ? strtol(user + strlen(before_user), NULL, 10) : -1;
+
+        char *host = text + strlen("by ");
+        sender_normalize(strsep(&host, " "), out->host);
         return;
     }
 
@@ -262,6 +283,17 @@ static void parse_first_line(const char *text, struct hop *out) {
             memcpy(out->address, address, length);
             out->kind = bracket[-1] == '(' ? HOP_FILTER : HOP_CLIENT;
         }
+    }
+}
+
+/* smtpd(8) writes it at the end of "by", and the other daemons at the beginning of a line. */
+static void parse_queue_id(const char *text, struct hop *out) {
+    const char *id = after_prefix(text, "\tid ");
+    if (after_prefix(text, "\tby ") != NULL && strstr(text, " id ") != NULL) {
+        id = strstr(text, " id ") + strlen(" id ");
+    }
+    if (id != NULL) {
+        (void)snprintf(out->id, sizeof out->id, "%.*s", (int)strcspn(id, "; "), id);
     }
 }
 
@@ -286,73 +318,144 @@ static struct hop read_hop(struct reader *in) {
         read_header_line(in);
     }
     if (in->text[0] == '\0') {
-        return hop;
+        return (struct hop){.kind = HOP_NONE};
     }
 
     parse_first_line(in->text + strlen(name), &hop);
     for (read_header_line(in); in->text[0] == '\t' || in->text[0] == ' '; read_header_line(in)) {
+        parse_queue_id(in->text, &hop);
         parse_further_line(in->text, &hop);
+    }
+
+    /* smtpd_hide_client_session gives a client's mail the same first line. */
+    if (hop.kind == HOP_INTERNAL && hop.id[0] == '\0') {
+        hop.kind = HOP_UNKNOWN;
     }
     return hop;
 }
 
-/*
- * Follow the operator's hops, and return the one at which the message has entered them.
- *
- * Local programs also connect over loopback, so only one such client is taken for the filter: that
- * on the filter's port. Where Postfix has queued the message anew, the port is no longer known.
- */
-static struct hop find_entry(struct reader *in, const struct own_hops *own,
-                             const struct envelope *envelope, struct hop hop) {
-    const bool has_filter = own->trust != NULL && strstr(own->trust, "port:") != NULL;
-    bool expects_filter =
-        envelope->is_from_loopback && lists_number(own->trust, "port:", envelope->port);
-    bool has_passed_hop = expects_filter;
+/* ---- the way through the operator's hops ---- */
 
-    for (;; hop = read_hop(in)) {
+struct trail {
+    struct hop top, entry;          /* the first header, and the first that shows no own hop */
+    char address[INET6_ADDRSTRLEN]; /* as in struct postfix_sender */
+    bool has_passed_hop;
+    bool lacks_earlier_id; /* no header up to the entry has that of the envelope */
+    bool is_notice;        /* Postfix or a filter has made the message, so it has no entry */
+};
+
+static bool is_from_filter_port(const struct envelope *envelope, const struct own_hops *own) {
+    return envelope->is_from_loopback && lists_number(own->trust, "port:", envelope->port);
+}
+
+static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
+                               const struct envelope *envelope) {
+    struct stat file;
+    read_header_line(in);
+
+    /* In the maildrop queue, pickup(8) has not yet written the file's owner into a header. */
+    if (fstat(in->fd, &file) == 0 && file.st_uid != own->mail_owner) {
+        return (struct hop){.kind = HOP_USER, .user = file.st_uid};
+    }
+
+    const struct hop hop = read_hop(in);
+    if (strcmp(hop.id, envelope->queue_id) != 0 && !is_from_filter_port(envelope, own)) {
+        return (struct hop){.kind = HOP_UNKNOWN};
+    }
+    return hop;
+}
+
+/* Local programs also connect over loopback, so only one such client is taken for the filter: that
+ * on the filter's port. Where Postfix has queued the message anew, the port is no longer known. */
+static struct trail follow_own_hops(struct reader *in, const struct own_hops *own,
+                                    const struct envelope *envelope) {
+    const bool has_filter = own->trust != NULL && strstr(own->trust, "port:") != NULL;
+    bool expects_filter = is_from_filter_port(envelope, own);
+    bool follows_internal = false;
+    struct trail trail = {.top = read_top_hop(in, own, envelope),
+                          .has_passed_hop = expects_filter,
+                          .lacks_earlier_id = envelope->earlier_id[0] != '\0'};
+
+    for (struct hop hop = trail.top;; hop = read_hop(in)) {
         const bool is_client = hop.kind == HOP_CLIENT || hop.kind == HOP_FILTER;
         const bool is_loopback = is_client && lists_address(LOOPBACK, hop.address);
+        const bool may_be_filter = hop.kind == HOP_FILTER ? trail.has_passed_hop : expects_filter;
+        trail.lacks_earlier_id &= strcmp(hop.id, envelope->earlier_id) != 0;
+
         if (hop.kind == HOP_INTERNAL || (hop.kind == HOP_USER && hop.user == own->mail_owner)) {
             expects_filter = has_filter;
         } else if ((hop.kind == HOP_USER && lists_number(own->trust, "uid:", hop.user)) ||
                    (is_client && lists_address(own->trust, hop.address)) ||
-                   (is_loopback && (hop.kind == HOP_FILTER ? has_passed_hop : expects_filter))) {
+                   (is_loopback && may_be_filter)) {
             expects_filter = false;
-            has_passed_hop = true;
+            trail.has_passed_hop = true;
         } else {
+            trail.entry = hop;
             break;
+        }
+
+        follows_internal = hop.kind == HOP_INTERNAL;
+        if (is_client && !is_loopback) {
+            memcpy(trail.address, hop.address, sizeof trail.address);
         }
     }
 
-    /* If the header contradicts the envelope, header_checks has removed the real one. */
-    const bool is_believed = has_passed_hop || (hop.kind == HOP_USER && !envelope->has_client);
-    return is_believed ? hop : (struct hop){.kind = HOP_UNKNOWN};
+    trail.is_notice =
+        trail.entry.kind == HOP_NONE && (follows_internal || envelope->from[0] == '\0');
+    return trail;
 }
 
-/* In the maildrop queue, pickup(8) has not yet written the file's owner into a header. */
-static struct hop read_first_hop(struct reader *in, const struct own_hops *own) {
-    struct stat file;
-    read_header_line(in);
-    if (fstat(in->fd, &file) == 0 && file.st_uid != own->mail_owner) {
-        return (struct hop){.kind = HOP_USER, .user = file.st_uid};
+/* Without a hop, the envelope has all that is known of a client. */
+static bool needs_header(const struct trail *trail, const struct envelope *envelope) {
+    return trail->has_passed_hop || !envelope->has_client;
+}
+
+static enum loss find_loss(const struct trail *trail, const struct envelope *envelope) {
+    if (!needs_header(trail, envelope)) {
+        const bool has_used_xforward = trail->top.kind == HOP_CLIENT && trail->lacks_earlier_id;
+        return has_used_xforward ? LOSS_UNTRUSTED : LOSS_NONE;
     }
-    return read_hop(in);
+    if (trail->lacks_earlier_id) {
+        return LOSS_UNREADABLE;
+    }
+    if (trail->entry.kind == HOP_USER || trail->is_notice) {
+        return LOSS_NONE;
+    }
+    if (!trail->has_passed_hop) { /* it is local mail, whatever the header says */
+        return LOSS_UNREADABLE;
+    }
+
+    if (trail->entry.kind == HOP_LOGIN) {
+        return trail->entry.login[0] == '\0' ? LOSS_UNNAMED : LOSS_NONE;
+    }
+    return trail->entry.kind == HOP_CLIENT ? LOSS_NONE : LOSS_UNREADABLE;
 }
 
-void postfix_find_sender(int queue_file, const struct own_hops *own,
-                         char sender[SLOTSHARE_SENDER_MAX + 1]) {
+struct postfix_sender postfix_find_sender(int queue_file, const char *path,
+                                          const struct own_hops *own) {
+    const char *slash = strrchr(path, '/');
+    struct postfix_sender sender = {.loss = LOSS_NONE};
     struct reader in = {.fd = queue_file};
-    struct envelope envelope = {.port = -1};
+    struct envelope envelope = {.queue_id = slash != NULL ? slash + 1 : path, .port = -1};
     read_envelope(&in, &envelope);
-    if (envelope.login[0] != '\0') {
-        memcpy(sender, envelope.login, sizeof envelope.login);
-        return;
+    if (envelope.login[0] != '\0' || !envelope.has_from) {
+        memcpy(sender.name, envelope.login, sizeof sender.name);
+        return sender;
     }
 
-    const struct hop entry = find_entry(&in, own, &envelope, read_first_hop(&in, own));
-    if (entry.kind == HOP_USER) {
-        (void)snprintf(sender, SLOTSHARE_SENDER_MAX + 1, "uid:%ld", entry.user);
+    const struct trail trail = follow_own_hops(&in, own, &envelope);
+    sender.loss = find_loss(&trail, &envelope);
+    memcpy(sender.address, trail.address, sizeof sender.address);
+
+    const bool is_believed = needs_header(&trail, &envelope) && sender.loss == LOSS_NONE;
+    if (is_believed && trail.entry.kind == HOP_USER) {
+        (void)snprintf(sender.name, sizeof sender.name, "uid:%ld", trail.entry.user);
+        memcpy(sender.host, trail.entry.host, sizeof sender.host);
+    } else if (is_believed && trail.entry.kind == HOP_LOGIN) {
+        memcpy(sender.name, trail.entry.login, sizeof sender.name);
     } else {
-        memcpy(sender, entry.login[0] != '\0' ? entry.login : envelope.from, sizeof entry.login);
+        const bool has_own_srs = lists_number(own->trust, "srs:", 1) || trail.address[0] != '\0';
+        name_envelope_sender(envelope.from, has_own_srs, sender.name);
     }
+    return sender;
 }

@@ -7,10 +7,17 @@
  * A content filter, another tier and `postsuper -r` submit a message again. Its login or user is
  * then only in a Received header. Anybody can write those, so they are read from the top, and each
  * is believed only if the one above it says that the message came from a hop of the operator.
+ *
+ * If header_checks removes a real header, one of the author takes its place. The author does not
+ * know the queue IDs, so the top header must have that of the file. If a hop has passed on an
+ * earlier one with XFORWARD, the headers must lead to that one, too.
  */
+#include <netinet/in.h>
 #include <sys/types.h>
 
 #include <slotshare/slotshare.h>
+
+#include "tools/lib/postfix/protocol.h"
 
 /** The variable in which `slotshare postfix on` passes own_hops.trust to Postfix's daemons. */
 #define TRUST_VARIABLE "SLOTSHARE_TRUST"
@@ -18,10 +25,19 @@
 struct own_hops {
     uid_t mail_owner; /**< Postfix's user, which submits requeued mail */
     /** Words with '+' between them: ADDRESS/BITS of clients, uid:NUMBER of a filter that calls
-     * sendmail, and port:NUMBER on which a filter returns mail over loopback. NULL: none. */
+     * sendmail, and port:NUMBER on which a filter returns mail over loopback. The word srs:1
+     * says that this Postfix makes SRS addresses. NULL: none. */
     const char *trust;
 };
 
-/** @param sender  "": the message has none, like a notice of Postfix */
-void postfix_find_sender(int queue_file, const struct own_hops *own,
-                         char sender[SLOTSHARE_SENDER_MAX + 1]);
+struct postfix_sender {
+    char name[SLOTSHARE_SENDER_MAX + 1]; /**< "": it has none, like a notice of Postfix */
+    enum loss loss;                      /**< why the name is only that of the envelope */
+    /** For uid:NUMBER, the name of the user's host; "": the message is still in maildrop. */
+    char host[SLOTSHARE_SENDER_MAX + 1];
+    char address[INET6_ADDRSTRLEN]; /**< the farthest hop that is another host; "": none */
+};
+
+/** @param path  that of the queue file, which ends in its queue ID */
+struct postfix_sender postfix_find_sender(int queue_file, const char *path,
+                                          const struct own_hops *own);
