@@ -21,16 +21,20 @@ long sender_find_user(const char *name) {
     return found != NULL ? (long)found->pw_uid : -1;
 }
 
-const char *sender_resolve_user(const char *sender, char room[SLOTSHARE_SENDER_MAX + 1]) {
+bool sender_names_user(const char *sender) {
     if (!has_prefix(sender, USER_PREFIX)) {
-        return sender;
+        return false;
     }
     const char *name = sender + strlen(USER_PREFIX);
-    if (*name != '\0' && name[strspn(name, "0123456789")] == '\0') {
+    return *name == '\0' || name[strspn(name, "0123456789")] != '\0';
+}
+
+const char *sender_resolve_user(const char *sender, char room[SLOTSHARE_SENDER_MAX + 1]) {
+    if (!sender_names_user(sender)) {
         return sender;
     }
 
-    const long user = sender_find_user(name);
+    const long user = sender_find_user(sender + strlen(USER_PREFIX));
     (void)snprintf(room, SLOTSHARE_SENDER_MAX + 1, USER_PREFIX "%ld", user);
     return user >= 0 ? room : NULL;
 }

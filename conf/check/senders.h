@@ -1,10 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** Check a sender that an operator has written against the names that mail servers pass. */
+#include <stdbool.h>
+
 #include <slotshare/slotshare.h>
 
 /** Return the number of a user of this host; -1: there is none. */
 long sender_find_user(const char *name);
+
+/** Has a sender the form uid:NAME, and not uid:NUMBER? */
+bool sender_names_user(const char *sender);
 
 /** Convert uid:NAME to uid:NUMBER, which is how mail servers name a local user.
  * @return `room`, or `sender` if that has another form; NULL: this host has no such user */

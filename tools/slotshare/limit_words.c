@@ -58,7 +58,8 @@ static void write_names(FILE *out, const struct conf *conf, const struct conf_li
                         unsigned parts, const char *before) {
     unsigned count = 0;
     for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
-        if ((conf->selector[i].part & parts) != 0 && ++count <= NAMES_SHOWN) {
+        if ((conf->selector[i].part & parts) != 0 && !conf->selector[i].is_alias &&
+            ++count <= NAMES_SHOWN) {
             fprintf(out, "%s %s", count == 1 ? before : "", conf->selector[i].name);
         }
     }

@@ -90,6 +90,17 @@ static bool limit_names_sender_within(const struct conf *conf, const struct conf
     return false;
 }
 
+static bool limit_lists_only(const struct conf *conf, const struct conf_limit *limit,
+                             const char *sender) {
+    unsigned names = 0;
+    bool is_listed = false;
+    for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
+        names += !conf->selector[i].is_alias;
+        is_listed |= strcmp(conf->selector[i].name, sender) == 0;
+    }
+    return names == 1 && is_listed;
+}
+
 static bool limit_counts_some_mail_of(const struct conf *conf, const struct conf_limit *limit,
                                       const char *sender) {
     return strncmp(sender, "*.", 2) != 0 &&
@@ -179,8 +190,7 @@ static const struct conf_limit *find_section_covering_sender(const struct conf *
             !conf_counts_per_sender(limit) && !conf_is_per_node(limit->option) &&
             is_unset_or_equal(names->limit, limit->binding) &&
             is_unset_or_equal(names->rate, name_option[limit->option].unit) &&
-            (!alone || (limit->selectors == 1 &&
-                        strcmp(conf->selector[limit->selector].name, sender) == 0))) {
+            (!alone || limit_lists_only(conf, limit, sender))) {
             return limit;
         }
     }

@@ -151,6 +151,25 @@ static int parse_stored_config(struct config_version *out, const struct state_sa
     }
 }
 
+/* A cluster from 0.5.0 has the numbers of named users in its digest, and a user may have been
+ * deleted or renumbered since. The file's checksum vouches for the text, so its digest stays.
+ * @return false: that cannot be why the digests differ */
+static bool keep_digest_of_former_users(struct config_version *out, const struct state_saved *saved,
+                                        const char *path, const char *node) {
+    if (!out->conf->names_users || *saved->version == '\0' ||
+        strverscmp(saved->version, SLOTSHARE_VERSION) > 0) {
+        return false;
+    }
+
+    conf_free(out->conf);
+    if (conf_load_stored(path, saved->whole, saved->whole_size, node,
+                         conf_defaults_version_with_user_numbers(), &out->conf, NULL) != 0) {
+        return false;
+    }
+    out->digest = out->conf->stored_digest = saved->digest;
+    return true;
+}
+
 int config_version_restore(struct config_version *out, struct state_saved *saved, const char *path,
                            const struct conf *file, char *error, size_t error_size) {
     struct conf_errors errors = {0};
@@ -160,7 +179,8 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
         state_report_version_mismatch(saved, path, errors.line[0], error, error_size);
     } else if (result != 0) {
         (void)snprintf(error, error_size, "%s", errors.count > 0 ? errors.line[0] : path);
-    } else if (out->digest != saved->digest) {
+    } else if (out->digest != saved->digest &&
+               !keep_digest_of_former_users(out, saved, path, file->node)) {
         state_report_version_mismatch(saved, path, "it means something else here", error,
                                       error_size);
         result = -1;
