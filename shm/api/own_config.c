@@ -30,6 +30,10 @@ void own_config_mark_unclaimed(const struct segment *segment, const char *config
     (void)!symlink(config, mark_of(segment, "unclaimed").path);
 }
 
+void own_config_mark_claimed(const struct segment *segment) {
+    (void)unlink(mark_of(segment, "unclaimed").path);
+}
+
 void own_config_claim_segment(slotshare *handle, const char *config) {
     const struct segment *segment = &handle->segment;
     const struct mark unclaimed = mark_of(segment, "unclaimed");
@@ -56,6 +60,6 @@ void own_config_claim_segment(slotshare *handle, const char *config) {
 }
 
 void own_config_remove_marks(const struct segment *segment) {
-    (void)unlink(mark_of(segment, "unclaimed").path);
+    own_config_mark_claimed(segment);
     (void)unlink(mark_of(segment, "ignored").path);
 }

@@ -168,7 +168,7 @@ class Alone(unittest.TestCase):
         wait_for("the end of the warning", lambda: "file-refused" not in node.ask("status", "--json")[1])
 
     def test_a_program_with_its_own_file(self):
-        """The first program decides, unless the bridge's file needs the bridge."""
+        """The first program decides, unless the bridge's file has limits."""
         node = self.node
         own = Path(self.cluster.directory, "own.ini")
         own.write_text("[global]\nconnections = 2\n", encoding="ascii")
@@ -177,14 +177,15 @@ class Alone(unittest.TestCase):
             self.assertEqual(node.ask("run", "--config", str(config), "--host", "other.example", "true")[0], 0)
             return "two-files" in node.ask("status", "--json")[1]
 
-        worker = self.boot("[global]\nconnections = 4\n")
+        worker = self.boot("")
         self.assertFalse(warns_after_run(own))
+        self.configure("[global]\nconnections = 4\n")
         self.assertTrue(warns_after_run(node.config))
         self.assertEqual(worker.take(5), 2)
         self.assertEqual(node.ask("reload", str(own))[0], 0)
         self.assertFalse(warns_after_run(own))
         node.kill()
-        worker = self.boot('[global]\nconnections = 4\n' + DAY.replace(HOST, "relay.example"))
+        worker = self.boot("[global]\nconnections = 4\n")
         self.assertTrue(warns_after_run(own))
         self.assertEqual(worker.take(5), 4)
 
