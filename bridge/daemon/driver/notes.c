@@ -20,6 +20,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/driver/notes.h"
@@ -76,6 +77,17 @@ static void store_offline_note_confirmation(struct daemon *daemon, const struct 
     }
 }
 
+/* To the next bridge, notes without a checkpoint mean that the checkpoint was lost. So one must be
+ * on the disk before the first notes. Until then, nothing was sent under a quota.
+ * @return false: it cannot be stored */
+static bool store_first_checkpoint(const struct daemon *daemon) {
+    if (access(state_path(daemon->state, STATE_CHECKPOINT), F_OK) == 0 ||
+        access(state_path(daemon->state, STATE_NOTES), F_OK) == 0) {
+        return true;
+    }
+    return state_store(daemon->state, STATE_CHECKPOINT, 1, 1, "", 0, NULL, 0) == 0;
+}
+
 void daemon_notes_store(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     struct core_notes notes;
@@ -88,6 +100,10 @@ void daemon_notes_store(struct daemon *daemon) {
                     notes.served == daemon->notes.served)) {
         return;
     }
+    if (!store_first_checkpoint(daemon)) {
+        return;
+    }
+
     int size = snprintf(text, sizeof text, "served %" PRIu64 "\n", notes.served);
     for (uint32_t i = 0; i < notes.quarantined; i++) {
         size += snprintf(text + size, sizeof text - (size_t)size,
