@@ -10,8 +10,8 @@
 #include <cmocka.h>
 
 #include "base/macros.h"
+#include "tools/lib/service/late_mail.h"
 #include "tools/slotshare-socket/exim/account.h"
-#include "tools/slotshare-socket/line/late_mail.h"
 
 enum { BATCH = 100, HOUR = 60, DAY = 24 * HOUR, MINUTE_MS = 60000 };
 
@@ -62,10 +62,10 @@ static bool count_batch(struct account *account) {
     struct limits_view limits;
     (void)read_limits_of_request(NULL, NULL, NULL, &limits);
     const struct cost cost =
-        account_price(account, &limits, MIN(BATCH, account->recipients), (struct tally){0});
+        account_price(account, &limits, MIN(BATCH, account->recipients), (struct volume){0});
     if (cost.quotas != QUOTAS_PAID) {
         if (booking_find_exhausted_limit(NULL, &limits, cost.recipients) != NULL ||
-            late_mail_leaves_no_room(&limits, cost.recipients, 0)) {
+            late_mail_leaves_no_room(&limits, cost.recipients, service_clock(), 0)) {
             return false;
         }
         counted[minute] += bound_cost_of_message(&quota, cost.recipients);

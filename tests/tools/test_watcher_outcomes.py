@@ -11,6 +11,7 @@ import unittest
 
 import test_watcher
 from support import BUILD, PATIENCE, SIZES, SLOTSHARE, eventually, own_network
+from test_socket_quotas import cluster_section, free_ports
 from test_watcher import MX
 
 LIMITS = '[limit "day"]\nrecipient_rate = 6/d\n[limit "short"]\nrecipient_rate = 900/2\n'
@@ -111,6 +112,42 @@ class OutcomeTest(test_watcher.WatcherCase):
         self.end(smtp)
         self.assertEqual(self.quota_used(), 5)
         self.outcomes([1, 0, 0, 0])
+
+    def attempt(self, recipients, reply, sender=""):
+        """Deliver one and the same message, whose content gets this reply."""
+        def answer():
+            return next(verdict for verdict in iter(lambda: client.recv(999)[:1], None) if verdict != b"s")
+
+        client = self.job(name=f"A1 0 {recipients} 1 {sender}")
+        answer()
+        for request, verdict in ((f"connect 1 127.0.0.1 {self.port} a.example 10:{MX}", b"r"),
+                                 (f"send {recipients} attempt", b"q"), (f"send {recipients} accepted", b"y")):
+            client.send(request.encode())
+            self.assertEqual(answer(), verdict, request)
+        for request in f"reply {reply}", "left other", "done":
+            client.send(request.encode())
+        self.ask(client, "status")
+
+    def test_deferred_content_leaves_under_the_quota_that_it_has_filled(self):
+        self.begin()
+        for reply in LATER, LATER, OK:
+            self.attempt(5, reply)
+        self.assertEqual((self.quota_used(), self.counter("limit:short,recipients")["takes"]), (5, 4))
+
+    def test_in_a_cluster_deferred_content_counts_again_only_for_the_receiver(self):
+        cluster = cluster_section({"one": f"tcp://127.0.0.1:{free_ports(1)[0]}"})
+        self.begin(f'name = one\n{cluster}[limit "day"]\nrecipient_rate = 99/d\n[limit "ann"]\nsenders = ann\nrecipient_rate = 99/h\n')
+        eventually("the sender has room", lambda: self.call(SLOTSHARE, "run", "--host", MX, "--sender", "ann", "true")[0] == 0)
+        for reply in LATER, OK:
+            self.attempt(2, reply, "ann")
+        self.assertEqual((self.quota_used(), self.in_use("limit:ann,recipients")), (1 + 4, 1 + 2))
+
+    def test_a_lost_login_is_told_with_its_remedy(self):
+        self.begin('[limit "each"]\ncount_per = sender\nrecipient_rate = 6/1\n')
+        for sender, loss, remedy in (("from:a@b", "unnamed", "sasl_authenticated_header"), ("", "unreadable", "report_safe"),
+                                     ("from:a@b", "untrusted", "trust=")):
+            self.job(name=f"A1 0 1 1 {sender} {loss}").recv(9)
+            self.assertRegex(self.ask(self.dial(), "status"), f"loses its login.*A1.*{remedy}")
 
     def test_no_content_leaves_without_its_count(self):
         """Another program takes the reserved quota, or the watcher dies. Postfix must not wait for a reply then."""

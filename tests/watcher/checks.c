@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* What operators rely on, judged from outside the watcher. */
+#include <string.h>
+
 #include <slotshare/stat.h>
 
 #include "base/macros.h"
@@ -14,9 +16,11 @@ struct history {
     int count;
     struct {
         int64_t at;
-        int recipients;
+        int recipients, number;
     } sent[4 * MESSAGES_MAX];
 };
+
+static struct history mail_of_host[HOSTS], mail_of_sender[SENDERS];
 
 /* An answer can be under way during a reload. */
 static void check_limit(const char *name, const struct allowance *allowance, enum measure measure,
@@ -57,6 +61,7 @@ static void check_window(const char *name, const struct allowance *allowance,
                          struct history *history, const struct message *message) {
     NEED(history->count < (int)ARRAY_SIZE(history->sent));
     history->sent[history->count].at = day_ms;
+    history->sent[history->count].number = message->number;
     history->sent[history->count++].recipients = message->recipients;
     if (day_ms <= plan.reloaded_at) {
         return;
@@ -75,13 +80,29 @@ static void check_window(const char *name, const struct allowance *allowance,
 
 void check_rates(const struct message *message, enum host_id host, bool is_attempt,
                  bool is_content) {
-    static struct history of_host[HOSTS], of_sender[SENDERS];
     if (plan.host[host].window_ms > RATE_MAX_MS ? is_content : is_attempt) {
-        check_window(host_names[host], &plan.host[host], &of_host[host], message);
+        check_window(host_names[host], &plan.host[host], &mail_of_host[host], message);
     }
     if (plan.sender.window_ms > RATE_MAX_MS ? is_content : is_attempt) {
-        check_window("a sender", &plan.sender, &of_sender[message->sender], message);
+        check_window("a sender", &plan.sender, &mail_of_sender[message->sender], message);
     }
+}
+
+static void forget_last_content(const struct allowance *allowance, struct history *history,
+                                const struct message *message) {
+    for (int i = history->count - 1; i >= 0 && allowance->window_ms > RATE_MAX_MS; i--) {
+        if (history->sent[i].number == message->number) {
+            history->count--;
+            memmove(&history->sent[i], &history->sent[i + 1],
+                    (size_t)(history->count - i) * sizeof *history->sent);
+            return;
+        }
+    }
+}
+
+void note_deferred_content(const struct message *message, enum host_id host) {
+    forget_last_content(&plan.host[host], &mail_of_host[host], message);
+    forget_last_content(&plan.sender, &mail_of_sender[message->sender], message);
 }
 
 /* ---- all mail leaves, and none is overtaken for ever ---- */

@@ -149,6 +149,9 @@ void check_new_session(enum host_id host);
 /** The watcher has allowed MAIL, which rates count, or the content, which quotas count, or both. */
 void check_rates(const struct message *message, enum host_id host, bool is_attempt,
                  bool is_content);
+
+/** The receiver defers that content, so its quotas do not count it. */
+void note_deferred_content(const struct message *message, enum host_id host);
 void check_order(const struct message *leaving);
 void check_report(const json_t *report);
 

@@ -148,6 +148,9 @@ static bool is_unlucky(const struct smtp *smtp) {
 }
 
 static void be_put_off(struct smtp *smtp) {
+    if (may_go(smtp)) {
+        note_deferred_content(smtp->message, smtp->host);
+    }
     tell(smtp, -1, "reply 451 4.7.1 Greylisted, please try again later");
     note_mishap(smtp, "greylisted by");
     smtp->was_put_off = true;

@@ -25,7 +25,7 @@ enum counting {
     COUNT_LATER,   /**< by "send"; until then, the lease reserves capacity for it */
     COUNT_APART,   /**< without its quotas, between the slot and the answer */
     COUNT_BLOCKED, /**< not known yet, because other leases have reserved all capacity */
-    COUNT_REFUSED  /**< not for some time: see line/late_mail.h */
+    COUNT_REFUSED  /**< not for some time: see late_mail.h */
 };
 
 /** What a message counts. Quotas are the rate limits with a window of more than a minute. */

@@ -2,30 +2,6 @@
 #include "tools/slotshare-socket/exim/account.h"
 
 #include "base/macros.h"
-#include "tools/slotshare-socket/line/late_mail.h"
-
-struct quotas {
-    uint64_t key; /* 0: there are none */
-    int64_t shortest_ms;
-    bool count_batches;
-};
-
-static struct quotas quotas_of(const struct limits_view *limits) {
-    struct quotas quotas = {.shortest_ms = INT64_MAX};
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (bound_counts_accepted(at)) {
-            quotas.key = (quotas.key + at->id) | 1;
-            quotas.shortest_ms = MIN(quotas.shortest_ms, at->window_ms);
-            quotas.count_batches |= at->unit == SLOTSHARE_UNIT_MESSAGES;
-        }
-    }
-    return quotas;
-}
-
-static bool has_credit_in(const struct account *account, struct quotas quotas) {
-    return account->paid.recipients > 0 && quotas.key != 0 && quotas.key == account->quotas &&
-           service_clock() - account->paid_at < quotas.shortest_ms;
-}
 
 static unsigned minus(unsigned number, unsigned less) {
     return number > less ? number - less : 0;
@@ -44,14 +20,14 @@ void account_begin_delivery(struct account *account, pid_t parent, unsigned rout
     }
     /* A delivery that was killed has not reported all. */
     const unsigned gone = MAX(last.delivered, minus(last.recipients, account->recipients));
-    account->carried = minus(last.paid.recipients, gone);
-    account->paid = (struct tally){gone == 0 ? last.paid.batches : 0, account->carried};
-    account->paid_at = last.paid_at;
-    account->quotas = last.quotas;
+    account->carried = minus(last.credit.paid.recipients, gone);
+    account->credit = last.credit;
+    account->credit.paid =
+        (struct volume){gone == 0 ? last.credit.paid.batches : 0, account->carried};
 }
 
 struct cost account_price(const struct account *account, const struct limits_view *limits,
-                          unsigned most, struct tally ahead) {
+                          unsigned most, struct volume ahead) {
     const unsigned batches = account->begun.batches + ahead.batches;
     const unsigned before = account->begun.recipients + ahead.recipients;
     struct cost cost = {.recipients = most};
@@ -65,11 +41,9 @@ struct cost account_price(const struct account *account, const struct limits_vie
         cost.recipients = MIN(most, account->recipients - before);
     }
 
-    const struct quotas quotas = quotas_of(limits);
-    const unsigned most_batches =
-        quotas.count_batches ? account->paid.batches : account->recipients;
-    if (has_credit_in(account, quotas) && batches < most_batches &&
-        MIN(before + cost.recipients, account->recipients) <= account->paid.recipients) {
+    const struct volume needed = {batches + 1, MIN(before + cost.recipients, account->recipients)};
+    if (batches < account->recipients &&
+        credit_covers(&account->credit, limits, needed, service_clock())) {
         cost.quotas = QUOTAS_PAID;
     }
     return cost;
@@ -85,15 +59,11 @@ void account_note_counted(struct account *account, const struct limits_view *lim
         return;
     }
 
-    const struct quotas quotas = quotas_of(limits);
-    if (!has_credit_in(account, quotas)) {
-        account->quotas = quotas.key;
-        account->paid = (struct tally){0};
-        account->paid_at = service_clock();
+    const int64_t now = service_clock();
+    if (!credit_is_valid(&account->credit, limits, now)) {
         account->carried = 0;
     }
-    account->paid.batches++;
-    account->paid.recipients += cost.recipients;
+    credit_add(&account->credit, limits, cost.recipients, now, now);
 }
 
 void account_note_delivered(struct account *account, struct service *service,
@@ -106,10 +76,8 @@ void account_note_delivered(struct account *account, struct service *service,
         return;
     }
 
-    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
-        if (bound_counts_accepted(at) &&
-            (is_first_of_batch || at->unit == SLOTSHARE_UNIT_RECIPIENTS)) {
-            late_mail_note(at, account->paid_at, 1);
-        }
+    const struct volume accepted = {.batches = is_first_of_batch, .recipients = 1};
+    if (!credit_note_accepted(&limits, accepted, account->credit.paid_at, service_clock())) {
+        service_log(CREDIT_OVERFLOW);
     }
 }

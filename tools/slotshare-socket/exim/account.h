@@ -6,30 +6,20 @@
  * Exim has no step between the replies to RCPT TO and the data, and does not say how large a batch
  * is. So each batch counts before MAIL FROM, as the largest that it can be. But the number in the
  * whole domain is known, and so is each delivered recipient. What the quotas have counted and no
- * receiver has accepted is the account's *credit*, which pays for further batches. It expires with
- * the shortest window. Windows of up to a minute count each attempt.
- *
- * Invariant: no more recipients have been accepted than counted. A forgotten account only makes its
- * mail count again.
+ * receiver has accepted is the account's credit (credit.h), which pays for further batches.
  */
+#include "tools/lib/service/credit.h"
 #include "tools/slotshare-socket/base/client.h"
-
-/** Some batches. Each is a message to its receiver. */
-struct tally {
-    unsigned batches, recipients;
-};
 
 /** All 0: nothing is known. */
 struct account {
-    uint64_t quotas;   /**< identifies the quotas that have counted `paid` */
-    struct tally paid; /**< the credit from earlier deliveries, and all that this one has counted */
-    int64_t paid_at;   /**< when the oldest of that was counted, in ms */
+    struct credit credit; /**< that of earlier deliveries, and all that this one has counted */
     /* The rest is about one delivery. */
     pid_t parent;
     unsigned recipients; /**< at most so many were left when it began; 0: unknown */
     unsigned carried;    /**< the recipients of its credit then */
     unsigned delivered;
-    struct tally begun;
+    struct volume begun;
     uint64_t message_key; /**< of the limits that the first of `begun` has had */
 };
 
@@ -42,7 +32,7 @@ void account_begin_delivery(struct account *account, pid_t parent, unsigned rout
 /** Return what a batch with at most so many recipients costs.
  * @param ahead  batches that are not counted yet, but come first */
 struct cost account_price(const struct account *account, const struct limits_view *limits,
-                          unsigned most, struct tally ahead);
+                          unsigned most, struct volume ahead);
 
 void account_note_counted(struct account *account, const struct limits_view *limits,
                           struct cost cost);

@@ -85,7 +85,7 @@ int64_t estimate_recipients(const struct facts *facts, int64_t least) {
 
 struct cost price_batch(const struct client *client, struct lease *ahead) {
     const struct part *part = part_of(&client->request);
-    struct tally reserved = {0};
+    struct volume reserved = {0};
     for (struct lease *lease = ahead; lease != NULL; lease = lease->next) {
         if (line_lease_of(lease)->exim.part == part->cached.key &&
             booking_is_reserved(&lease->booking)) {

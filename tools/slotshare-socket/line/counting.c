@@ -6,7 +6,8 @@
 #include <slotshare/stat.h>
 
 #include "tools/lib/sender_word.h"
-#include "tools/slotshare-socket/line/late_mail.h"
+#include "tools/lib/service/credit.h"
+#include "tools/lib/service/late_mail.h"
 
 static void drop_quotas(struct limits_view *limits) {
     unsigned kept = 0;
@@ -44,13 +45,14 @@ static bool can_count_quotas_before_data(const struct client *client) {
            (limits->can_count_later || (request->is_retry && all_have_room));
 }
 
-/* Other members leave no room for this host's late mail, so the receiver could get too much. */
-static bool shares_quota_of_receiver(struct service *service, const struct limits_view *limits) {
+static bool has_quota_without_credit(struct service *service, const struct limits_view *limits) {
     struct slotshare_segment_stat stat;
+    const bool is_clustered =
+        slotshare_stat_segment(service->segment.handle, &stat) != SLOTSHARE_OK || stat.clustered;
+
     for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (bound_counts_accepted(at) && !bound_is_by_sender(at)) {
-            return slotshare_stat_segment(service->segment.handle, &stat) != SLOTSHARE_OK ||
-                   stat.clustered;
+        if (bound_counts_accepted(at) && !credit_applies_to(at, is_clustered)) {
+            return true;
         }
     }
     return false;
@@ -58,7 +60,7 @@ static bool shares_quota_of_receiver(struct service *service, const struct limit
 
 void set_cost_by_hook(struct service *service, struct client *client, struct lease *ahead) {
     client->cost = client->request.hooks->price(client, ahead);
-    if (client->cost.quotas == QUOTAS_PAID && shares_quota_of_receiver(service, &client->limits)) {
+    if (client->cost.quotas == QUOTAS_PAID && has_quota_without_credit(service, &client->limits)) {
         client->cost.quotas = QUOTAS_WITH_ATTEMPT;
     }
 }
@@ -104,7 +106,7 @@ enum counting choose_when_to_count_message(struct service *service, struct clien
     const unsigned recipients = client->cost.recipients;
     const enum counting with_slot =
         client->cost.quotas == QUOTAS_WITH_ATTEMPT ? COUNT_NOW : COUNT_APART;
-    if (late_mail_leaves_no_room(limits, recipients,
+    if (late_mail_leaves_no_room(limits, recipients, service_clock(),
                                  limits->can_count_later ? 0 : client->deadline)) {
         return COUNT_REFUSED;
     }

@@ -96,6 +96,7 @@ json_t *problems_to_json(void) {
         [PROBLEM_SENDERS] = {"senders", true},
         [PROBLEM_EXPIRY] = {"expiry", false},
         [PROBLEM_LAST_ATTEMPT] = {"last-attempt", false},
+        [PROBLEM_LOGINS] = {"logins", false},
         [PROBLEM_RECIPIENTS] = {"recipients", false},
     };
     json_t *out = json_array();

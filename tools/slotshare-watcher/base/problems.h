@@ -16,6 +16,7 @@ enum problem {
     PROBLEM_SENDERS,
     PROBLEM_EXPIRY,
     PROBLEM_LAST_ATTEMPT,
+    PROBLEM_LOGINS,
     PROBLEM_CHECKED, /**< `check` does not list those after it */
     PROBLEM_RECIPIENTS,
     PROBLEM_ABORTED,

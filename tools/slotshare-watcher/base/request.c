@@ -84,6 +84,12 @@ static bool parse_job_request(const char *text, struct request *out) {
         read_number(&text, " ", RECIPIENTS_MAX, &recipients) ? (unsigned)recipients : 0;
     out->due_at = read_number(&text, " ", TIME_MAX_S, &due) ? (int64_t)due : 0;
     (void)read_sender(&text, " ", out->sender);
+
+    for (enum loss loss = 0; loss < LOSSES; loss++) {
+        if (strcmp(text, loss_name(loss)) == 0) {
+            out->loss = loss;
+        }
+    }
     return true;
 }
 

@@ -56,6 +56,7 @@ struct request {
     unsigned hosts;
     unsigned recipients; /**< 0: unknown */
     struct connection_ends ends;
+    enum loss loss;
     enum stage stage;
     enum ending ending;
     enum outcome outcome;

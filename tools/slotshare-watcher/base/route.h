@@ -16,6 +16,8 @@ struct route {
     int result;                    /**< what the library has answered for the snapshot */
     int64_t read_at;               /**< time of the snapshot */
     struct limits_view limits;
+    uint64_t account; /**< that of the message which the snapshot is for (charge.h); 0: none */
+    bool is_paid;     /**< the snapshot lacks the quotas that the account's credit pays for */
 };
 
 /** Set the names, and take a snapshot for a message with so many recipients. */
@@ -24,6 +26,9 @@ void route_init_and_read_limits(struct route *route, const char *service, const 
 
 /** Take another snapshot, unless the last one is younger than this. */
 void route_refresh_limits(struct route *route, unsigned recipients, int max_age_ms);
+
+/** From now on, leave out the quotas that this account has paid already. 0: none */
+void route_set_account(struct route *route, uint64_t account, unsigned recipients);
 
 struct slotshare_connection route_connection_names(const struct route *route);
 

@@ -18,6 +18,7 @@
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
+#include "tools/slotshare-watcher/deliveries/logins.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 
 struct jobs jobs = TAILQ_HEAD_INITIALIZER(jobs);
@@ -230,6 +231,7 @@ struct job *job_begin(int client, const struct request *request) {
     job->born_at = request->born_at != 0 ? request->born_at : time(NULL);
     job->is_original = request->born_at != 0 && postfix_was_running_at(request->born_at);
     check_sender_is_known(request);
+    logins_check_job(request);
     insert_job_round_robin_by_sender(job);
     return job;
 }
@@ -250,6 +252,7 @@ void job_end(struct job *job) {
         add_to_backlog(job, &job->detour, false);
     }
 
+    charge_end(&job->charge, "");
     job_enter_state(job, JOB_ENDED);
     backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
     TAILQ_REMOVE(&jobs, job, link);
@@ -282,6 +285,7 @@ static bool is_presumed_accepted(const struct job *job, enum ending ending) {
 
 static void on_smtp_client_closed_connection(struct job *job, struct connection *connection,
                                              enum ending ending, int copy) {
+    charge_end(&job->charge, "");
     recent_facts_set(RECENT_DEAD, connection->path.text, false);
     if (job->counted > 0 && !job->was_put_off) {
         recent_facts_set(RECENT_PUT_OFF, connection->host, false);
@@ -313,6 +317,7 @@ static void on_acceptance(struct job *job, const struct connection *connection) 
 
 static void on_reply(struct job *job, struct connection *connection, const char *reply) {
     connection->in_transaction = false;
+    charge_end(&job->charge, reply);
     if (reply[0] == '2') {
         on_acceptance(job, connection);
         return;

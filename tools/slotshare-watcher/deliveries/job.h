@@ -33,6 +33,7 @@
 #include <sys/queue.h>
 
 #include "tools/lib/service/booking.h"
+#include "tools/slotshare-watcher/base/charge.h"
 #include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/request.h"
 #include "tools/slotshare-watcher/base/route.h"
@@ -130,6 +131,7 @@ struct job {
     unsigned counted;     /**< recipients that are counted for the present session */
     bool owes_quota;      /**< only windows of up to a minute have counted those */
 
+    struct charge charge;
     struct job_result result;
 };
 TAILQ_HEAD(jobs, job);

@@ -11,7 +11,8 @@
  * while it counts them as they are sent.
  *
  * Quotas count later, so that retries do not use them up: the job keeps their reservation until the
- * content is about to leave, and then counts the recipients that the receiver has accepted. */
+ * content is about to leave, and then counts the recipients that the receiver has accepted.
+ * If it defers the content, that count pays for the next attempt (base/charge.h). */
 #include <stdio.h>
 
 #include "base/macros.h"
@@ -72,7 +73,18 @@ static const struct bound *find_exhausted_rate_limit(const struct route *route) 
     return NULL;
 }
 
+/* The library would admit a message there, so no call may be made to provoke a refusal. */
+static bool has_withheld_quota(const struct route *route) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        if (route->limits.bound[i].is_withheld) {
+            return true;
+        }
+    }
+    return false;
+}
+
 const struct bound *rates_reserve_for_message(struct job *job, struct route *route) {
+    route_set_account(route, charge_account(job->queue_id, job->domain), job->recipients);
     if (!route_has_message_rate_limit(route) ||
         (job->prepaid > 0 && job->prepaid_key == route->limits.key)) {
         return NULL;
@@ -100,8 +112,9 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
 /* The bridge learns of demand from refusals, so the first job in line provokes one. If capacity has
  * become free in the microseconds since the snapshot, its message is counted already. */
 void rates_register_demand(struct job *job, const struct route *route, const struct bound *bound) {
-    if (!bound->admits && !rate_limit_is_blocked(bound->id) && now >= job->next_try &&
-        !job->has_slot && !segment_may_refuse_for_our_claim(bound, job->recipients)) {
+    if (!bound->admits && !has_withheld_quota(route) && !rate_limit_is_blocked(bound->id) &&
+        now >= job->next_try && !job->has_slot &&
+        !segment_may_refuse_for_our_claim(bound, job->recipients)) {
         const struct slotshare_connection names = route_connection_names(route);
         slotshare_slot slot;
         job->next_try = now + DEMAND_EVERY_MS;
@@ -198,7 +211,33 @@ static const struct bound *find_exhausted_limit(const struct job *job, const str
     return NULL;
 }
 
+/* In a cluster, credit pays only for the sender's quotas, so the others count without a sender. */
+static int count_unpaid_quotas(const struct route *route, unsigned recipients) {
+    if (credit_key(&route->limits) == 0) {
+        return SLOTSHARE_OK;
+    }
+
+    struct route anonymous;
+    route_init_and_read_limits(&anonymous, route->service, "", route->domain, route->host,
+                               recipients);
+    const struct slotshare_connection names = route_connection_names(&anonymous);
+    return slotshare_count(segment.handle, &names, recipients,
+                           SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED, NULL);
+}
+
+/* The route is the connection's, which outlasts the message, so it gets all its quotas back. */
+static void begin_charge(struct job *job, struct route *route) {
+    const uint64_t account = route->account;
+    const bool is_on_credit = route->is_paid;
+    route_set_account(route, 0, job->request.recipients);
+    job->charge = charge_begin(account, &route->limits, job->request.recipients, is_on_credit);
+}
+
 static int count_message(const struct job *job, const struct route *route) {
+    if (job->request.stage == STAGE_ACCEPTED && route->is_paid) {
+        return count_unpaid_quotas(route, uncounted_recipients(job));
+    }
+
     enum slotshare_counting what =
         job->counted == 0 ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS;
     if (job->request.stage == STAGE_ACCEPTED) {
@@ -257,6 +296,7 @@ void rates_try_to_admit_message(struct job *job) {
     struct route *route = &connection->route;
     const bool was_rated = route_has_message_rate_limit(route);
     job->recipients = MAX(total, job->recipients);
+    route_set_account(route, charge_account(job->queue_id, job->domain), uncounted_recipients(job));
     route_refresh_limits(route, uncounted_recipients(job), 0);
     if (rates_refuse_oversized_message(job, route, total)) {
         return;
@@ -267,11 +307,14 @@ void rates_try_to_admit_message(struct job *job) {
 
     const struct bound *lack = find_exhausted_limit(job, route);
     /* A call that is expected to fail shows the demand to the bridge. */
-    const bool shows_demand =
-        lack != NULL && !rate_limit_is_blocked(lack->id) && now >= job->next_try;
+    const bool shows_demand = lack != NULL && !has_withheld_quota(route) &&
+                              !rate_limit_is_blocked(lack->id) && now >= job->next_try;
     if (lack == NULL || shows_demand) {
         job->next_try = now + DEMAND_EVERY_MS;
         const int result = segment_note_message_result(count_message(job, route), total);
+        if (result == SLOTSHARE_OK && job->request.stage == STAGE_ACCEPTED) {
+            begin_charge(job, route);
+        }
         if (result == SLOTSHARE_OK ||
             (result < 0 && !was_rated && !route_has_message_rate_limit(route))) {
             send_verdict_allowing_message(job);

@@ -4,6 +4,7 @@
  * had used their limits already. */
 #include "base/macros.h"
 #include "tools/lib/service/events.h"
+#include "tools/slotshare-watcher/base/charge.h"
 #include "tools/slotshare-watcher/base/recent.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
@@ -143,7 +144,7 @@ static void request_larger_share(const struct route *route, const struct bound *
                                  unsigned recipients) {
     const struct slotshare_connection names = route_connection_names(route);
     slotshare_slot slot;
-    if (segment_may_refuse_for_our_claim(bound, recipients)) {
+    if (bound->is_withheld || segment_may_refuse_for_our_claim(bound, recipients)) {
         return;
     }
     const int result = slotshare_acquire_for(segment.handle, &names, recipients, &slot, 0, -1);
@@ -300,6 +301,7 @@ static void read_route(const struct place *place, struct route *route) {
         route_refresh_limits(route, message->recipients, 0);
     }
     destination->goes_first = route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST);
+    route_set_account(route, charge_account(message->queue_id, route->domain), message->recipients);
 }
 
 static enum visit keep_waiting(struct line *line, const struct route *route, unsigned recipients,

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-socket/line/late_mail.h"
+#include "tools/lib/service/late_mail.h"
 
 #include "base/macros.h"
 #include "tools/lib/cache.h"
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/lib/service/booking.h"
 
 enum { QUOTAS = 8192, STEPS = 120, RING = STEPS + 1 };
 
@@ -22,14 +22,11 @@ static int64_t step_at(const struct bound *quota, int64_t ms) {
     return ms / (quota->window_ms / STEPS + 1);
 }
 
-void late_mail_note(const struct bound *quota, int64_t counted_at, unsigned cost) {
-    const int64_t now = service_clock();
+bool late_mail_note(const struct bound *quota, int64_t counted_at, unsigned cost, int64_t now) {
     struct late_mail *late = CACHE_PLACE(quotas, key_of_quota(quota));
+    bool has_room = true;
     if (late->cached.key != key_of_quota(quota)) {
-        if (late->cached.used_at > now) {
-            service_log(
-                "too many quotas have had retries, so one may admit further mail too early");
-        }
+        has_room = late->cached.used_at <= now;
         *late = (struct late_mail){.cached.key = key_of_quota(quota)};
     }
 
@@ -44,15 +41,16 @@ void late_mail_note(const struct bound *quota, int64_t counted_at, unsigned cost
          step++) {
         late->unused[step % RING] += cost;
     }
+    return has_room;
 }
 
-static uint32_t most_unused_until(const struct bound *quota, int64_t until) {
+static uint32_t most_unused_until(const struct bound *quota, int64_t now, int64_t until) {
     const struct late_mail *late = CACHE_PLACE(quotas, key_of_quota(quota));
     if (late->cached.key != key_of_quota(quota)) {
         return 0;
     }
 
-    const int64_t now = service_clock(), last = step_at(quota, MAX(now, until));
+    const int64_t last = step_at(quota, MAX(now, until));
     uint32_t most = 0;
     for (int64_t step = step_at(quota, now); step <= MIN(last, late->last_step); step++) {
         most = MAX(most, late->unused[step % RING]);
@@ -60,13 +58,13 @@ static uint32_t most_unused_until(const struct bound *quota, int64_t until) {
     return most;
 }
 
-bool late_mail_leaves_no_room(const struct limits_view *limits, unsigned recipients,
+bool late_mail_leaves_no_room(const struct limits_view *limits, unsigned recipients, int64_t now,
                               int64_t until) {
     struct limits_view reduced = {0};
     for (unsigned i = 0; i < limits->count; i++) {
         struct bound quota = limits->bound[i];
         const uint32_t unused =
-            bound_counts_accepted(&quota) ? most_unused_until(&quota, until) : 0;
+            bound_counts_accepted(&quota) ? most_unused_until(&quota, now, until) : 0;
         if (unused > 0) {
             quota.share = (int)MAX(0, (int64_t)quota.limit - unused);
             quota.in_use = MAX(quota.in_use, quota.cluster_in_use);
@@ -74,4 +72,24 @@ bool late_mail_leaves_no_room(const struct limits_view *limits, unsigned recipie
         }
     }
     return booking_find_exhausted_limit(NULL, &reduced, recipients) != NULL;
+}
+
+void late_mail_add_to_view(struct limits_view *limits, unsigned recipients, int64_t now) {
+    for (struct bound *quota = limits->bound; quota < limits->bound + limits->count; quota++) {
+        const int64_t unused =
+            bound_counts_accepted(quota) ? most_unused_until(quota, now, now) : 0;
+        if (unused == 0) {
+            continue;
+        }
+
+        const int used = MAX(quota->in_use, quota->cluster_in_use);
+        const int room = (int)MAX(0, quota->limit - unused - used);
+        quota->cluster_in_use = quota->limit - room;
+        quota->in_use = MAX(quota->in_use, quota->share - room);
+        if (bound_cost_of_message(quota, recipients) > room) {
+            quota->admits = false;
+            quota->is_withheld = true;
+            quota->retry_ms = MAX(quota->retry_ms, quota->window_ms / STEPS);
+        }
+    }
 }
