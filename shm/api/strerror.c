@@ -2,7 +2,7 @@
 /* The texts for the library's version, its result codes and its scopes. */
 #include <errno.h>
 
-#include <slotshare/slotshare.h>
+#include <slotshare/smtp.h>
 
 #include "shm/table/capacity.h"
 
@@ -36,6 +36,8 @@ const char *slotshare_strerror(int result) {
         return "no slot: this host's share is in use";
     case SLOTSHARE_EXCESS:
         return "above the share of this host: end the connection and release the slot";
+    case SLOTSHARE_AGAIN:
+        return "repeat this step when its descriptor is readable";
     case SLOTSHARE_EINVAL:
         return "an argument is missing or out of range";
     case SLOTSHARE_ENAME:

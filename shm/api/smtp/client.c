@@ -1,0 +1,88 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/smtp/client.h"
+
+#include <stdlib.h>
+
+#include "shm/api/slots/message.h"
+
+slotshare_smtp *slotshare_smtp_new(const char *config) {
+    struct attachment *attachment = attachment_get(config != NULL ? config : "");
+    if (attachment == NULL) {
+        return NULL;
+    }
+
+    slotshare_smtp *smtp = malloc(sizeof *smtp);
+    if (smtp != NULL) {
+        *smtp = (slotshare_smtp){.attachment = attachment,
+                                 .fork_count = attachment_fork_count(),
+                                 .timer = -1,
+                                 .hold.reason = ""};
+    }
+    return smtp;
+}
+
+void slotshare_smtp_free(slotshare_smtp *smtp) {
+    if (smtp_enter(smtp)) {
+        slotshare_smtp_closed(smtp);
+        close_keeping_errno(smtp->timer);
+        free(smtp);
+    }
+}
+
+bool smtp_enter(slotshare_smtp *smtp) {
+    if (smtp == NULL) {
+        return false;
+    }
+
+    if (smtp->fork_count != attachment_fork_count()) {
+        smtp->fork_count = attachment_fork_count();
+        smtp->session = (struct smtp_session){0};
+        smtp->prepaid = 0;
+        smtp->timer = -1; /* not closed, because the child may have reused its number */
+    }
+    return true;
+}
+
+void smtp_unpin(slotshare_smtp *smtp) {
+    if (smtp->session.handle != NULL) {
+        smtp->session.handle = NULL;
+        attachment_unpin(smtp->attachment);
+    }
+}
+
+int smtp_count(slotshare_smtp *smtp, unsigned recipients, unsigned what, uint64_t *retry_ms) {
+    if (smtp->session.handle == NULL) {
+        return SLOTSHARE_OK;
+    }
+
+    const struct slotshare_connection names = envelope_names(&smtp->mail);
+    return message_count(smtp->session.handle, &names, recipients, what | COUNT_EXPECT_SHARE,
+                         retry_ms);
+}
+
+unsigned smtp_prepaid_recipients(const slotshare_smtp *smtp) {
+    if (smtp->prepaid == 0 || !envelopes_share_limits(smtp->session.handle, LIMITS_OF_MESSAGE,
+                                                      &smtp->first, &smtp->mail)) {
+        return 0;
+    }
+    return smtp->prepaid;
+}
+
+int smtp_count_attempt(slotshare_smtp *smtp, uint64_t *retry_ms) {
+    const unsigned recipients = smtp->mail.recipients;
+    const unsigned prepaid = smtp_prepaid_recipients(smtp);
+    int result = SLOTSHARE_OK;
+
+    if (prepaid == 0) {
+        result = smtp_count(smtp, recipients, SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ATTEMPT,
+                            retry_ms);
+    } else if (prepaid < recipients) {
+        result = smtp_count(smtp, recipients - prepaid,
+                            SLOTSHARE_COUNT_RECIPIENTS | SLOTSHARE_COUNT_ATTEMPT, retry_ms);
+    }
+
+    if (result == SLOTSHARE_OK) {
+        smtp->prepaid = 0;
+    }
+    return result;
+}

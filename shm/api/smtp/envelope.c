@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/smtp/envelope.h"
+
+#include "conf/base/hash.h"
+#include "conf/base/name.h"
+#include "conf/base/sender.h"
+#include "shm/api/handle.h"
+#include "shm/limits/caps.h"
+#include "shm/table/rate_window.h"
+
+/* The longest binding that leaves room for any sender. */
+enum { BINDING_MAX = SLOTSHARE_BINDING_MAX - SLOTSHARE_SENDER_MAX - 1 };
+
+static bool is_given(const char *text) {
+    return text != NULL && text[0] != '\0';
+}
+
+/* A program that was compiled with a later version has further fields, which must be 0. */
+static const char *check_size(const struct slotshare_mail *mail) {
+    enum { SIZE_MOST = 4096 };
+    if (mail == NULL || mail->size < sizeof *mail || mail->size > SIZE_MOST) {
+        return "initialize struct slotshare_mail with SLOTSHARE_MAIL_INIT";
+    }
+
+    for (size_t i = sizeof *mail; i < mail->size; i++) {
+        if (((const char *)mail)[i] != 0) {
+            return "struct slotshare_mail has a field that needs a later version of libslotshare";
+        }
+    }
+    return NULL;
+}
+
+static const char *read_identity(char out[SLOTSHARE_BINDING_MAX + 1],
+                                 const struct slotshare_mail *mail) {
+    char binding[BINDING_MAX + 1];
+    if (name_normalize_binding(mail->binding, binding, BINDING_MAX) < 0) {
+        return "slotshare_mail.binding is longer than 63 bytes, or has an invalid character";
+    }
+
+    char address[SOURCE_ADDRESS_SIZE] = "";
+    if (is_given(mail->source_address) &&
+        name_normalize_address(mail->source_address, address) <= 0) {
+        return "slotshare_mail.source_address is not an IP address";
+    }
+
+    /* Without a binding, the address stands for it: source_address.h. */
+    char joined[SLOTSHARE_BINDING_MAX + 1];
+    identity_join_binding_address(joined, binding, address);
+    (void)slotshare_with_sender(out, is_given(binding) ? joined : address, mail->sender);
+    return NULL;
+}
+
+/* Outsiders choose these names. One that no configuration can have must not hold mail for ever. */
+static void read_domain(char out[SLOTSHARE_DOMAIN_MAX + 1], const char *name) {
+    if (name_normalize_domain(name, out, SLOTSHARE_DOMAIN_MAX) < 0) {
+        out[0] = '\0';
+    }
+}
+
+const char *envelope_read(struct envelope *out, const struct slotshare_mail *mail) {
+    const char *wrong = check_size(mail);
+    if (wrong != NULL) {
+        return wrong;
+    }
+    if (mail->recipients != 0 && !rate_count_is_valid(mail->recipients)) {
+        return "slotshare_mail.recipients is above 1,000,000";
+    }
+    wrong = read_identity(out->identity, mail);
+    if (wrong != NULL) {
+        return wrong;
+    }
+
+    read_domain(out->domain, mail->domain);
+    read_domain(out->host, mail->host);
+    out->message = is_given(mail->queue_id) ? hash_name(mail->queue_id, strlen(mail->queue_id)) : 0;
+    out->age_s = mail->age_s;
+    out->recipients = mail->recipients;
+    return NULL;
+}
+
+/* Return a hash of the set of counters that have a limit. */
+static uint64_t hash_limits(const slotshare *handle, enum envelope_limits which,
+                            const struct envelope *envelope) {
+    const struct slotshare_connection names = envelope_names(envelope);
+    struct ruleset_matches found;
+    if (caps_resolve_connection(&handle->segment, &names, which == LIMITS_OF_MESSAGE, &found,
+                                NULL) != SLOTSHARE_OK) {
+        return 0;
+    }
+
+    uint64_t hash = 0;
+    for (uint32_t i = 0; i < found.count; i++) {
+        if (found.match[i].limit != SLOTSHARE_UNLIMITED) {
+            hash ^= hash_name(found.match[i].counter, found.match[i].length);
+        }
+    }
+    return hash;
+}
+
+bool envelopes_share_limits(const slotshare *handle, enum envelope_limits which,
+                            const struct envelope *a, const struct envelope *b) {
+    if (strcmp(a->identity, b->identity) == 0 && strcmp(a->domain, b->domain) == 0 &&
+        strcmp(a->host, b->host) == 0) {
+        return true;
+    }
+    return hash_limits(handle, which, a) == hash_limits(handle, which, b);
+}

@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/smtp/step.h"
+
+#include <limits.h>
+#include <poll.h>
+#include <stdio.h>
+#include <sys/timerfd.h>
+
+#include "base/macros.h"
+
+enum {
+    RETRY_MS = 1000,      /* if nothing better is known; also the longest sleep between two tries */
+    RETRY_MAX_MS = 60000, /* because an operator can raise a limit at any time */
+};
+
+/* ---- the descriptor ---- */
+
+int slotshare_smtp_nonblocking(slotshare_smtp *smtp) {
+    if (!smtp_enter(smtp)) {
+        return SLOTSHARE_EINVAL;
+    }
+
+    if (smtp->timer < 0) {
+        smtp->timer =
+            fd_move_above_stdio(timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK));
+    }
+    return smtp->timer >= 0 ? smtp->timer : SLOTSHARE_ESYSTEM;
+}
+
+/* Make the descriptor unreadable for this time; 0: until it is set again. */
+static void set_timer(const slotshare_smtp *smtp, long ns) {
+    enum { NS_PER_S = 1000000000 };
+    const struct itimerspec when = {.it_value = {ns / NS_PER_S, ns % NS_PER_S}};
+    (void)timerfd_settime(smtp->timer, 0, &when, NULL);
+}
+
+void smtp_step_wake(void *smtp) {
+    set_timer(smtp, 1);
+}
+
+void smtp_step_cancel(slotshare_smtp *smtp) {
+    if (smtp->session.deadline != 0) {
+        smtp->session.deadline = 0;
+        set_timer(smtp, 0);
+    }
+}
+
+/* ---- why mail is held ---- */
+
+const struct slotshare_hold *slotshare_smtp_why(const slotshare_smtp *smtp) {
+    static const struct slotshare_hold no_client = {
+        .reason = "the client is NULL: slotshare_smtp_new() had no memory", .retry_ms = RETRY_MS};
+    return smtp != NULL ? &smtp->hold : &no_client;
+}
+
+int smtp_step_misused(slotshare_smtp *smtp, const char *reason) {
+    smtp->hold = (struct slotshare_hold){.reason = reason, .retry_ms = RETRY_MS};
+    return SLOTSHARE_EINVAL;
+}
+
+/* An open connection may fill its own limit, so there only the last refusal says what holds it. */
+static int explain_limits(const slotshare_smtp *smtp, struct slotshare_explanation *out) {
+    if (smtp->session.stage != SMTP_CLOSED) {
+        return slotshare_refused(smtp->session.handle, out);
+    }
+
+    const struct slotshare_connection names = envelope_names(&smtp->mail);
+    return slotshare_explain_for(smtp->session.handle, &names, MAX(smtp->mail.recipients, 1), out);
+}
+
+static void describe_refusal(slotshare_smtp *smtp, int result) {
+    struct slotshare_explanation why;
+    if (explain_limits(smtp, &why) != SLOTSHARE_OK || why.would_admit) {
+        return;
+    }
+
+    const struct slotshare_limit *limit = &why.counter[why.decisive];
+    (void)snprintf(smtp->reason, sizeof smtp->reason, "%s: %s", limit->counter, why.reason);
+    smtp->hold.reason = smtp->reason;
+    smtp->hold.another_host = why.another_host;
+
+    /* A larger share comes only to a host that keeps asking. */
+    const bool share_can_grow = limit->share < limit->limit && limit->cluster_in_use < limit->limit;
+    if (result == SLOTSHARE_ERECIPIENTS) {
+        smtp->hold.max_recipients = (unsigned)limit->limit;
+    } else if (limit->retry_ms > 0 && limit->retry_ms != UINT64_MAX && !share_can_grow) {
+        smtp->hold.retry_ms = (unsigned)MIN(limit->retry_ms, RETRY_MAX_MS);
+    }
+}
+
+static void describe_result(slotshare_smtp *smtp, int result) {
+    if (smtp->hold.reason == NULL) {
+        smtp->hold.reason = slotshare_strerror(result);
+    }
+    if (result < 0 || result == SLOTSHARE_FULL || smtp->session.last_code == SMTP_GOING_DOWN) {
+        smtp->hold.retry_ms = RETRY_MS;
+    }
+    if (result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS) {
+        describe_refusal(smtp, result);
+    }
+}
+
+/* ---- waiting ---- */
+
+int smtp_step_ms_left(const slotshare_smtp *smtp) {
+    const uint64_t now = clock_coarse();
+    return now < smtp->session.deadline ? (int)(smtp->session.deadline - now) : 0;
+}
+
+/* Try once, and let go of a segment that turns out to be unusable. */
+static int try_in_segment(slotshare_smtp *smtp, smtp_try *try_once, uint64_t *retry_ms) {
+    smtp->hold = (struct slotshare_hold){0};
+    const int result = try_once(smtp, retry_ms);
+
+    const bool is_unusable =
+        result == SLOTSHARE_EGONE || result == SLOTSHARE_EDAMAGED || result == SLOTSHARE_ELAYOUT;
+    if (is_unusable && smtp->session.handle != NULL) {
+        attachment_retire(smtp->attachment);
+        if (smtp->session.stage == SMTP_CLOSED) {
+            smtp_unpin(smtp);
+            *retry_ms = ATTACHMENT_REOPEN_MS;
+        }
+    }
+    return result;
+}
+
+static int try_until_deadline(slotshare_smtp *smtp, smtp_try *try_once) {
+    for (;;) {
+        uint64_t retry_ms = UINT64_MAX;
+        const int result = try_in_segment(smtp, try_once, &retry_ms);
+        if (result == SLOTSHARE_OK || retry_ms > (uint64_t)smtp_step_ms_left(smtp)) {
+            return result;
+        }
+
+        const int pause_ms = (int)MIN(retry_ms, RETRY_MS);
+        if (smtp->timer >= 0) {
+            set_timer(smtp, pause_ms * 1000000L);
+            return SLOTSHARE_AGAIN;
+        }
+        (void)poll(NULL, 0, pause_ms);
+    }
+}
+
+int smtp_step_run(slotshare_smtp *smtp, smtp_try *try_once, unsigned wait_ms) {
+    const bool is_repeated = smtp->session.deadline != 0;
+    if (is_repeated) {
+        set_timer(smtp, 0); /* before the try, so that no wake-up is lost */
+    } else {
+        smtp->session.deadline = clock_coarse() + MIN(wait_ms, (unsigned)INT_MAX);
+    }
+
+    const int result = try_until_deadline(smtp, try_once);
+    describe_result(smtp, result);
+
+    if (result != SLOTSHARE_AGAIN) {
+        smtp->session.deadline = 0;
+        if (is_repeated) {
+            set_timer(smtp, 0); /* a wake-up can have come during the try */
+        }
+    }
+    return result;
+}

@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/table/outcome_ring.h"
+
+#include "base/macros.h"
+#include "shm/segment/atomic_copy.h"
+#include "shm/segment/segment.h"
+
+enum { ROW_FORMAT = 1 };
+
+struct row {
+    uint64_t number;
+    uint16_t format, kind;
+    uint32_t age_s;
+    uint64_t message;
+    char text[OUTCOME_TEXT_BYTES]; /* identity, domain, host and reply, each with a NUL */
+};
+
+struct ring {
+    _Atomic uint64_t last; /* the highest number that a writer has taken */
+    alignas(CACHE_LINE) _Atomic uint64_t row[OUTCOME_ROWS][sizeof(struct row) / sizeof(uint64_t)];
+};
+_Static_assert(sizeof(struct row) == 448 && sizeof(struct ring) <= THROTTLES_BYTES,
+               "the ring of outcomes has the shape of this layout");
+
+/* @return NULL: the first release has filled that room with a rule set */
+static struct ring *find_ring(const struct segment *segment) {
+    /* relaxed: as in paces.c */
+    const uint32_t used =
+        atomic_load_explicit(&segment->header->rules_used[0], memory_order_relaxed);
+    if (used > segment->rules_bytes - THROTTLES_BYTES) {
+        return NULL;
+    }
+    return (struct ring *)(void *)(segment->rules[1] - THROTTLES_BYTES);
+}
+
+static void pack_row(const struct outcome *outcome, struct row *row) {
+    const char *const texts[] = {outcome->to.binding, outcome->to.domain, outcome->to.host,
+                                 outcome->reply};
+    *row = (struct row){.format = ROW_FORMAT,
+                        .kind = (uint16_t)outcome->kind,
+                        .age_s = outcome->age_s,
+                        .message = outcome->message};
+
+    char *at = row->text;
+    size_t room = sizeof row->text - ARRAY_SIZE(texts); /* without their NULs */
+    for (size_t i = 0; i < ARRAY_SIZE(texts); i++) {
+        const size_t length = strnlen(texts[i], room);
+        memcpy(at, texts[i], length);
+        at += length + 1;
+        room -= length;
+    }
+}
+
+/* @return false: the row is damaged, or of a later format */
+static bool unpack_row(const struct row *row, char text[OUTCOME_TEXT_BYTES], struct outcome *out) {
+    if (row->format != ROW_FORMAT || row->kind > OUTCOME_UNREACHABLE) {
+        return false;
+    }
+    *out = (struct outcome){.kind = row->kind, .message = row->message, .age_s = row->age_s};
+    memcpy(text, row->text, OUTCOME_TEXT_BYTES);
+
+    const char **const texts[] = {&out->to.binding, &out->to.domain, &out->to.host, &out->reply};
+    size_t at = 0;
+    for (size_t i = 0; i < ARRAY_SIZE(texts); i++) {
+        *texts[i] = text + at;
+        at += strnlen(text + at, OUTCOME_TEXT_BYTES - at) + 1;
+        if (at > OUTCOME_TEXT_BYTES) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void outcome_ring_append(const struct segment *segment, const struct outcome *outcome) {
+    struct ring *ring = find_ring(segment);
+    if (ring == NULL) {
+        return;
+    }
+
+    struct row row;
+    pack_row(outcome, &row);
+
+    /* relaxed: the number in the row publishes it */
+    const uint64_t number = atomic_fetch_add_explicit(&ring->last, 1, memory_order_relaxed) + 1;
+    atomic_copy_store_row(ring->row[number % OUTCOME_ROWS], number, &row, sizeof row);
+}
+
+/* Move a cursor that is new, or that the writers have overtaken, to a row that exists. */
+static void catch_up(struct outcome_cursor *cursor, uint64_t end) {
+    if (cursor->next == 0 || cursor->next > end) {
+        cursor->next = end;
+    } else if (end - cursor->next > OUTCOME_ROWS) {
+        cursor->lost += end - cursor->next - OUTCOME_ROWS;
+        cursor->next = end - OUTCOME_ROWS;
+    }
+}
+
+bool outcome_ring_next(const struct segment *segment, struct outcome_cursor *cursor,
+                       struct outcome *out) {
+    const struct ring *ring = find_ring(segment);
+    if (ring == NULL) {
+        return false;
+    }
+
+    /* relaxed: a later call finds what this one misses */
+    const uint64_t end = atomic_load_explicit(&ring->last, memory_order_relaxed) + 1;
+    catch_up(cursor, end);
+
+    while (cursor->next < end) {
+        struct row row;
+        const uint64_t wanted = cursor->next;
+        const uint64_t found =
+            atomic_copy_load_row(&row, ring->row[wanted % OUTCOME_ROWS], sizeof row);
+        if (found < wanted && wanted >= cursor->overdue) {
+            break; /* its writer gets one pause to finish */
+        }
+
+        cursor->next++;
+        if (found == wanted && unpack_row(&row, cursor->text, out)) {
+            return true;
+        }
+        cursor->lost++;
+    }
+
+    cursor->overdue = end;
+    return false;
+}
