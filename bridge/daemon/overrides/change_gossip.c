@@ -348,9 +348,13 @@ void daemon_changes_tick(struct daemon *daemon) {
         return;
     }
     conf_changes_expire_tombstones(&changes->now, daemon->now);
-    const char *why = end_expired_overrides(daemon) ? "an override has ended"
-                      : end_quarantines(daemon) ? "the mail of former members has left the window"
-                                                : NULL;
+
+    const char *why = NULL;
+    if (end_expired_overrides(daemon)) {
+        why = "an override has ended";
+    } else if (end_quarantines(daemon)) {
+        why = "the mail of former members has left the window";
+    }
     if (why != NULL) {
         daemon->due.list = true;
         changes->send_next = daemon->now;

@@ -204,12 +204,17 @@ void eviction_sweep(int64_t now) {
                 has_candidate || flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now);
         }
     }
-    if (has_candidate && now >= pass_at) {
-        /* A waiter needs a moment to get the free slot, and must not end a second connection. */
-        pass_at =
-            now + (count_waiters_per_limit(now) && evict_idle_flows_for_waiters(now) ? CHECK_MS
-                                                                                     : PASS_MS);
+    if (!has_candidate || now < pass_at) {
+        return;
     }
+
+    bool has_evicted = false;
+    if (count_waiters_per_limit(now)) {
+        has_evicted = evict_idle_flows_for_waiters(now);
+    }
+
+    /* A waiter needs a moment to get the free slot, and must not end a second connection. */
+    pass_at = now + (has_evicted ? CHECK_MS : PASS_MS);
 }
 
 bool eviction_should_yield_slot(struct flow *flow, int64_t turn_ms) {
