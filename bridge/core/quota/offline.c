@@ -18,7 +18,7 @@
  * Members store them, too, and so a note outlasts a restart of all bridges.
  *
  * A cluster that is new, or was off for a window, has no coordinator to publish a note. There each
- * member begins with a *silence note*, of all members that it has not heard from. Its number
+ * member begins with a *downtime note*, of all members that it has not heard from. Its number
  * follows from those members, so the members that run come to confirm the same note.
  */
 #include "bridge/core/internal.h"
