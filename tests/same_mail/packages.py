@@ -26,6 +26,17 @@ def debian(cache, release, program, *names):
     return folder
 
 
+def oldest_python(cache):
+    """Return a directory with Debian 11's Python 3.9, the version of RHEL 9; None if the mirror lacks it."""
+    try:
+        folder = debian(cache, "bullseye", "usr/bin/python3.9", "python3.9-minimal", "libpython3.9-stdlib")
+    except Missing as problem:
+        print(f"skipped: the commands with Python 3.9: {problem}")
+        return None
+    subprocess.run([f"{folder}/usr/bin/python3.9", "-m", "compileall", "-qq", f"{folder}/usr/lib/python3.9"], check=True)
+    return folder
+
+
 def is_newer(name, version):
     status, installed = run("dpkg-query", "-W", "-f", "${Version}", name)
     return status != 0 or not installed or run("dpkg", "--compare-versions", version, "gt", installed)[0] == 0

@@ -37,6 +37,18 @@ def complaints(server):
 
 
 @site(*POSTFIX, short=POSTFIX)
+def other_commands_in_python(t):
+    """`import` and `init` work, and the others begin. With --short, that shows that the oldest Python serves them."""
+    if not (server := first_server(t, 1)):
+        return
+    for command in "join", "leave", "enroll":
+        server.run("slotshare", command, "--help")
+    server.host.write("/root/old.conf", 'Host "mx.example" { Cluster_Max_Outbound_Connections = 2 }\n')
+    t.require("mx.example" in server.run("slotshare", "import", "/root/old.conf"), "import has lost the limit")
+    t.require("slotshare join" in server.run("slotshare", "init", "--address", server.host.addresses[0]), "init prints no command")
+
+
+@site(*POSTFIX, short=POSTFIX)
 def on_and_off(t):
     """`on` changes only what is missing, systemd repeats it, and `off` leaves the files as they were. The operator's values stay."""
     if not (server := first_server(t, 2)):  # on a single host, `check` would find the segments of other trials
