@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
-"""A hosting provider's stack of Debian's packages: Postfix behind amavis, with Dovecot for logins and Sieve, and postsrsd."""
+"""A hosting provider's stack of Debian's packages: Postfix behind amavis or spamc, with Dovecot for logins and Sieve, and postsrsd."""
 
+import os
 import smtplib
 import socket
 
@@ -26,7 +27,11 @@ MAIN_CF = {
 SERVICES = ["587 inet n - y - - smtpd -o smtpd_sasl_auth_enable=yes",
             "amavis unix - - y - 2 smtp -o smtp_send_xforward_command=yes -o smtp_tls_security_level=none",
             "127.0.0.1:10025 inet n - y - - smtpd -o content_filter= -o smtpd_authorized_xforward_hosts=127.0.0.0/8"
-            " -o receive_override_options=no_address_mappings"]
+            " -o smtpd_proxy_filter= -o receive_override_options=no_address_mappings"]
+SPAMC = {"content_filter": "", "services": [
+    "587 inet n - y - - smtpd -o smtpd_sasl_auth_enable=yes -o content_filter=spamc",
+    "spamc unix - n n - 2 pipe null_sender= user=debian-spamd argv=/usr/bin/spamc -x -e /usr/sbin/sendmail -oi -f $sender -- $recipient"]}
+SPAM, SPAM_RULES = "X-Offer: pills\r\n", "/etc/spamassassin/rules/own.cf"
 DOVECOT = f"""\
 log_path = /var/log/dovecot.log
 ssl = no
@@ -53,22 +58,34 @@ class Hosting(Postfix):
     logs = (*Postfix.logs, "/var/log/dovecot.log")
 
     @staticmethod
-    def fetch(cache, _release):
-        return unpack(cache, "hosting", "usr/sbin/postsrsd", "postfix", "dovecot-core", "dovecot-lmtpd", "dovecot-sieve",
-                      "amavisd-new", "postsrsd")
+    def fetch(cache, release):
+        """Only Postfix and its libraries come from that release."""
+        stack = unpack(cache, "hosting", "usr/sbin/spamd", "postfix", "dovecot-core", "dovecot-lmtpd", "dovecot-sieve",
+                       "amavisd-new", "postsrsd", "spamc", "spamd")
+        if not release:
+            return stack
+        both = f"{stack}-{release}"
+        if not os.path.exists(both):
+            shell(f"""rm -rf '{both}.new'; cp -al '{stack}' '{both}.new'
+                rm -r '{both}.new/etc/postfix' '{both}.new/usr/lib/postfix'
+                cp -al --remove-destination '{Postfix.fetch(cache, release)}/.' '{both}.new'; mv '{both}.new' '{both}'""")
+        return both
 
     @staticmethod
     def install(root):
         Postfix.install(root)
         shell(f"""chroot '{root}' sh -ec '
-            for user in dovecot dovenull amavis; do getent passwd $user || useradd --system --user-group $user; done
+            for user in dovecot dovenull amavis debian-spamd; do getent passwd $user || useradd --system --user-group $user; done
             getent passwd vmail || useradd --user-group vmail
             install -d -o amavis -g amavis /var/lib/amavis /var/lib/amavis/tmp /var/lib/amavis/db /var/lib/amavis/virusmails
             rm /etc/amavis/conf.d/05-node_id'""")
 
     def configure(self, redirects, **settings):
         """redirects: {mailbox: address}, for Sieve."""
-        super().configure(services=SERVICES, **MAIN_CF, **settings)
+        settings = {"services": SERVICES, **MAIN_CF, **settings}
+        super().configure(**settings)
+        self.has_amavis = settings["services"] == SERVICES
+        self.host.write(SPAM_RULES, "header OFFER X-Offer =~ /pills/\nscore OFFER 20\nuse_bayes 0\n")
         self.host.write("/etc/dovecot/dovecot.conf", DOVECOT)
         self.host.write("/etc/amavis/conf.d/50-user", AMAVIS)
         self.host.write("/etc/postsrsd.secret", "0123456789abcdef0123\n")
@@ -76,8 +93,14 @@ class Hosting(Postfix):
             self.host.write(f"/var/vmail/{mailbox}/.dovecot.sieve", f'redirect "{address}";\n')
         self.host.run("sh", "-ec", "chown -R vmail: /var/vmail; install -d -o amavis -g amavis /run/amavis")
 
+    def start_spamd(self):
+        self.host.start("spamd", "-L4x", "-m2", "-i127.0.0.1", "-udebian-spamd", "-sstderr", "-C", os.path.dirname(SPAM_RULES), log=OUTPUT)
+
     def start(self):
-        self.host.start("amavisd", "foreground", log=OUTPUT)
+        if self.has_amavis:
+            self.host.start("amavisd", "foreground", log=OUTPUT)
+        else:
+            self.start_spamd()
         self.host.start("postsrsd", "-4", "-s/etc/postsrsd.secret", "-dsender.example", f"-X{DOMAIN}", log=OUTPUT)
         self.host.run("dovecot")
         super().start()
@@ -87,7 +110,7 @@ class Hosting(Postfix):
             return probe.connect_ex(("127.0.0.1", port)) == 0
 
     def is_ready(self):
-        return all(map(self.listens, (10024, 10001, 25)))
+        return all(map(self.listens, (10024 if self.has_amavis else 783, 10001, 25)))
 
     def submit(self, messages, login="", headers=""):
         """Send from the internet. The filter changes the ids in the queue, so there are none."""

@@ -4,21 +4,24 @@
 import collections
 import pathlib
 import re
+import textwrap
+import time
 
 import fates
 from limits import Limit
+from server_hosting import SPAM, SPAM_RULES, SPAMC
 from server_postfix import table
 from sites import EXIM, POSTFIX
 from sites_senders import EXIM_LOGIN, XCLIENT, counted_senders
 from sites_senders_scale import arrivals, is_postfix, send_uncompared
-from trial import site, to
+from trial import SENDER, site, to
 
 DOCS = pathlib.Path(__file__).parents[2] / "docs"
 HOSTING = ("hosting",)
 ALICE, MALLORY, QUOTA = "alice@shop.example", "mallory@shop.example", 200
-AS_ALICE = ("Received: from localhost (localhost [127.0.0.1])\r\n\tby mta.sender.example (Postfix) with ESMTP id 1\r\n"
-            f"Received: from pc (unknown [192.0.2.1])\r\n\t(Authenticated sender: {ALICE})\r\n"
-            "\tby mta.sender.example (Postfix) with ESMTPA id 2\r\n")
+CLAIM = (f"Received: from pc (unknown [192.0.2.1])\r\n\t(Authenticated sender: {ALICE})\r\n"
+         "\tby mta.sender.example (Postfix) with ESMTPA id 2\r\n")
+AS_ALICE = "Received: from localhost (localhost [127.0.0.1])\r\n\tby mta.sender.example (Postfix) with ESMTP id 1\r\n" + CLAIM
 
 
 class Recipe(Limit):
@@ -54,37 +57,64 @@ def defers_at_first():
     return refuse
 
 
-def follow_advice(t, server, recipe):
-    said = server.run("slotshare", "postfix", "check", check=False)
-    t.require("loses its login" in said and "mynetworks=" in said, f"check printed: {said}")
-    t.require("does not stop" in runbook(server, "override set", "eve"), "a stop does not say that the filter hides the login")
-    for command in re.findall(r"(?m)^    sudo (postconf .*(?:sasl|mynetworks|mailq).*)", said):
-        server.run("sh", "-c", command)
-    server.run("sh", "-ec", "postfix stop; postfix start")  # after a reload, an old smtpd could take the next client
-    recipe.added = "".join(re.findall(r"(?m)^advice: vmail .*\n    (.*\n)", said))
-    t.reload_limits()
+def until_lost_login_is_told(t, remedy):
+    """Send spam that claims to be Alice's. Each command must then name the remedy."""
+    server = t.servers[0]
+    t.until_arrived(send_uncompared(t, [("eve@shop.example", "u@one.example")], login="eve", headers=SPAM + CLAIM), "it has left")
+    t.until("a stop warns", lambda: time.sleep(1) or remedy in runbook(server, "override set", "trudy"))
+    for said in server.run("slotshare", "status", check=False), runbook(server, "postfix delete", "trudy"):
+        t.require(remedy in said, f"no {remedy} in: {said}")
+    t.require(ALICE not in counted_senders(t), "the author's header was believed")
+
+
+def restart_postfix(t):
+    """After a reload, an old smtpd could take the next client."""
+    t.servers[0].run("sh", "-ec", "postfix stop; postfix start")
     t.until_ready()
 
 
-@site(*HOSTING, short=HOSTING)
-def hosting_provider(t):
-    """A hacked login forges envelopes and headers, and gets exactly its limit. No honest or forwarded mail waits for that
-    limit, although receivers defer it. The runbook then stops the login, deletes its mail, and lets it send again."""
+def name_logins(t):
+    until_lost_login_is_told(t, "smtpd_sasl_authenticated_header=yes")
+    t.servers[0].run("postconf", "-e", "smtpd_sasl_authenticated_header=yes")
+
+
+def stop_wrapping_spam(t):
+    server = t.servers[0]
+    until_lost_login_is_told(t, "report_safe")
+    server.host.write(SPAM_RULES, "report_safe 0\n", "a")
+    t.until("spamd has ended", lambda: server.host.kill(lambda name: name.startswith(("spamd", "perl"))) or not server.listens(783))
+    server.start_spamd()
+
+
+def follow_advice(t, server, recipe):
+    server.run("sh", "-ec", "useradd customer1; useradd customer2")
+    said = server.run("slotshare", "postfix", "check", check=False)
+    t.require("mynetworks=" in said, f"check printed: {said}")
+    for command in re.findall(r"(?m)^    sudo (postconf .*(?:mynetworks|mailq).*)", said):
+        server.run("sh", "-c", command)
+    section, exception = re.search(r"(?m)^advice: vmail .*\n((?:    .*\n)+).*\n(.*\n)", said).groups()
+    recipe.added = textwrap.dedent(exception + section)
+    t.reload_limits()
+    restart_postfix(t)
+
+
+def provider(t, mend_filter, **settings):
     def flood_arrived():
-        return sum(len(message.recipients) for message in arrivals(t, "x"))
+        return sum(len(message.recipients) for message in arrivals(t, "x") if message.sender != "eve@shop.example")
 
     t.receiver("mx.one.example", "one.example", message_s=0)
     t.receiver("mx.grey.example", "grey.example", message_s=0, refuse=defers_at_first())
     t.blurs.append(lambda arrival: arrival._replace(sender=re.sub("^SRS0=.*?=..=", "SRS0=", arrival.sender)))  # it has the day
     t.limits.append(recipe := Recipe())
     t.start(bridge=True, quick_retries=True, redirects={"sieve": "team@shop.example"},
-            virtual_alias_maps=table({"team@shop.example": " ".join(people("team", 50))}))
+            virtual_alias_maps=table({"team@shop.example": " ".join(people("team", 50))}), **settings)
     server = t.servers[0]
     if t.with_slotshare:
+        mend_filter(t)
         follow_advice(t, server, recipe)
 
     forged = [ALICE, "", "SRS0=x=y=far.example=a@sender.example", *people("any", 5, "shop.example")]
-    send_uncompared(t, [(sender, people("u", 40)) for sender in forged], login=MALLORY, headers=AS_ALICE)
+    send_uncompared(t, [(sender, people("u", 40)) for sender in forged], login=MALLORY, headers=SPAM + AS_ALICE)
     for mailbox in "team", "sieve":
         t.send([(sender, f"{mailbox}@shop.example") for sender in people(mailbox, 5, "far.example")], headers=AS_ALICE)
     t.send([(ALICE, people("u", 100, "grey.example") + people("full", 50, "grey.example"))], login=ALICE)
@@ -92,7 +122,7 @@ def hosting_provider(t):
 
     if t.with_slotshare:
         t.until("the login has used its limit", lambda: flood_arrived() >= QUOTA)
-        t.require("does not stop" not in runbook(server, "override set"), "the stop has a warning")
+        runbook(server, "override set")
         t.until("the rest of the flood waits", lambda: len(listed(server, "postfix", MALLORY)) == 3)
         runbook(server, "postfix delete")
         t.finish()
@@ -100,6 +130,59 @@ def hosting_provider(t):
         runbook(server, "override clear")
         runbook(server, "quota set-used")
     t.send([(MALLORY, "friend@one.example")], login=MALLORY)
+    t.finish()
+
+
+@site(*HOSTING, short=HOSTING)
+def hosting_provider(t):
+    """A hacked login forges envelopes and headers, and gets exactly its limit. No honest or forwarded mail waits for that
+    limit, although receivers defer it. The runbook then stops the login, deletes its mail, and lets it send again."""
+    provider(t, name_logins)
+
+
+@site(*HOSTING)
+def hosting_with_spamc(t):
+    """The same behind SpamAssassin, which hides the login of spam until the operator follows the warning."""
+    provider(t, stop_wrapping_spam, smtpd_sasl_authenticated_header="yes", **SPAMC)
+
+
+def start_behind_amavis(t, **settings):
+    """Mail of each kind passes, and raises no warning."""
+    t.receiver("mx.one.example", "one.example", refuse=lambda to: "550 5.1.1 no such user" if "unknown" in to else None)
+    t.blurs.append(lambda arrival: arrival._replace(sender=arrival.sender[:4]))
+    t.limits.append(Recipe())
+    t.start(bridge=True, redirects={"sieve": "s@one.example"}, smtpd_sasl_authenticated_header="yes",
+            virtual_alias_maps=table({"team@shop.example": "t@one.example"}), **settings)
+    t.send([(SENDER, ["u@one.example", "unknown@one.example"])], login="bob")
+    t.send([(SENDER, "team@shop.example"), (SENDER, "sieve@shop.example")])
+    send_as_user(t.servers[0], 34, "local")
+    t.until("all has arrived", lambda: len(t.ledger.messages) == 5)
+    if t.with_slotshare:
+        said = t.servers[0].run("slotshare", "status", check=False)
+        t.require("login" not in said and {"bob", "uid:34"} <= set(counted_senders(t)), f"{counted_senders(t)}, and status: {said}")
+
+
+@site(*HOSTING)
+def header_removed_later(t):
+    """After `on`, a rule removes the header with the login. That of the author does not take its place."""
+    start_behind_amavis(t)
+    if t.with_slotshare:
+        t.servers[0].host.write("/etc/postfix/privacy", "/^Received: from client.example/ IGNORE\n")
+        t.servers[0].run("postconf", "-e", "header_checks=regexp:/etc/postfix/privacy")
+        restart_postfix(t)
+        until_lost_login_is_told(t, "header_checks")
+    t.finish()
+
+
+@site(*HOSTING)
+def hidden_session(t):
+    """amavis is a proxy filter. From Postfix 3.10 on, the operator then hides the session, and with it the login."""
+    start_behind_amavis(t, content_filter="", smtpd_proxy_filter="127.0.0.1:10024")
+    server = t.servers[0]
+    if t.with_slotshare and "smtpd_hide_client_session" in server.run("postconf", "-d"):
+        server.run("postconf", "-P", "587/inet/smtpd_hide_client_session=yes")
+        restart_postfix(t)
+        until_lost_login_is_told(t, "smtpd_hide_client_session")
     t.finish()
 
 

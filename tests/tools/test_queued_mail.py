@@ -5,6 +5,7 @@ import contextlib
 import io
 import os
 import pwd
+import re
 import subprocess
 import sys
 import unittest
@@ -15,6 +16,7 @@ from support import BUILD, SLOTSHARE, USAGE, Case
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(BUILD, "share/slotshare"))
 import mailserver  # noqa: E402
+import postfix_inward  # noqa: E402
 import postfix_senders  # noqa: E402
 import queued_mail  # noqa: E402
 import shared_accounts  # noqa: E402
@@ -34,6 +36,7 @@ def pickup(uid):
     return f"Received: by mta (Postfix, from userid {uid})\n\tid 1; today\n"
 
 
+EACH = '[limit "each"]\ncount_per = sender\nrecipient_rate = 200/h\n'
 FORGED, FILTERED = smtpd(OUTSIDE, "victim"), smtpd(LOCAL) + AMAVIS
 
 
@@ -181,11 +184,10 @@ class Advice(Case):
 
     def test_filters_are_found(self):
         self.assertEqual([self.postfix(content_filter=name).trust() for name in ("", "scan:[127.0.0.1]:10024", "spam:")],
-                         ["", "port:10025", "port:10025+uid:0"])
-        self.assertEqual(self.postfix("wait=1,trust=::1+uid:root").trust(), "::1/128+uid:0")
-        self.assertIn("postconf -e smtpd_sasl_authenticated_header=yes", self.postfix(content_filter="scan").filter_advice("port:10025"))
+                         ["port:10025", "port:10025", "port:10025+uid:0"])
+        self.assertEqual(self.postfix("wait=1,trust=::1+uid:root").trust(), "::1/128+uid:0+port:10025")
         self.assertIn("trust=ADDRESS", self.postfix(content_filter="scan:[192.0.2.7]:10024").filter_advice(""))
-        complete = self.postfix(content_filter="scan", smtpd_sasl_authenticated_header="yes")
+        complete = self.postfix(content_filter="scan")
         self.assertEqual(complete.filter_advice("port:10025"), "")
         self.assertIn("sudo slotshare postfix on", complete.filter_advice(""))
 
@@ -203,11 +205,36 @@ class Advice(Case):
         self.assertIn("--set wait=1,trust=ADDRESS", setup.tier_advice())
         self.assertIn("mynetworks=10.0.0.0/8\n", setup.local_user_advice())
 
-    def test_a_shared_account_until_the_line_is_added(self):
-        each = '[limit "each"]\ncount_per = sender\nrecipient_rate = 200/h\n'
-        for more, is_named in ("", True), ("senders = !uid:0\n", False), ("senders = !uid:root\n", False):
-            advice = "".join(shared_accounts.advice(self.config(each + more), ["0"]))
-            self.assertEqual('[limit "each"]:\n    senders = !uid:0' in advice, is_named, advice)
+    def test_a_shared_account_gets_a_larger_limit_and_no_exemption(self):
+        *section, exception = re.findall(r"(?m)^    (.*)", next(shared_accounts.advice(self.config(EACH), ["0"])))
+        config = self.config("\n".join([EACH, exception, *section, ""]))
+        self.assertIn("2000 recipients", self.call(SLOTSHARE, "explain", "--config", config, "--sender", "uid:0")[1])
+        self.assertNotIn("root", "".join(shared_accounts.advice(config, ["0"])))
+
+    def test_the_user_of_a_web_server_is_named_only_while_it_runs(self):
+        for running in set(), {0}:
+            with mock.patch.multiple(shared_accounts, USUAL={"root": shared_accounts.SITES}, running_users=running.copy):
+                self.assertEqual({user.pw_uid for user in shared_accounts.accounts()}, running)
+
+    def test_own_next_hops_are_named_until_they_are_left_out(self):
+        table = "hash:" + self.write("domains", "# ours\nown.example OK\n")
+        for hop, main_cf in (("store.example", {"relay_domains": "mysql:/etc/d.cf", "relay_transport": "scan:[store.example]:26"}),
+                             ("own.example", {"relay_domains": table, "relay_transport": "scan"}),
+                             (TIER, {"content_filter": f"scan:[{TIER}]:10024"})):
+            setup, line = self.postfix(f"trust={TIER}", **main_cf), f"domains = !{hop}"
+            self.assertIn(line, "".join(postfix_inward.advice(setup, self.config(EACH))))
+            self.assertEqual(list(postfix_inward.advice(setup, self.config(f"{EACH}{line}\n"))), [])
+
+    def test_the_relayhost_is_never_left_out(self):
+        setup = self.postfix(relay_domains="own.example", relay_transport="scan", relayhost="[relay.example]:587")
+        self.assertEqual(list(postfix_inward.advice(setup, self.config(EACH))), [])
+
+    def test_bounces_are_named_until_senders_are_bound_to_logins(self):
+        self.assertIn("smtpd_sender_login_maps", self.postfix().bounce_advice())
+        self.assertEqual(self.postfix(smtpd_sender_restrictions="reject_sender_login_mismatch").bounce_advice(), "")
+
+    def test_postsrsd_is_found(self):
+        self.assertIn("srs:1", self.postfix(sender_canonical_maps="socketmap:unix:srs:forward").trust())
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ import unittest
 
 import test_watcher
 from support import BUILD, PATIENCE, SIZES, SLOTSHARE, eventually, own_network
-from test_socket_quotas import cluster_section, free_ports
+from members import cluster_section, free_ports  # found through support
 from test_watcher import MX
 
 LIMITS = '[limit "day"]\nrecipient_rate = 6/d\n[limit "short"]\nrecipient_rate = 900/2\n'

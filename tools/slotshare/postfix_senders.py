@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
+import json
 import pwd
 import re
 import shlex
-from collections.abc import Callable, Iterator
+import subprocess
+from collections.abc import Callable
 
 import mailserver
+import shared_accounts
 
 VARIABLE = "SLOTSHARE_TRUST"  # see tools/lib/postfix/sender.h
 OWN_SRS = "srs:1"
 FILTERS = "content_filter", "smtpd_proxy_filter"
 HEADER = "smtpd_sasl_authenticated_header"
+LOST = "mail that passes the content filter loses its login, and so passes the limit for that"
 RELOAD = "postfix reload"
 
 
@@ -44,6 +48,23 @@ def check_hops(settings: str) -> None:
 
 def assignments(text: str) -> dict[str, str]:
     return dict(re.findall(r"(?m)^(\S+) = ?(.*)$", text))
+
+
+def seen_losses() -> list[str]:
+    """Return the warning of each host whose watcher has lately seen mail that had lost its login."""
+    done = subprocess.run([f"{mailserver.BIN}/slotshare", "status", "--json"], capture_output=True, check=False)
+    try:
+        problems = json.loads(done.stdout)["problems"]
+    except (ValueError, KeyError):  # there is no segment
+        return []
+    return [bool(problem["node"]) * f"on {problem['node']}, " + problem["cost"] for problem in problems if problem["about"] == "logins"]
+
+
+def has_local_customers(mailbox_owners: list[str]) -> bool:
+    """Return whether a web server runs, or the host has further accounts beside that of its administrator."""
+    shared = shared_accounts.accounts(mailbox_owners)
+    people = [user for user in pwd.getpwall() if 1000 <= user.pw_uid < 60000 and user not in shared]
+    return len(people) > 1 or shared_accounts.SITES in shared.values()
 
 
 class Setup:
@@ -81,13 +102,14 @@ class Setup:
         return {value for name, value in self.parameters.items() if value and name.rpartition("/")[2] in FILTERS}
 
     def return_ports(self) -> dict[str, str]:
-        """Return the port of each service that takes mail back from a filter."""
+        """Return the port of each service that takes mail back from a filter, which a FILTER action can name, too."""
         ports = {}
-        for service in self.listeners if self.filters() else ():
+        for service in self.listeners:
             port = re.split("[:/]", service)[-2]
             is_private = service.startswith(("127.", "localhost:", "[127.", "[::1]:"))
             is_exempted = any(f"{service}/{name}" in self.parameters for name in FILTERS)
-            if port.isdecimal() and port not in ("25", "465", "587") and (is_private or is_exempted) and not self.is_filtered(service):
+            is_return = (is_private or is_exempted) if self.filters() else (is_private and is_exempted)
+            if port.isdecimal() and port not in ("25", "465", "587") and is_return and not self.is_filtered(service):
                 ports[service] = port
         return ports
 
@@ -98,8 +120,8 @@ class Setup:
         """Return how the content filters on this host submit mail again."""
         users = [parse_hop(f"uid:{user}") for user in map(self.pipe_user, self.filters()) if user]
         remote = re.compile(r"\[(?!127\.|::1\]|localhost)")
-        ports = () if all(map(remote.search, self.filters())) else self.return_ports().values()
-        return sorted({*users, *(f"port:{port}" for port in ports)})
+        ports = () if self.filters() and all(map(remote.search, self.filters())) else self.return_ports().values()
+        return sorted({*filter(None, users), *(f"port:{port}" for port in ports)})
 
     def header_remover(self) -> str:
         """Return a table that can remove Postfix's Received header before a filter. A forged one would take its place."""
@@ -130,23 +152,30 @@ class Setup:
     def command_to_trust(self, hops: str) -> str:
         return f"slotshare postfix on --set {shlex.quote(','.join([*self.settings, f'trust={hops}']))}"
 
-    def filter_advice(self, trust_in_force: str) -> str:
-        lost = "mail that passes the content filter loses its login, so it counts as from:ADDRESS, which a client can choose"
-        if set(self.filter_hops()) - set(self.trust().split("+")) and (table := self.header_remover()):
-            return (f"{lost}, because {table} changes Received headers. Apply such rules only to mail that leaves, with "
-                    "'-o smtp_header_checks=TABLE' for the service smtp. Then run" + mailserver.as_root("slotshare postfix on"))
-        if self.filters() and not self.trust():
-            return f"{lost}. Name the address from which the filter returns mail" + mailserver.as_root(self.command_to_trust("ADDRESS"))
+    def remover_advice(self) -> str:
+        if not set(self.filter_hops()) - set(self.trust().split("+")):
+            return ""
+        return (f"{LOST}, because {self.header_remover()} changes Received headers. Apply such rules only to mail that leaves, with "
+                "'-o smtp_header_checks=TABLE' for the service smtp. Then run 'slotshare postfix on'")
 
-        steps = []
-        silent = [service for service in ("", *self.listeners) if self.value(HEADER, service) != "yes"
-                  and self.value("smtpd_sasl_auth_enable", service) == "yes" and self.is_filtered(service)]
-        if silent:
-            steps += [f"postconf -e {HEADER}=yes",
-                      *(f"postconf -PX {name}" for service in silent if (name := f"{service}/{HEADER}") in self.parameters), RELOAD]
-        if self.filters() and self.trust() != trust_in_force:
-            steps.append("slotshare postfix on")
-        return f"{lost}. To pass the login on in the Received header, which receivers see" + mailserver.as_root(*steps) if steps else ""
+    def filter_advice(self, trust_in_force: str) -> str:
+        """Return why a filter is not trusted. What a trusted one does to logins, only the watcher sees."""
+        if text := self.remover_advice():
+            return text
+        if self.filters() and not self.given and not self.filter_hops():
+            return f"{LOST}. Name the address from which the filter returns mail" + mailserver.as_root(self.command_to_trust("ADDRESS"))
+        if set(self.filter_hops()) - set(trust_in_force.split("+")):
+            return f"{LOST}. To trust that filter" + mailserver.as_root("slotshare postfix on")
+        return ""
+
+    def bounce_advice(self) -> str:
+        """There is no command to copy, because the restriction without its table rejects all mail of each login."""
+        has_logins = any(self.value("smtpd_sasl_auth_enable", service) == "yes" for service in self.listeners)
+        if not has_logins or any("sender_login_mismatch" in value for value in self.parameters.values()):
+            return ""
+        return ("even a stopped login can reach other people through bounces, by using their addresses as its sender. To prevent that, "
+                "list each login's addresses in smtpd_sender_login_maps, and then put reject_authenticated_sender_login_mismatch "
+                "first in smtpd_sender_restrictions")
 
     def relay_clients(self) -> dict[str, bool]:
         """Return the entries of mynetworks if they may relay without a login, and whether each is loopback."""
@@ -177,8 +206,7 @@ class Setup:
         return (f"a local user can {', or '.join(ways)}. If customers run programs on this host, and nothing of yours needs that"
                 + mailserver.as_root(*steps, RELOAD)) if ways else ""
 
-    def advice(self, trust_in_force: str, is_repeated: bool) -> Iterator[str]:
-        yield self.filter_advice(trust_in_force)
-        if not is_repeated:
-            yield self.tier_advice()
-            yield self.local_user_advice()
+    def routine_advice(self, config: str) -> list[str]:
+        owners = self.mailbox_owners()
+        return [*shared_accounts.advice(config, owners), self.tier_advice(), self.bounce_advice(),
+                self.local_user_advice() if has_local_customers(owners) else ""]

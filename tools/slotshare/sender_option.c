@@ -234,7 +234,7 @@ static void print_how_to_stop_sender(const struct ask *ask, const struct conf *c
     }
 }
 
-/* Only Postfix's configuration shows whether a content filter hides logins from the limits. */
+/* Mail that has lost its login or local user in Postfix passes a stop. */
 static void warn_of_lost_logins(const struct ask *ask) {
     char self[PATH_MAX] = "";
     if (ask->directory != NULL || getenv("SLOTSHARE_DIR") != NULL ||
@@ -289,7 +289,7 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
                    best->binding, sender);
         print_limit_to_add(ask, conf, sender);
     }
-    if (action == SENDER_STOP && strchr(sender, ':') == NULL) {
+    if (action == SENDER_STOP && strncmp(sender, "from:", strlen("from:")) != 0) {
         warn_of_lost_logins(ask);
     }
     memcpy(found->limit, best->binding, sizeof found->limit);

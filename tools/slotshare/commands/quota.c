@@ -9,6 +9,7 @@
 #include <string.h>
 #include <sysexits.h>
 
+#include "conf/check/senders.h"
 #include "tools/slotshare/commands.h"
 
 enum { POLL_MS = 100 };
@@ -79,6 +80,27 @@ static int ask_bridge_to_set_quota_usage(const struct ask *ask, const char *coun
     return status;
 }
 
+/* Counters have the number of a local user, and operators write its name.
+ * @return `room`, or `counter` if that names no user; NULL: this host has no such user */
+static const char *resolve_user_of_counter(const char *counter, char *room, size_t size) {
+    const char *sender = strstr(counter, ",sender:uid:");
+    if (sender == NULL) {
+        return counter;
+    }
+    sender += strlen(",sender:");
+
+    char typed[SLOTSHARE_SENDER_MAX + 1], number[SLOTSHARE_SENDER_MAX + 1];
+    const int length = (int)strcspn(sender, ",");
+    (void)snprintf(typed, sizeof typed, "%.*s", length, sender);
+    const char *user = sender_resolve_user(typed, number);
+    if (user == NULL) {
+        return NULL;
+    }
+
+    (void)snprintf(room, size, "%.*s%s%s", (int)(sender - counter), counter, user, sender + length);
+    return room;
+}
+
 static int run_quota(const struct command *self, int argc, char **argv) {
     struct settings settings = {.ask.reason = NULL};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
@@ -91,9 +113,16 @@ static int run_quota(const struct command *self, int argc, char **argv) {
     if (operand[2][0] < '0' || operand[2][0] > '9' || *end != '\0') {
         return command_print_usage_error(self, "NUMBER must have only digits");
     }
+
+    char room[2 * SLOTSHARE_COUNTER_MAX];
+    const char *counter = resolve_user_of_counter(operand[1], room, sizeof room);
+    if (counter == NULL) {
+        return command_print_usage_error(self, "this host has no such user: write uid:NUMBER");
+    }
+
     init_bridge_client(&settings.ask, self);
     return command_flush_stdout(self->program,
-                                ask_bridge_to_set_quota_usage(&settings.ask, operand[1], used));
+                                ask_bridge_to_set_quota_usage(&settings.ask, counter, used));
 }
 
 const struct command command_quota = {
