@@ -2,19 +2,33 @@
 #pragma once
 /**
  * The policy that finds the rate of a receiver that replies "too fast". It measures no rate and
- * guesses no window. It keeps a *gap*, the least time between two messages of one host:
+ * guesses no window. Receivers often refuse only one sender, address or domain, so it tells
+ * *streams* of mail apart, and never delays a stream that was not refused.
  *
- * 1. Each message narrows the gap by 1%, and each refusal widens it by 25%. So it settles where
- *    4.5% of the attempts are refused, and fewer refusals end it.
- * 2. A gap below PACE_LEAST_US delays nothing. The third refusal reaches that, so one message that
- *    two MX hosts defer costs nothing.
- * 3. The messages between two refusals are a *round*. A round that is refused whole is a *strike*,
- *    and pauses the mail for gap * 2^strikes. Any other round resets the strikes. So the policy
- *    needs no word of accepted mail, and messages that were in flight together are one strike.
- * 4. The first message after a pause is a *probe*. The next one waits for its reply.
- * 5. Below one message a second, only repeated strikes widen the gap. That bounds the cost of
+ * The messages between two refusals are a *round*. A round that is refused whole is a *strike*, and
+ * any other round resets the strikes. So the policy needs no word of accepted mail, and messages
+ * that were in flight together are one strike.
+ *
+ * The refused streams of a receiver share a *gap*, the least time between two messages of one host:
+ *
+ * 1. Each refusal holds its stream for 32 more messages. The deferral with which a stream joins
+ *    widens no gap, because the messages before it have not narrowed it.
+ * 2. Each message narrows the gap by 1%, and each refusal widens it by 25%. So it settles where
+ *    4.5% of the attempts are refused. Below 40 ms, a message narrows it by 5%, so that scattered
+ *    refusals begin no pace. A gap below PACE_LEAST_US delays nothing.
+ * 3. Below one message a second, only repeated strikes widen the gap. That bounds the cost of
  *    refusals that do not depend on the rate.
- * 6. A refusal that bounces its message pauses at once, and for longer, because so does each probe.
+ * 4. After a strike of all streams together, the next turn comes after gap * 2^strikes, but within
+ *    the widest gap.
+ *
+ * A *pause* is a stream's own:
+ *
+ * 5. A stream pauses from its third strike on, for twice as long each time. The first message after
+ *    a pause is a *probe*, and the next one waits for its reply.
+ * 6. Refused probes widen the gap only once the stream is accepted again. Mail that is refused for
+ *    ever says nothing about a rate.
+ * 7. A refusal that bounces its message pauses at once, and for longer, because so does each probe.
+ * 8. A block widens no gap, and pauses later: it may be of only one of the stream's IP versions.
  *
  * Hosts that share a pace note the messages and refusals of all, and each keeps the gap by itself.
  *
@@ -27,33 +41,57 @@
 enum {
     PACE_LEAST_US = 20000,
     PACE_MOST_US = 8000000,
-    PACE_PROBE_MS = 10000,          /**< the longest wait for the reply to a probe */
     PACE_LONGEST_PAUSE_MS = 3600000 /**< after bounces */
+};
+
+/** The policy keeps each of these below 32. */
+struct pace_rounds {
+    uint8_t strikes;
+    uint8_t sent;      /**< messages since the last refusal */
+    uint8_t unrefused; /**< messages of the last round without a refusal so far */
 };
 
 /** All 0: the receiver has refused nothing. Any other values are safe, too. */
 struct pace {
     uint32_t gap_us;
-    uint8_t strikes;
-    uint8_t sent;      /**< messages since the last refusal */
-    uint8_t unrefused; /**< messages of the last round without a refusal so far */
-    uint8_t peers;     /**< other hosts that send at this pace */
+    struct pace_rounds rounds;
+    uint8_t peers; /**< other hosts that send at this pace */
 };
 
-static inline bool pace_delays_mail(const struct pace *pace) {
+/** All 0: the stream was never refused. Any other values are safe, too. */
+struct pace_stream {
+    uint8_t owed; /**< messages that it must still send at the pace */
+    struct pace_rounds rounds;
+    bool is_paused; /**< from the start of a pause until a message follows its probe */
+};
+
+enum pace_refusal { PACE_DEFERRAL, PACE_BOUNCE, PACE_BLOCK };
+
+/** What follows from a message or a refusal. */
+struct pace_step {
+    uint32_t turn_ms;  /**< until the next message of any stream that the pace holds */
+    uint32_t pause_ms; /**< until the next message of this stream */
+    bool is_news;      /**< other hosts must learn of this refusal, or of the wider gap */
+};
+
+static inline bool pace_has_gap(const struct pace *pace) {
     return pace->gap_us >= PACE_LEAST_US;
 }
 
-/** Return how many of the latest rounds were all refused whole. */
-static inline unsigned pace_strikes_in_a_row(const struct pace *pace) {
-    return pace->unrefused == 0 && pace->sent <= 1 ? pace->strikes : 0;
+static inline bool pace_holds_stream(const struct pace_stream *stream) {
+    return stream->owed > 0;
 }
 
-/** Note that a message leaves. @return the milliseconds until the next one may */
-uint32_t pace_note_message(struct pace *pace);
+/** Return how many of the latest rounds were all refused whole. */
+static inline unsigned pace_strikes_in_a_row(const struct pace_rounds *rounds) {
+    return rounds->unrefused == 0 && rounds->sent <= 1 ? rounds->strikes : 0;
+}
 
-/** Note a refusal. @return the milliseconds for which no message may leave */
-uint32_t pace_note_refusal(struct pace *pace, bool bounces);
+/** Note that a message leaves. */
+struct pace_step pace_note_message(struct pace *pace, struct pace_stream *stream);
+
+struct pace_step pace_note_refusal(struct pace *pace, struct pace_stream *stream,
+                                   enum pace_refusal refusal);
 
 /** Note messages that another host has sent. */
 void pace_note_peer_messages(struct pace *pace, uint32_t messages);
@@ -63,10 +101,10 @@ struct pace_news {
     const char *name, *counter, *host, *reply;
     uint64_t version;
     uint32_t gap_us;             /**< 0: the pace has ended */
-    uint32_t pause_ms;           /**< that are left */
+    uint32_t pause_ms;           /**< that are left; only 0.5.0 shares a pause */
     uint32_t messages, refusals; /**< of that host, since its last news */
 };
 
-/** Note the refusals of another host. Its gap and its pause make up for news that was lost.
- * @return this host's pause. It is longer than that host's, so that only one of them probes */
+/** Note the refusals of another host. Its gap makes up for news that was lost.
+ * @return the milliseconds until this host's next turn */
 uint32_t pace_follow_peer(struct pace *pace, const struct pace_news *news);

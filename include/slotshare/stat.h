@@ -121,6 +121,10 @@ struct slotshare_pace_stat {
     char reply[128];                         /**< beginning of the last refusal */
     unsigned per_minute;  /**< about how many messages this host may send, outside of a pause */
     int64_t paused_until; /**< in seconds since 1970; 0: there is no pause, or only seconds of it */
+    /* Since 0.6.0: */
+    unsigned streams; /**< that it holds on this host. `paused_until` is the latest of theirs */
+    char binding[SLOTSHARE_BINDING_MAX + 1]; /**< of the last refused stream, with its sender */
+    char domain[SLOTSHARE_DOMAIN_MAX + 1];   /**< of that stream, or its relay; empty: unknown */
 };
 
 /** Return nonzero to stop. */

@@ -168,7 +168,7 @@ static int check_recipients_fit_limits(slotshare *handle,
             (result = find_or_create_counter(handle, self, &matches.match[i], &index,
                                              &self->full_generation)) == SLOTSHARE_OK) {
             self->full = index + 1;
-            self->full_pace = NULL;
+            self->full_pace.row = NULL;
             self->full_recipients = recipients;
             increment_statistic(&handle->segment.counters[index].refusals);
             result = SLOTSHARE_ERECIPIENTS;

@@ -7,6 +7,7 @@
 
 #include "base/macros.h"
 #include "conf/backoff/policy.h"
+#include "conf/base/hash.h"
 #include "conf/base/name.h"
 #include "shm/api/handle.h"
 #include "shm/limits/caps.h"
@@ -65,32 +66,111 @@ static void name_pace(const struct ruleset_match *match, const char *host, struc
     copy_cut(out->host, sizeof out->host, usual);
 }
 
+/* ---- streams ---- */
+
+/* VERP gives each recipient a sender: list+ann=example.org@ or list-7-ann=example.org@. */
+static void remove_verp(char *identity) {
+    char *sender = strchr(identity, ',');
+    const char *domain = sender != NULL ? strrchr(sender, '@') : NULL;
+    if (domain == NULL) {
+        return;
+    }
+
+    char *variable = strchr(sender, '+');
+    if (variable == NULL && strchr(sender, '=') != NULL) {
+        variable = strpbrk(sender, "-=");
+    }
+    if (variable != NULL && variable < domain) {
+        memmove(variable, domain, strlen(domain) + 1);
+    }
+}
+
+struct stream_names {
+    char identity[SLOTSHARE_BINDING_MAX + 1], domain[SLOTSHARE_DOMAIN_MAX + 1];
+};
+
+/* Mail without a domain is named as that of a relay. @return the hash of the names */
+static uint64_t name_stream(const struct slotshare_connection *connection, bool is_relay,
+                            struct stream_names *out) {
+    const bool has_domain = !is_relay && connection->domain != NULL && *connection->domain != '\0';
+    const char *domain = has_domain ? connection->domain : connection->host;
+    if (name_normalize_identity(connection->binding, out->identity, SLOTSHARE_BINDING_MAX) <= 0) {
+        out->identity[0] = '\0';
+    }
+    if (name_normalize_domain(domain, out->domain, SLOTSHARE_DOMAIN_MAX) <= 0) {
+        out->domain[0] = '\0';
+    }
+
+    remove_verp(out->identity);
+    return hash_pair(hash_name(out->identity, strlen(out->identity)),
+                     hash_name(out->domain, strlen(out->domain))) +
+           has_domain;
+}
+
+/* Only a report tells whether the host is a relay, so look for both. */
+static struct stream_row *find_stream(const struct segment *segment,
+                                      const struct slotshare_connection *connection,
+                                      uint32_t pace) {
+    struct stream_names names;
+    struct stream_row *row = streams_find(segment, name_stream(connection, true, &names), pace);
+    return row != NULL ? row : streams_find(segment, name_stream(connection, false, &names), pace);
+}
+
+bool pacing_knows_stream(const struct segment *segment,
+                         const struct slotshare_connection *connection) {
+    return paces_may_exist(segment, 0) && find_stream(segment, connection, STREAM_ANY_PACE) != NULL;
+}
+
 unsigned pacing_note_refusal(const struct segment *segment,
                              const struct slotshare_connection *connection,
-                             const struct report *note) {
+                             const struct report *note, bool is_relay, bool is_block) {
     struct ruleset_match match;
-    struct pace_names names;
     if (!choose_limit(segment, connection, &match)) {
         return 0;
     }
 
+    struct stream_names stream;
+    char text[sizeof stream];
+    const uint64_t hash = name_stream(connection, is_relay, &stream);
+    (void)stpcpy(stpcpy(stpcpy(text, stream.domain), " "), stream.identity);
+
+    struct pace_names names = {0};
     name_pace(&match, connection->host, &names);
+    copy_cut(names.stream, sizeof names.stream, text);
     memcpy(names.reply, note->reply, sizeof names.reply);
-    return paces_note_refusal(segment, &names, note->record != 0 ? note->tag : 0);
+
+    enum pace_refusal refusal = note->reply[0] == '5' ? PACE_BOUNCE : PACE_DEFERRAL;
+    if (is_block) {
+        refusal = PACE_BLOCK;
+    }
+    return paces_note_refusal(segment, &names, hash, note->record != 0 ? note->tag : 0, refusal);
 }
 
-struct pace_row *pacing_find(const struct segment *segment,
+struct pace_hold pacing_find(const struct segment *segment,
                              const struct slotshare_connection *connection,
                              struct ruleset_match *match) {
-    struct pace_names names;
-    if (!paces_may_exist(segment, clock_boot()) || !choose_limit(segment, connection, match) ||
+    if (!pacing_knows_stream(segment, connection) || !choose_limit(segment, connection, match) ||
         match->observed) {
-        return NULL;
+        return (struct pace_hold){0};
     }
 
+    struct pace_names names;
     name_pace(match, connection->host, &names);
-    return paces_find(segment, &names);
+    struct pace_hold hold = {.row = paces_find(segment, &names)};
+    if (hold.row != NULL) {
+        hold.stream = find_stream(segment, connection, (uint32_t)(hold.row - segment->paces));
+    }
+    if (hold.stream == NULL) {
+        return (struct pace_hold){0};
+    }
+
+    const struct ruleset rules = segment_rules(segment, NULL);
+    hold.goes_first = connection->binding != NULL && ruleset_has_priority(&rules) &&
+                      ruleset_binding_has_priority(&rules, match->counter, connection->binding);
+    return hold;
 }
+
+/* ---- for operators ---- */
 
 struct pace_row *pacing_find_by_name(const struct segment *segment, const char *name) {
     const char *suffix = strrchr(name, ',');
@@ -115,13 +195,19 @@ void pacing_get_stat(const struct pace_entry *entry, struct slotshare_pace_stat 
     const uint32_t gap_us = MAX(entry->pace.gap_us, PACE_LEAST_US);
     *out = (struct slotshare_pace_stat){.per_minute = MAX(MINUTE_US / gap_us, 1)};
     if (entry->pause_ms > PACE_MOST_US / 1000) {
-        out->paused_until = (int64_t)time(NULL) + (int64_t)(entry->wait_ms + 999) / 1000;
+        out->paused_until = (int64_t)time(NULL) + (int64_t)(entry->pause_ms + 999) / 1000;
     }
 
     (void)stpcpy(stpcpy(out->name, entry->names.name), PACE_SUFFIX);
     copy_cut(out->counter, sizeof out->counter, entry->names.counter);
     copy_cut(out->host, sizeof out->host, entry->names.host);
     copy_cut(out->reply, sizeof out->reply, entry->names.reply);
+
+    const char *blank = strchr(entry->names.stream, ' ');
+    if (blank != NULL) {
+        memcpy(out->domain, entry->names.stream, (size_t)(blank - entry->names.stream));
+        copy_cut(out->binding, sizeof out->binding, blank + 1);
+    }
 }
 
 int slotshare_stat_paces(slotshare *handle, slotshare_pace_visitor visit, void *arg) {
@@ -133,11 +219,12 @@ int slotshare_stat_paces(slotshare *handle, slotshare_pace_visitor visit, void *
     for (uint32_t next = 0; paces_next(&handle->segment, &next, &entry);) {
         struct ruleset_match match;
         struct slotshare_pace_stat stat;
-        if (!pace_delays_mail(&entry.pace) ||
-            !pacing_find_limit(&handle->segment, &entry, &match) || match.observed) {
+        if (!entry.delays_mail || !pacing_find_limit(&handle->segment, &entry, &match) ||
+            match.observed) {
             continue;
         }
         pacing_get_stat(&entry, &stat);
+        stat.streams = streams_count_of_pace(&handle->segment, entry.index);
         if (visit(&stat, arg)) {
             break;
         }
@@ -165,7 +252,7 @@ uint32_t pacing_end(const struct segment *segment, const char *counter) {
     for (uint32_t next = 0; paces_next(segment, &next, &entry);) {
         if (counter == NULL || has_parts_of(&entry.names, counter)) {
             paces_end(segment, entry.index);
-            ended += pace_delays_mail(&entry.pace);
+            ended += entry.delays_mail;
         }
     }
     return ended;

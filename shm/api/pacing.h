@@ -7,21 +7,29 @@
  * That counter's back_off and enforce decide whether it applies. A counter of a recipient domain
  * would give a relay one pace for each domain. So such a pace is named after the host that has
  * refused, and applies to all mail for that host, and to the other hosts of that domain.
+ *
+ * Of that mail, it holds the refused *streams*: mail with the same binding, source address, sender
+ * and recipient domain. The senders of VERP are one sender, and a relay's domains are one domain.
  */
 #include <slotshare/stat.h>
 
 #include "shm/table/paces.h"
 
-/** Slow the mail of a connection after a refusal, unless the configuration says otherwise.
+/** Slow the stream of a connection after a refusal, unless the configuration says otherwise.
+ * @param is_relay  the stream has all domains of this host
+ * @param is_block  the reply is no complaint about a rate
  * @return as paces_note_refusal() */
 unsigned pacing_note_refusal(const struct segment *segment,
                              const struct slotshare_connection *connection,
-                             const struct report *note);
+                             const struct report *note, bool is_relay, bool is_block);
 
-/** Find the enforced pace of a connection.
- * @param match  gets the limit that it belongs to
- * @return NULL: there is none */
-struct pace_row *pacing_find(const struct segment *segment,
+/** Return false if no pace holds this mail, until streams_generation() changes. */
+bool pacing_knows_stream(const struct segment *segment,
+                         const struct slotshare_connection *connection);
+
+/** Find the enforced pace that holds the mail of a connection.
+ * @param match  gets the limit that it belongs to */
+struct pace_hold pacing_find(const struct segment *segment,
                              const struct slotshare_connection *connection,
                              struct ruleset_match *match);
 

@@ -270,14 +270,14 @@ static bool is_answered_by_throttle(const struct ruleset_match *match, bool fast
  * probes are refused, what the throttle has learned is wrong. @return true: it is a rate */
 static bool pace_if_none_is_accepted(const struct segment *segment,
                                      const struct slotshare_connection *connection, uint32_t index,
-                                     struct report *note) {
+                                     bool is_relay, struct report *note) {
     struct conf_override throttle;
     const uint32_t here = (uint32_t)counter_in_use(segment, &segment->counters[index]);
     note->counter = counter_unique_id(segment, index);
     if (note->reply[0] == '5' || !throttle_read(segment, index, &throttle) ||
         throttle_count_open_connections(segment, index) > here ||
         count_local_accepted_connections(segment, index, note, SLOTSHARE_UNLIMITED) > 0 ||
-        pacing_note_refusal(segment, connection, note) < STRIKES_OF_A_RATE) {
+        pacing_note_refusal(segment, connection, note, is_relay, false) < STRIKES_OF_A_RATE) {
         return false;
     }
 
@@ -293,7 +293,7 @@ static bool pace_if_none_is_accepted(const struct segment *segment,
  * as caps_resolve_connection() */
 static int throttle_for_reply(const struct segment *segment,
                               const struct slotshare_connection *connection, bool fast,
-                              const struct report *note) {
+                              bool is_relay, const struct report *note) {
     struct ruleset_matches matches[2];
     const struct ruleset_match *best[2] = {NULL, NULL};
     unsigned rank[2];
@@ -325,20 +325,20 @@ static int throttle_for_reply(const struct segment *segment,
             continue;
         }
         if (!back_off_is_adaptive(best[i]->back_off) ||
-            !pace_if_none_is_accepted(segment, connection, index, &copy)) {
+            !pace_if_none_is_accepted(segment, connection, index, is_relay, &copy)) {
             record_reply_and_throttle(segment, &rules, best[i], index, ruleset_summary(&rules).node,
                                       &copy);
         }
     }
     if (needs_pace) {
-        (void)pacing_note_refusal(segment, connection, note);
+        (void)pacing_note_refusal(segment, connection, note, is_relay, false);
     }
     return SLOTSHARE_OK;
 }
 
 /* note: has the fields that tell connections apart. @return as slotshare_report_closed() */
 static int report_reply(slotshare *handle, const struct slotshare_connection *connection,
-                        struct report note, const char *reply) {
+                        struct report note, bool is_relay, const char *reply) {
     if (connection == NULL || reply == NULL) {
         return SLOTSHARE_EINVAL;
     }
@@ -354,7 +354,7 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
     back_off_sanitize_reply(note.reply, reply);
     struct ruleset_matches names; /* resolved only to check them */
     const int result = fast || means == REPLY_TOO_MANY
-                           ? throttle_for_reply(segment, connection, fast, &note)
+                           ? throttle_for_reply(segment, connection, fast, is_relay, &note)
                            : caps_resolve_connection(segment, connection, false, &names, NULL);
     if (result != SLOTSHARE_OK) {
         return result;
@@ -363,11 +363,32 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
         record_blocking_receiver(segment, connection, reply);
     }
     if (means == REPLY_BLOCKED && reply[0] == '4') {
-        (void)pacing_note_refusal(segment, connection, &note);
+        (void)pacing_note_refusal(segment, connection, &note, is_relay, true);
     }
     return fast                      ? SLOTSHARE_REPLY_TOO_FAST
            : means == REPLY_TOO_MANY ? SLOTSHARE_REPLY_TOO_MANY
                                      : SLOTSHARE_REPLY_OTHER;
+}
+
+int slotshare_report_for(slotshare *handle, const slotshare_slot *slot,
+                         const struct slotshare_connection *message, unsigned flags,
+                         const char *reply) {
+    if (handle == NULL || (flags & ~(unsigned)SLOTSHARE_REPORT_RELAY) != 0) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (slot != NULL && !slot_is_held(&handle->segment, *slot)) {
+        return SLOTSHARE_ESTALE;
+    }
+
+    struct report note = {0};
+    if (slot != NULL) {
+        note.tag = slot->tag;
+        note.record = (uint32_t)slot->record + 1;
+    } else {
+        /* relaxed: any number that no other report has */
+        note.tag = atomic_load_explicit(&handle->segment.header->reports, memory_order_relaxed);
+    }
+    return report_reply(handle, message, note, (flags & SLOTSHARE_REPORT_RELAY) != 0, reply);
 }
 
 int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) {
@@ -376,21 +397,15 @@ int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) 
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
-    const struct report note = {.tag = slot.tag, .record = (uint32_t)slot.record + 1};
-    return read_connection_names(&handle->segment, slot, text, &connection)
-               ? report_reply(handle, &connection, note, reply)
-               : SLOTSHARE_ESTALE;
+    if (!read_connection_names(&handle->segment, slot, text, &connection)) {
+        return SLOTSHARE_ESTALE;
+    }
+    return slotshare_report_for(handle, &slot, &connection, 0, reply);
 }
 
 int slotshare_report_closed(slotshare *handle, const struct slotshare_connection *connection,
                             const char *reply) {
-    if (handle == NULL) {
-        return SLOTSHARE_EINVAL;
-    }
-    /* relaxed: any number that no other report has */
-    const uint64_t tag =
-        atomic_load_explicit(&handle->segment.header->reports, memory_order_relaxed);
-    return report_reply(handle, connection, (struct report){.tag = tag}, reply);
+    return slotshare_report_for(handle, NULL, connection, 0, reply);
 }
 
 /* ---- in a cluster ---- */

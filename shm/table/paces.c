@@ -11,9 +11,8 @@
 
 enum {
     KEEP_MS = 15 * 60 * 1000, /* after its pause. Steady mail ends even the widest gap sooner */
-    WAIT_MAX_MS = PACE_LONGEST_PAUSE_MS + 2 * PACE_PROBE_MS,
-    YIELD_MS = 50, /* for which connections leave a turn to a message that waits */
-    PREPAID_MAX = 15,
+    TURN_MAX_MS = 3 * PACE_MOST_US / 1000,
+    YIELD_MS = 50, /* for which connections leave a turn to a caller that goes before them */
 };
 
 /* relaxed, in all three: no word of a row depends on another */
@@ -44,10 +43,10 @@ union state {
 };
 _Static_assert(sizeof(struct pace) == sizeof(uint64_t), "the state is one word");
 
-/* A time that no pause can reach is damage, and stops no mail. */
-static uint64_t time_left(uint64_t until) {
+/* A time that is out of reach stops no mail. It is damage, or a pause of 0.5.0 for all streams. */
+static uint64_t time_left(uint64_t until, uint64_t most_ms) {
     const uint64_t now = clock_boot();
-    return until > now && until - now <= WAIT_MAX_MS ? until - now : 0;
+    return until > now && until - now <= most_ms ? until - now : 0;
 }
 
 /* ---- rows ---- */
@@ -114,6 +113,7 @@ static struct pace_row *find_or_add(const struct segment *segment, const struct 
     for (size_t i = 0; i < ARRAY_SIZE(words); i++) {
         store(words[i], 0);
     }
+    streams_free_of_pace(segment, (uint32_t)(row - segment->paces));
     store(&row->key, hash_text(names->name));
     store(&row->counter, hash_text(names->counter));
     atomic_copy_store(row->names, names, sizeof *names);
@@ -138,12 +138,15 @@ bool paces_read(const struct segment *segment, uint32_t index, struct pace_entry
                                .index = index,
                                .id = load(&row->id),
                                .version = load(&row->version),
-                               .wait_ms = paces_wait_ms(row, PACE_CONNECTION),
-                               .pause_ms = time_left(load(&row->paused)),
+                               .wait_ms = time_left(load(&row->turn), TURN_MAX_MS),
+                               .pause_ms = time_left(load(&row->paused), PACE_LONGEST_PAUSE_MS),
                                .messages = (uint32_t)load(&row->messages),
                                .refusals = (uint32_t)load(&row->refusals)};
+    out->delays_mail = pace_has_gap(&out->pace) || load(&row->paused) != 0;
+
     atomic_copy_load(names, row->names, sizeof *names);
     make_printable(names->name, sizeof names->name);
+    make_printable(names->stream, sizeof names->stream);
     make_printable(names->counter, sizeof names->counter);
     make_printable(names->host, sizeof names->host);
     make_printable(names->reply, sizeof names->reply);
@@ -159,59 +162,6 @@ bool paces_next(const struct segment *segment, uint32_t *next, struct pace_entry
     return false;
 }
 
-/* ---- turns ---- */
-
-uint64_t paces_wait_ms(const struct pace_row *row, enum pace_use use) {
-    const union state state = {load(&row->state)};
-    if (!pace_delays_mail(&state.pace) || (use == PACE_MESSAGE && load(&row->prepaid) > 0)) {
-        return 0;
-    }
-    return time_left(load(&row->turn) + (use == PACE_MESSAGE ? 0 : load(&row->yield)));
-}
-
-void paces_note_waiting_message(struct pace_row *row) {
-    store(&row->yield, YIELD_MS);
-}
-
-void paces_take_turn(struct pace_row *row, enum pace_use use) {
-    const uint64_t prepaid = load(&row->prepaid);
-    store(&row->refused, 0);
-    if (use == PACE_MESSAGE && prepaid > 0 && replace(&row->prepaid, prepaid, prepaid - 1)) {
-        return;
-    }
-    if (use == PACE_CONNECTION && prepaid < PREPAID_MAX) {
-        advance(&row->prepaid, 0, 1);
-    }
-
-    union state before, after;
-    uint32_t wait_ms;
-    do {
-        after.word = before.word = load(&row->state);
-        wait_ms = pace_note_message(&after.pace);
-    } while (!replace(&row->state, before.word, after.word));
-    advance(&row->turn, clock_boot(), wait_ms);
-    advance(&row->messages, 0, 1);
-    store(&row->yield, 0);
-}
-
-/* ---- refusals ---- */
-
-/* Pause after a refusal. A pace keeps its names, and gets the new reply.
- * @param wait_ms  until the next turn */
-static void begin_pause(const struct segment *segment, struct pace_row *row, const char *reply,
-                        uint32_t pause_ms, uint32_t wait_ms) {
-    const uint64_t now = clock_boot();
-    advance(&row->paused, now + pause_ms, 0);
-    advance(&row->turn, now + wait_ms, 0);
-    advance(&row->until, now + wait_ms + KEEP_MS, 0);
-    advance(&segment->header->paces_until, now + wait_ms + KEEP_MS, 0);
-    if (pause_ms > PACE_MOST_US / 1000) {
-        store(&row->prepaid, 0);
-    }
-    atomic_copy_store(row->names + offsetof(struct pace_names, reply) / 8, reply,
-                      CONF_REPLY_MAX + 1);
-}
-
 /* With the time, it is also later than a version that only other hosts know. */
 static void raise_version(struct pace_row *row) {
     struct timespec now = {0};
@@ -219,28 +169,139 @@ static void raise_version(struct pace_row *row) {
     advance(&row->version, (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000, 1);
 }
 
+/* ---- turns ---- */
+
+static bool goes_before_connections(const struct pace_hold *hold, enum pace_use use) {
+    return use == PACE_MESSAGE || (hold->goes_first && load(&hold->row->messages) % 4 != 3);
+}
+
+uint64_t paces_wait_ms(const struct pace_hold *hold, enum pace_use use) {
+    const struct pace_row *row = hold->row;
+    const struct stream_state own = stream_read(hold->stream);
+    const union state state = {load(&row->state)};
+    if (use == PACE_MESSAGE && own.prepaid > 0) {
+        return 0;
+    }
+    if (!pace_has_gap(&state.pace)) {
+        return own.pause_ms;
+    }
+
+    uint64_t turn = load(&row->turn);
+    if (!goes_before_connections(hold, use)) {
+        turn += hold->goes_first ? YIELD_MS : load(&row->yield);
+    }
+    const uint64_t turn_ms = time_left(turn, TURN_MAX_MS);
+    return MAX(turn_ms, own.pause_ms);
+}
+
+void paces_note_waiter(const struct pace_hold *hold, enum pace_use use) {
+    if (goes_before_connections(hold, use) && stream_read(hold->stream).pause_ms == 0) {
+        store(&hold->row->yield, YIELD_MS);
+    }
+}
+
+/* An event changes two words. Only the stream's is retried: if two streams race for the pace's, the
+ * gap misses one step. */
+void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
+    struct pace_row *row = hold->row;
+    struct stream_state own = stream_read(hold->stream);
+    const bool was_paused = own.policy.is_paused;
+    store(&row->refused, 0);
+    while (use == PACE_MESSAGE && own.prepaid > 0) {
+        own.prepaid--;
+        if (stream_write(hold->stream, &own)) {
+            return;
+        }
+        own = stream_read(hold->stream);
+    }
+
+    union state before, after;
+    struct pace_step step;
+    do {
+        own = stream_read(hold->stream);
+        after.word = before.word = load(&row->state);
+        step = pace_note_message(&after.pace, &own.policy);
+        own.pause_ms = MAX(own.pause_ms, step.pause_ms);
+        own.prepaid += use == PACE_CONNECTION && own.prepaid < STREAM_PREPAID_MAX;
+    } while (!stream_write(hold->stream, &own));
+    (void)replace(&row->state, before.word, after.word);
+
+    advance(&row->turn, clock_boot(), step.turn_ms);
+    store(&row->yield, 0);
+    if (step.is_news) {
+        raise_version(row);
+    }
+    if (own.policy.is_paused) {
+        return; /* other hosts would take a probe for accepted mail */
+    }
+
+    advance(&row->messages, 0, 1);
+    if (was_paused && load(&row->paused) <= clock_boot()) {
+        store(&row->paused, 0);
+    }
+}
+
+/* ---- refusals ---- */
+
+/* A pace keeps its names, and gets the new reply. */
+static void apply_refusal(const struct segment *segment, struct pace_row *row, const char *reply,
+                          struct pace_step step) {
+    const uint64_t now = clock_boot();
+    if (step.pause_ms > 0) {
+        advance(&row->paused, now + step.pause_ms, 0);
+    }
+    advance(&row->turn, now + step.turn_ms, 0);
+    advance(&row->until, now + step.pause_ms + KEEP_MS, 0);
+    advance(&segment->header->paces_until, now + step.pause_ms + KEEP_MS, 0);
+    atomic_copy_store(row->names + offsetof(struct pace_names, reply) / 8, reply,
+                      CONF_REPLY_MAX + 1);
+}
+
 unsigned paces_note_refusal(const struct segment *segment, const struct pace_names *names,
-                            uint64_t connection) {
+                            uint64_t stream, uint64_t connection, enum pace_refusal refusal) {
+    const uint64_t message = connection != 0 ? hash_pair(connection, stream) : 0;
     struct pace_row *row = find_or_add(segment, names);
-    if (row == NULL || (connection != 0 && load(&row->refused) == connection)) {
+    if (row == NULL || (message != 0 && load(&row->refused) == message)) {
+        return 0;
+    }
+    struct stream_row *held =
+        streams_find_or_add(segment, stream, (uint32_t)(row - segment->paces));
+    if (held == NULL) {
         return 0;
     }
 
     union state before, after;
-    uint32_t pause_ms;
+    struct stream_state own;
+    struct pace_step step;
     do {
+        own = stream_read(held);
         after.word = before.word = load(&row->state);
-        pause_ms = pace_note_refusal(&after.pace, names->reply[0] == '5');
-    } while (!replace(&row->state, before.word, after.word));
+        if (own.policy.rounds.sent > 0) {
+            own.pause_ms = 0; /* that was the wait for this reply */
+        }
+        step = pace_note_refusal(&after.pace, &own.policy, refusal);
+        own.pause_ms = MAX(own.pause_ms, step.pause_ms);
+        if (step.pause_ms > PACE_MOST_US / 1000) {
+            own.prepaid = 0;
+        }
+    } while (!stream_write(held, &own));
+    (void)replace(&row->state, before.word, after.word);
 
-    begin_pause(segment, row, names->reply, pause_ms, pause_ms);
-    store(&row->refused, connection);
-    advance(&row->refusals, 0, 1);
-    raise_version(row);
-    return pace_strikes_in_a_row(&after.pace);
+    stream_keep(held, (uint32_t)own.pause_ms);
+    apply_refusal(segment, row, names->reply, step);
+    atomic_copy_store(row->names + offsetof(struct pace_names, stream) / 8, names->stream,
+                      sizeof names->stream);
+    store(&row->refused, message);
+    if (step.is_news) {
+        advance(&row->refusals, 0, 1);
+        raise_version(row);
+    }
+    return MAX(pace_strikes_in_a_row(&own.policy.rounds),
+               pace_strikes_in_a_row(&after.pace.rounds));
 }
 
-static void end_row(struct pace_row *row) {
+static void end_row(const struct segment *segment, struct pace_row *row) {
+    streams_free_of_pace(segment, (uint32_t)(row - segment->paces));
     store(&row->state, 0);
     store(&row->turn, 0);
     store(&row->paused, 0);
@@ -249,7 +310,7 @@ static void end_row(struct pace_row *row) {
 }
 
 void paces_end(const struct segment *segment, uint32_t index) {
-    end_row(&segment->paces[index]);
+    end_row(segment, &segment->paces[index]);
     raise_version(&segment->paces[index]);
 }
 
@@ -271,7 +332,7 @@ void paces_merge(const struct segment *segment, const struct pace_news *news, ui
     const bool is_newer = news->version > load(&row->version);
     advance(&row->version, news->version, 0);
     if (is_newer && news->gap_us == 0) {
-        end_row(row);
+        end_row(segment, row);
         return;
     }
     if (news->messages > 0) { /* only the bridge writes this word */
@@ -292,6 +353,6 @@ void paces_merge(const struct segment *segment, const struct pace_news *news, ui
         }
     } while (!replace(&row->state, before.word, after.word));
     if (follows) {
-        begin_pause(segment, row, names.reply, MIN(news->pause_ms, wait_ms), wait_ms);
+        apply_refusal(segment, row, names.reply, (struct pace_step){.turn_ms = wait_ms});
     }
 }

@@ -2,18 +2,19 @@
 #pragma once
 /**
  * The table of *paces*: receivers that have replied "too fast", each with the state of the policy
- * (conf/backoff/pace.h) and the time of its next *turn*.
+ * (conf/backoff/pace.h) and the time of its next *turn*. Only the streams that a pace holds
+ * (streams.h) take turns.
  *
  * A connection takes a turn, because a receiver can refuse its greeting. That turn also pays for
  * one message, and each further message takes a turn of its own. Messages are counted by names and
- * not by slots, so the prepaid ones are a number of the pace.
+ * not by slots, so the prepaid ones are a number of the stream.
  *
  * A pace is no limit, so it needs neither agreement nor recovery. Each word changes atomically by
  * itself. Two callers that find the same turn both go, and the next one waits for two gaps.
- * Programs before 0.5.0 ignore the table. Times are on clock_boot().
+ * Programs before 0.5.0 ignore the table, and those of 0.5.0 apply it to all streams. Times are on
+ * clock_boot().
  */
-#include "conf/backoff/pace.h"
-#include "shm/segment/segment.h"
+#include "shm/table/streams.h"
 
 /** What a caller is about to begin. */
 enum pace_use { PACE_NOTHING, PACE_CONNECTION, PACE_MESSAGE, PACE_CONNECTION_AND_MESSAGE };
@@ -27,21 +28,29 @@ static inline bool paces_may_exist(const struct segment *segment, uint64_t now) 
 /** Find a pace that has this name, or the same counter. @return NULL: there is none */
 struct pace_row *paces_find(const struct segment *segment, const struct pace_names *names);
 
-/** Return the milliseconds until a caller may go; 0: now. */
-uint64_t paces_wait_ms(const struct pace_row *row, enum pace_use use);
+/** A pace, and a stream that it holds. All 0: the mail is not held. */
+struct pace_hold {
+    struct pace_row *row;
+    struct stream_row *stream;
+    bool goes_first; /**< `first` lists the stream */
+};
 
-/** Let a refused message, which holds a connection open, go before new connections. */
-void paces_note_waiting_message(struct pace_row *row);
+/** Return the milliseconds until a caller may go; 0: now. */
+uint64_t paces_wait_ms(const struct pace_hold *hold, enum pace_use use);
+
+/** Note that a caller waits. A message, which holds a connection open, goes before new
+ * connections. So does a stream that `first` lists, in three turns out of four. */
+void paces_note_waiter(const struct pace_hold *hold, enum pace_use use);
 
 /** Note that a caller goes, after paces_wait_ms() has allowed it. */
-void paces_take_turn(struct pace_row *row, enum pace_use use);
+void paces_take_turn(const struct pace_hold *hold, enum pace_use use);
 
-/** Note a refusal, which bounces if the reply begins with 5. In a full table, a new pace replaces
- * the one that would be forgotten first.
+/** Note a refusal. In a full table, a new pace replaces the one that would be forgotten first.
+ * @param stream      the hash of its names
  * @param connection  tells connections apart, so that a message counts once; 0: unknown
- * @return pace_strikes_in_a_row() */
+ * @return pace_strikes_in_a_row() of the stream or of the pace, whichever is more */
 unsigned paces_note_refusal(const struct segment *segment, const struct pace_names *names,
-                            uint64_t connection);
+                            uint64_t stream, uint64_t connection, enum pace_refusal refusal);
 
 /** A copy of a row. */
 struct pace_entry {
@@ -51,7 +60,8 @@ struct pace_entry {
     uint64_t id;       /**< differs from that of the last pace in its row */
     uint64_t version;  /**< grows with each refusal on any host, and when an operator ends it */
     uint64_t wait_ms;  /**< until its next turn */
-    uint64_t pause_ms; /**< that are left of the pause after the last refusal */
+    uint64_t pause_ms; /**< that are left of the longest pause of its streams */
+    bool delays_mail;  /**< it has a gap, or a stream has paused and none has recovered since */
     uint32_t messages, refusals; /**< of this host, since it began */
 };
 

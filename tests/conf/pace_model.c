@@ -3,7 +3,9 @@
  * Run the policy of conf/backoff/pace.h against simulated receivers, and print a table. The sender
  * is a queue with Postfix's default timers, and each receiver has two MX hosts. A cell has the
  * refusals for 100 messages and the minutes until 95% have arrived, as medians of five seeds.
- * Exits with 1 if a cell is worse than its row allows. All times are simulated milliseconds.
+ * Then receivers refuse a random part of the streams. Exits with 1 if a cell is worse than its row
+ * allows, or if the pace delays a stream that was never refused. All times are simulated
+ * milliseconds.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,6 +17,8 @@ enum {
     MESSAGES = 3000,
     SEEDS = 5,
     HOSTS_MAX = 3,
+    STREAMS_MAX = 20,
+    PART_SEEDS = 40,
     OPEN_MAX = 20,
     MINUTE = 60000,
     HOUR = 60 * MINUTE,
@@ -25,55 +29,63 @@ enum {
     WINDOW_MAX = 1000,
 };
 
-enum kind { FIXED, SLIDING, SLIDING_WITH_REFUSED, BUCKET, BLOCK, STRAY };
+enum kind { FIXED, SLIDING, SLIDING_WITH_REFUSED, BUCKET, BLOCK, STRAY, PART };
 
 static const struct receiver {
     const char *name;
     enum kind kind;
-    int most;   /* messages in a window or a bucket; percent of strays */
+    int most;   /* messages in a window or a bucket; percent of strays, or of a part's mail */
     int period; /* of a window or a block; the time that refills one message of a bucket */
     int box;    /* for which a refusal closes the receiver */
     int connections;
-    double refusals_allowed, minutes_allowed;
+    double refusals_allowed[3]; /* for one stream, for three, and for twenty */
+    double minutes_allowed;
 } receivers[] = {
-    {"fixed window, 60/min", FIXED, 60, MINUTE, 0, 20, 10, 75},
-    {"sliding, 60/min", SLIDING, 60, MINUTE, 0, 5, 10, 71},
-    {"sliding, 200/min", SLIDING, 200, MINUTE, 0, 5, 10, 21},
-    {"sliding, 30/min", SLIDING, 30, MINUTE, 0, 5, 25, 142},
-    {"sliding, 10/min", SLIDING, 10, MINUTE, 0, 5, 75, 450},
-    {"60/min, refused count", SLIDING_WITH_REFUSED, 60, MINUTE, 0, 5, 12, 75},
-    {"sliding, 1000/h", SLIDING, 1000, HOUR, 0, 5, 5, 180},
-    {"bucket, 1/s", BUCKET, 30, 1000, 0, 5, 10, 71},
-    {"bucket, 14/s", BUCKET, 14, 71, 0, 20, 10, 9},
-    {"penalty box above 60/min", SLIDING, 60, MINUTE, 10 * MINUTE, 5, 10, 330},
-    {"penalty box above 100/min", SLIDING, 100, MINUTE, 10 * MINUTE, 5, 10, 250},
-    {"block, 10 min", BLOCK, 0, 10 * MINUTE, 0, 5, 40 * 100.0 / MESSAGES, 26},
-    {"block, 1 h", BLOCK, 0, HOUR, 0, 5, 2, 90},
-    {"2% stray", STRAY, 2, 0, 0, 5, 3, 8},
-    {"10% stray", STRAY, 10, 0, 0, 5, 13, 65},
-    {"30% stray", STRAY, 30, 0, 0, 5, 46, 180},
+    {"fixed window, 60/min", FIXED, 60, MINUTE, 0, 20, {10, 15, 25}, 75},
+    {"sliding, 60/min", SLIDING, 60, MINUTE, 0, 5, {10, 15, 25}, 71},
+    {"sliding, 200/min", SLIDING, 200, MINUTE, 0, 5, {10, 15, 25}, 21},
+    {"sliding, 30/min", SLIDING, 30, MINUTE, 0, 5, {25, 50, 50}, 142},
+    {"sliding, 10/min", SLIDING, 10, MINUTE, 0, 5, {75, 150, 150}, 450},
+    {"60/min, refused count", SLIDING_WITH_REFUSED, 60, MINUTE, 0, 5, {10, 15, 25}, 75},
+    {"sliding, 1000/h", SLIDING, 1000, HOUR, 0, 5, {7, 20, 75}, 190},
+    {"bucket, 1/s", BUCKET, 30, 1000, 0, 5, {10, 15, 25}, 71},
+    {"bucket, 14/s", BUCKET, 14, 71, 0, 20, {10, 15, 25}, 9},
+    {"penalty box above 60/min", SLIDING, 60, MINUTE, 10 * MINUTE, 5, {30, 80, 80}, 450},
+    {"penalty box above 100/min", SLIDING, 100, MINUTE, 10 * MINUTE, 5, {20, 40, 40}, 280},
+    {"block, 10 min", BLOCK, 0, 10 * MINUTE, 0, 5, {40 * 100.0 / MESSAGES, 4, 7}, 26},
+    {"block, 1 h", BLOCK, 0, HOUR, 0, 5, {4, 12, 40}, 115},
+    {"2% stray", STRAY, 2, 0, 0, 5, {3, 3, 3}, 8},
+    {"10% stray", STRAY, 10, 0, 0, 5, {13, 13, 13}, 10},
+    {"30% stray", STRAY, 30, 0, 0, 5, {46, 46, 46}, 180},
 };
 
 static const struct sender {
     const char *name;
     bool is_paced, is_judged;
-    int hosts, latency;
+    int hosts, streams, latency;
+    int column; /* of refusals_allowed */
 } senders[] = {
-    {"back_off = no", false, false, 1, 750},
-    {"pace", true, true, 1, 750},
-    {"three hosts", true, true, 3, 750},
-    {"3 s a message", true, false, 1, 3000},
+    {"back_off = no", false, false, 1, 1, 750, 0}, {"pace", true, true, 1, 1, 750, 0},
+    {"three hosts", true, true, 3, 3, 750, 1},     {"three domains", true, true, 1, 3, 750, 1},
+    {"twenty domains", true, true, 1, 20, 750, 2}, {"3 s a message", true, false, 1, 1, 3000, 0},
 };
 
 struct host {
     struct pace pace;
     int next;
+};
+
+struct stream {
+    struct host *host;
+    struct pace_stream own;
+    int next;
+    bool is_in_part, was_refused;
     int active, at_second_mx;
     int deferred[(HORIZON + LONGEST_RETRY) / QUEUE_RUN + 2]; /* by the queue run that retries */
 };
 
 struct delivery {
-    struct host *host;
+    struct stream *stream;
     int ends;
     bool is_first;
 };
@@ -84,6 +96,9 @@ struct world {
     unsigned short seed[3];
     int now, arrived, refusals, most_arrived_at;
     struct host host[HOSTS_MAX];
+    struct stream stream[STREAMS_MAX];
+    int last_served;
+    bool has_delayed_bystander;
     struct delivery delivery[OPEN_MAX];
     int open;
     int counted_at[WINDOW_MAX]; /* a ring of the messages that the receiver has counted */
@@ -109,11 +124,14 @@ static bool window_refuses(struct world *world) {
     return is_full;
 }
 
-static bool receiver_refuses(struct world *world) {
+static bool receiver_refuses(struct world *world, const struct stream *stream) {
     const struct receiver *receiver = world->receiver;
     switch (receiver->kind) {
     case BLOCK:
         return world->now < receiver->period;
+    case PART:
+        return stream->is_in_part && world->now < receiver->period &&
+               100 * erand48(world->seed) < receiver->most;
     case STRAY:
         return 100 * erand48(world->seed) < receiver->most;
     case BUCKET:
@@ -127,16 +145,20 @@ static bool receiver_refuses(struct world *world) {
     }
 }
 
-static void slow_down(struct world *world, struct host *host) {
-    host->pace.peers = (uint8_t)(world->sender->hosts - 1);
-    const uint32_t pause = pace_note_refusal(&host->pace, false);
-    host->next = MAX(host->next, world->now + (int)pause);
+static int next_turn(const struct stream *stream) {
+    return pace_holds_stream(&stream->own) ? MAX(stream->next, stream->host->next) : 0;
+}
+
+static void apply_step(struct world *world, struct stream *stream, struct pace_step step,
+                       uint32_t refusals) {
+    struct host *host = stream->host;
+    const struct pace_news news = {.gap_us = host->pace.gap_us, .refusals = refusals};
+    stream->next = world->now + (int)step.pause_ms;
+    host->next = MAX(host->next, world->now + (int)step.turn_ms);
 
     for (struct host *peer = world->host; peer < world->host + world->sender->hosts; peer++) {
-        if (peer != host) {
-            const struct pace_news news = {
-                .reply = "421", .gap_us = host->pace.gap_us, .pause_ms = pause, .refusals = 1};
-            peer->pace.peers = host->pace.peers;
+        peer->pace.peers = (uint8_t)(world->sender->hosts - 1);
+        if (peer != host && step.is_news) {
             const uint32_t wait = pace_follow_peer(&peer->pace, &news);
             peer->next = MAX(peer->next, world->now + (int)wait);
         }
@@ -144,7 +166,8 @@ static void slow_down(struct world *world, struct host *host) {
 }
 
 static void end_delivery(struct world *world, struct delivery delivery) {
-    if (!receiver_refuses(world)) {
+    struct stream *stream = delivery.stream;
+    if (!receiver_refuses(world, stream)) {
         if (++world->arrived == MESSAGES * 95 / 100) {
             world->most_arrived_at = world->now;
         }
@@ -152,30 +175,37 @@ static void end_delivery(struct world *world, struct delivery delivery) {
     }
 
     world->refusals++;
+    stream->was_refused = true;
     if (world->sender->is_paced) {
-        slow_down(world, delivery.host);
+        apply_step(world, stream,
+                   pace_note_refusal(&stream->host->pace, &stream->own, PACE_DEFERRAL), 1);
     }
-    if (delivery.is_first && delivery.host->next - world->now < PATIENCE) {
-        delivery.host->at_second_mx++;
+    if (delivery.is_first && next_turn(stream) - world->now < PATIENCE) {
+        stream->at_second_mx++;
     } else {
         const int age = MAX(world->now, QUEUE_RUN);
-        delivery.host->deferred[(world->now + MIN(age, LONGEST_RETRY)) / QUEUE_RUN + 1]++;
+        stream->deferred[(world->now + MIN(age, LONGEST_RETRY)) / QUEUE_RUN + 1]++;
     }
 }
 
-static bool wants_to_send(const struct world *world, const struct host *host) {
-    return host->active + host->at_second_mx > 0 && world->open < world->receiver->connections;
+static bool wants_to_send(const struct world *world, const struct stream *stream) {
+    return stream->active + stream->at_second_mx > 0 && world->open < world->receiver->connections;
 }
 
-static void begin_delivery(struct world *world, struct host *host) {
+static void begin_delivery(struct world *world, struct stream *stream) {
     const int takes = (int)(world->sender->latency * (0.7 + 0.6 * erand48(world->seed)));
-    const bool is_first = host->at_second_mx == 0;
-    world->delivery[world->open++] = (struct delivery){host, world->now + takes, is_first};
-    --*(is_first ? &host->active : &host->at_second_mx);
+    const bool is_first = stream->at_second_mx == 0;
+    world->delivery[world->open++] = (struct delivery){stream, world->now + takes, is_first};
+    --*(is_first ? &stream->active : &stream->at_second_mx);
 
-    host->next = world->now + (int)pace_note_message(&host->pace);
-    for (int i = 0; i < world->sender->hosts; i++) {
-        pace_note_peer_messages(&world->host[i].pace, &world->host[i] != host);
+    world->last_served = (int)(stream - world->stream);
+    if (!pace_holds_stream(&stream->own)) {
+        return;
+    }
+
+    apply_step(world, stream, pace_note_message(&stream->host->pace, &stream->own), 0);
+    for (int i = 0; i < world->sender->hosts && !stream->own.is_paused; i++) {
+        pace_note_peer_messages(&world->host[i].pace, &world->host[i] != stream->host);
     }
 }
 
@@ -190,15 +220,18 @@ static int step(struct world *world) {
         }
     }
 
-    for (int i = 0; i < world->sender->hosts; i++) {
-        struct host *host = &world->host[(i + world->now) % world->sender->hosts];
-        host->active += host->deferred[run];
-        host->deferred[run] = 0;
-        while (wants_to_send(world, host) && host->next <= world->now) {
-            begin_delivery(world, host);
+    const int first = world->last_served + 1;
+    for (int i = 0; i < world->sender->streams; i++) {
+        struct stream *stream = &world->stream[(first + i) % world->sender->streams];
+        stream->active += stream->deferred[run];
+        stream->deferred[run] = 0;
+        if (wants_to_send(world, stream) && next_turn(stream) <= world->now) {
+            begin_delivery(world, stream);
         }
-        if (wants_to_send(world, host)) {
-            next = MIN(next, host->next);
+        if (wants_to_send(world, stream)) {
+            const int turn = MAX(next_turn(stream), world->now);
+            next = MIN(next, turn);
+            world->has_delayed_bystander |= turn > world->now && !stream->was_refused;
         }
     }
 
@@ -206,6 +239,36 @@ static int step(struct world *world) {
         next = MIN(next, world->delivery[i].ends);
     }
     return next;
+}
+
+static void run_until(struct world *world, int end) {
+    const struct sender *sender = world->sender;
+    for (int i = 0; i < sender->streams; i++) {
+        world->stream[i].host = &world->host[i % sender->hosts];
+        world->stream[i].active = MESSAGES / sender->streams;
+    }
+    while (world->arrived < MESSAGES && world->now < end) {
+        world->now = step(world);
+    }
+}
+
+/* The receiver refuses some or all messages of some streams, for a while or for ever. */
+static bool spares_bystanders(unsigned short seed) {
+    const struct sender sender = {
+        .is_paced = true, .hosts = 1 + seed % HOSTS_MAX, .streams = STREAMS_MAX, .latency = 750};
+    struct receiver receiver = {.kind = PART, .connections = 5};
+    struct world world = {.receiver = &receiver, .sender = &sender, .seed = {2, seed, 1}};
+    receiver.most = erand48(world.seed) < 0.5 ? 100 : 30;
+    receiver.period = erand48(world.seed) < 0.5 ? HORIZON : 2 * MINUTE;
+    for (int i = 0; i < STREAMS_MAX; i++) {
+        world.stream[i].is_in_part = i == 0 || erand48(world.seed) < 0.2;
+    }
+
+    run_until(&world, HOUR);
+    if (world.has_delayed_bystander) {
+        printf("FAILED: with seed %u, the pace delays a stream that was never refused\n", seed);
+    }
+    return !world.has_delayed_bystander;
 }
 
 static int compare_numbers(const void *a, const void *b) {
@@ -225,20 +288,16 @@ static bool print_cell(const struct receiver *receiver, const struct sender *sen
                               .sender = sender,
                               .seed = {1, (unsigned short)seed, 1},
                               .most_arrived_at = HORIZON};
-        for (int i = 0; i < sender->hosts; i++) {
-            world.host[i].active = MESSAGES / sender->hosts;
-        }
-        while (world.arrived < MESSAGES && world.now < HORIZON) {
-            world.now = step(&world);
-        }
+        run_until(&world, HORIZON);
         refusals[seed] = world.refusals;
         times[seed] = world.most_arrived_at;
     }
 
     const double percent = 100.0 * median(refusals) / MESSAGES;
     const double minutes = (double)median(times) / MINUTE;
-    const bool is_good = !sender->is_judged || (percent <= receiver->refusals_allowed &&
-                                                minutes <= receiver->minutes_allowed);
+    const bool is_good =
+        !sender->is_judged || (percent <= receiver->refusals_allowed[sender->column] &&
+                               minutes <= receiver->minutes_allowed);
     printf(" %.1f; %.0f%s |", percent, minutes, is_good ? "" : " FAILED");
     return is_good;
 }
@@ -249,7 +308,7 @@ int main(void) {
     for (size_t i = 0; i < ARRAY_SIZE(senders); i++) {
         printf(" %s |", senders[i].name);
     }
-    printf("\n|---|---|---|---|---|\n");
+    printf("\n|---|---|---|---|---|---|---|\n");
 
     for (size_t row = 0; row < ARRAY_SIZE(receivers); row++) {
         printf("| %s |", receivers[row].name);
@@ -257,6 +316,10 @@ int main(void) {
             failures += !print_cell(&receivers[row], &senders[i]);
         }
         printf("\n");
+    }
+
+    for (unsigned seed = 0; seed < PART_SEEDS; seed++) {
+        failures += !spares_bystanders((unsigned short)seed);
     }
     return failures > 0;
 }

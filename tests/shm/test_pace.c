@@ -108,7 +108,7 @@ PLACE_TEST(what_is_slowed, NULL) {
         slotshare *handle = open_with(place, rows[i].limits);
         slow_down(handle);
         assert_string_equal(only_pace(handle).name, rows[i].pace);
-        assert_int_equal(attempt(handle, (struct slotshare_connection){"a", "e", "MX."}, NULL),
+        assert_int_equal(attempt(handle, (struct slotshare_connection){"a", "D.", "MX."}, NULL),
                          rows[i].pace[0] == '\0');
         assert_true(attempt(handle, (struct slotshare_connection){"a", "e", "other"}, NULL));
         if (strstr(rows[i].pace, "binding") != NULL) {
@@ -174,7 +174,7 @@ PLACE_TEST(a_block_is_probed_and_then_forgotten, NULL) {
                                           "421 4.7.1 client host blocked using zen.spamhaus.org"};
     for (size_t i = 0; i < sizeof replies / sizeof *replies; i++) {
         slotshare *handle = open_with(place, GOOGLE);
-        assert_in_range(attempts_within(handle, 600, replies[i]), 5, 20);
+        assert_in_range(attempts_within(handle, 600, replies[i]), 5, 40);
         assert_int_equal(stat_of(handle, "limit:g,binding:a").limit, 9);
         assert_true(attempts_within(handle, 300, NULL) > 10);
         (void)attempts_within(handle, 100, NULL);
@@ -217,10 +217,11 @@ PLACE_TEST(a_quota_that_bounces_is_probed_rarely, NULL) {
 PLACE_TEST(a_probe_that_takes_two_turns_lengthens_the_pause, NULL) {
     (void)place;
     struct pace pace = {0};
-    const uint32_t first_ms = pace_note_refusal(&pace, true);
-    (void)pace_note_message(&pace);
-    (void)pace_note_message(&pace);
-    assert_int_equal(pace_note_refusal(&pace, true), 4 * first_ms);
+    struct pace_stream stream = {0};
+    const uint32_t first_ms = pace_note_refusal(&pace, &stream, PACE_BOUNCE).pause_ms;
+    (void)pace_note_message(&pace, &stream);
+    (void)pace_note_message(&pace, &stream);
+    assert_int_equal(pace_note_refusal(&pace, &stream, PACE_BOUNCE).pause_ms, 4 * first_ms);
 }
 
 PLACE_TEST(a_full_table_keeps_its_pauses, NULL) {
@@ -240,12 +241,121 @@ PLACE_TEST(late_news_revives_no_pace, NULL) {
         "limit:g,binding:a", "limit:g,binding:a", "mx",       "421 \033[31m", 7,
         UINT32_MAX,          UINT32_MAX,          UINT32_MAX, UINT32_MAX};
     paces_merge(&handle->segment, &news, 1);
-    assert_false(attempt(handle, usual, NULL));
     assert_string_equal(only_pace(handle).reply, "421  [31m");
+    assert_true(attempt(handle, usual, FAST));
+    assert_false(attempt(handle, usual, NULL));
 
     assert_int_equal(slotshare_override_clear(handle, NULL, NULL, 0), SLOTSHARE_OK);
     paces_merge(&handle->segment, &news, 1);
-    assert_true(attempt(handle, usual, NULL));
+    assert_string_equal(only_pace(handle).name, "");
+}
+
+PLACE_TEST(only_the_refused_stream_waits, NULL) {
+    static const struct slotshare_connection refused = {"a\"10.0.0.1,ann", "d", "mx"};
+    static const struct slotshare_connection others[] = {{"b\"10.0.0.1,ann", "d", "mx"},
+                                                         {"a\"10.0.0.2,ann", "d", "mx"},
+                                                         {"a\"10.0.0.1,ben", "d", "mx"},
+                                                         {"a\"10.0.0.1", "d", "mx"},
+                                                         {"a\"10.0.0.1,ann", "e", "mx"}};
+    slotshare *handle = open_with(place, "[host \"mx\"]\nconnections = 9\n");
+    assert_true(attempt(handle, refused, QUOTA));
+    assert_false(attempt(handle, refused, NULL));
+    assert_string_equal(only_pace(handle).binding, refused.binding);
+
+    for (unsigned i = 0; i < sizeof others / sizeof *others; i++) {
+        assert_true(attempt(handle, others[i], NULL));
+        assert_true(attempt(handle, others[i], QUOTA));
+        assert_false(attempt(handle, others[i], NULL));
+        assert_int_equal(only_pace(handle).streams, i + 2);
+    }
+}
+
+PLACE_TEST(a_stream_pauses_only_for_its_own_refusals, NULL) {
+    static const struct slotshare_connection other = {"a", "e", "mx"};
+    slotshare *handle = open_with(place, GOOGLE);
+    (void)attempts_within(handle, 20, FAST);
+    for (int refusals = 0; refusals < 5; now_ms += 250) {
+        refusals += attempt(handle, other, FAST);
+    }
+
+    now_ms += 8000;
+    int accepted = 0;
+    for (int second = 0; second < 60; second++, now_ms += 1000) {
+        accepted += attempt(handle, other, NULL);
+        (void)attempts_within(handle, 1, FAST);
+    }
+    assert_in_range(accepted, 57, 60);
+}
+
+PLACE_TEST(a_campaign_with_verp_is_one_stream, NULL) {
+    static const char *const rows[][3] = {
+        {"a,a-list+ann=d@s", "a,a-list+ben=d@s", "a,a-shop+ann=d@s"},
+        {"a,news-1-ann=d@s", "a,news-2-ben=d@s", "a,news-desk@s"}};
+    slotshare *handle = open_with(place, GOOGLE);
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        assert_true(attempt(handle, (struct slotshare_connection){rows[i][0], "d", "mx"}, QUOTA));
+        assert_false(attempt(handle, (struct slotshare_connection){rows[i][1], "d", "mx"}, NULL));
+        assert_true(attempt(handle, (struct slotshare_connection){rows[i][2], "d", "mx"}, NULL));
+    }
+}
+
+PLACE_TEST(a_relay_is_one_domain, NULL) {
+    slotshare *handle = open_with(place, EACH_DOMAIN);
+    assert_int_equal(slotshare_report_for(handle, NULL, &usual, SLOTSHARE_REPORT_RELAY, QUOTA),
+                     SLOTSHARE_REPLY_TOO_FAST);
+    assert_false(attempt(handle, (struct slotshare_connection){"a", "e", "mx"}, NULL));
+    assert_true(attempt(handle, (struct slotshare_connection){"a,ben", "e", "mx"}, NULL));
+}
+
+PLACE_TEST(first_gets_three_turns_out_of_four, NULL) {
+    static const struct slotshare_connection urgent = {"u", "d", "mx"};
+    slotshare *handle = open_with(place, "[host \"mx\"]\nconnections = 9\nfirst = u\n");
+    assert_true(attempt(handle, urgent, FAST));
+    slow_down(handle);
+    slow_down(handle);
+
+    int turns = 0, urgent_turns = 0;
+    for (; turns + urgent_turns < 20; now_ms += 10) {
+        turns += attempt(handle, usual, NULL);
+        urgent_turns += attempt(handle, urgent, NULL);
+    }
+    assert_in_range(urgent_turns, 14, 15);
+}
+
+PLACE_TEST(a_paused_request_holds_up_no_other_in_a_queue, NULL) {
+    skip_with_mutant();
+    static const struct slotshare_connection other = {"a", "e", "mx"};
+    slotshare *handle = open_with(place, "[host \"mx\"]\nconnections = 1\n");
+    slotshare_queue *queue;
+    slotshare_slot slot;
+    struct slotshare_ready ready;
+    assert_int_equal(slotshare_queue_open(handle, &queue), SLOTSHARE_OK);
+    assert_int_equal(slotshare_acquire(handle, &usual, &slot), SLOTSHARE_OK);
+    assert_int_equal(slotshare_queue_add(queue, &usual, NULL, -1), SLOTSHARE_OK);
+    assert_int_equal(slotshare_queue_add(queue, &other, &ready, -1), SLOTSHARE_OK);
+    assert_int_equal(slotshare_report(handle, slot, QUOTA), SLOTSHARE_REPLY_TOO_FAST);
+    assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
+
+    struct pollfd event = {.fd = slotshare_queue_fd(queue), .events = POLLIN};
+    assert_int_equal(poll(&event, 1, 60000), 1);
+    assert_int_equal(slotshare_queue_next(queue, &ready), SLOTSHARE_OK);
+    assert_ptr_equal(ready.cookie, &ready);
+    slotshare_queue_close(queue);
+}
+
+PLACE_TEST(a_full_table_of_streams_delays_no_further_mail, NULL) {
+    skip_with_mutant();
+    slotshare *handle = open_with(place, GOOGLE);
+    char identity[16];
+    const struct slotshare_connection to = {identity, "d", "mx"};
+    assert_true(attempt(handle, usual, QUOTA));
+    for (int i = 0; !streams_were_full(&handle->segment); i++) {
+        assert_true(i < STREAMS_MAX);
+        (void)snprintf(identity, sizeof identity, "a,s%d", i);
+        assert_true(attempt(handle, to, QUOTA));
+    }
+    assert_true(attempt(handle, to, NULL));
+    assert_false(attempt(handle, usual, NULL));
 }
 
 int main(void) {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "bridge/daemon/overrides/pace_gossip.h"
 
+#include "base/macros.h"
 #include "bridge/daemon/base/members.h"
 #include "conf/base/name.h"
 
@@ -23,7 +24,7 @@ static void log_pace(struct daemon *daemon, struct known_pace *known,
     struct slotshare_pace_stat stat;
     pacing_get_stat(entry, &stat);
     const bool is_paused = stat.paused_until != 0 && !is_observed;
-    if (entry->version == known->logged_version ||
+    if ((entry->version == known->logged_version && !is_paused) ||
         daemon->now < (is_paused ? known->logged_pause_end : known->log_next)) {
         return;
     }
@@ -38,9 +39,10 @@ static void log_pace(struct daemon *daemon, struct known_pace *known,
 
     memcpy(known->logged_name, names->name, sizeof known->logged_name);
     if (is_paused) {
-        known->logged_pause_end = daemon->now + entry->pause_ms / 2;
+        known->logged_pause_end = daemon->now + MAX(entry->pause_ms, LOG_MS);
         log_event(daemon->log, LOG_LEVEL_WARNING, "paused", "receiver", names->name, "seconds",
-                  log_format_uint((entry->wait_ms + 999) / 1000).text, "reply", names->reply, NULL);
+                  log_format_uint((entry->pause_ms + 999) / 1000).text, "reply", names->reply,
+                  NULL);
     } else {
         log_event(daemon->log, LOG_LEVEL_WARNING, "slowed", "receiver", names->name,
                   "messages_per_minute", log_format_uint(stat.per_minute).text, "reply",
@@ -57,7 +59,6 @@ static bool send_news(struct daemon *daemon, struct known_pace *known,
                                    .reply = entry->names.reply,
                                    .version = entry->version,
                                    .gap_us = entry->pace.gap_us,
-                                   .pause_ms = (uint32_t)entry->pause_ms,
                                    .messages = entry->messages - known->messages,
                                    .refusals = entry->refusals - known->refusals};
     const bool has_changed =
@@ -104,7 +105,7 @@ void daemon_paces_poll(struct daemon *daemon) {
             begin_row(daemon, known, &entry);
         }
 
-        if (pace_delays_mail(&entry.pace)) {
+        if (entry.delays_mail) {
             delaying++;
             log_pace(daemon, known, &entry, limit.observed);
         } else {

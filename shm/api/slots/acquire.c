@@ -52,7 +52,7 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
     if (timeout_ms != 0) {
         return waiter_wait(handle, self, counters, &waiter, slot, timeout_ms, fd);
     }
-    if (waiter.paced_by == NULL) {
+    if (waiter.paced_by.row == NULL) {
         wait_announce_retry(counter_entry_at(handle, counters, waiter.refused), &self->pass);
     }
     return result;
@@ -76,7 +76,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     }
     struct thread *self;
     if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) || self->stashed == 0 ||
-                 counters->count != 1 || paces_may_exist(&handle->segment, self->known) ||
+                 counters->count != 1 || may_be_paced(handle, self, counters) ||
                  !limits_are_current(handle, counters) ||
                  (wait_slot_claim_expiry(counter_entry_at(handle, counters, 0)) |
                   priority_load_state(counter_entry_at(handle, counters, 0))))) {
@@ -121,6 +121,16 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
 
 /* ---- by name --------------------------------------------------------------------------------- */
 
+/* Rate limits assume one recipient, but a pace must know of the message. */
+static inline bool must_tell_recipients(const slotshare *handle, const slotshare_counters *counters,
+                                        uint32_t recipients) {
+    struct thread *self;
+    if (recipients != 1) {
+        return recipients > 1;
+    }
+    return !handle_get_cached_thread_state(handle, &self) || may_be_paced(handle, self, counters);
+}
+
 /* recipients: as in find_counters_of_connection(). hot: in the same pages as the functions that it
  * calls */
 __attribute__((hot)) static int resolve_and_acquire(slotshare *handle,
@@ -138,9 +148,7 @@ __attribute__((hot)) static int resolve_and_acquire(slotshare *handle,
             return result;
         }
         int left = timeout_ms > 0 ? (int)ms_until(deadline) : timeout_ms;
-        /* A pace must know of the message. */
-        const uint32_t plain_recipients = paces_may_exist(&handle->segment, 0) ? 0 : 1;
-        result = fd < 0 && recipients <= plain_recipients
+        result = fd < 0 && !must_tell_recipients(handle, &counters, recipients)
                      ? slotshare_counters_acquire(handle, &counters, slot, left)
                      : acquire_slow_path(handle, &counters, recipients, slot, left, fd);
         if (result != SLOTSHARE_ESTALE) {

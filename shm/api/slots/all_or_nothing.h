@@ -50,12 +50,21 @@ struct waiter {
     struct rate_claim *claim; /* the claim of its thread, or of its requests in a queue */
     struct acquired_slots acquired;
     enum pace_use use;
-    const struct pace_row *paced_by; /* the pace that refused the last try; NULL: none did */
+    struct pace_hold paced_by; /* the pace that refused the last try */
 };
 
 /** Return what an acquire begins. @param recipients  as in find_counters_of_connection() */
 static inline enum pace_use pace_use_of_acquire(const slotshare *handle, uint32_t recipients) {
     return recipients > 0 || handle->message ? PACE_CONNECTION_AND_MESSAGE : PACE_CONNECTION;
+}
+
+/** Return false if it is known that no pace holds the mail with these names. A thread remembers
+ * that until another stream is refused, so a pace does not slow the calls for other mail. */
+static inline bool may_be_paced(const slotshare *handle, const struct thread *self,
+                                const slotshare_counters *counters) {
+    return paces_may_exist(&handle->segment, self->known) &&
+           self->unpaced[counters->key % FOUND] !=
+               counters->key + streams_generation(&handle->segment);
 }
 
 /** Return how many of the counters are connection limits. The rest, at the end, are rate limits. */

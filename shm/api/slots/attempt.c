@@ -279,19 +279,31 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
     }
 }
 
+struct pace_hold find_pace_of_names(const slotshare *handle, struct thread *self,
+                                    const struct slotshare_connection *connection, uint64_t key,
+                                    struct ruleset_match *match) {
+    const uint64_t generation = streams_generation(&handle->segment);
+    if (!pacing_knows_stream(&handle->segment, connection)) {
+        self->unpaced[key % FOUND] = key + generation;
+        return (struct pace_hold){0};
+    }
+    return pacing_find(&handle->segment, connection, match);
+}
+
 /* Find the pace of a connection. A caller can acquire the counters of one connection in several
  * parts, and then the part with the pace's own counter takes the turn.
  * @param at  gets the number of that counter; counters->count: it counts messages only */
-COLD static struct pace_row *find_pace(const slotshare *handle, const slotshare_counters *counters,
-                                       uint32_t *at) {
+COLD static struct pace_hold find_pace(const slotshare *handle, struct thread *self,
+                                       const slotshare_counters *counters, uint32_t *at) {
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct ruleset_match match;
     uint32_t index = UINT32_MAX;
     uint32_t generation;
     const struct slotshare_connection connection = unpack_connection_names(counters, text);
-    struct pace_row *pace = pacing_find(&handle->segment, &connection, &match);
-    if (pace == NULL || result_code_for_stale_counters(handle, counters) != SLOTSHARE_OK) {
-        return NULL;
+    const struct pace_hold pace =
+        find_pace_of_names(handle, self, &connection, counters->key, &match);
+    if (pace.row == NULL || result_code_for_stale_counters(handle, counters) != SLOTSHARE_OK) {
+        return (struct pace_hold){0};
     }
 
     (void)counter_find(&handle->segment, match.counter, match.length, &index, &generation);
@@ -299,22 +311,17 @@ COLD static struct pace_row *find_pace(const slotshare *handle, const slotshare_
     while (*at < counters->count && counters->counter[*at].index != index) {
         ++*at;
     }
-    return *at < counters->count || conf_counts_messages(match.option) ? pace : NULL;
+    return *at < counters->count || conf_counts_messages(match.option) ? pace
+                                                                       : (struct pace_hold){0};
 }
 
-/* A caller waits for its turn at the pace's own counter, whose `first` then orders the callers. */
-COLD static int refuse_by_pace(const slotshare *handle, const slotshare_counters *counters,
-                               struct waiter *waiter, const struct pace_row *pace, uint32_t at) {
+/* The caller claims no priority at the pace's counter, where that would hold up other streams. */
+COLD static int refuse_by_pace(const slotshare_counters *counters, struct waiter *waiter,
+                               struct pace_hold pace, uint32_t at) {
     waiter->paced_by = pace;
     waiter->woken = false;
     waiter->refused = at < counters->count ? at : 0;
-    if (at < counters->count) {
-        struct counter *entry = counter_entry_at(handle, counters, at);
-        const bool listed = waiter_has_priority(handle, counters, waiter, at);
-        if (listed || priority_load_state(entry) != 0) {
-            priority_note_refused(entry, listed);
-        }
-    }
+    paces_note_waiter(&pace, waiter->use);
     return SLOTSHARE_FULL;
 }
 
@@ -326,14 +333,14 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
         refresh_cached_boot_time(self, tick); /* this host may have regained its whole reserve */
     }
 
-    struct pace_row *pace = NULL;
+    struct pace_hold pace = {0};
     uint32_t paced_at = 0;
-    waiter->paced_by = NULL;
-    if (waiter->use != PACE_NOTHING && paces_may_exist(&handle->segment, self->known)) {
-        pace = find_pace(handle, counters, &paced_at);
+    waiter->paced_by.row = NULL;
+    if (waiter->use != PACE_NOTHING && may_be_paced(handle, self, counters)) {
+        pace = find_pace(handle, self, counters, &paced_at);
     }
-    if (pace != NULL && paces_wait_ms(pace, waiter->use) > 0) {
-        return refuse_by_pace(handle, counters, waiter, pace, paced_at);
+    if (pace.row != NULL && paces_wait_ms(&pace, waiter->use) > 0) {
+        return refuse_by_pace(counters, waiter, pace, paced_at);
     }
 
     do {
@@ -345,8 +352,8 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
     if (result == SLOTSHARE_FULL) {
         record_blocking_counter(handle, self, counters, waiter);
     } else if (result == SLOTSHARE_OK && !waiter->only_checks) {
-        if (pace != NULL) {
-            paces_take_turn(pace, waiter->use);
+        if (pace.row != NULL) {
+            paces_take_turn(&pace, waiter->use);
         }
         record_caller_served(handle, counters, waiter);
     }

@@ -26,3 +26,9 @@ uint32_t find_priority_counters(const slotshare *handle, const slotshare_counter
 void waiter_register_priority(const slotshare *handle, const struct thread *self,
                               const slotshare_counters *counters, uint32_t at, uint32_t recipients,
                               bool listed);
+
+/** As pacing_find(), and remember for may_be_paced() if no pace knows the stream.
+ * @param key  of the connection's counters */
+struct pace_hold find_pace_of_names(const slotshare *handle, struct thread *self,
+                                    const struct slotshare_connection *connection, uint64_t key,
+                                    struct ruleset_match *match);

@@ -85,14 +85,14 @@ void record_waiting_message_size(const slotshare *handle, const slotshare_counte
 void record_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                     const struct waiter *waiter, uint32_t at) {
     self->full_pace = waiter->paced_by;
-    if (waiter->paced_by != NULL) {
+    increment_statistic(&counter_entry_at(handle, counters, at)->refusals);
+    if (waiter->paced_by.row != NULL) {
         return;
     }
 
     self->full_recipients = waiter->recipients;
     self->full = counters->counter[at].index + 1;
     self->full_generation = counters->counter[at].generation;
-    increment_statistic(&counter_entry_at(handle, counters, at)->refusals);
     if (segment_is_clustered(&handle->segment)) {
         request_needed_shares(handle, counters, waiter, at);
     }

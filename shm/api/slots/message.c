@@ -15,6 +15,7 @@
 #include "shm/api/slots/demand.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
+#include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 
 enum {
@@ -61,6 +62,14 @@ static int keep_only_sender_limits(slotshare *handle, const struct slotshare_con
     return SLOTSHARE_OK;
 }
 
+static void count_refusal_by_pace(const struct segment *segment,
+                                  const struct ruleset_match *match) {
+    uint32_t index, generation;
+    if (counter_find(segment, match->counter, match->length, &index, &generation) == SLOTSHARE_OK) {
+        increment_statistic(&segment->counters[index].refusals);
+    }
+}
+
 /* A message needs no slots, so its counters are all rate limits.
  * @return as slotshare_message(); SLOTSHARE_ESTALE also if the counters have changed */
 static int try_count_message(slotshare *handle, const struct slotshare_connection *connection,
@@ -88,14 +97,15 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     }
 
     struct ruleset_match match;
-    struct pace_row *pace = NULL;
+    struct pace_hold pace = {0};
     if (kind == SLOTSHARE_COUNT_MESSAGE && stages != SLOTSHARE_COUNT_ACCEPTED &&
-        !waiter.only_checks && paces_may_exist(&handle->segment, self->known)) {
-        pace = pacing_find(&handle->segment, connection, &match);
+        !waiter.only_checks && may_be_paced(handle, self, &counters)) {
+        pace = find_pace_of_names(handle, self, connection, counters.key, &match);
     }
-    *retry_ms = pace != NULL ? paces_wait_ms(pace, PACE_MESSAGE) : 0;
+    *retry_ms = pace.row != NULL ? paces_wait_ms(&pace, PACE_MESSAGE) : 0;
     if (*retry_ms > 0) {
-        paces_note_waiting_message(pace);
+        paces_note_waiter(&pace, PACE_MESSAGE);
+        count_refusal_by_pace(&handle->segment, &match);
         self->full_pace = pace;
         return SLOTSHARE_FULL;
     }
@@ -104,8 +114,8 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     if (counters.count > 0) {
         result = try_acquire_all(handle, self, &counters, &waiter, &none);
     }
-    if (result == SLOTSHARE_OK && pace != NULL) {
-        paces_take_turn(pace, PACE_MESSAGE);
+    if (result == SLOTSHARE_OK && pace.row != NULL) {
+        paces_take_turn(&pace, PACE_MESSAGE);
     }
     if (result == SLOTSHARE_FULL) {
         record_refusal(handle, self, &counters, &waiter, waiter.refused);
@@ -144,6 +154,10 @@ int slotshare_uses_senders(slotshare *handle) {
     if (handle == NULL) {
         return 0;
     }
+    if (paces_may_exist(&handle->segment, 0) && paces_may_exist(&handle->segment, clock_boot())) {
+        return 1;
+    }
+
     const struct ruleset rules = segment_rules(&handle->segment, NULL);
     const struct ruleset pending = caps_pending_rules(&handle->segment);
     return ruleset_summary(&rules).has_senders || ruleset_summary(&pending).has_senders;

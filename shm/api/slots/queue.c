@@ -18,6 +18,7 @@
 #include "conf/base/name.h"
 #include "shm/api/find_counters.h"
 #include "shm/api/handle.h"
+#include "shm/api/pacing.h"
 #include "shm/api/slots/demand.h"
 #include "shm/api/slots/waiter.h"
 #include "shm/limits/recount.h"
@@ -53,7 +54,8 @@ struct group {
     struct cds_list_head place;  /* its link in queue.groups */
     slotshare_counters counters; /* with the names of the last request that was tried for */
     uint32_t weight;             /* what each request counts in rate limits of recipients */
-    void *requests; /* its requests, as a tree ordered by compare_round_robin_order() */
+    uintptr_t stream; /* the row of a paced stream, which must hold up no other; 0: none */
+    void *requests;   /* its requests, as a tree ordered by compare_round_robin_order() */
     struct rate_claim claim;
     uint64_t due;         /* the next try, unless a counter changes */
     struct waiter waiter; /* the waiting state of the first request */
@@ -117,6 +119,9 @@ static int compare_round_robin_order(const void *left, const void *right) {
 static int compare_counters(const void *left, const void *right) {
     const struct group *a = left, *b = right;
     const uint32_t count = a->counters.count;
+    if (a->stream != b->stream) {
+        return compare_numbers(a->stream, b->stream);
+    }
     return a->counters.rules != b->counters.rules
                ? compare_numbers(a->counters.rules, b->counters.rules)
            : a->weight != b->weight     ? compare_numbers(a->weight, b->weight)
@@ -221,12 +226,13 @@ static void cancel_request(slotshare_queue *queue, struct request *request) {
 
 /* Return the group for these counters, and create it if necessary; NULL: there is no memory. */
 static struct group *find_or_create_group(slotshare_queue *queue,
-                                          const slotshare_counters *counters, uint32_t recipients) {
+                                          const slotshare_counters *counters, uint32_t recipients,
+                                          uintptr_t stream) {
     uint32_t weight = 1; /* so that the number matters only if a limit counts it */
     for (uint32_t i = 0; weight == 1 && i < counters->count; i++) {
         weight = rate_cost_of_message(queue->handle, counters, i, recipients);
     }
-    const struct group key = {.counters = *counters, .weight = weight};
+    const struct group key = {.counters = *counters, .weight = weight, .stream = stream};
     struct group *const *found = tfind(&key, &queue->by_counters, compare_counters);
     if (found != NULL) {
         return *found;
@@ -257,8 +263,16 @@ static int add_request_to_wait_group(slotshare_queue *queue, struct request *req
     slotshare_counters counters;
     const int result =
         find_counters_of_connection(queue->handle, &connection, request->recipients, &counters);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+
+    struct ruleset_match match;
+    char text[SLOTSHARE_NAMES_MAX + 3];
+    const struct slotshare_connection tried = unpack_connection_names(&counters, text);
+    const struct pace_hold pace = pacing_find(&queue->handle->segment, &tried, &match);
     struct group *group =
-        result == SLOTSHARE_OK ? find_or_create_group(queue, &counters, request->recipients) : NULL;
+        find_or_create_group(queue, &counters, request->recipients, (uintptr_t)pace.stream);
     if (group != NULL && group != request->group) {
         remove_request_from_group(request);
         request->turn = waiter_round_robin_hash(queue->handle, request->binding);
@@ -267,12 +281,12 @@ static int add_request_to_wait_group(slotshare_queue *queue, struct request *req
             tsearch(request, &group->requests, compare_round_robin_order) != NULL ? group : NULL;
         request->group = group;
     }
-    return group == NULL && result == SLOTSHARE_OK ? SLOTSHARE_ESYSTEM : result;
+    return group != NULL ? SLOTSHARE_OK : SLOTSHARE_ESYSTEM;
 }
 
 /* ---- the thread ------------------------------------------------------------------------------ */
 
-/* A counter was evicted, or the limits have changed: find the counters of each request again. */
+/* Counters, limits or paced streams have changed: find the group of each request again. */
 static void regroup_requests_by_counters(slotshare_queue *queue, struct group *group) {
     struct request after = lowest;
     for (struct request *request;
@@ -349,6 +363,10 @@ static bool serve_next_request(slotshare_queue *queue, struct thread *self, stru
     (void)pack_connection_names(&connection, &group->counters);
     const int result = waiter_try_acquire(queue->handle, self, &group->counters, waiter,
                                           &request->ready.slot, &moved);
+    if (waiter->paced_by.row != NULL && (uintptr_t)waiter->paced_by.stream != group->stream) {
+        regroup_requests_by_counters(queue, group);
+        return false;
+    }
     if (result == SLOTSHARE_FULL && !moved) {
         return false;
     }

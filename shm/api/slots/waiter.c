@@ -95,7 +95,7 @@ static void update_slots_kept_by_waiter(slotshare *handle, struct thread *self,
         rate_claim_immediately(waiter->claim, counter_entry_at(handle, counters, rate),
                                rate_cost_of_message(handle, counters, rate, waiter->recipients));
     }
-    const bool keeps = waiter->keeps_until != 0 && waiter->paced_by == NULL && waiter->at > 0 &&
+    const bool keeps = waiter->keeps_until != 0 && waiter->paced_by.row == NULL && waiter->at > 0 &&
                        waiter->at < count_connection_limits(counters) &&
                        should_keep_slot_while_waiting(&handle->segment, counters, waiter->at,
                                                       waiter->acquired.count);
@@ -121,8 +121,8 @@ int waiter_try_acquire(slotshare *handle, struct thread *self, const slotshare_c
 uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
                              const slotshare_counters *counters, const struct waiter *waiter) {
     uint64_t comes = REAP_EVERY_MS;
-    if (waiter->paced_by != NULL) {
-        comes = paces_wait_ms(waiter->paced_by, waiter->use);
+    if (waiter->paced_by.row != NULL) {
+        comes = paces_wait_ms(&waiter->paced_by, waiter->use);
     } else if (waiter->at >= count_connection_limits(counters)) {
         comes = ms_until_waiter_admitted(handle, self, counters, waiter, waiter->at);
     }
@@ -135,6 +135,17 @@ static bool wait_is_cancelled(const slotshare *handle, int fd, uint64_t since) {
     struct pollfd cancel = {.fd = fd, .events = POLLIN | POLLRDHUP};
     return fd >= 0 && (poll(&cancel, 1, 0) > 0 || (segment_awaits_replacement(&handle->segment) &&
                                                    clock_boot() - since >= END_MS));
+}
+
+/* Sleep outside the counter's line, so that a released slot wakes a caller that can use it. */
+static void sleep_for_pace(slotshare *handle, const struct thread *self,
+                           const slotshare_counters *counters, struct waiter *waiter,
+                           uint64_t most_ms) {
+    const uint64_t ms = waiter_max_sleep_ms(handle, self, counters, waiter);
+    if (waiter->slept) {
+        stop_waiting_at_counter(handle, counters, waiter);
+    }
+    (void)poll(NULL, 0, (int)MIN(ms, most_ms));
 }
 
 COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_counters *counters,
@@ -165,6 +176,10 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         if (moved) {
             continue; /* check the other counter again before sleeping there */
         }
+        if (waiter->paced_by.row != NULL) {
+            sleep_for_pace(handle, self, counters, waiter, left);
+            continue;
+        }
         if (counters->count > 1 && clustered) {
             request_needed_shares(handle, counters, waiter, waiter->at);
         }
@@ -178,7 +193,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         waiter->slept = true;
     }
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
-    if (result == SLOTSHARE_FULL && self->full_pace != waiter->paced_by) {
+    if (result == SLOTSHARE_FULL && self->full_pace.row != waiter->paced_by.row) {
         record_refusal(handle, self, counters, waiter, waiter->at);
     }
     if (result == SLOTSHARE_OK) {

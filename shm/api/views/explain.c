@@ -414,7 +414,7 @@ int slotshare_explain(slotshare *handle, const struct slotshare_connection *conn
     return slotshare_explain_for(handle, connection, 1, out);
 }
 
-static bool explain_pace_alone(slotshare *handle, const struct pace_row *pace,
+static bool explain_pace_alone(slotshare *handle, struct pace_hold pace,
                                struct slotshare_explanation *out) {
     struct readonly_view view;
     readonly_open(handle, &view);
@@ -435,8 +435,8 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
-    const struct pace_row *pace = pacing_find_by_name(&handle->segment, counter);
-    if (pace != NULL) {
+    const struct pace_hold pace = {.row = pacing_find_by_name(&handle->segment, counter)};
+    if (pace.row != NULL) {
         return explain_pace_alone(handle, pace, out) ? SLOTSHARE_OK : SLOTSHARE_ENAME;
     }
 
@@ -465,7 +465,7 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
     uint32_t index;
     uint32_t generation;
     uint32_t in_use;
-    const struct pace_row *pace = pacing_find_by_name(segment, counter);
+    struct pace_row *pace = pacing_find_by_name(segment, counter);
     if (pace != NULL) {
         return explain_get_pace_details(segment, pace, out);
     }
@@ -527,7 +527,7 @@ int slotshare_refused(slotshare *handle, struct slotshare_explanation *out) {
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (self->full_pace != NULL) {
+    if (self->full_pace.row != NULL) {
         return explain_pace_alone(handle, self->full_pace, out) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
     }
     /* Read the generation after the name: if it is unchanged, this is the entry that refused. */

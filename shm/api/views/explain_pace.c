@@ -4,29 +4,43 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/ruleset/describe.h"
 
 struct found_pace {
     struct pace_entry entry;
     struct ruleset_match match;
     struct slotshare_pace_stat stat;
+    bool is_paused;
 };
 
-static bool read_pace(const struct segment *segment, const struct pace_row *row,
+static bool read_pace(const struct segment *segment, struct pace_hold hold,
                       struct found_pace *out) {
-    if (row == NULL || !paces_read(segment, (uint32_t)(row - segment->paces), &out->entry) ||
-        !pacing_find_limit(segment, &out->entry, &out->match)) {
+    struct pace_entry *entry = &out->entry;
+    if (hold.row == NULL || !paces_read(segment, (uint32_t)(hold.row - segment->paces), entry) ||
+        !pacing_find_limit(segment, entry, &out->match)) {
         return false;
     }
-    pacing_get_stat(&out->entry, &out->stat);
+
+    if (hold.stream != NULL) {
+        const struct stream_state own = stream_read(hold.stream);
+        out->is_paused = own.policy.is_paused;
+        entry->pause_ms = own.pause_ms;
+        entry->wait_ms = paces_wait_ms(&hold, PACE_CONNECTION);
+        entry->delays_mail = pace_has_gap(&entry->pace) || out->is_paused;
+    } else {
+        out->is_paused = entry->pause_ms > 0;
+        entry->wait_ms = MAX(entry->wait_ms, entry->pause_ms);
+    }
+    pacing_get_stat(entry, &out->stat);
     return true;
 }
 
-bool explain_add_pace(const struct segment *segment, const struct pace_row *row,
+bool explain_add_pace(const struct segment *segment, struct pace_hold hold,
                       struct slotshare_explanation *out) {
     struct found_pace found;
-    if (out->count == SLOTSHARE_LIMITS_MAX || !read_pace(segment, row, &found) ||
-        !pace_delays_mail(&found.entry.pace)) {
+    if (out->count == SLOTSHARE_LIMITS_MAX || !read_pace(segment, hold, &found) ||
+        !found.entry.delays_mail) {
         return false;
     }
 
@@ -38,7 +52,7 @@ bool explain_add_pace(const struct segment *segment, const struct pace_row *row,
                                       .scope = found.match.scope,
                                       .limit = rate,
                                       .share = rate,
-                                      .reserve = rate,
+                                      .reserve = found.is_paused ? 0 : rate,
                                       .in_use = admits ? 0 : rate,
                                       .cluster_in_use = admits ? 0 : rate,
                                       .would_admit = admits,
@@ -60,11 +74,11 @@ bool explain_add_pace(const struct segment *segment, const struct pace_row *row,
     return true;
 }
 
-int explain_get_pace_details(const struct segment *segment, const struct pace_row *row,
+int explain_get_pace_details(const struct segment *segment, struct pace_row *row,
                              struct slotshare_detail *out) {
     const struct ruleset rules = segment_rules(segment, NULL);
     struct found_pace found;
-    if (!read_pace(segment, row, &found)) {
+    if (!read_pace(segment, (struct pace_hold){.row = row}, &found)) {
         return SLOTSHARE_ENAME;
     }
 
