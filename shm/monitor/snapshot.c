@@ -71,7 +71,7 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
                        stat->seconds == 0;
     const uint32_t lasts =
         moves ? MOVING_S : REFUSED_S + (stat->cluster_in_use >= stat->limit ? stat->seconds : 0);
-    const json_t *reports = reading->out->reports;
+    const struct mail_reports *reports = &reading->out->reports;
     struct slotshare_explanation why;
     if (stat->observed || (stat->waiting == 0 && stat->refusals == 0)) {
         totals->held_since = 0;
@@ -432,10 +432,8 @@ static void clear_rows(struct snapshot *out) {
     out->answered = false;
     json_decref(out->answer);
     json_decref(out->without_slot);
-    json_decref(out->status_file);
-    json_decref(out->reports);
     json_decref(out->mail);
-    out->answer = out->without_slot = out->status_file = out->reports = out->mail = NULL;
+    out->answer = out->without_slot = out->mail = NULL;
     out->unserved_quota[0] = '\0';
 }
 
@@ -465,7 +463,10 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     out->segment.stat = stat;
     out->segment.bridge = !stat.clustered ? "none" : stat.bridge_alive ? "alive" : "dead";
     out->segment.incarnation = text_hex(stat.incarnation);
-    out->reports = mail_reports_read(stat.path);
+    if (mail_reports_refresh(&out->reports, stat.path) || stat.clustered || source->replaced) {
+        json_decref(out->own_mail);
+        out->own_mail = NULL;
+    }
     /* Read slots and owners first, so that the counters of these slots are found, too. */
     const bool is_whole = choice->most == 0;
     int slots = is_whole ? slotshare_stat_slots(source->handle, visit_slot, &reading) : 0;
@@ -479,7 +480,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
                                    &out->table[i].max);
     }
     out->apart = slotshare_trouble(source->handle, out->problem, sizeof out->problem) == EXDEV;
-    out->status_file = status_file_read(stat.path);
+    status_file_refresh(stat.path, &out->status_file, &out->status_hash);
     gate_report_read(stat.path, &out->gate);
     out->only = choice->counter;
     out->damaged = slots != SLOTSHARE_OK || owners != SLOTSHARE_OK || counters != SLOTSHARE_OK ||
@@ -509,5 +510,8 @@ void snapshot_free(struct snapshot *snapshot) {
     free(snapshot->event);
     free(snapshot->wait);
     clear_rows(snapshot);
+    mail_reports_clear(&snapshot->reports);
+    json_decref(snapshot->own_mail);
+    json_decref(snapshot->status_file);
     memset(snapshot, 0, sizeof *snapshot);
 }

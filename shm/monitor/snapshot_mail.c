@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/monitor/snapshot_mail.h"
 
+#include <stdlib.h>
+#include <string.h>
+
 #include "conf/base/sender.h"
 #include "conf/cluster/windows.h"
 #include "shm/monitor/health/list.h"
@@ -29,13 +32,12 @@ void snapshot_flag_quota_without_bridge(struct snapshot *snapshot, slotshare *ha
 
 /* A holder defers mail without asking if that is in vain, so the counter need not exist. */
 static void flag_quotas_without_bridge(struct snapshot *snapshot, slotshare *handle) {
-    size_t i, j, k;
-    json_t *report, *row, *rate;
-    json_array_foreach(snapshot->reports, i, report) {
-        json_array_foreach(json_object_get(report, "limits"), j, row) {
-            json_array_foreach(json_object_get(row, "rates"), k, rate) {
-                snapshot_flag_quota_without_bridge(snapshot, handle, field_text(rate, "counter"),
-                                                   field_number(rate, "window_s"));
+    for (size_t i = 0; i < snapshot->reports.count; i++) {
+        const struct mail_report *report = snapshot->reports.report[i];
+        for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
+            for (size_t k = 0; k < row->rates; k++) {
+                snapshot_flag_quota_without_bridge(snapshot, handle, row->rate[k].counter,
+                                                   row->rate[k].window_s);
             }
         }
     }
@@ -44,7 +46,11 @@ static void flag_quotas_without_bridge(struct snapshot *snapshot, slotshare *han
 bool snapshot_shows_unreported_flood(const struct snapshot *snapshot,
                                      const struct slotshare_counter_stat *stat) {
     enum { MINUTE_S = 60 };
-    const bool has_queue = json_object_get(json_array_get(snapshot->reports, 0), "untried") != NULL;
+    bool has_queue = false;
+    for (size_t i = 0; i < snapshot->reports.count; i++) {
+        has_queue |= snapshot->reports.report[i]->is_listed;
+    }
+
     return stat->seconds >= MINUTE_S && stat->limit > 0 && stat->cluster_in_use >= stat->limit &&
            stat->refusals > stat->takes + (uint64_t)stat->limit && !has_queue &&
            counter_is_of_sender(stat->name);
@@ -53,13 +59,21 @@ bool snapshot_shows_unreported_flood(const struct snapshot *snapshot,
 /* For a single host, and for a member whose bridge is dead or publishes no table. */
 static json_t *build_local_mail_table(const struct snapshot *snapshot) {
     const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
-    json_t *hosts = json_object();
-    for (size_t i = 0; i < snapshot->members; i++) {
-        (void)json_object_set_new(hosts, snapshot->member[i].stat.name, json_null());
+    static const struct mail_reports none;
+    struct mail_host *host = calloc(snapshot->members + 1, sizeof *host);
+    if (host == NULL) {
+        return NULL;
     }
-    (void)json_object_set(hosts, segment->clustered ? segment->node : "", snapshot->reports);
-    json_t *table = mail_table_merge(hosts);
-    json_decref(hosts);
+
+    size_t hosts = 0;
+    host[hosts++] = (struct mail_host){segment->clustered ? segment->node : "", &snapshot->reports};
+    for (size_t i = 0; i < snapshot->members; i++) {
+        if (strcmp(snapshot->member[i].stat.name, host[0].name) != 0) {
+            host[hosts++] = (struct mail_host){snapshot->member[i].stat.name, &none};
+        }
+    }
+    json_t *table = mail_table_merge(host, hosts);
+    free(host);
     return table;
 }
 
@@ -95,9 +109,18 @@ static bool closes_any_receiver(slotshare *handle) {
 }
 
 void snapshot_read_mail_queue_table(struct snapshot *snapshot, slotshare *handle) {
-    json_t *published = json_object_get(snapshot->status_file, "mail");
-    snapshot->mail =
-        json_is_object(published) ? json_incref(published) : build_local_mail_table(snapshot);
+    json_t *table = json_object_get(snapshot->status_file, "mail");
+    if (!json_is_object(table)) {
+        if (snapshot->own_mail == NULL) {
+            snapshot->own_mail = build_local_mail_table(snapshot);
+        }
+        table = snapshot->own_mail;
+    }
+
+    /* The next reading can use that table again, so further rows go into a copy. */
+    snapshot->mail = json_copy(table);
+    (void)json_object_set_new(snapshot->mail, "limits",
+                              json_copy(json_object_get(table, "limits")));
     add_rows_for_delaying_limits(snapshot, handle);
     flag_quotas_without_bridge(snapshot, handle);
     snapshot->closes_all = json_array_size(json_object_get(snapshot->mail, "limits")) > 0 &&

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "shm/monitor/bridge_reply.h"
+#include "shm/monitor/mail/limits.h"
 #include "shm/util/text.h"
 
 enum { BYTES_MAX = 1024 * 1024 };
@@ -39,27 +40,46 @@ int status_file_publish(const char *segment, const json_t *status_file, int *fd)
     return good || status_file == NULL ? 0 : -1;
 }
 
-json_t *status_file_read(const char *segment) {
+/* @return a new string; NULL: no bridge runs */
+static char *read_text(const char *segment) {
     char path[PATH_MAX];
-    json_t *out = NULL;
+    char *text = NULL;
     struct stat file = {0};
     path_beside_segment(segment, "bulletin", path);
     /* A file without a name was replaced just now, and has lost its lock for that reason. */
-    for (int tries = 0; tries < 3 && out == NULL && file.st_nlink == 0; tries++) {
+    for (int tries = 0; tries < 3 && text == NULL && file.st_nlink == 0; tries++) {
         const int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
         if (fd < 0) {
             break;
         }
         const bool locked = flock(fd, LOCK_SH | LOCK_NB) != 0;
-        char *text = fstat(fd, &file) == 0 && locked && file.st_size <= BYTES_MAX
-                         ? malloc((size_t)file.st_size + 1)
-                         : NULL;
-        const ssize_t size = text != NULL ? read(fd, text, (size_t)file.st_size) : 0;
-        out = size > 0 ? json_loadb(text, (size_t)size, 0, NULL) : NULL;
-        free(text);
+        if (fstat(fd, &file) == 0 && locked && file.st_size <= BYTES_MAX) {
+            text = malloc((size_t)file.st_size + 1);
+        }
+        if (text != NULL) {
+            const ssize_t size = read(fd, text, (size_t)file.st_size);
+            text[size > 0 ? size : 0] = '\0';
+        }
         close(fd);
     }
-    return out;
+    return text;
+}
+
+void status_file_refresh(const char *segment, json_t **status_file, uint64_t *hash) {
+    char *text = read_text(segment);
+    const uint64_t before = *hash;
+    *hash = text != NULL ? limits_hash_name(text) : 0;
+    if (*hash != before) {
+        json_decref(*status_file);
+        *status_file = text != NULL ? json_loads(text, 0, NULL) : NULL;
+    }
+    free(text);
+}
+
+json_t *status_file_read(const char *segment) {
+    json_t *status_file = NULL;
+    status_file_refresh(segment, &status_file, &(uint64_t){0});
+    return status_file;
 }
 
 const json_t *status_file_find_node(const json_t *status_file, const char *name) {

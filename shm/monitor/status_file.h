@@ -7,6 +7,7 @@
  * file, so readers can ignore the stale file of a dead bridge. Thread-safe.
  */
 #include <jansson.h>
+#include <stdint.h>
 
 /**
  * Replace the file.
@@ -23,6 +24,9 @@ int status_file_publish(const char *segment, const json_t *status_file, int *fd)
  * @return a new object; NULL: no bridge runs, or one of an earlier version
  */
 json_t *status_file_read(const char *segment);
+
+/** As status_file_read(), but keep *status_file if the text still has this hash. */
+void status_file_refresh(const char *segment, json_t **status_file, uint64_t *hash);
 
 /** Return the row of a node in "cluster"; NULL: there is none. */
 const json_t *status_file_find_node(const json_t *status_file, const char *name);

@@ -26,10 +26,11 @@ int open_or_recreate_owned_file(const char *path, mode_t mode) {
     return fd < 0 || fchmod(fd, mode) == 0 ? fd : close_after_error(fd);
 }
 
-int report_open(const char *path) {
+int report_open(const char *path, enum report_lock kind) {
+    const int command = kind == REPORT_LOCK_OF_FILE ? F_OFD_SETLK : F_SETLK;
     const struct flock lock = {.l_type = F_WRLCK};
     const int fd = open_or_recreate_owned_file(path, S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
-    return fd < 0 || fcntl(fd, F_SETLK, &lock) == 0 ? fd : close_after_error(fd);
+    return fd < 0 || fcntl(fd, command, &lock) == 0 ? fd : close_after_error(fd);
 }
 
 bool report_write(int report, const char *text, size_t size) {

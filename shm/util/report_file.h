@@ -14,9 +14,13 @@
  * @return -1, and errno */
 int open_or_recreate_owned_file(const char *path, mode_t mode);
 
-/** Open a report, and lock it until the process closes any descriptor of it. @return -1, and errno
- */
-int report_open(const char *path);
+enum report_lock {
+    REPORT_LOCK_OF_PROCESS, /**< no child inherits it, but closing any descriptor ends it */
+    REPORT_LOCK_OF_FILE     /**< for a process that also reads its report, and does not fork */
+};
+
+/** Open a report, and lock it. @return -1, and errno */
+int report_open(const char *path, enum report_lock kind);
 
 /** Replace its text. @return false, and errno */
 bool report_write(int report, const char *text, size_t size);

@@ -21,20 +21,31 @@ static void write_table(const json_t *table) {
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     static struct problem_list problems;
-    json_t *report = mail_report_parse(size > 0 ? (const char *)data : "", size);
+    json_t *report =
+        json_loadb(size > 0 ? (const char *)data : "", size, JSON_DISABLE_EOF_CHECK, NULL);
     if (report == NULL) {
         return 0;
     }
-    json_t *hosts = json_pack("{s:[O, O], s:[o]}", "mta1", report, report, "mta2", report);
-    json_t *table = mail_table_merge(hosts);
+
+    struct mail_reports own = {0}, received = {0};
+    json_t *files = json_pack("[O, o]", report, report);
+    mail_reports_decode(&own, files);
+    json_t *sent = mail_reports_encode(&own);
+    mail_reports_decode(&received, sent);
+    must(received.count == own.count, "a report is lost between bridges");
+
+    json_t *table = mail_table_merge((struct mail_host[]){{"mta1", &own}, {"mta2", &received}}, 2);
     must(json_is_array(json_object_get(table, "limits")), "no table");
     write_table(table);
     write_table(report); /* the table in a status file is not trusted either */
     problem_list_init(&problems, "mta1");
-    problems_detect_in_mail_reports(json_object_get(hosts, "mta1"), &problems);
+    problems_detect_in_mail_reports(&own, &problems);
     problems_detect_in_mail_table(table, &problems);
     problems_detect_in_mail_table(report, &problems);
     json_decref(table);
-    json_decref(hosts);
+    json_decref(files);
+    json_decref(sent);
+    mail_reports_clear(&own);
+    mail_reports_clear(&received);
     return 0;
 }

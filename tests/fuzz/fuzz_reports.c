@@ -96,6 +96,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         if (!member->self) {
             json_decref(member->report);
             member->report = NULL;
+            mail_reports_clear(&member->mail);
         }
     }
     free(text);

@@ -39,10 +39,13 @@ TEST(a_sum_has_the_later_reply) {
 }
 
 TEST(a_report_can_have_anything) {
-    json_t *report = json_loads("{\"outcomes\": {\"total\": [-1, 2, 9000000000000000000, \"x\", 7],"
+    json_t *report = json_loads("{\"format\": 1,"
+                                "\"outcomes\": {\"total\": [-1, 2, 9000000000000000000, \"x\", 7],"
                                 "\"minute\": 3, \"reply\": \"a\\u001b\\nb\", \"reply_at\": 1}}",
                                 0, NULL);
-    const struct mail_outcomes read = mail_outcomes_read(report);
+    struct mail_report *decoded = mail_report_decode(report);
+    const struct mail_outcomes read = decoded->outcomes;
+    mail_report_free(decoded);
     json_decref(report);
     assert_int_equal(mail_outcomes_attempts(read.total), 2);
     assert_int_equal(mail_outcomes_attempts(read.minute), 0);

@@ -1,27 +1,68 @@
 /* SPDX-License-Identifier: MIT */
 /* The rules of shm/monitor/mail/receiver_health.h, each on both sides of its edge, on a given
  * clock. */
+#include <ftw.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
 #include "shm/monitor/mail/receiver_health.h"
 
 static int64_t now_s;
+static slotshare *handle;
+static char folder[] = "/tmp/slotshare-health-XXXXXX";
+static struct delivery_result usual; /* what the attempts of a test have in common */
+static struct mail_report report;
+
+static void write_limits(int of_large) {
+    FILE *file = fopen("limits.ini", "we");
+    assert_non_null(file);
+    fprintf(file,
+            "[node]\ncounters = 64\nslots = 64\nowners = 8\n"
+            "[limit \"each\"]\ncount_per = domain\nconnections = 9\n"
+            "[limit \"large\"]\ndomains = large hosted\nconnections = %d\nmessage_rate = 9/s\n",
+            of_large);
+    assert_int_equal(fclose(file), 0);
+}
+
+static int open_segment(void **state) {
+    (void)state;
+    assert_non_null(mkdtemp(folder));
+    assert_int_equal(chdir(folder), 0);
+    write_limits(5);
+    const struct slotshare_options options = {
+        .size = sizeof options, .directory = folder, .config = "limits.ini"};
+    return slotshare_open(&handle, "health", &options);
+}
+
+static int remove_entry(const char *path, const struct stat *file, int type, struct FTW *place) {
+    (void)file, (void)type, (void)place;
+    return remove(path);
+}
+
+static int remove_segment(void **state) {
+    (void)state;
+    slotshare_close(handle);
+    return nftw(folder, remove_entry, 2, FTW_DEPTH | FTW_PHYS);
+}
 
 /* Attempt the messages 0 to count - 1 of a domain. */
 static void attempt(const char *domain, int count, enum mail_outcome outcome, const char *reply) {
     for (int i = 0; i < count; i++) {
         char message[64];
         (void)snprintf(message, sizeof message, "%s%d", domain, i);
-        receiver_health_note(&(struct delivery_result){.outcome = outcome,
+        receiver_health_note(handle,
+                             &(struct delivery_result){.outcome = outcome,
                                                        .reply = reply,
-                                                       .domain = domain,
-                                                       .host = domain,
+                                                       .to = {NULL, domain, domain},
+                                                       .is_relay = usual.is_relay,
+                                                       .is_bounce = usual.is_bounce,
                                                        .message = message},
                              now_s);
     }
@@ -32,26 +73,24 @@ static void fail_at_domains(const char *prefix, int count, int64_t age_s) {
     for (int i = 0; i < count; i++) {
         char domain[64];
         (void)snprintf(domain, sizeof domain, "%s%d", prefix, i);
-        receiver_health_note(&(struct delivery_result){.outcome = MAIL_UNREACHABLE,
-                                                       .domain = domain,
-                                                       .age_s = age_s},
+        receiver_health_note(handle,
+                             &(struct delivery_result){
+                                 .outcome = MAIL_UNREACHABLE, .to.domain = domain, .age_s = age_s},
                              now_s);
     }
 }
 
 /* Count them half a minute later. */
 static size_t alarms(void) {
-    json_t *report = json_object();
-    receiver_health_report(report, now_s + 30);
-    const size_t count = json_array_size(json_object_get(report, "refusing")) +
-                         (json_object_get(report, "unreachable_s") != NULL);
-    json_decref(report);
-    return count;
+    report = (struct mail_report){0};
+    receiver_health_report(handle, &report, now_s + 30);
+    return report.failings + (report.unreachable_s > 0);
 }
 
 static int next_day(void **state) {
     (void)state;
     now_s += 86400;
+    usual = (struct delivery_result){0};
     attempt("good0", 1, MAIL_ACCEPTED, NULL);
     attempt("good1", 1, MAIL_ACCEPTED, NULL);
     return (int)alarms();
@@ -80,65 +119,137 @@ static void an_outage_ends_with_a_reply_from_outside(void **state) {
     assert_int_equal(alarms(), 0);
 }
 
-static void deferrals_must_last_and_be_of_many_messages(void **state) {
+static void five_different_messages_must_fail_under_a_limit(void **state) {
     (void)state;
-    for (int i = 0; i < 3; i++, now_s += 600) {
-        assert_int_equal(alarms(), 0);
-        attempt("small", 19, MAIL_DEFERRED, "451 4.7.1 later");
-        attempt("full", 30, MAIL_DEFERRED, "452 4.2.2 full");
-        attempt("large", 20, MAIL_DEFERRED, "451 4.7.1 later");
-    }
+    attempt("large", 4, MAIL_REJECTED, "554 5.7.1 no");
+    attempt("large", 4, MAIL_REJECTED, "554 5.7.1 no");
+    assert_int_equal(alarms(), 0);
+    attempt("hosted", 1, MAIL_REJECTED, "554 5.7.1 no");
     assert_int_equal(alarms(), 1);
+    assert_string_equal(report.failing[0].name, "limit:large");
 }
 
-static void rejections_must_be_nearly_all_and_noticeable(void **state) {
+static void an_accepted_message_ends_the_alarm(void **state) {
     (void)state;
-    for (int i = 0; i < 10; i++) {
-        attempt("picky", 8, MAIL_REJECTED, "550 no");
-        attempt("picky", 1, MAIL_ACCEPTED, NULL);
-    }
-    assert_int_equal(alarms(), 0);
-    attempt("large", 100, MAIL_REJECTED, "550 no");
-    attempt("large", 4, MAIL_ACCEPTED, NULL);
+    attempt("large", 5, MAIL_REJECTED, "554 5.7.1 no");
     assert_int_equal(alarms(), 1);
+    attempt("hosted", 1, MAIL_ACCEPTED, NULL);
+    now_s += 900;
+    assert_int_equal(alarms(), 0);
+}
+
+static void nothing_must_be_accepted_for_two_minutes(void **state) {
+    (void)state;
     attempt("large", 1, MAIL_ACCEPTED, NULL);
+    attempt("large", 50, MAIL_REJECTED, "554 5.7.1 no");
+    now_s += 89;
     assert_int_equal(alarms(), 0);
+    now_s += 1;
+    assert_int_equal(alarms(), 1);
+}
 
-    attempt("minor", 20, MAIL_REJECTED, "550 no");
-    attempt("good0", 1000, MAIL_ACCEPTED, NULL);
+static void deferrals_must_last_fifteen_minutes(void **state) {
+    (void)state;
+    attempt("large", 50, MAIL_DEFERRED, "451 4.7.1 later");
+    attempt("large", 3, MAIL_DEFERRED, NULL);
+    now_s += 869;
+    assert_int_equal(alarms(), 0);
+    now_s += 1;
+    assert_int_equal(alarms(), 1);
+}
+
+static void a_session_without_a_reply_is_a_failure(void **state) {
+    (void)state;
+    usual.is_relay = true;
+    attempt("relay", 5, MAIL_DEFERRED, NULL);
+    assert_int_equal(alarms(), 1);
+    assert_string_equal(report.failing[0].name, "relay");
+}
+
+static void ten_messages_an_hour_show_a_wrong_password(void **state) {
+    (void)state;
+    usual.is_relay = true;
+    for (int queued = 1; queued <= 5; queued++) {
+        now_s += 360;
+        assert_int_equal(alarms(), 0);
+        attempt("relay", queued, MAIL_DEFERRED, "535 5.7.8 no");
+    }
+    assert_int_equal(alarms(), 1);
+}
+
+static void a_route_that_works_hides_no_other(void **state) {
+    (void)state;
+    attempt("large", 5, MAIL_UNREACHABLE, NULL);
+    attempt("internal", 9, MAIL_ACCEPTED, NULL);
+    assert_int_equal(alarms(), 1);
+    assert_true(report.failing[0].is_unreachable);
+}
+
+static void replies_about_a_mailbox_never_count(void **state) {
+    (void)state;
+    attempt("large", 9, MAIL_REJECTED, "550-5.1.1 gone");
+    attempt("large", 9, MAIL_REJECTED, "550 User unknown");
+    attempt("large", 9, MAIL_DEFERRED, "452 4.2.2 full");
+    now_s += 900;
     assert_int_equal(alarms(), 0);
 }
 
-static void removed_mailboxes_count_only_if_all_mail_bounces(void **state) {
+static void refused_bounces_never_count(void **state) {
     (void)state;
-    attempt("removed", 25, MAIL_REJECTED, "550 5.1.1 no such user");
-    attempt("disabled", 25, MAIL_REJECTED, "550-5.2.1 disabled");
-    assert_int_equal(alarms(), 1);
-    attempt("good0", 150, MAIL_ACCEPTED, NULL);
+    usual.is_bounce = true;
+    attempt("large", 9, MAIL_REJECTED, "554 5.7.1 no");
     assert_int_equal(alarms(), 0);
+}
+
+static void a_domain_without_a_limit_needs_a_hundred_messages(void **state) {
+    (void)state;
+    attempt("closed", 99, MAIL_REJECTED, "554 5.7.1 no");
+    now_s += 900;
+    assert_int_equal(alarms(), 0);
+    attempt("closed", 100, MAIL_REJECTED, "554 5.7.1 no");
+    assert_int_equal(alarms(), 1);
 }
 
 static void accepted_bounces_do_not_hide_a_blocklist(void **state) {
     (void)state;
-    for (char domain[] = "a"; domain[0] < 'a' + 20; domain[0]++) {
+    now_s += 120;
+    for (char domain[] = "a"; domain[0] < 'a' + 5; domain[0]++) {
         assert_int_equal(alarms(), 0);
+        usual.is_bounce = false;
         attempt(domain, 1, MAIL_REJECTED, "554 5.7.1 blocked");
+        usual.is_bounce = true;
         attempt("ours", 1, MAIL_ACCEPTED, NULL);
     }
-    attempt("good0", 1, MAIL_ACCEPTED, NULL);
     assert_int_equal(alarms(), 1);
-    attempt("good1", 1, MAIL_ACCEPTED, NULL);
-    assert_int_equal(alarms(), 0);
+}
+
+static void a_pause_ends_the_alarm(void **state) {
+    (void)state;
+    attempt("large", 5, MAIL_REJECTED, "554 5.7.1 no");
+    assert_int_equal(alarms(), 1);
+    for (int limit = 0; limit <= 5; limit += 5) {
+        write_limits(limit);
+        assert_int_equal(slotshare_reload(handle, "limits.ini", NULL, 0), SLOTSHARE_OK);
+        assert_int_equal(alarms(), 0);
+    }
 }
 
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup(dead_domains_are_no_outage, next_day),
         cmocka_unit_test_setup(an_outage_ends_with_a_reply_from_outside, next_day),
-        cmocka_unit_test_setup(deferrals_must_last_and_be_of_many_messages, next_day),
-        cmocka_unit_test_setup(rejections_must_be_nearly_all_and_noticeable, next_day),
-        cmocka_unit_test_setup(removed_mailboxes_count_only_if_all_mail_bounces, next_day),
+        cmocka_unit_test_setup(five_different_messages_must_fail_under_a_limit, next_day),
+        cmocka_unit_test_setup(an_accepted_message_ends_the_alarm, next_day),
+        cmocka_unit_test_setup(nothing_must_be_accepted_for_two_minutes, next_day),
+        cmocka_unit_test_setup(deferrals_must_last_fifteen_minutes, next_day),
+        cmocka_unit_test_setup(a_session_without_a_reply_is_a_failure, next_day),
+        cmocka_unit_test_setup(ten_messages_an_hour_show_a_wrong_password, next_day),
+        cmocka_unit_test_setup(a_route_that_works_hides_no_other, next_day),
+        cmocka_unit_test_setup(replies_about_a_mailbox_never_count, next_day),
+        cmocka_unit_test_setup(refused_bounces_never_count, next_day),
+        cmocka_unit_test_setup(a_domain_without_a_limit_needs_a_hundred_messages, next_day),
         cmocka_unit_test_setup(accepted_bounces_do_not_hide_a_blocklist, next_day),
+        cmocka_unit_test_setup(a_pause_ends_the_alarm, next_day),
     };
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return cmocka_run_group_tests(tests, open_segment, remove_segment);
 }

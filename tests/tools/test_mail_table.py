@@ -13,7 +13,7 @@ from holder_report import reporting  # found through support
 GOOGLE = {"name": "limit:google", "queued": 4210, "recipients": 4210, "oldest_s": 420, "sent": 610, "pace": 610,
           "connections": {"used": 5, "limit": 5}}
 OUTCOME_FIELDS = ("deferred_percent", "rejected_percent", "unreachable_percent", "deferred_per_minute", "last_reply", "last_reply_at",
-                  "accepted_at")
+                  "accepted_at", "rejected_per_minute")
 
 
 def rate(limit, window_s, used, retry_s=0, **more):
@@ -59,7 +59,7 @@ class MailTableTest(Case):
         reply = "452 4.2.2 bob's mailbox is full"
         outcomes = {"minute": [9, 1, 0, 0], "recent": [97, 2, 1, 0], "total": [97, 2, 1, 0], "reply": reply, "reply_at": 7}
         with self.report(GOOGLE | {"outcomes": outcomes}):
-            self.assertEqual([self.status()["mail"]["limits"][0][key] for key in OUTCOME_FIELDS], [2, 1, 0, 1, reply, 7, None])
+            self.assertEqual([self.status()["mail"]["limits"][0][key] for key in OUTCOME_FIELDS], [2, 1, 0, 1, reply, 7, None, 0])
             self.assertRegex(self.call(SLOTSHARE, "status")[1], f"610 +3% .*\ngoogle: 2% deferred, 1% rejected, last with: {reply}\n")
             metrics = self.call(SHMSTAT, "--prometheus")[1]
         self.assertIn('mail_deferred_ratio{limit="limit:google"} 0.02\n', metrics)
@@ -70,12 +70,6 @@ class MailTableTest(Case):
             name = "limit:each,sender:bob"
             return {"name": name, "queued": queued, "rates": [rate(limit, window_s, limit, 1, of=name)], **more}
 
-        def failing(seconds, queued):
-            return GOOGLE | {"queued": queued, "outcomes": {"failures": 5, "failing_since": 1, "reply_at": 1 + seconds, "reply": "421"}}
-
-        def rejecting(in_a_row, reply="550 5.7.1 no", **more):
-            return GOOGLE | {"outcomes": {"failures": in_a_row, "recent": [9, 0, 50, 0], "reply": reply, "reply_at": 1}} | more
-
         shut = {"name": "domain:a.example", "queued": 1, "closed": 1}
         with self.report(shut):
             self.assertEqual(self.status()["trouble"], [], "other receivers are open")
@@ -85,10 +79,7 @@ class MailTableTest(Case):
                 ("flood", bob(200), bob(201)), ("flood", bob(600, 10, 1), bob(601, 10, 1)),
                 ("flood", bob(0, retrying=200), bob(0, retrying=201)),
                 ("outlives-queue", GOOGLE | {"rates": [rate(1000, 86400, 0)]}, GOOGLE | {"rates": [rate(500, 86400, 0)]}),
-                ("outlives-queue", slow, slow | {"oldest_s": 3600}), ("all-held", shut | {"opens_at": 9}, shut),
-                ("refused", rejecting(49), rejecting(50)), ("refused", rejecting(50, name="domain:a.example"), rejecting(50)),
-                ("refused", rejecting(50, "550 5.1.1 unknown"), rejecting(50)),
-                ("refused", failing(1799, 20), failing(1800, 20)), ("refused", failing(1800, 19), failing(1800, 20))]:
+                ("outlives-queue", slow, slow | {"oldest_s": 3600}), ("all-held", shut | {"opens_at": 9}, shut)]:
             for row, kinds in (well, []), (unwell, [kind]):
                 with self.subTest(row), self.report(row, lifetime_s=5 * 86400):
                     self.assertEqual([entry["kind"] for entry in self.status()["trouble"]], kinds)
@@ -99,6 +90,11 @@ class MailTableTest(Case):
             self.assertEqual([entry["command"].split()[-1] for entry in self.status()["trouble"]], ["bob", "'bob`s'"])
             metrics = self.call(SHMSTAT, "--prometheus")[1]
         self.assertEqual((metrics.count('kind="flood"'), metrics.count("bob")), (1, 0))
+
+    def test_a_report_without_a_queue_shows_what_was_sent(self):
+        with self.report({"name": "limit:google", "sent": 7}, listed=False, sent_only=True):
+            (row,) = self.status()["mail"]["limits"]
+        self.assertEqual([row[key] for key in ("state", "queued", "sent_per_minute")], ["unknown", None, 7])
 
     def test_two_instances_add_up(self):
         with self.report(GOOGLE), self.report(GOOGLE | {"oldest_s": 9}, number=1):

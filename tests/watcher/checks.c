@@ -5,7 +5,6 @@
 #include <slotshare/stat.h>
 
 #include "base/macros.h"
-#include "shm/util/json_fields.h"
 #include "tests/watcher/day.h"
 
 enum { RATE_MAX_MS = 60000 }; /* a limit with a longer window is a quota */
@@ -153,16 +152,14 @@ bool check_progress(void) {
 
 /* ---- no false alarm ---- */
 
-void check_report(const json_t *report) {
-    size_t i;
-    json_t *row;
-    json_array_foreach(json_object_get(report, "limits"), i, row) {
-        if (field_number(row, "stuck_s") > 0) {
-            fail("false alarm: mail under %s is called stuck", field_text(row, "name"));
+void check_report(const struct mail_report *report) {
+    for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
+        if (row->mail.stuck_s > 0) {
+            fail("false alarm: mail under %s is called stuck", row->name);
         }
     }
 
-    if (field_number(report, "untried_stuck_s") > 0) {
+    if (report->untried_stuck_s > 0) {
         fail("false alarm: untried mail is called stuck");
     }
 }

@@ -14,6 +14,7 @@
 #include <jansson.h>
 #include <slotshare/slotshare.h>
 
+#include "shm/monitor/mail/reports.h"
 #include "tools/lib/postfix/protocol.h"
 #include "tools/lib/service/events.h"
 
@@ -153,7 +154,7 @@ void check_rates(const struct message *message, enum host_id host, bool is_attem
 /** The receiver defers that content, so its quotas do not count it. */
 void note_deferred_content(const struct message *message, enum host_id host);
 void check_order(const struct message *leaving);
-void check_report(const json_t *report);
+void check_report(const struct mail_report *report);
 
 /** Has all mail left that can? */
 bool check_progress(void);

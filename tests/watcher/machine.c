@@ -156,8 +156,8 @@ WRAP(int, connection_tcp_state, const struct connection_ends *ends) {
     return wire_state(ntohs(ends->id.idiag_sport));
 }
 
-WRAP(void, mail_report_publish, slotshare *handle, json_t *report) {
+WRAP(void, mail_report_publish, slotshare *handle, struct mail_report *report) {
     (void)handle;
     check_report(report);
-    json_decref(report);
+    mail_report_free(report);
 }

@@ -4,7 +4,6 @@
 
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/monitor/mail/rows.h"
-#include "shm/util/text.h"
 #include "tools/lib/service/service.h"
 #include "tools/slotshare-socket/base/backlog.h"
 
@@ -16,8 +15,8 @@ static bool wait_is_explained(const struct limits_view *limits) {
            (!backlog_client_is_silent() || limits_find_futile(limits, 0) != NULL);
 }
 
-static void add_mail_class_to_rows(slotshare *handle, json_t *rows, json_t *senders,
-                                   struct backlog_class *class) {
+static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
+                                   struct mail_rows **senders, struct backlog_class *class) {
     const int64_t now = service_clock();
     struct slotshare_connection to = {class->binding, class->domain, class->host};
     struct mail_class_view view = {.handle = handle, .binding = class->binding};
@@ -46,42 +45,48 @@ static void add_mail_class_to_rows(slotshare *handle, json_t *rows, json_t *send
     mail_rows_add_mail_class(rows, &view);
 }
 
-static void add_rows(json_t *report, slotshare *handle) {
+static void add_rows(struct mail_report *report, slotshare *handle) {
     struct backlog_class untried;
     struct backlog_class *classes = backlog_sum_by_class(&untried);
-    json_t *rows = json_object(), *senders = json_object();
+    struct mail_rows *rows = NULL, *senders = NULL;
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
-            add_mail_class_to_rows(handle, rows, senders, &classes[i]);
+            add_mail_class_to_rows(handle, &rows, &senders, &classes[i]);
         }
     }
     mail_report_add_rows(report, rows);
     mail_report_add_rows(report, senders);
     const int64_t now = service_clock(), tried_at = now - 1000 * untried.oldest_s;
-    const int64_t stuck_s = mail_stuck_s(untried.oldest_s, tried_at, now, now);
-    (void)json_object_set_new(report, "untried", json_integer(untried.queued));
-    (void)json_object_set_new(report, "untried_stuck_s", json_integer(stuck_s));
+    report->untried = untried.queued;
+    report->untried_stuck_s = mail_stuck_s(untried.oldest_s, tried_at, now, now);
 }
 
 /* @return NULL: there is nothing to report */
-static json_t *report_json(const struct service *service) {
+static struct mail_report *build_report(const struct service *service) {
     const bool is_listed = service->names_messages && service->segment.handle != NULL;
     char warning[SERVICE_WARNING_BYTES];
     service_recent_warning(warning);
     if (!is_listed && !service->knows_outcomes && warning[0] == '\0') {
         return NULL;
     }
-    json_t *warnings = warning[0] == '\0' ? json_array()
-                                          : json_pack("[{s:s, s:o}]", "about", service_program,
-                                                      "text", text_to_json_string(warning));
-    json_t *report = mail_report_create(service->server != NULL ? service->server : service_program,
-                                        warnings, is_listed);
+
+    const char *server = service->server != NULL ? service->server : service_program;
+    struct mail_report *report = mail_report_create(server);
+    if (report == NULL) {
+        return NULL;
+    }
+
+    if (warning[0] != '\0') {
+        mail_report_add_warning(report, service_program, warning);
+    }
     if (is_listed) {
-        const bool is_exim = service->server != NULL && strcmp(service->server, "Exim") == 0;
-        (void)json_object_set_new(report, "tried_only", json_boolean(is_exim));
+        report->is_listed = true;
+        report->tried_only = strcmp(server, "Exim") == 0;
         add_rows(report, service->segment.handle);
     }
-    receiver_health_report(report, service_clock() / 1000);
+    if (service->knows_outcomes) {
+        receiver_health_report(service->segment.handle, report, service_clock() / 1000);
+    }
     return report;
 }
 
@@ -92,6 +97,6 @@ void backlog_publish_report_if_due(struct service *service) {
         if (service->leases != NULL) {
             backlog_note_wait_explained();
         }
-        mail_report_publish(service->segment.handle, report_json(service));
+        mail_report_publish(service->segment.handle, build_report(service));
     }
 }

@@ -44,11 +44,10 @@ static void print_hosts(const json_t *status, const struct snapshot *snapshot) {
 
 static void print_mail_servers(const struct snapshot *snapshot) {
     const char *last = "";
-    size_t i;
-    json_t *report;
-    json_array_foreach(snapshot->reports, i, report) {
-        if (field_is_true(report, "listed") && !field_equals(report, "server", last)) {
-            last = field_text(report, "server");
+    for (size_t i = 0; i < snapshot->reports.count; i++) {
+        const struct mail_report *report = snapshot->reports.report[i];
+        if (report->is_listed && strcmp(report->server, last) != 0) {
+            last = report->server;
             putchar(' ');
             print_text(last);
             fputs(": on.", stdout);

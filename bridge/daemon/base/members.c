@@ -92,6 +92,7 @@ static void remove_member(struct daemon *daemon, struct member *member) {
     }
     wire_decoder_destroy(member->decoder);
     json_decref(member->report);
+    mail_reports_clear(&member->mail);
     usage_forget_member(daemon->totals, member->place);
     *member = (struct member){0};
 }

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 #include "bridge/daemon/status/health_reports.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/internal.h"
 #include "bridge/daemon/status/sampler.h"
 #include "shm/monitor/bridge_reply.h"
+#include "shm/monitor/mail/limits.h"
 #include "shm/monitor/mail/table.h"
 
 enum {
@@ -52,18 +54,24 @@ void health_reports_add_problems(const struct status *status, struct problem_lis
     }
 }
 
-json_t *health_reports_mail_table(const struct status *status) {
-    json_t *hosts = json_object();
+json_t *health_reports_mail_table(struct status *status) {
+    struct mail_host host[CORE_MEMBERS_MAX];
+    size_t hosts = 0;
+    uint64_t digest = status->listed_count;
     for (size_t i = 0; i < status->listed_count; i++) {
         const struct member *member = status->listed[i]->member;
-        json_t *reports = json_object_get(member->report, "mail");
         if (!status->listed[i]->witness) {
-            (void)json_object_set(hosts, member->name, reports != NULL ? reports : json_null());
+            host[hosts++] = (struct mail_host){member->name, &member->mail};
+            digest = 31 * digest + member->hash + member->mail.digest;
         }
     }
-    json_t *table = status->listed_count > 0 ? mail_table_merge(hosts) : NULL;
-    json_decref(hosts);
-    return table;
+
+    if (digest != status->mail_digest) {
+        status->mail_digest = digest;
+        json_decref(status->mail);
+        status->mail = hosts > 0 ? mail_table_merge(host, hosts) : NULL;
+    }
+    return status->mail;
 }
 
 /* ---- this node's report ---- */
@@ -90,30 +98,52 @@ static json_t *silent_members_json(const struct daemon *daemon) {
 }
 
 /* Members drop a message that is too large, and would then think that this node is down. */
-static json_t *own_mail_reports(const struct daemon *daemon) {
-    json_t *reports = sampler_get_mail_reports(daemon->sampler);
-    if (json_dumpb(reports, NULL, 0, JSON_COMPACT) > MAIL_BYTES_MAX) {
-        json_decref(reports);
-        return NULL;
+static void update_own_mail(struct daemon *daemon, struct member *self) {
+    json_t *reports = sampler_take_mail_reports(daemon->sampler);
+    if (reports == NULL) {
+        return;
     }
-    return reports;
+
+    char *text = json_dumps(reports, JSON_COMPACT);
+    free(daemon->status.own_mail);
+    if (text != NULL && strlen(text) <= MAIL_BYTES_MAX) {
+        mail_reports_decode(&self->mail, reports);
+        self->mail.digest = (uint32_t)limits_hash_name(text);
+        daemon->status.own_mail = text;
+    } else {
+        mail_reports_clear(&self->mail);
+        daemon->status.own_mail = NULL;
+        free(text);
+    }
+    json_decref(reports);
+}
+
+static bool has_mail_of_all_members(const struct daemon *daemon) {
+    daemon_each_member(daemon, member) {
+        const int64_t id = field_number(member->report, "mail_id");
+        if (id != 0 && id != member->mail.digest) {
+            return false;
+        }
+    }
+    return true;
 }
 
 static json_t *build_own_health_report(const struct daemon *daemon) {
     const struct status *status = &daemon->status;
     status_each_member(status, each) {
         if (each->contact == CONTACT_SELF) {
-            return json_pack("{s:o, s:o, s:b, s:i, s:i, s:o*}", "trouble",
+            return json_pack("{s:o, s:o, s:b, s:i, s:i, s:b}", "trouble",
                              problems_to_json_array(&status->local, false), "unheard",
                              silent_members_json(daemon), "session", each->session, "connections",
-                             each->usage.in_use, "wants", each->usage.wants, "mail",
-                             own_mail_reports(daemon));
+                             each->usage.in_use, "wants", each->usage.wants, "has_mail",
+                             has_mail_of_all_members(daemon));
         }
     }
     return NULL;
 }
 
 void health_reports_update(struct daemon *daemon, struct member *self) {
+    update_own_mail(daemon, self);
     store_member_health_report(self, build_own_health_report(daemon), daemon->now);
     daemon_each_member(daemon, member) {
         /* If a silent member still runs, others relay its report each second. */
@@ -122,6 +152,7 @@ void health_reports_update(struct daemon *daemon, struct member *self) {
                                   : STALE_MS;
         if (member->report != NULL && daemon->now > member->reported + most) {
             store_member_health_report(member, NULL, 0);
+            mail_reports_clear(&member->mail);
         }
     }
 }
@@ -140,29 +171,72 @@ static bool report_needs_relay(const struct daemon *daemon, const struct member 
     return missed && !health_reported_silence_duration(self, member).lasts;
 }
 
-char *health_reports_serialize(const struct daemon *daemon) {
+static bool must_send_mail(const struct daemon *daemon, const struct member *self) {
+    daemon_each_member(daemon, member) {
+        if (member != self && member->report != NULL &&
+            !field_is_true(member->report, "has_mail")) {
+            return true;
+        }
+    }
+    return self->mail.digest != daemon->status.sent_mail_id;
+}
+
+/* Add the mail, which is text already, to the last report of a message. This frees the message. */
+static char *append_own_mail(struct daemon *daemon, const struct member *self, char *message) {
+    const bool has_text = must_send_mail(daemon, self);
+    char *longer;
+    message[strlen(message) - strlen("}}")] = '\0';
+    if (asprintf(&longer, "%s,\"mail_id\":%u%s%s}}", message, self->mail.digest,
+                 has_text ? ",\"mail\":" : "", has_text ? daemon->status.own_mail : "") < 0) {
+        longer = NULL;
+    }
+    daemon->status.sent_mail_id = self->mail.digest;
+    free(message);
+    return longer;
+}
+
+char *health_reports_serialize(struct daemon *daemon) {
     const struct member *self = daemon_member(daemon, daemon->self);
+    if (self == NULL || self->report == NULL) {
+        return strdup("{}");
+    }
+
     json_t *all = json_object();
     size_t size = 0;
-
     daemon_each_member(daemon, member) {
-        if (self == NULL || member->report == NULL ||
-            (member != self && !report_needs_relay(daemon, self, member))) {
-            continue;
+        if (member != self && member->report != NULL && report_needs_relay(daemon, self, member)) {
+            size += json_dumpb(member->report, NULL, 0, JSON_COMPACT);
+            if (size < MESSAGE_MAX / 2) {
+                (void)json_object_set(all, member->name, member->report);
+            }
         }
-        json_t *report = json_copy(member->report);
-        if (member != self) {
-            (void)json_object_del(report, "mail"); /* it would crowd out other members' reports */
-            size += json_dumpb(report, NULL, 0, JSON_COMPACT);
-        }
-        if (member == self || size < MESSAGE_MAX / 2) {
-            (void)json_object_set(all, member->name, report);
-        }
-        json_decref(report);
     }
-    char *text = json_dumps(all, JSON_COMPACT);
+    (void)json_object_set(all, self->name, self->report);
+
+    char *message = json_dumps(all, JSON_COMPACT);
     json_decref(all);
-    return text;
+    if (message == NULL || daemon->status.own_mail == NULL) {
+        return message;
+    }
+    return append_own_mail(daemon, self, message);
+}
+
+/* Move the mail out of a report. It is not relayed, because it would crowd out other reports. */
+static void take_mail(struct member *member, json_t *report, bool is_relayed) {
+    if (is_relayed) {
+        (void)json_object_del(report, "mail_id");
+    }
+
+    const json_t *mail = json_object_get(report, "mail");
+    const uint32_t id = (uint32_t)field_number(report, "mail_id");
+    const uint32_t before = member->mail.digest;
+    if (mail != NULL) {
+        mail_reports_decode(&member->mail, mail);
+        member->mail.digest = id != 0 ? id : before + 1;
+    } else if (id == 0) {
+        mail_reports_clear(&member->mail);
+    }
+    (void)json_object_del(report, "mail");
 }
 
 void health_reports_receive(struct daemon *daemon, const struct member *from, const char *text) {
@@ -173,6 +247,7 @@ void health_reports_receive(struct daemon *daemon, const struct member *from, co
         if (all != NULL && json_is_object(json_object_get(report, "unheard")) &&
             json_array_size(json_object_get(report, "trouble")) <= PROBLEMS_MAX &&
             (member == from || health_reported_silence_duration(self, member).lasts)) {
+            take_mail(member, report, member != from);
             store_member_health_report(member, json_incref(report), daemon->now);
         }
     }

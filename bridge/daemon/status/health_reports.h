@@ -9,6 +9,11 @@
  * reports by the names of their nodes: that of the sender, and those that a member misses because a
  * link is cut. So all nodes judge from the same reports. Their contents are not trusted, and only
  * this file reads them.
+ *
+ * "mail" is large and seldom changes. So a report has its hash, "mail_id", and omits the text if
+ * that was sent before. "has_mail" says that a node has the text for each id that it receives.
+ * While any member does not say so, because it has lost a message or is older than 0.6.0, all send
+ * their text each time.
  */
 #include "bridge/daemon/status/model.h"
 
@@ -16,7 +21,7 @@
 void health_reports_update(struct daemon *daemon, struct member *self);
 
 /** Return the reports to send. free() it. NULL: out of memory */
-char *health_reports_serialize(const struct daemon *daemon);
+char *health_reports_serialize(struct daemon *daemon);
 
 /** Store the reports that a member has sent. The text is hostile. */
 void health_reports_receive(struct daemon *daemon, const struct member *from, const char *text);
@@ -36,9 +41,8 @@ void reported_usage_of(const struct member *member, struct reported_usage *out);
 /** Add the problems that the listed members report. */
 void health_reports_add_problems(const struct status *status, struct problem_list *out);
 
-/** Return the table of mail of the listed members (shm/monitor/mail/table.h); NULL: there are none.
- */
-json_t *health_reports_mail_table(const struct status *status);
+/** Bring status->mail up to date, and return it. */
+json_t *health_reports_mail_table(struct status *status);
 
 /** After a node has stopped, all others report its silence within this time. */
 enum { REPORTS_DELAY_MS = 5000 };

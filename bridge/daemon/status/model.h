@@ -88,6 +88,11 @@ struct status {
 
     struct problem_list local;    /**< the problems of this node */
     struct problem_list problems; /**< the problems of the whole cluster */
+
+    json_t *mail;          /**< the table of mail of the listed members; NULL: there are none */
+    uint64_t mail_digest;  /**< of the members and reports from which `mail` was made */
+    char *own_mail;        /**< this node's reports of mail, as they are sent; NULL: none */
+    uint32_t sent_mail_id; /**< the "mail_id" of those that were sent last */
 };
 
 /** Bring daemon->status up to date, except for its problems. This changes nothing else. */

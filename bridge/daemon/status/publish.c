@@ -96,5 +96,4 @@ void status_publish(struct daemon *daemon) {
 
     sampler_set_cluster_problems(daemon->sampler, &status->problems);
     write_status_file(daemon, mail);
-    json_decref(mail);
 }

@@ -27,7 +27,7 @@ struct sampler {
     unsigned stopped, stopped_before; /* mail servers, at the last two looks */
     pthread_mutex_t lock;             /* guards what follows. What is above belongs to the thread */
     struct problem_list latest, cluster;
-    json_t *mail; /* the reports of the holders */
+    json_t *mail; /* the reports of the holders, until the main loop takes them */
 };
 
 static void add_to_history(const struct slotshare_counter_stat *stat, void *history) {
@@ -72,21 +72,24 @@ static void take_sample(void *arg) {
     if (due) {
         sampler->history_due = clock_ms() + HISTORY_SAMPLE_MS;
     }
-    json_t *mail = NULL;
+    const uint32_t digest = snapshot->reports.digest;
     if (scan_segment(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
         const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
         snapshot->without_slot = bypass_detector_read(sampler->of.detector);
         problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
         problems_detect_in_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
         add_stopped_servers(sampler, stat);
-        mail = json_deep_copy(snapshot->reports);
     } else {
         problem_list_init(&sampler->found, "");
+        mail_reports_clear(&snapshot->reports);
     }
+
     (void)pthread_mutex_lock(&sampler->lock);
     problem_list_copy(&sampler->latest, &sampler->found);
-    json_decref(sampler->mail);
-    sampler->mail = mail;
+    if (snapshot->reports.digest != digest && snapshot->segment.stat.clustered) {
+        json_decref(sampler->mail);
+        sampler->mail = mail_reports_encode(&snapshot->reports);
+    }
     (void)pthread_mutex_unlock(&sampler->lock);
     if (due) {
         web_sample_counter_totals(sampler->of.web);
@@ -117,14 +120,15 @@ void sampler_get_problems(struct sampler *sampler, struct problem_list *out) {
     }
 }
 
-json_t *sampler_get_mail_reports(struct sampler *sampler) {
+json_t *sampler_take_mail_reports(struct sampler *sampler) {
     if (sampler == NULL) {
         return NULL;
     }
     (void)pthread_mutex_lock(&sampler->lock);
-    json_t *copy = json_deep_copy(sampler->mail);
+    json_t *mail = sampler->mail;
+    sampler->mail = NULL;
     (void)pthread_mutex_unlock(&sampler->lock);
-    return copy;
+    return mail;
 }
 
 void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems) {

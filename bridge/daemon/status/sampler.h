@@ -28,9 +28,9 @@ struct sampler *sampler_start(const struct sampler_options *options);
  * nothing */
 void sampler_get_problems(struct sampler *sampler, struct problem_list *out);
 
-/** Return a copy of the holders' reports that the last pass has read (shm/monitor/mail/reports.h).
- * NULL: there are none, or sampler is NULL */
-json_t *sampler_get_mail_reports(struct sampler *sampler);
+/** Take over the holders' reports, as from mail_reports_encode().
+ * @return NULL: they have not changed since the last call, or sampler is NULL */
+json_t *sampler_take_mail_reports(struct sampler *sampler);
 
 /** Tell the history for which limits mail waits on any node. sampler: NULL: do nothing */
 void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems);

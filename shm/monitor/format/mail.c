@@ -86,7 +86,7 @@ static void mark_as_least(char cell[CELL_BYTES]) {
 }
 
 static int64_t percent(const json_t *row, const char *key) {
-    return MIN(100, mail_report_get_number_field(row, key));
+    return has_number(row, key) ? MIN(100, field_number(row, key)) : 0;
 }
 
 static int64_t refused_percent(const json_t *row) {
@@ -214,7 +214,7 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
 }
 
 bool mail_table_has_reported_rows(const json_t *table) {
-    return has_number(json_array_get(json_object_get(table, "limits"), 0), "queued");
+    return has_number(json_array_get(json_object_get(table, "limits"), 0), "sent_per_minute");
 }
 
 void mail_table_print(FILE *out, const json_t *table) {
@@ -341,13 +341,14 @@ void mail_table_describe_json(FILE *out) {
         "    queued           messages that it holds, without those that a receiver deferred\n"
         "    sent_per_minute  messages accepted in the last minute\n"
         "    deferred_per_minute  attempts that receivers deferred in the last minute\n"
+        "    rejected_per_minute  likewise, those that they rejected\n"
         "    deferred_percent of the attempts of the last 15 minutes\n"
         "    rejected_percent likewise\n"
         "    unreachable_percent  likewise, those that got no connection\n"
         "    last_reply       the last deferral or rejection\n"
         "    last_reply_at    its time, in seconds since 1970\n"
         "    accepted_at      the time of the last accepted message\n"
-        "    floods           whether a sender has more than a further window of mail waiting\n"
+        "    floods           whether a sender's waiting mail would use up its limit once more\n"
         "    outlives_queue   whether some mail will bounce before its turn\n"
         "    oldest_ms        age of the oldest queued message\n"
         "    empty_in_ms      estimated time until they are sent, if no more mail comes\n"

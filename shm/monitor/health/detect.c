@@ -265,14 +265,18 @@ static void add_segment_table_problems(const struct snapshot *snapshot, struct p
 /* A holder that knows what else the receiver accepts raises the alarm itself, as "refused". */
 static void add_blocking_receiver_problems(const struct snapshot *snapshot,
                                            struct problem_list *out) {
-    const bool is_judged =
-        json_object_get(json_array_get(snapshot->reports, 0), "refusing") != NULL;
+    enum { MANY_REPLIES = 20 };
+    bool is_judged = false;
+    for (size_t i = 0; i < snapshot->reports.count; i++) {
+        is_judged |= snapshot->reports.report[i]->is_judged;
+    }
+
     for (size_t i = 0; i < snapshot->blocked_count; i++) {
         const struct slotshare_blocked_stat *blocked = &snapshot->blocked[i];
         const struct problem_facts facts = {
             .kind = "blocked",
-            .level = !is_judged && blocked->replies >= MAIL_MANY_MESSAGES ? PROBLEM_WARNING
-                                                                          : PROBLEM_NOTE,
+            .level =
+                !is_judged && blocked->replies >= MANY_REPLIES ? PROBLEM_WARNING : PROBLEM_NOTE,
             .about = blocked->receiver,
             .since = wall_time_ms_ago((int64_t)blocked->age_ms),
             .cost = blocked->reply,
@@ -393,7 +397,7 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
     add_bypass_problem(snapshot->without_slot, out);
     add_idle_slots_problem(snapshot->without_slot, out);
     problems_detect_in_gate(&snapshot->gate, out);
-    problems_detect_in_mail_reports(snapshot->reports, out);
+    problems_detect_in_mail_reports(&snapshot->reports, out);
     add_segment_table_problems(snapshot, out);
 }
 
@@ -475,7 +479,7 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     add_idle_slots_problem(snapshot->without_slot, out);
     add_problems_from_status_file(snapshot, wait_ms, out);
     problems_detect_in_gate(&snapshot->gate, out);
-    problems_detect_in_mail_reports(snapshot->reports, out);
+    problems_detect_in_mail_reports(&snapshot->reports, out);
     add_segment_table_problems(snapshot, out);
     const bool starts = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
     if (snapshot->status_file == NULL || snapshot->only != NULL || starts) {

@@ -6,7 +6,6 @@
 #include <time.h>
 
 #include "conf/base/sender.h"
-#include "shm/monitor/mail/outcomes.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/monitor/suggested_command.h"
@@ -36,130 +35,89 @@ static void add_stuck_mail_problem(const char *limit, int64_t queued, int64_t st
     }
 }
 
-static void add_hung_slot_holder_problem(const json_t *report, struct problem_list *out) {
-    const int64_t since = field_number(report, "time");
+static void add_hung_slot_holder_problem(const struct mail_report *report,
+                                         struct problem_list *out) {
     const struct problem_facts facts = {
         .kind = "holder",
         .level = PROBLEM_CRITICAL,
         .about = "silent",
-        .since = since > 0 && since < UINT32_MAX ? since : 0,
+        .since = report->time,
         .cost = "mail that needs a slot waits",
         .advice = "end the process that hangs, and it is started again; its number",
         .command = "shmstat --once"};
-    problem_add(out, &facts, "the process that holds the slots of %s hangs",
-                field_text(report, "server"));
+    problem_add(out, &facts, "the process that holds the slots of %s hangs", report->server);
 }
 
-static void add_unreachable_problem(const json_t *report, struct problem_list *out) {
-    const int64_t for_s = mail_report_get_number_field(report, "unreachable_s");
-    const struct problem_facts facts = {
+static struct problem_facts facts_of_unreachable(int64_t for_s) {
+    return (struct problem_facts){
         .kind = "unreachable",
         .level = PROBLEM_WARNING,
         .since = time(NULL) - for_s,
         .cost = "no mail leaves",
         .advice =
             "check DNS, the firewall for port 25, and any relay; the mail log has the errors"};
-    if (for_s > 0) {
-        problem_add(out, &facts, "%s reaches no receiver", field_text(report, "server"));
-    }
 }
 
-/* receiver: "": all of them */
-static void add_refused_problem(const char *receiver, int64_t since, const char *reply,
-                                struct problem_list *out) {
-    const struct problem_facts facts = {.kind = "refused",
-                                        .level = PROBLEM_WARNING,
-                                        .about = receiver,
-                                        .since = since < UINT32_MAX ? since : 0,
-                                        .cost = reply,
-                                        .advice =
-                                            "correct what the reply names, or ask the receiver"};
-    problem_add(out, &facts, "%s%s nearly all mail", receiver,
-                *receiver != '\0' ? " refuses" : "receivers refuse");
-}
-
-/* A receiver that is paused gets too few attempts to look large, but its backlog shows its size. */
-static bool has_refused_backlog(const json_t *row, const struct mail_outcomes *outcomes) {
-    enum { LASTING_S = 1800, ATTEMPTS = 3 };
-    const int64_t held = mail_report_get_number_field(row, "queued") -
-                         mail_report_get_number_field(row, "elsewhere");
-    return held >= MAIL_MANY_MESSAGES && outcomes->failures >= ATTEMPTS &&
-           outcomes->reply_at - outcomes->failing_since >= LASTING_S;
-}
-
-/* A provider can host many small domains, which only its [limit] shows as one receiver. */
-static bool is_rejecting_provider(const char *name, const struct mail_outcomes *outcomes) {
-    enum { IN_A_ROW = 50 };
-    return outcomes->failures >= IN_A_ROW && outcomes->recent[MAIL_REJECTED] >= IN_A_ROW &&
-           strncmp(name, "limit:", strlen("limit:")) == 0 && strstr(name, ",domain:") == NULL &&
-           !mail_reply_refuses_mailbox(outcomes->reply);
-}
-
-static void add_refused_problem_of_row(const json_t *row, struct problem_list *out) {
-    const char *name = field_text(row, "name");
-    if (counter_is_of_sender(name) || strcmp(name, MAIL_ROW_OF_SENDERS) == 0) {
+static void add_failing_receiver(const char *server, const struct mail_failing *receiver,
+                                 struct problem_list *out) {
+    struct problem_facts facts = facts_of_unreachable(receiver->for_s);
+    facts.about = receiver->name;
+    if (receiver->is_unreachable) {
+        facts.cost = "its mail stays in the queue";
+        problem_add(out, &facts, "%s cannot reach %s", server, receiver->name);
         return;
     }
 
-    const struct mail_outcomes outcomes = mail_outcomes_read(row);
-    if (has_refused_backlog(row, &outcomes) || is_rejecting_provider(name, &outcomes)) {
-        add_refused_problem(name, outcomes.failing_since, outcomes.reply, out);
+    facts.kind = "refused";
+    facts.cost = receiver->reply;
+    facts.advice = "correct what the reply names, or ask the receiver";
+    if (*receiver->reply == '\0') {
+        facts.cost = "each session fails without a reply";
+        facts.advice = "check that it runs, and the settings for TLS and the login; the mail log "
+                       "has the errors";
+    }
+    if (*receiver->name != '\0') {
+        problem_add(out, &facts, "%s accepts no mail", receiver->name);
+    } else {
+        problem_add(out, &facts, "one domain after another rejects mail");
     }
 }
 
-static void add_refused_problems(const json_t *report, struct problem_list *out) {
-    const json_t *refusing = json_object_get(report, "refusing");
-    size_t i;
-    json_t *entry;
-    json_array_foreach(refusing, i, entry) {
-        add_refused_problem(field_text(entry, "name"),
-                            time(NULL) - mail_report_get_number_field(entry, "for_s"),
-                            field_text(entry, "reply"), out);
-    }
-    if (json_array_size(refusing) == 0) {
-        json_array_foreach(json_object_get(report, "limits"), i, entry) {
-            add_refused_problem_of_row(entry, out);
-        }
-    }
-}
-
-static void add_report_problems(const json_t *report, struct problem_list *out) {
-    unsigned stuck = 0;
-    size_t i;
-    json_t *entry;
-    json_array_foreach(json_object_get(report, "warnings"), i, entry) {
+static void add_report_problems(const struct mail_report *report, struct problem_list *out) {
+    for (size_t i = 0; i < report->warnings; i++) {
         const struct problem_facts facts = {.kind = "holder",
                                             .level = PROBLEM_WARNING,
-                                            .about = field_text(entry, "about"),
-                                            .cost = field_text(entry, "text")};
-        problem_add(out, &facts, "%s needs attention", field_text(report, "server"));
+                                            .about = report->warning[i].about,
+                                            .cost = report->warning[i].text};
+        problem_add(out, &facts, "%s needs attention", report->server);
     }
-    json_array_foreach(json_object_get(report, "limits"), i, entry) {
-        const bool is_minor =
-            mail_row_is_minor(field_number(entry, "rank"), field_number(entry, "queued"));
-        if (mail_report_get_number_field(entry, "stuck_s") > 0 &&
-            stuck++ < (is_minor ? 1 : STUCK_MAX)) {
-            add_stuck_mail_problem(field_text(entry, "name"),
-                                   mail_report_get_number_field(entry, "queued"),
-                                   mail_report_get_number_field(entry, "stuck_s"), out);
+
+    unsigned stuck = 0;
+    for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
+        const unsigned most = mail_row_is_minor(row->rank, row->mail.queued) ? 1 : STUCK_MAX;
+        if (row->mail.stuck_s > 0 && stuck++ < most) {
+            add_stuck_mail_problem(row->name, row->mail.queued, row->mail.stuck_s, out);
         }
     }
-    if (mail_report_get_number_field(report, "untried_stuck_s") > 0) {
-        add_stuck_mail_problem(NULL, mail_report_get_number_field(report, "untried"),
-                               mail_report_get_number_field(report, "untried_stuck_s"), out);
+    if (report->untried_stuck_s > 0) {
+        add_stuck_mail_problem(NULL, report->untried, report->untried_stuck_s, out);
+    }
+
+    if (report->unreachable_s > 0) {
+        const struct problem_facts facts = facts_of_unreachable(report->unreachable_s);
+        problem_add(out, &facts, "%s reaches no receiver", report->server);
+    }
+    for (size_t i = 0; i < report->failings; i++) {
+        add_failing_receiver(report->server, &report->failing[i], out);
     }
 }
 
-void problems_detect_in_mail_reports(const json_t *reports, struct problem_list *out) {
-    size_t i;
-    json_t *report;
-    json_array_foreach(reports, i, report) {
-        if (field_is_true(report, "silent")) {
-            add_hung_slot_holder_problem(report, out);
+void problems_detect_in_mail_reports(const struct mail_reports *reports, struct problem_list *out) {
+    for (size_t i = 0; i < reports->count; i++) {
+        if (reports->report[i]->is_silent) {
+            add_hung_slot_holder_problem(reports->report[i], out);
         } else {
-            add_report_problems(report, out);
-            add_unreachable_problem(report, out);
-            add_refused_problems(report, out);
+            add_report_problems(reports->report[i], out);
         }
     }
 }
@@ -199,7 +157,7 @@ static void add_outlives_queue_problem(const json_t *row, struct problem_list *o
         .advice = "raise the limit or maximal_queue_lifetime, or delete mail"};
     (void)snprintf(cost, sizeof cost,
                    "its backlog of %" PRId64 " needs longer than Postfix keeps mail",
-                   mail_report_get_number_field(row, "queued"));
+                   field_number(row, "queued"));
     problem_add(out, &facts, "mail under %s will bounce before its turn", facts.about);
 }
 
@@ -230,7 +188,7 @@ void problems_detect_in_mail_table(const json_t *table, struct problem_list *out
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         if (field_is_true(row, "floods")) {
             problem_add_flood(out, field_text(row, "name"),
-                              "more of its mail waits than its limit allows in a further window");
+                              "its waiting mail would use up its limit once more");
         } else if (field_is_true(row, "outlives_queue") &&
                    !field_equals(row, "name", MAIL_ROW_OF_SENDERS)) {
             add_outlives_queue_problem(row, out);

@@ -5,7 +5,7 @@
 #include "shm/monitor/health/list.h"
 
 /** Add the problems in the reports of this host (shm/monitor/mail/reports.h). */
-void problems_detect_in_mail_reports(const json_t *reports, struct problem_list *out);
+void problems_detect_in_mail_reports(const struct mail_reports *reports, struct problem_list *out);
 
 /** Add the problems that only the sums of all hosts show (shm/monitor/mail/table.h). */
 void problems_detect_in_mail_table(const json_t *table, struct problem_list *out);

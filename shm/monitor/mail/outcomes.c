@@ -5,7 +5,6 @@
 #include <string.h>
 
 #include "base/macros.h"
-#include "shm/util/json_fields.h"
 
 int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]) {
     int64_t sum = 0;
@@ -16,7 +15,15 @@ int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]) {
 }
 
 bool mail_reply_refuses_mailbox(const char *reply) {
-    return fnmatch("????[45].2.*", reply, 0) == 0 || fnmatch("????[45].1.1 *", reply, 0) == 0;
+    static const char *const patterns[] = {
+        "????[45].2.[1-4] *",  "????[45].1.[1236] *", "????5.1.10 *",  "????5.5.0 *mailbox*",
+        "*mailbox not found*", "*user unknown*",      "*no such user*"};
+    for (size_t i = 0; i < ARRAY_SIZE(patterns); i++) {
+        if (fnmatch(patterns[i], reply, FNM_CASEFOLD) == 0) {
+            return true;
+        }
+    }
+    return false;
 }
 
 void mail_outcomes_set_reply(struct mail_outcomes *outcomes, const char *reply, int64_t at) {
@@ -64,55 +71,4 @@ void mail_outcomes_add(struct mail_outcomes *sum, const struct mail_outcomes *mo
     if (more->reply_at > sum->reply_at) {
         mail_outcomes_set_reply(sum, more->reply, more->reply_at);
     }
-}
-
-/* The bound leaves room for sums over a cluster, and for percentages of them. */
-static int64_t valid_number(const json_t *value) {
-    const int64_t number = json_integer_value(value);
-    return number > 0 && number < INT64_C(1) << 36 ? number : 0;
-}
-
-struct mail_outcomes mail_outcomes_read(const json_t *parent) {
-    const json_t *object = json_object_get(parent, "outcomes");
-    struct mail_outcomes out = {.accepted_at = valid_number(json_object_get(object, "accepted_at")),
-                                .failures = valid_number(json_object_get(object, "failures")),
-                                .failing_since =
-                                    valid_number(json_object_get(object, "failing_since"))};
-
-    for (size_t i = 0; i < MAIL_OUTCOMES; i++) {
-        out.minute[i] = valid_number(json_array_get(json_object_get(object, "minute"), i));
-        out.recent[i] = valid_number(json_array_get(json_object_get(object, "recent"), i));
-        out.total[i] = valid_number(json_array_get(json_object_get(object, "total"), i));
-    }
-    mail_outcomes_set_reply(&out, field_text(object, "reply"),
-                            valid_number(json_object_get(object, "reply_at")));
-    return out;
-}
-
-static json_t *counts_json(const int64_t counts[MAIL_OUTCOMES]) {
-    json_t *array = json_array();
-    for (size_t i = 0; i < MAIL_OUTCOMES; i++) {
-        (void)json_array_append_new(array, json_integer(counts[i]));
-    }
-    return array;
-}
-
-static json_t *number_unless_zero(int64_t number) {
-    return number != 0 ? json_integer(number) : NULL;
-}
-
-void mail_outcomes_write(json_t *parent, const struct mail_outcomes *outcomes) {
-    if (mail_outcomes_attempts(outcomes->total) == 0) {
-        return;
-    }
-    (void)json_object_set_new(parent, "outcomes",
-                              json_pack("{s:o, s:o, s:o, s:o*, s:o*, s:o*, s:o*, s:s*}", "minute",
-                                        counts_json(outcomes->minute), "recent",
-                                        counts_json(outcomes->recent), "total",
-                                        counts_json(outcomes->total), "accepted_at",
-                                        number_unless_zero(outcomes->accepted_at), "failures",
-                                        number_unless_zero(outcomes->failures), "failing_since",
-                                        number_unless_zero(outcomes->failing_since), "reply_at",
-                                        number_unless_zero(outcomes->reply_at), "reply",
-                                        outcomes->reply_at != 0 ? outcomes->reply : NULL));
 }

@@ -1,18 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/**
- * What receivers did with some mail: the object "outcomes" of a report or of one of its rows
- * (reports.h). It has the fields of struct mail_outcomes, and its arrays are in the order of enum
- * mail_outcome. Thread-safe.
- */
-#include <jansson.h>
+/** What receivers did with some mail. Thread-safe. */
 #include <stdbool.h>
 #include <stdint.h>
 
 /** The end of one attempt to deliver a message. One that a limit has deferred has no outcome. */
 enum mail_outcome {
     MAIL_ACCEPTED,    /**< for at least one recipient */
-    MAIL_DEFERRED,    /**< by a reply 4xx, or by a session that broke off */
+    MAIL_DEFERRED,    /**< by a reply 4xx, or by a session that failed: the mail is kept */
     MAIL_REJECTED,    /**< by a reply 5xx */
     MAIL_UNREACHABLE, /**< no connection came about */
     MAIL_OUTCOMES
@@ -44,9 +39,3 @@ void mail_outcomes_set_reply(struct mail_outcomes *outcomes, const char *reply, 
 
 /** Add the outcomes of other mail. The later reply stays. */
 void mail_outcomes_add(struct mail_outcomes *sum, const struct mail_outcomes *more);
-
-/** Read the outcomes of a report or row, which is not trusted. Holders before 0.5.0 write none. */
-struct mail_outcomes mail_outcomes_read(const json_t *parent);
-
-/** Set the outcomes of a report or row, unless there are none. */
-void mail_outcomes_write(json_t *parent, const struct mail_outcomes *outcomes);

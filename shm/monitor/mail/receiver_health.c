@@ -5,238 +5,282 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "conf/base/sender.h"
 #include "shm/monitor/mail/limits.h"
-#include "shm/monitor/mail/reports.h"
-#include "shm/util/text.h"
+#include "shm/util/cache.h"
 
 enum {
-    RECEIVERS = 512, /* large ones stay, because they are used often */
-    FORGET_S = 7200, /* longer than Postfix's longest pause between two attempts */
-    SILENCE_S = 20,
+    FAILURES = 5,
+    FAILURES_OF_DOMAIN = 100,
+    PATIENCE_S = 120,
     GREYLISTING_S = 900,
-    LARGE_PERCENT = 5,
-    RECOVERY = 5, /* accepted messages in a row that end a run of refusals */
-    REPORTED_MAX = 3,
+    SILENCE_S = 20,
+    FORGET_S = 7200, /* longer than Postfix's longest pause between two attempts */
 };
 
-/* A time in which nine in ten attempts were refused. All 0: there is none. */
-struct refusals {
+/* The failures since a receiver has last accepted mail. All 0: there is none. */
+struct run {
     int64_t began_at, last_at;
-    int64_t attempts_before; /* of all mail, at began_at */
-    int64_t deferred, rejected, accepted, accepted_in_a_row;
-    uint64_t message[MAIL_MANY_MESSAGES]; /* hashes of the first refused messages */
-    size_t messages;
-    bool outlasts_greylisting;
-    char reply[MAIL_REPLY_BYTES];
+    uint32_t failed[FAILURES_OF_DOMAIN]; /* hashes of the first messages */
+    size_t count, needed;
+    size_t firm; /* attempts that had no 4xx reply */
+    struct mail_failing shown;
+    /* The names of the last attempt. */
+    char binding[SLOTSHARE_BINDING_MAX + 1];
+    char domain[SLOTSHARE_DOMAIN_MAX + 1], host[SLOTSHARE_DOMAIN_MAX + 1];
 };
 
-static struct receiver {
-    uint64_t key;
-    int64_t used_at; /* in attempts */
-    enum { RECEIVER_NEW, RECEIVER_REPLIED, RECEIVER_FAILED } state;
-    char domain[256];
-    struct refusals refusals;
-} receivers[RECEIVERS];
+struct receiver {
+    struct cached cached;
+    enum { DOMAIN_NEW, DOMAIN_REPLIED, DOMAIN_FAILED } state;
+    int64_t patient_until;
+    struct run run;
+};
+
+/* Domains have their own table, so that a campaign's many small ones displace no limit. */
+static struct receiver relay, filter, named_limits[256], other_domains, domains[512];
 
 /* The failures since the last reply of any receiver. */
 static struct silence {
     int64_t replied_at; /* 0: there was none yet */
     int64_t first_at, last_at;
-    int64_t lost;     /* receivers that had replied before */
-    int64_t unknown;  /* other receivers, of new mail */
-    int64_t of_relay; /* attempts */
+    int64_t lost;    /* domains that had replied before */
+    int64_t unknown; /* other domains, of new mail */
 } silence;
 
-static struct refusals of_all_mail;
-static int64_t attempts;
-
-static bool is_known(const char *text) {
-    return text != NULL && *text != '\0';
+static const char *text_or(const char *text, const char *other) {
+    return text != NULL && *text != '\0' ? text : other;
 }
 
-/* ---- no receiver is reachable ---- */
+/* ---- this host is cut off ---- */
 
 static bool has_enough_failures(void) {
     const int64_t needed = silence.replied_at != 0 ? 5 : 3;
-    return silence.lost >= 2 || silence.of_relay >= 3 || silence.lost + silence.unknown >= needed;
+    return silence.lost >= 2 || silence.lost + silence.unknown >= needed ||
+           (relay.run.shown.is_unreachable && relay.run.firm >= 3 &&
+            relay.run.began_at >= silence.replied_at);
 }
 
-static void note_failure(struct receiver *receiver, const struct delivery_result *result,
+static void note_contact(struct receiver *domain, const struct delivery_result *result,
                          int64_t now_s) {
     enum { FIRST_ATTEMPT_S = 290 }; /* mail servers retry after five minutes, or later */
-    const bool is_new_mail = result->age_s < MIN(FIRST_ATTEMPT_S, now_s - silence.replied_at);
-    if (now_s - silence.last_at > FORGET_S) {
-        silence = (struct silence){.replied_at = silence.replied_at};
+    if (result->outcome == MAIL_ACCEPTED || *result->reply != '\0') {
+        silence = (struct silence){.replied_at = now_s};
+        domain->state = DOMAIN_REPLIED;
+    }
+    if (result->outcome != MAIL_UNREACHABLE) {
+        return;
     }
 
+    if (now_s - silence.last_at > FORGET_S) {
+        silence = (struct silence){.replied_at = silence.replied_at, .first_at = now_s};
+    }
     if (!has_enough_failures()) {
         silence.first_at = now_s;
     }
     silence.last_at = now_s;
-    silence.of_relay += result->is_relay;
-    if (receiver->state == RECEIVER_REPLIED) {
+
+    const bool is_new_mail = result->age_s < MIN(FIRST_ATTEMPT_S, now_s - silence.replied_at);
+    if (domain->state == DOMAIN_REPLIED) {
         silence.lost++;
-        receiver->state = RECEIVER_FAILED;
-    } else if (receiver->state == RECEIVER_NEW && is_new_mail) {
+        domain->state = DOMAIN_FAILED;
+    } else if (domain->state == DOMAIN_NEW && is_new_mail) {
         silence.unknown++;
-        receiver->state = RECEIVER_FAILED;
+        domain->state = DOMAIN_FAILED;
     }
 }
 
-/* ---- a receiver refuses ---- */
+/* ---- the rule ---- */
 
-static void note_refused_message(struct refusals *run, const char *name, int64_t now_s) {
-    const uint64_t hash = is_known(name) ? limits_hash_name(name) : (uint64_t)attempts;
-    for (size_t i = 0; i < run->messages; i++) {
-        if (run->message[i] == hash) {
-            run->outlasts_greylisting |= now_s - run->began_at >= GREYLISTING_S;
+static void count_once(struct run *run, const char *message) {
+    const uint32_t hash = (uint32_t)limits_hash_name(message);
+    for (size_t i = 0; i < run->count && *message != '\0'; i++) {
+        if (run->failed[i] == hash) {
             return;
         }
     }
 
-    if (run->messages < ARRAY_SIZE(run->message)) {
-        run->message[run->messages++] = hash;
+    if (run->count < run->needed) {
+        run->failed[run->count++] = hash;
     }
 }
 
-static void note_reply(struct refusals *run, const struct delivery_result *result, int64_t now_s) {
+static void note_at(struct receiver *receiver, const char *name, size_t needed,
+                    const struct delivery_result *result, int64_t now_s) {
+    struct run *run = &receiver->run;
     if (result->outcome == MAIL_ACCEPTED) {
-        run->accepted++;
-        run->accepted_in_a_row++;
-        if (9 * run->accepted > run->deferred + run->rejected ||
-            run->accepted_in_a_row == RECOVERY) {
-            *run = (struct refusals){0};
-        }
+        receiver->patient_until = now_s + PATIENCE_S;
+        *run = (struct run){0};
         return;
     }
 
-    if (run->messages == 0 || now_s - run->last_at > FORGET_S) {
-        *run = (struct refusals){.began_at = now_s, .attempts_before = attempts};
+    if (run->count == 0 || now_s - run->last_at > FORGET_S) {
+        *run = (struct run){.began_at = now_s, .needed = needed};
     }
     run->last_at = now_s;
-    run->accepted_in_a_row = 0;
-    run->rejected += result->outcome == MAIL_REJECTED;
-    run->deferred += result->outcome != MAIL_REJECTED;
-    (void)snprintf(run->reply, sizeof run->reply, "%s", result->reply);
-    run->reply[strcspn(run->reply, "\r\n")] = '\0';
-    note_refused_message(run, result->message, now_s);
+    run->firm += *result->reply != '4';
+    count_once(run, result->message);
+
+    run->shown.is_unreachable = result->outcome == MAIL_UNREACHABLE;
+    (void)snprintf(run->shown.name, sizeof run->shown.name, "%s", name);
+    (void)snprintf(run->shown.reply, sizeof run->shown.reply, "%.*s",
+                   (int)strcspn(result->reply, "\r\n"), result->reply);
+    (void)snprintf(run->binding, sizeof run->binding, "%s", text_or(result->to.binding, ""));
+    (void)snprintf(run->domain, sizeof run->domain, "%s", text_or(result->to.domain, ""));
+    (void)snprintf(run->host, sizeof run->host, "%s", text_or(result->to.host, ""));
 }
 
-static void report_refusals(json_t *list, const char *domain, const struct refusals *run,
-                            int64_t now_s) {
-    if (now_s - run->last_at <= FORGET_S) {
-        (void)json_array_append_new(list, json_pack("{s:o, s:I, s:o}", "name",
-                                                    text_to_json_string(domain), "for_s",
-                                                    (json_int_t)(now_s - run->began_at), "reply",
-                                                    text_to_json_string(run->reply)));
+static bool is_failing(const struct receiver *receiver, int64_t now_s) {
+    const struct run *run = &receiver->run;
+    return run->count > 0 && run->count == run->needed && now_s >= receiver->patient_until &&
+           (run->firm >= run->needed || now_s - run->began_at >= GREYLISTING_S) &&
+           now_s - run->last_at <= FORGET_S;
+}
+
+/* ---- who the receiver is ---- */
+
+static struct receiver *find_or_add(struct receiver *table, size_t count, const char *name,
+                                    int64_t now_s) {
+    const uint64_t key = limits_hash_name(name);
+    struct receiver *receiver = cache_place(table, count, sizeof *table, key);
+    if (receiver->cached.key != key) {
+        *receiver = (struct receiver){.cached.key = key};
     }
+    receiver->cached.used_at = now_s;
+    return receiver;
 }
 
-static void report_if_refusing(json_t *list, const char *domain, const struct refusals *run,
-                               int64_t now_s) {
-    const int64_t refused = run->deferred + run->rejected;
-    const bool is_large = run->messages == MAIL_MANY_MESSAGES &&
-                          100 * refused >= LARGE_PERCENT * (attempts - run->attempts_before);
-    const bool is_firm = run->rejected >= MAIL_MANY_MESSAGES || run->outlasts_greylisting;
-    if (is_large && is_firm) {
-        report_refusals(list, domain, run, now_s);
-    }
-}
-
-/* Find the receiver that was used last before this attempt. @return NULL: none */
-static const struct receiver *find_replying_before(int64_t attempt) {
-    const struct receiver *last = NULL;
-    for (const struct receiver *each = receivers; each < receivers + RECEIVERS; each++) {
-        if (each->state == RECEIVER_REPLIED && each->used_at < attempt &&
-            (last == NULL || each->used_at > last->used_at)) {
-            last = each;
+static bool has_section(const struct slotshare_explanation *why, const char *section) {
+    for (uint32_t i = 0; i < why->count; i++) {
+        if (strcmp(why->counter[i].section, section) == 0) {
+            return true;
         }
     }
-    return last;
+    return false;
 }
 
-/* Where bounces leave by SMTP, half of a blocklisted host's mail is accepted. So count receivers.
+/* A limit names a receiver if it does not apply to an arbitrary one. @return there is such a limit
  */
-static void report_if_most_receivers_reject(json_t *list, int64_t now_s) {
-    enum { REJECTING = 20, OTHERS_MAX = 2 };
-    int rejecting = 0, others = 0;
-    for (const struct receiver *each = find_replying_before(INT64_MAX);
-         each != NULL && others <= OTHERS_MAX; each = find_replying_before(each->used_at)) {
-        if (each->refusals.messages == 0) {
-            others++;
-        } else if (each->refusals.rejected > 0 && ++rejecting == REJECTING) {
-            report_refusals(list, "", &each->refusals, now_s);
-            return;
-        }
+static bool note_at_named_limits(slotshare *handle, const struct delivery_result *result,
+                                 int64_t now_s) {
+    const struct slotshare_connection anywhere = {result->to.binding, "any.invalid", "any.invalid"};
+    struct slotshare_explanation own, common;
+    if (handle == NULL || slotshare_explain(handle, &result->to, &own) != SLOTSHARE_OK ||
+        slotshare_explain(handle, &anywhere, &common) != SLOTSHARE_OK) {
+        return false;
     }
+
+    bool is_named = false;
+    while (own.count > 0) {
+        const struct slotshare_limit *limit = &own.counter[--own.count];
+        const bool comes_again = has_section(&own, limit->section);
+        if (limit->scope == SLOTSHARE_SCOPE_NONE || *limit->section == '\0' || comes_again ||
+            has_section(&common, limit->section) || counter_is_of_sender(limit->counter)) {
+            continue;
+        }
+
+        char name[SLOTSHARE_COUNTER_MAX + 1];
+        mail_row_name(limit->counter, name);
+        note_at(find_or_add(named_limits, ARRAY_SIZE(named_limits), name, now_s), name, FAILURES,
+                result, now_s);
+        is_named = true;
+    }
+    return is_named;
 }
 
-/* ---- both ---- */
-
-/* A content filter on this host replies whatever becomes of the mail afterwards. */
 static bool is_this_host(const char *host) {
-    return is_known(host) && (strcmp(host, "127.0.0.1") == 0 || strcmp(host, "::1") == 0 ||
-                              strcmp(host, "localhost") == 0);
+    return strcmp(host, "127.0.0.1") == 0 || strcmp(host, "::1") == 0 ||
+           strcmp(host, "localhost") == 0;
 }
 
-static struct receiver *find_or_replace_oldest(const char *domain) {
-    const uint64_t key = limits_hash_name(domain);
-    struct receiver *oldest = receivers;
-    for (struct receiver *each = receivers; each < receivers + RECEIVERS; each++) {
-        if (each->key == key) {
-            return each;
-        }
-        if (each->used_at < oldest->used_at) {
-            oldest = each;
-        }
-    }
-
-    *oldest = (struct receiver){.key = key};
-    (void)snprintf(oldest->domain, sizeof oldest->domain, "%s", domain);
-    return oldest;
-}
-
-void receiver_health_note(const struct delivery_result *result, int64_t now_s) {
-    const char *domain = is_known(result->domain) ? result->domain : result->host;
-    if (!is_known(domain) || (is_this_host(result->host) && !result->is_relay)) {
+void receiver_health_note(slotshare *handle, const struct delivery_result *result, int64_t now_s) {
+    const char *host = text_or(result->to.host, text_or(result->to.domain, ""));
+    const char *name = text_or(result->to.domain, host);
+    struct delivery_result attempt = *result;
+    attempt.reply = text_or(result->reply, "");
+    attempt.message = text_or(result->message, "");
+    const bool is_accepted = attempt.outcome == MAIL_ACCEPTED;
+    if (*name == '\0') {
         return;
     }
 
-    struct receiver *receiver = find_or_replace_oldest(domain);
-    receiver->used_at = ++attempts;
+    /* A content filter replies whatever becomes of the mail afterwards. */
+    const bool is_filter = is_this_host(host) && !attempt.is_relay;
+    struct receiver *domain = find_or_add(domains, ARRAY_SIZE(domains), name, now_s);
+    if (!is_filter) {
+        note_contact(domain, &attempt, now_s);
+    }
+    if (attempt.is_bounce || (!is_accepted && mail_reply_refuses_mailbox(attempt.reply))) {
+        return;
+    }
 
-    if (result->outcome == MAIL_UNREACHABLE) {
-        note_failure(receiver, result, now_s);
-    } else if (result->outcome == MAIL_ACCEPTED || is_known(result->reply)) {
-        silence = (struct silence){.replied_at = now_s};
-        receiver->state = RECEIVER_REPLIED;
-        const bool is_of_mailbox =
-            result->outcome != MAIL_ACCEPTED && mail_reply_refuses_mailbox(result->reply);
-        if (!is_of_mailbox) {
-            note_reply(&receiver->refusals, result, now_s);
+    if (is_filter) {
+        note_at(&filter, "the content filter", FAILURES, &attempt, now_s);
+        return;
+    }
+    if (attempt.is_relay) {
+        note_at(&relay, host, FAILURES, &attempt, now_s);
+        return;
+    }
+
+    const bool is_named = note_at_named_limits(handle, &attempt, now_s);
+    if (is_accepted || (!is_named && *attempt.reply != '\0')) {
+        note_at(domain, name, FAILURES_OF_DOMAIN, &attempt, now_s);
+    }
+    if (!is_named && (is_accepted || *attempt.reply == '5')) {
+        attempt.message = name;
+        note_at(&other_domains, "", FAILURES, &attempt, now_s);
+    }
+}
+
+/* ---- the report ---- */
+
+/* A pace closes by itself, and a stopped sender leaves the receiver open. */
+static bool is_paused(slotshare *handle, const struct run *run) {
+    struct slotshare_connection to = {text_or(run->binding, NULL), text_or(run->domain, NULL),
+                                      text_or(run->host, NULL)};
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (handle == NULL || limits_read(handle, &to, 1, &why, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (bound->is_closed && !bound_is_pace(bound) && !bound_is_by_sender(bound)) {
+            return true;
         }
-        if (!is_of_mailbox || result->outcome == MAIL_REJECTED) {
-            note_reply(&of_all_mail, result, now_s);
+    }
+    return false;
+}
+
+static void add_failing(slotshare *handle, struct mail_report *report, struct receiver *table,
+                        size_t count, int64_t now_s) {
+    for (struct receiver *receiver = table; receiver < table + count; receiver++) {
+        struct run *run = &receiver->run;
+        if (!is_failing(receiver, now_s)) {
+            continue;
+        }
+
+        const bool is_told = run->shown.is_unreachable && report->unreachable_s > 0;
+        if (is_paused(handle, run)) {
+            *run = (struct run){0};
+        } else if (!is_told && report->failings < MAIL_REPORT_FAILING) {
+            run->shown.for_s = now_s - run->began_at;
+            report->failing[report->failings++] = run->shown;
         }
     }
 }
 
-void receiver_health_report(json_t *report, int64_t now_s) {
+void receiver_health_report(slotshare *handle, struct mail_report *report, int64_t now_s) {
     const int64_t silent_s = now_s - silence.first_at;
     if (has_enough_failures() && silent_s >= SILENCE_S && now_s - silence.last_at <= FORGET_S) {
-        (void)json_object_set_new(report, "unreachable_s", json_integer(silent_s));
+        report->unreachable_s = silent_s;
     }
 
-    json_t *list = json_array();
-    for (size_t i = 0; i < RECEIVERS && json_array_size(list) < REPORTED_MAX; i++) {
-        report_if_refusing(list, receivers[i].domain, &receivers[i].refusals, now_s);
-    }
-    /* In a quiet hour, all attempts can be retries of what a few small domains defer. */
-    if (json_array_size(list) == 0 && of_all_mail.rejected >= MAIL_MANY_MESSAGES) {
-        report_if_refusing(list, "", &of_all_mail, now_s);
-    }
-    if (json_array_size(list) == 0) {
-        report_if_most_receivers_reject(list, now_s);
-    }
-    (void)json_object_set_new(report, "refusing", list);
+    report->is_judged = true;
+    add_failing(handle, report, &relay, 1, now_s);
+    add_failing(handle, report, &filter, 1, now_s);
+    add_failing(handle, report, &other_domains, 1, now_s);
+    add_failing(handle, report, named_limits, ARRAY_SIZE(named_limits), now_s);
+    add_failing(handle, report, domains, ARRAY_SIZE(domains), now_s);
 }

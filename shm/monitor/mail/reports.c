@@ -9,106 +9,180 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "conf/base/sender.h"
-#include "shm/util/json_fields.h"
+#include <slotshare/stat.h>
+
+#include "shm/monitor/mail/limits.h"
+#include "shm/util/report_file.h"
 #include "shm/util/text.h"
 
-enum { BYTES_MAX = 128 * 1024, TRIES = 3 };
+#define ENDING "report-"
 
-json_t *mail_report_parse(const char *text, size_t size) {
-    /* The end of a longer, earlier text can still follow. */
-    json_t *report = json_loadb(text, size, JSON_DISABLE_EOF_CHECK, NULL);
-    if (field_number(report, "format") != MAIL_REPORT_FORMAT) {
-        json_decref(report);
-        return NULL;
+enum {
+    BYTES_MAX = 128 * 1024,
+    TRIES = 3,
+    ALIVE_S = 20, /* the step of a report's time, and so the longest pause between two texts */
+    STALE_S = 60, /* a holder whose time is so old hangs */
+};
+
+/* ---- writing ---- */
+
+/* Use the first name that is free, because holders can share a segment. @return -1: none is */
+static int open_report(slotshare *handle, enum report_lock lock) {
+    struct slotshare_segment_stat stat;
+    int fd = -1;
+    if (slotshare_stat_segment(handle, &stat) != SLOTSHARE_OK) {
+        return -1;
     }
-    return report;
+
+    for (int i = 0; i < MAIL_REPORTS_MAX && fd < 0; i++) {
+        char ending[64];
+        char path[PATH_MAX];
+        (void)snprintf(ending, sizeof ending, ENDING "%u-%d", geteuid(), i);
+        path_beside_segment(stat.path, ending, path);
+        fd = report_open(path, lock);
+    }
+    return fd;
+}
+
+void mail_report_publish(slotshare *handle, struct mail_report *report) {
+    static int file = -1;
+    char *text = NULL;
+    if (report != NULL) {
+        report->time = time(NULL) / ALIVE_S * ALIVE_S;
+        json_t *object = mail_report_encode(report);
+        text = json_dumps(object, JSON_COMPACT);
+        json_decref(object);
+    }
+
+    if (file < 0 && text != NULL && handle != NULL) {
+        /* Only the bridge has no queue, and only it reads its own report. */
+        file = open_report(handle,
+                           report->is_sent_only ? REPORT_LOCK_OF_FILE : REPORT_LOCK_OF_PROCESS);
+    }
+    if (file >= 0 && (text == NULL || !report_write(file, text, strlen(text)))) {
+        (void)close(file); /* an old text would say that the holder hangs */
+        file = -1;
+    }
+    free(text);
+    mail_report_free(report);
+}
+
+/* ---- reading ---- */
+
+/* Replace a report, unless it was made from this text. @return false: the text is no report */
+static bool parse_if_changed(const char *text, struct mail_report **report) {
+    const uint64_t hash = limits_hash_name(text);
+    if (*report != NULL && (*report)->text_hash == hash) {
+        return true;
+    }
+
+    /* The end of a longer, earlier text can still follow. */
+    json_t *object = json_loads(text, JSON_DISABLE_EOF_CHECK, NULL);
+    mail_report_free(*report);
+    *report = mail_report_decode(object);
+    json_decref(object);
+    if (*report != NULL) {
+        (*report)->text_hash = hash;
+    }
+    return *report != NULL;
 }
 
 /* The holder writes in place, so a reading can meet half a text. */
-static json_t *read_locked_report(int fd) {
-    struct flock lock = {.l_type = F_RDLCK};
-    if (fcntl(fd, F_GETLK, &lock) != 0 || lock.l_type == F_UNLCK) {
-        return NULL;
-    }
-    char *text = malloc(BYTES_MAX);
-    json_t *report = NULL;
-    for (int i = 0; i < TRIES && text != NULL && report == NULL; i++) {
-        const ssize_t size = pread(fd, text, BYTES_MAX, 0);
-        report = size > 0 ? mail_report_parse(text, (size_t)size) : NULL;
-    }
-    free(text);
-    return report;
-}
-
-static void add_report(DIR *directory, const char *name, json_t *out) {
+static bool read_if_locked(DIR *directory, const char *name, struct mail_report **report) {
     const int fd = openat(dirfd(directory), name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0) {
-        return;
+        return false;
     }
-    json_t *report = read_locked_report(fd);
+
+    struct flock lock = {.l_type = F_RDLCK};
+    const bool is_locked = fcntl(fd, F_GETLK, &lock) == 0 && lock.l_type != F_UNLCK;
+    char *text = malloc(BYTES_MAX);
+    bool is_read = false;
+    for (int i = 0; i < TRIES && is_locked && text != NULL && !is_read; i++) {
+        const ssize_t size = pread(fd, text, BYTES_MAX - 1, 0);
+        text[size > 0 ? size : 0] = '\0';
+        is_read = parse_if_changed(text, report);
+    }
+    free(text);
     (void)close(fd);
-    if (report != NULL) {
-        const bool is_silent = field_number(report, "time") < time(NULL) - MAIL_REPORT_STALE_S;
-        (void)json_object_set_new(report, "silent", json_boolean(is_silent));
-        (void)json_array_append_new(out, report);
-    }
+    return is_read;
 }
 
-json_t *mail_reports_read(const char *segment) {
+/* @return the number of reports */
+static size_t read_files(const char *segment, struct mail_report *report[MAIL_REPORTS_MAX]) {
     char path[PATH_MAX];
-    json_t *out = json_array();
-    path_beside_segment(segment, MAIL_REPORT_ENDING, path);
-    char *slash = strrchr(path, '/');
-    if (slash == NULL) {
-        return out;
+    path_beside_segment(segment, ENDING, path);
+    char *prefix = strrchr(path, '/');
+    if (prefix == NULL) {
+        return 0;
     }
-    *slash = '\0';
-    const char *prefix = slash + 1;
+    *prefix++ = '\0';
     DIR *directory = opendir(path);
     if (directory == NULL) {
-        return out;
+        return 0;
     }
+
+    size_t count = 0;
     for (const struct dirent *entry;
-         json_array_size(out) < MAIL_REPORTS_MAX && (entry = readdir(directory)) != NULL;) {
+         count < MAIL_REPORTS_MAX && (entry = readdir(directory)) != NULL;) {
         if (strncmp(entry->d_name, prefix, strlen(prefix)) == 0) {
-            add_report(directory, entry->d_name, out);
+            count += read_if_locked(directory, entry->d_name, &report[count]);
         }
     }
     (void)closedir(directory);
-    return out;
+    return count;
 }
 
-int64_t mail_report_get_number_field(const json_t *object, const char *key) {
-    const int64_t number = field_number(object, key);
-    return number > 0 && number <= INT32_MAX ? number : 0;
-}
+bool mail_reports_refresh(struct mail_reports *reports, const char *segment) {
+    const uint32_t before = reports->digest;
+    reports->count = read_files(segment, reports->report);
 
-void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
-    (void)snprintf(out, SLOTSHARE_COUNTER_MAX + 1, "%s", counter);
-    char *last = strrchr(out, ',');
-    if (last != NULL && strchr(last, ':') == NULL) {
-        *last = '\0';
+    reports->digest = 0;
+    for (size_t i = 0; i < reports->count; i++) {
+        struct mail_report *report = reports->report[i];
+        report->is_silent = report->time < time(NULL) - STALE_S;
+        reports->digest += (uint32_t)report->text_hash + report->is_silent;
     }
+    return reports->digest != before;
 }
 
-const json_t *mail_report_find_row(const json_t *report, const char *counter) {
+bool mail_reports_show_no_backlog(const struct mail_reports *reports, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    mail_row_name(counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : counter, name);
-    return find_entry_by_name(json_object_get(report, "limits"), name);
-}
-
-bool mail_reports_show_no_backlog(const json_t *reports, const char *counter) {
-    char name[SLOTSHARE_COUNTER_MAX + 1];
-    size_t i;
-    json_t *report;
     mail_row_name(counter, name); /* a full sender with mail has a row of its own */
-    json_array_foreach(reports, i, report) {
-        const json_t *row = find_entry_by_name(json_object_get(report, "limits"), name);
-        if (!field_is_true(report, "listed") || field_is_true(report, "silent") ||
-            field_is_true(report, "left_out") || mail_report_get_number_field(row, "queued") > 0) {
+    for (size_t i = 0; i < reports->count; i++) {
+        const struct mail_report *report = reports->report[i];
+        const struct mail_row *row = mail_report_find_row(report, name);
+        if (!report->is_listed || report->is_silent || report->left_out ||
+            (row != NULL && row->mail.queued > 0)) {
             return false;
         }
     }
-    return json_array_size(reports) > 0;
+    return reports->count > 0;
+}
+
+/* ---- between bridges ---- */
+
+json_t *mail_reports_encode(const struct mail_reports *reports) {
+    json_t *array = json_array();
+    for (size_t i = 0; i < reports->count; i++) {
+        (void)json_array_append_new(array, mail_report_encode(reports->report[i]));
+    }
+    return array;
+}
+
+void mail_reports_decode(struct mail_reports *reports, const json_t *array) {
+    mail_reports_clear(reports);
+    for (size_t i = 0; i < json_array_size(array) && i < MAIL_REPORTS_MAX; i++) {
+        struct mail_report *report = mail_report_decode(json_array_get(array, i));
+        if (report != NULL) {
+            reports->report[reports->count++] = report;
+        }
+    }
+}
+
+void mail_reports_clear(struct mail_reports *reports) {
+    for (size_t i = 0; i < MAIL_REPORTS_MAX; i++) {
+        mail_report_free(reports->report[i]);
+    }
+    *reports = (struct mail_reports){0};
 }

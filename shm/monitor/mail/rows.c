@@ -1,64 +1,26 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/monitor/mail/rows.h"
 
+#include <search.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
-#include <unistd.h>
-
-#include <slotshare/stat.h>
 
 #include "base/macros.h"
+#include "conf/base/array.h"
 #include "conf/base/sender.h"
-#include "shm/monitor/mail/reports.h"
-#include "shm/util/json_fields.h"
-#include "shm/util/report_file.h"
-#include "shm/util/text.h"
 
 enum {
     MINUTE_MS = 60000,
-    STUCK_S = 45,  /* with the pause until mail is seen again, this is about a minute */
-    RATES_MAX = 4, /* of one row */
-    MINOR_MAX = 5  /* rows, for the estimate of mail that shares their rate limits */
+    STUCK_S = 45, /* with the pause until mail is seen again, this is about a minute */
+    MINOR_MAX = 5 /* rows, for the estimate of mail that shares their rate limits */
 };
 
-/* A holder cannot always tell senders apart, so they share a row. */
-static void write_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
-    mail_row_name(counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : counter, out);
-}
-
-static void set_number(json_t *row, const char *key, int64_t number) {
-    (void)json_object_set_new(row, key, json_integer(number));
-}
-
-static void add_to_number_field(json_t *row, const char *key, int64_t more) {
-    set_number(row, key, field_number(row, key) + more);
-}
-
-static void raise_field_to_at_least(json_t *row, const char *key, int64_t least) {
-    if (least > field_number(row, key)) {
-        set_number(row, key, least);
-    }
-}
-
-static void add_queue_statistics_to_row(json_t *row, const struct mail_figures *mail) {
-    const int64_t known_idle_s = field_number(row, "idle_s");
-    add_to_number_field(row, "queued", mail->queued);
-    add_to_number_field(row, "recipients", mail->recipients);
-    add_to_number_field(row, "elsewhere", MIN(mail->repeated, mail->queued));
-    add_to_number_field(row, "sent", mail->sent);
-    add_to_number_field(row, "pace", mail->pace);
-    raise_field_to_at_least(row, "oldest_s", mail->oldest_s);
-    raise_field_to_at_least(row, "stuck_s", mail->stuck_s);
-    if (mail->idle_s != 0 && (known_idle_s == 0 || mail->idle_s < known_idle_s)) {
-        set_number(row, "idle_s", mail->idle_s);
-    }
-
-    struct mail_outcomes outcomes = mail_outcomes_read(row);
-    mail_outcomes_add(&outcomes, &mail->outcomes);
-    mail_outcomes_write(row, &outcomes);
-}
+struct mail_rows {
+    void *by_name; /* a tree of tsearch(), which owns the rows */
+    struct mail_row **row;
+    size_t count, room;
+};
 
 /* After its start, a host waits out a short window, because it does not know what it has sent. */
 static bool bound_explains_wait(const struct bound *bound) {
@@ -94,48 +56,48 @@ static int slots_in_use_of_limit(const struct bound *bound) {
     return is_local ? bound->in_use : bound->cluster_in_use;
 }
 
-static void set_connection_usage_in_row(json_t *row, const struct bound *bound) {
-    if (!is_per_node(bound) || json_object_get(row, "connections") == NULL) {
-        (void)json_object_set_new(row, "connections",
-                                  json_pack("{s:i, s:i, s:b}", "used", slots_in_use_of_limit(bound),
-                                            "limit", bound->limit, "per_node", is_per_node(bound)));
+static void set_connection_usage_in_row(struct mail_row *row, const struct bound *bound) {
+    if (!is_per_node(bound) || !row->connections.are_limited) {
+        row->connections = (struct mail_connections){.are_limited = true,
+                                                     .is_per_node = is_per_node(bound),
+                                                     .used = slots_in_use_of_limit(bound),
+                                                     .limit = bound->limit};
     }
 }
 
 /* @return false: the row has no room for it */
-static bool add_rate_limit_to_row(json_t *row, const struct bound *bound, const char *counter) {
-    char name[SLOTSHARE_COUNTER_MAX + 1];
-    json_t *rates = json_object_get(row, "rates");
-    size_t i;
-    json_t *rate;
-    json_array_foreach(rates, i, rate) {
-        if (field_equals(rate, "counter", counter) || i + 1 == RATES_MAX) {
-            return field_equals(rate, "counter", counter);
-        }
+static bool add_rate_limit_to_row(struct mail_row *row, const struct bound *bound,
+                                  const char *counter) {
+    if (row->rates > 0 && array_find(row->rate, row->rates, sizeof *row->rate, counter) != NULL) {
+        return true;
     }
-    mail_row_name(counter, name);
-    const int64_t retry_s = bound->admits || bound->retry_ms < 0 ? 0 : bound->retry_ms / 1000 + 1;
-    (void)json_array_append_new(
-        rates,
-        json_pack("{s:o, s:o, s:b, s:b, s:i, s:i, s:I, s:I}", "counter",
-                  text_to_json_string(counter), "of", text_to_json_string(name), "recipients",
-                  bound->unit == SLOTSHARE_UNIT_RECIPIENTS, "per_node", is_per_node(bound), "used",
-                  slots_in_use_of_limit(bound), "limit", bound->limit, "window_s",
-                  (json_int_t)(bound->window_ms / 1000), "retry_s", (json_int_t)retry_s));
+    struct mail_rate *rate = mail_row_add_rate(row);
+    if (rate == NULL) {
+        return false;
+    }
+
+    (void)snprintf(rate->counter, sizeof rate->counter, "%s", counter);
+    mail_row_name(counter, rate->of);
+    rate->counts_recipients = bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
+    rate->is_per_node = is_per_node(bound);
+    rate->used = slots_in_use_of_limit(bound);
+    rate->limit = bound->limit;
+    rate->window_s = bound->window_ms / 1000;
+    rate->retry_s = bound->admits || bound->retry_ms < 0 ? 0 : bound->retry_ms / 1000 + 1;
     return true;
 }
 
 /* Add what one limit of a class means for a row of that class.
  * @return it closes that row. A stopped sender does not close the row of a receiver */
-static bool add_limit_state_to_row(json_t *row, const struct mail_class_view *class,
+static bool add_limit_state_to_row(struct mail_row *row, const struct mail_class_view *class,
                                    const struct bound *bound) {
     const struct slotshare_limit *limit = &class->why.counter[bound->index];
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(limit->counter, name);
-    const bool is_own = field_equals(row, "name", name);
+    const bool is_own = strcmp(row->name, name) == 0;
     if (bound->is_closed && (is_own || !bound_is_by_sender(bound))) {
-        raise_field_to_at_least(row, "opens_at",
-                                get_limit_details(class->handle, limit, class->binding).until);
+        const int64_t until = get_limit_details(class->handle, limit, class->binding).until;
+        row->opens_at = MAX(row->opens_at, until);
         return true;
     }
     bool is_open_ended = bound->is_closed || (bound->unit == SLOTSHARE_UNIT_CONNECTIONS &&
@@ -146,20 +108,42 @@ static bool add_limit_state_to_row(json_t *row, const struct mail_class_view *cl
         (!is_of_sender || bound_explains_wait(bound))) {
         is_open_ended = !add_rate_limit_to_row(row, bound, limit->counter) && is_of_sender;
     }
-    if (is_open_ended) {
-        (void)json_object_set_new(row, "open_ended", json_true());
-    }
+    row->is_open_ended |= is_open_ended;
     return false;
 }
 
-static json_t *find_or_add_row(json_t *rows, const char *name) {
-    if (json_object_get(rows, name) == NULL) {
-        (void)json_object_set_new_nocheck(rows, name,
-                                          json_pack("{s:o, s:i, s:[]}", "name",
-                                                    text_to_json_string(name), "rank",
-                                                    MAIL_RANK_NONE, "rates"));
+/* @return NULL: no memory */
+static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *counter) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    mail_row_name(counter, name);
+    if (*rows == NULL) {
+        *rows = calloc(1, sizeof **rows);
     }
-    return json_object_get(rows, name);
+    struct mail_rows *all = *rows;
+    if (all == NULL) {
+        return NULL;
+    }
+    struct mail_row **place = tfind(name, &all->by_name, array_compare_names);
+    if (place != NULL) {
+        return *place;
+    }
+
+    struct mail_row *row = calloc(1, sizeof *row);
+    if (row == NULL) {
+        return NULL;
+    }
+    memcpy(row->name, name, strlen(name) + 1);
+    row->rank = MAIL_RANK_NONE;
+    if (tsearch(row, &all->by_name, array_compare_names) == NULL) {
+        free(row);
+        return NULL;
+    }
+
+    place = array_add(&all->row, &all->count, &all->room, sizeof(struct mail_row *));
+    if (place != NULL) {
+        *place = row;
+    }
+    return row;
 }
 
 /* The lowest is the tightest. Connections in use do not matter, so that rows stay from one report
@@ -219,23 +203,29 @@ static const char *counter_of(const struct mail_class_view *class, const struct 
     return class->why.counter[bound->index].counter;
 }
 
-static json_t *row_of(json_t *rows, const struct mail_class_view *class,
-                      const struct bound *bound) {
-    char name[SLOTSHARE_COUNTER_MAX + 1];
+/* A holder cannot always tell senders apart, so they share a row. */
+static struct mail_row *row_of(struct mail_rows **rows, const struct mail_class_view *class,
+                               const struct bound *bound) {
     if (bound == NULL || bound->limit < 0) {
         return NULL;
     }
-    write_row_name(counter_of(class, bound), name);
-    return find_or_add_row(rows, name);
+    const char *counter = counter_of(class, bound);
+    return find_or_add_row(rows, counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : counter);
 }
 
-static void promote_row(json_t *row, bool holds_mail) {
-    if (field_number(row, "rank") != MAIL_RANK_HOLDS) {
-        set_number(row, "rank", holds_mail ? MAIL_RANK_HOLDS : MAIL_RANK_SENDS);
+/* Only the row of a single sender has the mail that receivers have deferred. */
+static void add_without_retries(struct mail_row *row, struct mail_figures mail) {
+    mail.retrying = mail.retrying_recipients = 0;
+    mail_figures_add(&row->mail, &mail);
+}
+
+static void promote_row(struct mail_row *row, bool holds_mail) {
+    if (row->rank != MAIL_RANK_HOLDS) {
+        row->rank = holds_mail ? MAIL_RANK_HOLDS : MAIL_RANK_SENDS;
     }
 }
 
-static void add_held_mail(json_t *row, const struct mail_class_view *class) {
+static void add_held_mail(struct mail_row *row, const struct mail_class_view *class) {
     const struct mail_figures *mail = &class->mail;
     bool is_closed = false;
     for (unsigned i = 0; i < class->limits.count && mail->queued > 0; i++) {
@@ -244,13 +234,13 @@ static void add_held_mail(json_t *row, const struct mail_class_view *class) {
             bound->limit >= 0 ? add_limit_state_to_row(row, class, bound) : bound->is_closed;
     }
 
-    add_queue_statistics_to_row(row, mail);
-    add_to_number_field(row, "closed", is_closed ? MAX(0, mail->queued - mail->repeated) : 0);
+    add_without_retries(row, *mail);
+    row->mail.closed += is_closed ? MAX(0, mail->queued - mail->repeated) : 0;
     promote_row(row, mail->queued > 0);
 }
 
 /* Mail that its sender's limit holds is in nobody's way. Other mail still needs this limit. */
-static void add_mail_held_elsewhere(json_t *row, const struct mail_class_view *class,
+static void add_mail_held_elsewhere(struct mail_row *row, const struct mail_class_view *class,
                                     bool is_of_receiver) {
     const struct bound *holding = find_holding(&class->limits);
     struct mail_figures mail = class->mail;
@@ -261,20 +251,20 @@ static void add_mail_held_elsewhere(json_t *row, const struct mail_class_view *c
     mail.repeated = is_of_receiver ? 0 : mail.queued;
     mail.oldest_s = 0;
 
-    add_queue_statistics_to_row(row, &mail);
+    add_without_retries(row, mail);
     if (is_of_receiver) {
         promote_row(row, mail.queued > 0);
     }
     if (is_of_receiver && class->mail.queued > mail.queued) {
-        add_to_number_field(row, "held_by_senders", class->mail.queued - mail.queued);
+        row->mail.held_by_senders += class->mail.queued - mail.queued;
     }
 }
 
-void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class) {
+void mail_rows_add_mail_class(struct mail_rows **rows, const struct mail_class_view *class) {
     const struct limits_view *limits = &class->limits;
-    const json_t *holding = row_of(rows, class, find_holding(limits));
-    const json_t *of_receiver = row_of(rows, class, find_tightest(limits, false));
-    json_t *own[SLOTSHARE_LIMITS_MAX];
+    const struct mail_row *holding = row_of(rows, class, find_holding(limits));
+    const struct mail_row *of_receiver = row_of(rows, class, find_tightest(limits, false));
+    struct mail_row *own[SLOTSHARE_LIMITS_MAX];
 
     for (unsigned i = 0; i < limits->count; i++) {
         const struct bound *bound = &limits->bound[i];
@@ -305,7 +295,7 @@ void mail_rows_add_mail_class(json_t *rows, const struct mail_class_view *class)
     }
 }
 
-void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
+void mail_rows_add_sender(struct mail_rows **rows, const struct mail_class_view *class,
                           const struct mail_figures *own) {
     const struct bound *bound = find_holding(&class->limits);
     struct mail_figures mail = *own;
@@ -318,16 +308,15 @@ void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
         return;
     }
 
-    char name[SLOTSHARE_COUNTER_MAX + 1];
-    mail_row_name(counter_of(class, bound), name);
-    json_t *row = find_or_add_row(rows, name);
-    set_number(row, "rank", MAIL_RANK_HOLDS);
-    add_queue_statistics_to_row(row, &mail);
-    add_to_number_field(row, "retrying", mail.retrying);
-    add_to_number_field(row, "retrying_recipients", mail.retrying_recipients);
+    struct mail_row *row = find_or_add_row(rows, counter_of(class, bound));
+    if (row == NULL) {
+        return;
+    }
+    row->rank = MAIL_RANK_HOLDS;
+    mail_figures_add(&row->mail, &mail);
 
     if (add_limit_state_to_row(row, class, bound)) {
-        add_to_number_field(row, "closed", mail.queued);
+        row->mail.closed += mail.queued;
     } else if (bound_counts_messages(bound)) {
         (void)add_rate_limit_to_row(row, bound, counter_of(class, bound));
     }
@@ -335,44 +324,6 @@ void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
 
 bool mail_figures_matter(const struct mail_figures *mail) {
     return mail->queued + mail->retrying + mail_outcomes_attempts(mail->outcomes.recent) > 0;
-}
-
-static int64_t weight(const json_t *row) {
-    const json_t *recent = json_object_get(json_object_get(row, "outcomes"), "recent");
-    int64_t attempts = 0;
-    for (size_t i = 0; i < MAIL_OUTCOMES; i++) {
-        attempts += json_integer_value(json_array_get(recent, i));
-    }
-
-    return mail_row_weight(field_number(row, "stuck_s") > 0,
-                           field_number(row, "queued") + field_number(row, "retrying"),
-                           field_number(row, "sent") * MAIL_RECENT_MINUTES + attempts);
-}
-
-/* Append the first rows of one kind. @return whether others of it have queued mail */
-static bool append_first_rows(json_t *limits, json_t *rows, bool are_minor, size_t most) {
-    const size_t first = json_array_size(limits);
-    bool left_out = false;
-    const char *name;
-    json_t *row;
-    json_object_foreach(rows, name, row) {
-        size_t at = json_array_size(limits);
-        if (mail_row_is_minor(field_number(row, "rank"), field_number(row, "queued")) !=
-            are_minor) {
-            continue;
-        }
-        if (field_number(row, "idle_s") > 0 && field_number(row, "idle_s") < STUCK_S) {
-            /* Only a part of its mail is held back, which another row shows. */
-            set_number(row, "stuck_s", 0);
-        }
-        while (at > first && weight(row) > weight(json_array_get(limits, at - 1))) {
-            at--;
-        }
-        (void)json_array_insert(limits, at, row);
-        left_out |= field_number(json_array_get(limits, first + most), "queued") > 0;
-        (void)json_array_remove(limits, first + most);
-    }
-    return left_out;
 }
 
 struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms) {
@@ -389,51 +340,68 @@ struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_
 
 /* ---- the report ---- */
 
-json_t *mail_report_create(const char *server, json_t *warnings, bool is_listed) {
-    const struct mail_outcomes outcomes = sent_meter_read_all();
-    json_t *report = json_pack("{s:i, s:s, s:I, s:o, s:b, s:[]}", "format", MAIL_REPORT_FORMAT,
-                               "server", server, "time", (json_int_t)time(NULL), "warnings",
-                               warnings, "listed", is_listed, "limits");
-    mail_outcomes_write(report, &outcomes);
+struct mail_report *mail_report_create(const char *server) {
+    struct mail_report *report = calloc(1, sizeof *report);
+    if (report != NULL) {
+        (void)snprintf(report->server, sizeof report->server, "%s", server);
+        report->outcomes = sent_meter_read_all();
+    }
     return report;
 }
 
-void mail_report_add_rows(json_t *report, json_t *rows) {
-    json_t *limits = json_object_get(report, "limits");
-    if (append_first_rows(limits, rows, false, MAIL_REPORT_LIMITS)) {
-        (void)json_object_set_new(report, "left_out", json_true());
+static int compare_by_weight(const void *one, const void *other) {
+    const struct mail_row *a = *(struct mail_row *const *)one,
+                          *b = *(struct mail_row *const *)other;
+    const int64_t lead = mail_figures_weight(&a->mail) - mail_figures_weight(&b->mail);
+    if (lead != 0) {
+        return lead > 0 ? -1 : 1;
     }
-    (void)append_first_rows(limits, rows, true, MINOR_MAX);
-    json_decref(rows);
+    return strcmp(a->name, b->name);
 }
 
-/* Use the first name that is free, because holders can share a segment. @return -1: none is */
-static int open_report(slotshare *handle) {
-    struct slotshare_segment_stat stat;
-    int fd = -1;
-    if (slotshare_stat_segment(handle, &stat) != SLOTSHARE_OK) {
-        return -1;
+static void move_first_rows(struct mail_report *report, struct mail_rows *rows, bool are_minor,
+                            size_t most) {
+    const size_t end = MIN(report->rows + most, ARRAY_SIZE(report->row));
+    for (size_t i = 0; i < rows->count; i++) {
+        struct mail_row *row = rows->row[i];
+        if (mail_row_is_minor(row->rank, row->mail.queued) != are_minor) {
+            continue;
+        }
+
+        if (report->rows < end) {
+            report->row[report->rows++] = *row;
+            row->rate = NULL;
+        } else if (!are_minor && row->mail.queued > 0) {
+            report->left_out = true;
+        }
     }
-    for (int i = 0; i < MAIL_REPORTS_MAX && fd < 0; i++) {
-        char ending[64];
-        char path[PATH_MAX];
-        (void)snprintf(ending, sizeof ending, MAIL_REPORT_ENDING "%u-%d", geteuid(), i);
-        path_beside_segment(stat.path, ending, path);
-        fd = report_open(path);
-    }
-    return fd;
 }
 
-void mail_report_publish(slotshare *handle, json_t *report) {
-    static int file = -1;
-    char *text = json_dumps(report, JSON_COMPACT);
-    if (file < 0 && text != NULL && handle != NULL) {
-        file = open_report(handle);
+static void free_row(void *row) {
+    free(((struct mail_row *)row)->rate);
+    free(row);
+}
+
+void mail_report_add_rows(struct mail_report *report, struct mail_rows *rows) {
+    if (rows == NULL) {
+        return;
     }
-    if (file >= 0 && (text == NULL || !report_write(file, text, strlen(text)))) {
-        (void)close(file); /* an old text would say that the holder hangs */
-        file = -1;
+
+    for (size_t i = 0; i < rows->count; i++) {
+        struct mail_figures *mail = &rows->row[i]->mail;
+        if (mail->idle_s > 0 && mail->idle_s < STUCK_S) {
+            mail->stuck_s = 0; /* only a part of its mail is held back, which another row shows */
+        }
+        if (mail->queued == 0) {
+            mail->idle_s = 0; /* it would change a quiet report each second */
+        }
     }
-    free(text);
-    json_decref(report);
+
+    array_sort(rows->row, rows->count, sizeof(struct mail_row *), compare_by_weight);
+    move_first_rows(report, rows, false, MAIL_REPORT_LIMITS);
+    move_first_rows(report, rows, true, MINOR_MAX);
+
+    tdestroy(rows->by_name, free_row);
+    free(rows->row);
+    free(rows);
 }

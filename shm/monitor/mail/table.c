@@ -8,8 +8,6 @@
 #include "base/macros.h"
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
-#include "shm/monitor/mail/outcomes.h"
-#include "shm/monitor/mail/reports.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
@@ -17,15 +15,13 @@ enum { ROWS_MAX = 512, MINUTE_S = 60 };
 
 struct row {
     const char *name;
-    int64_t queued, recipients, oldest_s, sent, pace, closed, opens_at;
-    int64_t elsewhere, retrying, retrying_recipients;
+    struct mail_figures mail;
+    int64_t opens_at;
     int64_t lifetime_s; /* the shortest of the hosts that have its mail; 0: none is known */
-    struct mail_outcomes outcomes;
-    bool floods, outlives_queue;
-    int64_t idle_s;          /* the least of the hosts that know it; 0: none does */
-    int64_t used, limit;     /* connections */
-    const json_t *last_host; /* whose limit per node was added last */
-    bool limits_connections, is_stuck, is_open_ended;
+    struct mail_connections connections;
+    const struct mail_host *last_host; /* whose limit per node was added last */
+    bool is_listed;                    /* some host knows its queue */
+    bool floods, outlives_queue, is_open_ended;
     double needs_s; /* the time that the slowest limit needs for the queue; INFINITY: unknown */
     bool is_paused; /* by a long window, so `pace` says nothing about the future */
     int64_t rank;   /* the best enum mail_rank of its hosts */
@@ -33,7 +29,7 @@ struct row {
 };
 
 struct rows {
-    struct row row[ROWS_MAX];
+    struct row *row; /* room for ROWS_MAX */
     size_t count;
     int64_t untried;
     bool left_out, tried_only;
@@ -48,80 +44,60 @@ static struct row *find_row(struct rows *rows, const char *name) {
     return NULL;
 }
 
-static bool report_has_queue_statistics(const json_t *report) {
-    return field_is_true(report, "listed") && !field_is_true(report, "silent");
+static bool has_queue(const struct mail_report *report) {
+    return report->is_listed && !report->is_silent;
 }
 
 /* ---- sums ---- */
 
 /* Each host sees the use of the whole cluster, unless the limit is one for each host. */
-static void merge_connection_usage_into_row(struct row *row, const json_t *host,
-                                            const json_t *connections) {
-    const int64_t used = mail_report_get_number_field(connections, "used");
-    const int64_t limit = mail_report_get_number_field(connections, "limit");
-    row->limits_connections = true;
-    if (!field_is_true(connections, "per_node")) {
-        row->used = MAX(row->used, used);
-        row->limit = MAX(row->limit, limit);
+static void merge_connections(struct row *row, const struct mail_host *host,
+                              const struct mail_connections *more) {
+    struct mail_connections *sum = &row->connections;
+    sum->are_limited |= more->are_limited;
+    if (!more->is_per_node) {
+        sum->used = MAX(sum->used, more->used);
+        sum->limit = MAX(sum->limit, more->limit);
     } else if (row->last_host != host) {
         row->last_host = host;
-        row->used += used;
-        row->limit += limit;
+        sum->used += more->used;
+        sum->limit += more->limit;
     }
 }
 
-static void merge_report_entry_into_row(struct rows *rows, const json_t *host,
-                                        const json_t *entry) {
-    struct row *row = find_row(rows, field_text(entry, "name"));
+static void merge_row(struct rows *rows, const struct mail_host *host, const struct mail_row *entry,
+                      bool is_listed) {
+    struct row *row = find_row(rows, entry->name);
     if (row == NULL && rows->count == ROWS_MAX) {
         rows->left_out = true;
         return;
     }
     if (row == NULL) {
         row = &rows->row[rows->count++];
-        row->name = field_text(entry, "name");
-        row->rank = MAIL_RANK_NONE;
+        *row = (struct row){.name = entry->name, .rank = MAIL_RANK_NONE};
     }
-    const int64_t rank = mail_report_get_number_field(entry, "rank");
-    row->rank = rank < row->rank ? rank : row->rank;
-    const int64_t idle_s = mail_report_get_number_field(entry, "idle_s");
-    const int64_t opens_at = field_number(entry, "opens_at");
-    row->queued += mail_report_get_number_field(entry, "queued");
-    row->recipients += mail_report_get_number_field(entry, "recipients");
-    row->elsewhere += mail_report_get_number_field(entry, "elsewhere");
-    row->retrying += mail_report_get_number_field(entry, "retrying");
-    row->retrying_recipients += mail_report_get_number_field(entry, "retrying_recipients");
-    const struct mail_outcomes outcomes = mail_outcomes_read(entry);
-    mail_outcomes_add(&row->outcomes, &outcomes);
-    row->sent += mail_report_get_number_field(entry, "sent");
-    row->pace += mail_report_get_number_field(entry, "pace");
-    row->oldest_s = MAX(row->oldest_s, mail_report_get_number_field(entry, "oldest_s"));
-    row->opens_at = MAX(row->opens_at, opens_at < UINT32_MAX ? opens_at : 0);
-    row->is_stuck |= mail_report_get_number_field(entry, "stuck_s") > 0;
-    row->is_open_ended |= field_is_true(entry, "open_ended");
-    row->closed += mail_report_get_number_field(entry, "closed");
-    if (idle_s > 0 && (row->idle_s == 0 || idle_s < row->idle_s)) {
-        row->idle_s = idle_s;
-    }
-    if (json_object_get(entry, "connections") != NULL) {
-        merge_connection_usage_into_row(row, host, json_object_get(entry, "connections"));
-    }
+
+    mail_figures_add(&row->mail, &entry->mail);
+    merge_connections(row, host, &entry->connections);
+    row->rank = MIN(row->rank, entry->rank);
+    row->opens_at = MAX(row->opens_at, entry->opens_at);
+    row->is_open_ended |= entry->is_open_ended;
+    row->is_listed |= is_listed;
 }
 
 /* ---- the estimate ---- */
 
-static bool rate_limit_is_exhausted(const json_t *rate) {
-    return mail_report_get_number_field(rate, "retry_s") > 0 &&
-           10 * mail_report_get_number_field(rate, "used") >=
-               9 * mail_report_get_number_field(rate, "limit");
+static bool rate_limit_is_exhausted(const struct mail_rate *rate) {
+    return rate->retry_s > 0 && 10 * rate->used >= 9 * rate->limit;
 }
 
 /* A sliding window admits new events as the old ones leave it, so the last window repeats itself.
  * Its events are taken to lie evenly between the oldest one and the last message. */
-static double seconds_until_backlog_admitted(const json_t *rate, int64_t demand, int64_t idle_s) {
-    const int64_t limit = mail_report_get_number_field(rate, "limit");
-    const double window = (double)mail_report_get_number_field(rate, "window_s");
-    const int64_t rest = demand - MAX(0, limit - mail_report_get_number_field(rate, "used"));
+static double seconds_until_backlog_admitted(const struct mail_rate *rate, int64_t demand,
+                                             int64_t idle_s) {
+    const int64_t limit = rate->limit;
+    const double window = (double)rate->window_s;
+    const int64_t rest = demand - MAX(0, limit - rate->used);
     if (limit == 0 || rest <= 0) {
         return 0;
     }
@@ -129,91 +105,97 @@ static double seconds_until_backlog_admitted(const json_t *rate, int64_t demand,
     if (!rate_limit_is_exhausted(rate)) {
         return (double)(whole_windows + 1) * window;
     }
-    const double first = (double)mail_report_get_number_field(rate, "retry_s");
+    const double first = (double)rate->retry_s;
     const double spread = fmax(0, window - first - (double)idle_s);
     return first + (double)whole_windows * window +
            spread * (double)(rest - whole_windows * limit) / (double)limit;
 }
 
 /* Mail leaves in the order of arrival, so it waits for the whole queue of each of its limits. */
-static void estimate_drain_time_by_rate(struct rows *rows, struct row *row, const json_t *report,
-                                        const json_t *rate) {
-    const struct row *of = find_row(rows, field_text(rate, "of"));
-    const bool is_of_recipients = field_is_true(rate, "recipients");
+static void estimate_drain_time_by_rate(struct rows *rows, struct row *row,
+                                        const struct mail_report *report,
+                                        const struct mail_rate *rate) {
+    const struct row *of = find_row(rows, rate->of);
     if (of == NULL) {
         return;
     }
-    int64_t demand = is_of_recipients ? of->recipients : of->queued;
-    if (field_is_true(rate, "per_node")) {
-        const json_t *own = find_entry_by_name(json_object_get(report, "limits"), of->name);
-        demand = mail_report_get_number_field(own, is_of_recipients ? "recipients" : "queued");
+    const struct mail_figures *mail = &of->mail;
+    if (rate->is_per_node) {
+        const struct mail_row *own = mail_report_find_row(report, of->name);
+        if (own == NULL) {
+            return;
+        }
+        mail = &own->mail;
     }
-    const double seconds = seconds_until_backlog_admitted(rate, demand, of->idle_s);
+
+    const int64_t demand = rate->counts_recipients ? mail->recipients : mail->queued;
+    const double seconds = seconds_until_backlog_admitted(rate, demand, of->mail.idle_s);
     row->needs_s = fmax(row->needs_s, seconds);
-    const bool is_small_part = row->pace > 0 && 2 * of->queued < row->queued; /* as one sender's */
+    const bool is_small_part =
+        row->mail.pace > 0 && 2 * of->mail.queued < row->mail.queued; /* as one sender's */
     row->is_paused |= seconds > 0 && rate_limit_is_exhausted(rate) && !is_small_part &&
-                      mail_report_get_number_field(rate, "window_s") >= MINUTE_S;
+                      rate->window_s >= MINUTE_S;
 }
 
 /* A sender floods if its mail needs more than a further window, and more than a minute. */
-static bool sender_floods(const struct row *row, const json_t *rate) {
-    const int64_t limit = mail_report_get_number_field(rate, "limit");
-    const int64_t left = MAX(0, limit - mail_report_get_number_field(rate, "used"));
-    const int64_t window_s = MIN(MINUTE_S, mail_report_get_number_field(rate, "window_s"));
-    const int64_t waiting = field_is_true(rate, "recipients")
-                                ? row->recipients + row->retrying_recipients
-                                : row->queued + row->retrying;
+static bool sender_floods(const struct row *row, const struct mail_rate *rate) {
+    const int64_t limit = rate->limit;
+    const int64_t left = MAX(0, limit - rate->used);
+    const int64_t window_s = MIN(MINUTE_S, rate->window_s);
+    const int64_t waiting = rate->counts_recipients
+                                ? row->mail.recipients + row->mail.retrying_recipients
+                                : row->mail.queued + row->mail.retrying;
     return counter_is_of_sender(row->name) && limit > 0 &&
            (waiting - left) * window_s > limit * MINUTE_S;
 }
 
-static void estimate_drain_time_of_row(struct rows *rows, const json_t *report,
-                                       const json_t *entry) {
-    struct row *row = find_row(rows, field_text(entry, "name"));
-    size_t i;
-    json_t *rate;
+static void estimate_drain_time_of_row(struct rows *rows, const struct mail_report *report,
+                                       const struct mail_row *entry) {
+    struct row *row = find_row(rows, entry->name);
+
     if (row == NULL) {
         return;
     }
-    row->floods |= sender_floods(row, json_array_get(json_object_get(entry, "rates"), 0));
-    if (mail_report_get_number_field(entry, "queued") == 0) {
+    row->floods |= entry->rates > 0 && sender_floods(row, &entry->rate[0]);
+    if (entry->mail.queued == 0) {
         return;
     }
 
-    const int64_t lifetime_s = mail_report_get_number_field(report, "lifetime_s");
+    const int64_t lifetime_s = report->lifetime_s;
     if (lifetime_s > 0 && (row->lifetime_s == 0 || lifetime_s < row->lifetime_s)) {
         row->lifetime_s = lifetime_s;
     }
-    json_array_foreach(json_object_get(entry, "rates"), i, rate) {
-        estimate_drain_time_by_rate(rows, row, report, rate);
+    for (size_t i = 0; i < entry->rates; i++) {
+        estimate_drain_time_by_rate(rows, row, report, &entry->rate[i]);
     }
 }
 
 static void apply_pace(struct row *row) {
-    if (row->queued == 0) {
+    if (row->mail.queued == 0) {
         return;
     }
-    if (row->is_stuck || row->is_open_ended || row->closed > 0 ||
-        (row->pace == 0 && !row->is_paused)) {
+    if (row->mail.stuck_s > 0 || row->is_open_ended || row->mail.closed > 0 ||
+        (row->mail.pace == 0 && !row->is_paused)) {
         row->needs_s = INFINITY;
     } else if (!row->is_paused) {
-        row->needs_s = fmax(row->needs_s, (double)row->queued * MINUTE_S / (double)row->pace);
+        row->needs_s =
+            fmax(row->needs_s, (double)row->mail.queued * MINUTE_S / (double)row->mail.pace);
     }
 }
 
 static bool needs_more_than_lifetime(const struct row *row) {
-    return row->queued > 0 && row->lifetime_s > 0 && !isinf(row->needs_s) &&
+    return row->mail.queued > 0 && row->lifetime_s > 0 && !isinf(row->needs_s) &&
            row->needs_s > (double)row->lifetime_s;
 }
 
 /* What rate limits allow is certain, but the pace of a young backlog says little. */
 static void finish_estimate(struct row *row) {
     enum { SETTLED_S = 3600 };
-    row->queued = MAX(0, row->queued - row->elsewhere);
+    row->mail.queued = MAX(0, row->mail.queued - row->mail.repeated);
     row->outlives_queue = needs_more_than_lifetime(row);
     apply_pace(row);
     row->outlives_queue |=
-        row->oldest_s >= MIN(SETTLED_S, row->lifetime_s / 4) && needs_more_than_lifetime(row);
+        row->mail.oldest_s >= MIN(SETTLED_S, row->lifetime_s / 4) && needs_more_than_lifetime(row);
 }
 
 static json_t *empty_in_ms_json(const struct row *row) {
@@ -248,13 +230,14 @@ static struct row *find_shown_row(struct rows *rows, const char *name) {
 static void name_rows_that_matter(struct rows *rows) {
     bool shows_stuck = false;
     for (const struct row *row = rows->row; row < rows->row + rows->count; row++) {
-        shows_stuck |= row->is_stuck && !mail_row_is_minor(row->rank, row->queued);
+        shows_stuck |= row->mail.stuck_s > 0 && !mail_row_is_minor(row->rank, row->mail.queued);
     }
     for (struct row *row = rows->row; row < rows->row + rows->count; row++) {
-        if (counter_is_of_sender(row->name) && row->queued == 0 && !row->floods) {
+        if (counter_is_of_sender(row->name) && row->mail.queued == 0 && !row->floods) {
             continue;
         }
-        if (!mail_row_is_minor(row->rank, row->queued) || (row->is_stuck && !shows_stuck)) {
+        if (!mail_row_is_minor(row->rank, row->mail.queued) ||
+            (row->mail.stuck_s > 0 && !shows_stuck)) {
             (void)snprintf(row->shown_as, sizeof row->shown_as, "%s", row->name);
         }
     }
@@ -262,17 +245,13 @@ static void name_rows_that_matter(struct rows *rows) {
 
 /* Addresses send side by side, so the slowest one says when all mail is gone. */
 static void add_address(struct row *sum, const struct row *row) {
-    sum->queued += row->queued;
-    sum->sent += row->sent;
-    sum->closed += row->closed;
-    sum->used += row->used;
-    sum->limit += row->limit;
-    sum->limits_connections |= row->limits_connections;
-    sum->is_stuck |= row->is_stuck;
+    mail_figures_add(&sum->mail, &row->mail);
+    sum->connections.used += row->connections.used;
+    sum->connections.limit += row->connections.limit;
+    sum->connections.are_limited |= row->connections.are_limited;
+    sum->is_listed |= row->is_listed;
     sum->floods |= row->floods;
     sum->outlives_queue |= row->outlives_queue;
-    mail_outcomes_add(&sum->outcomes, &row->outcomes);
-    sum->oldest_s = MAX(sum->oldest_s, row->oldest_s);
     sum->opens_at = MAX(sum->opens_at, row->opens_at);
     sum->needs_s = fmax(sum->needs_s, row->needs_s);
 }
@@ -299,16 +278,16 @@ static void add_up_addresses(struct rows *rows) {
 /* ---- the table ---- */
 
 static const char *queue_state_name(const struct row *row) {
-    if (row->queued == 0) {
+    if (row->mail.queued == 0) {
         return MAIL_EMPTY;
     }
-    if (row->is_stuck) {
+    if (row->mail.stuck_s > 0) {
         return MAIL_STUCK;
     }
-    return row->closed >= row->queued ? MAIL_CLOSED : MAIL_QUEUED;
+    return row->mail.closed >= row->mail.queued ? MAIL_CLOSED : MAIL_QUEUED;
 }
 
-static json_t *json_number_if_known(bool is_known, int64_t number) {
+static json_t *number_if(bool is_known, int64_t number) {
     return is_known ? json_integer(number) : json_null();
 }
 
@@ -317,41 +296,39 @@ static json_t *percent_json(const struct mail_outcomes *outcomes, enum mail_outc
     return all > 0 ? json_integer((100 * outcomes->recent[outcome] + all / 2) / all) : json_null();
 }
 
-static json_t *outcomes_json(const struct mail_outcomes *outcomes) {
-    return json_pack(
-        "{s:o, s:o, s:o, s:o, s:o, s:o, s:s?}", "deferred_percent",
-        percent_json(outcomes, MAIL_DEFERRED), "rejected_percent",
-        percent_json(outcomes, MAIL_REJECTED), "unreachable_percent",
-        percent_json(outcomes, MAIL_UNREACHABLE), "deferred_per_minute",
-        json_number_if_known(mail_outcomes_attempts(outcomes->total) > 0,
-                             outcomes->minute[MAIL_DEFERRED]),
-        "accepted_at", json_number_if_known(outcomes->accepted_at > 0, outcomes->accepted_at),
-        "last_reply_at", json_number_if_known(outcomes->reply_at > 0, outcomes->reply_at),
-        "last_reply", outcomes->reply_at > 0 ? outcomes->reply : NULL);
+static void set(json_t *object, const char *key, json_t *value) {
+    (void)json_object_set_new_nocheck(object, key, value);
+}
+
+static void set_outcomes(json_t *out, const struct mail_outcomes *outcomes) {
+    const bool are_known = mail_outcomes_attempts(outcomes->total) > 0;
+    set(out, "deferred_percent", percent_json(outcomes, MAIL_DEFERRED));
+    set(out, "rejected_percent", percent_json(outcomes, MAIL_REJECTED));
+    set(out, "unreachable_percent", percent_json(outcomes, MAIL_UNREACHABLE));
+    set(out, "deferred_per_minute", number_if(are_known, outcomes->minute[MAIL_DEFERRED]));
+    set(out, "rejected_per_minute", number_if(are_known, outcomes->minute[MAIL_REJECTED]));
+    set(out, "accepted_at", number_if(outcomes->accepted_at > 0, outcomes->accepted_at));
+    set(out, "last_reply_at", number_if(outcomes->reply_at > 0, outcomes->reply_at));
+    set(out, "last_reply", outcomes->reply_at > 0 ? json_string(outcomes->reply) : json_null());
 }
 
 static json_t *row_json(const struct row *row, bool is_reported) {
-    json_t *out = json_pack(
-        "{s:o, s:s, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "name", text_to_json_string(row->shown_as),
-        "state", is_reported ? queue_state_name(row) : MAIL_UNKNOWN, "connections",
-        json_number_if_known(row->limits_connections, row->used), "connection_limit",
-        json_number_if_known(row->limits_connections, row->limit), "queued",
-        json_number_if_known(is_reported, row->queued), "sent_per_minute",
-        json_number_if_known(is_reported, row->sent), "oldest_ms",
-        json_number_if_known(row->queued > 0, 1000 * row->oldest_s), "empty_in_ms",
-        is_reported ? empty_in_ms_json(row) : json_null(), "opens_at",
-        json_number_if_known(row->queued > 0 && row->closed >= row->queued && row->opens_at > 0,
-                             row->opens_at));
-    (void)json_object_update_new(out, outcomes_json(&row->outcomes));
-    (void)json_object_set_new(out, "floods", json_boolean(row->floods));
-    (void)json_object_set_new(out, "outlives_queue", json_boolean(row->outlives_queue));
+    const struct mail_figures *mail = &row->mail;
+    const bool is_closed = mail->queued > 0 && mail->closed >= mail->queued;
+    json_t *out = json_object();
+    set(out, "name", text_to_json_string(row->shown_as));
+    set(out, "state", json_string(row->is_listed ? queue_state_name(row) : MAIL_UNKNOWN));
+    set(out, "connections", number_if(row->connections.are_limited, row->connections.used));
+    set(out, "connection_limit", number_if(row->connections.are_limited, row->connections.limit));
+    set(out, "queued", number_if(row->is_listed, mail->queued));
+    set(out, "sent_per_minute", number_if(is_reported, mail->sent));
+    set(out, "oldest_ms", number_if(mail->queued > 0, 1000 * mail->oldest_s));
+    set(out, "empty_in_ms", row->is_listed ? empty_in_ms_json(row) : json_null());
+    set(out, "opens_at", number_if(is_closed && row->opens_at > 0, row->opens_at));
+    set_outcomes(out, &mail->outcomes);
+    set(out, "floods", json_boolean(row->floods));
+    set(out, "outlives_queue", json_boolean(row->outlives_queue));
     return out;
-}
-
-static int64_t weight(const struct row *row) {
-    return mail_row_weight(row->is_stuck, row->queued + row->retrying,
-                           row->sent * MAIL_RECENT_MINUTES +
-                               mail_outcomes_attempts(row->outcomes.recent));
 }
 
 static int compare_by_backlog(const void *one, const void *other) {
@@ -359,7 +336,7 @@ static int compare_by_backlog(const void *one, const void *other) {
     if (counter_is_of_sender(a->name) != counter_is_of_sender(b->name)) {
         return counter_is_of_sender(a->name) ? 1 : -1;
     }
-    const int64_t lead = weight(a) - weight(b);
+    const int64_t lead = mail_figures_weight(&a->mail) - mail_figures_weight(&b->mail);
     if (lead != 0) {
         return lead > 0 ? -1 : 1;
     }
@@ -367,60 +344,58 @@ static int compare_by_backlog(const void *one, const void *other) {
 }
 
 /* @return false: the host has no report, or one that lacks the queue */
-static bool merge_reports_of_host(struct rows *rows, const json_t *host) {
-    bool is_complete = json_array_size(host) > 0;
-    size_t i, j;
-    json_t *report, *entry;
-    json_array_foreach(host, i, report) {
-        if (!report_has_queue_statistics(report)) {
-            is_complete = false;
+static bool merge_reports_of_host(struct rows *rows, const struct mail_host *host) {
+    bool is_complete = host->reports->count > 0;
+    for (size_t i = 0; i < host->reports->count; i++) {
+        const struct mail_report *report = host->reports->report[i];
+        is_complete &= has_queue(report);
+        if (report->is_silent || !(report->is_listed || report->is_sent_only)) {
             continue;
         }
-        rows->untried += mail_report_get_number_field(report, "untried");
-        rows->left_out |= field_is_true(report, "left_out");
-        rows->tried_only |= field_is_true(report, "tried_only");
-        json_array_foreach(json_object_get(report, "limits"), j, entry) {
-            merge_report_entry_into_row(rows, host, entry);
+
+        rows->untried += report->untried;
+        rows->left_out |= report->left_out;
+        rows->tried_only |= report->tried_only;
+        for (size_t k = 0; k < report->rows; k++) {
+            merge_row(rows, host, &report->row[k], report->is_listed);
         }
     }
     return is_complete;
 }
 
-static void estimate_drain_times_for_host(struct rows *rows, const json_t *host) {
-    size_t i, j;
-    json_t *report, *entry;
-    json_array_foreach(host, i, report) {
-        json_array_foreach(report_has_queue_statistics(report) ? json_object_get(report, "limits")
-                                                               : NULL,
-                           j, entry) {
-            estimate_drain_time_of_row(rows, report, entry);
+static void estimate_drain_times(struct rows *rows, const struct mail_reports *reports) {
+    for (size_t i = 0; i < reports->count; i++) {
+        const struct mail_report *report = reports->report[i];
+        for (size_t k = 0; k < report->rows && has_queue(report); k++) {
+            estimate_drain_time_of_row(rows, report, &report->row[k]);
         }
     }
 }
 
-json_t *mail_table_merge(const json_t *hosts) {
-    struct rows *rows = calloc(1, sizeof *rows);
-    if (rows == NULL) {
+json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
+    struct rows *rows = &(struct rows){.row = malloc(ROWS_MAX * sizeof *rows->row)};
+    if (rows->row == NULL) {
         return NULL;
     }
+
     json_t *uncounted = json_array();
-    json_t *limits = json_array();
-    const char *name;
-    json_t *host;
-    json_object_foreach((json_t *)hosts, name, host) {
-        if (!merge_reports_of_host(rows, host)) {
-            (void)json_array_append_new(uncounted, text_to_json_string(name));
+    for (size_t i = 0; i < hosts; i++) {
+        if (!merge_reports_of_host(rows, &host[i])) {
+            (void)json_array_append_new(uncounted, text_to_json_string(host[i].name));
         }
     }
-    json_object_foreach((json_t *)hosts, name, host) {
-        estimate_drain_times_for_host(rows, host);
+    for (size_t i = 0; i < hosts; i++) {
+        estimate_drain_times(rows, host[i].reports);
     }
+
     name_rows_that_matter(rows);
     for (size_t i = 0; i < rows->count; i++) {
         finish_estimate(&rows->row[i]);
     }
     add_up_addresses(rows);
     qsort(rows->row, rows->count, sizeof *rows->row, compare_by_backlog);
+
+    json_t *limits = json_array();
     size_t shown = 0, senders_shown = 0;
     for (size_t i = 0; i < rows->count; i++) {
         size_t *of_kind = counter_is_of_sender(rows->row[i].name) ? &senders_shown : &shown;
@@ -430,13 +405,13 @@ json_t *mail_table_merge(const json_t *hosts) {
         if (++*of_kind <= MAIL_REPORT_LIMITS) {
             (void)json_array_append_new(limits, row_json(&rows->row[i], true));
         } else {
-            rows->left_out |= rows->row[i].queued > 0;
+            rows->left_out |= rows->row[i].mail.queued > 0;
         }
     }
     json_t *table = json_pack("{s:o, s:I, s:o, s:b, s:b}", "limits", limits, "untried",
                               (json_int_t)rows->untried, "uncounted_on", uncounted, "left_out",
                               rows->left_out, "tried_only", rows->tried_only);
-    free(rows);
+    free(rows->row);
     return table;
 }
 
@@ -447,11 +422,13 @@ const char *mail_row_sender(const char *name) {
 }
 
 const json_t *mail_table_find_row(const json_t *table, const char *counter) {
-    char receiver[SLOTSHARE_COUNTER_MAX + 1];
-    mail_row_name(counter, receiver);
-    remove_address(receiver);
-    const json_t *row = mail_report_find_row(table, counter);
-    return row != NULL ? row : find_entry_by_name(json_object_get(table, "limits"), receiver);
+    const json_t *limits = json_object_get(table, "limits");
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    mail_row_name(counter, name);
+    const json_t *row =
+        find_entry_by_name(limits, counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : name);
+    remove_address(name);
+    return row != NULL ? row : find_entry_by_name(limits, name);
 }
 
 void mail_table_add_row_if_missing(json_t *table, slotshare *handle, const char *counter) {
@@ -470,9 +447,9 @@ void mail_table_add_row_if_missing(json_t *table, slotshare *handle, const char 
     }
     if (slotshare_explain_counter(handle, name, &why) == SLOTSHARE_OK &&
         why.counter[0].limit >= 0) {
-        row.limits_connections = true;
-        row.used = why.counter[0].cluster_in_use;
-        row.limit = why.counter[0].limit;
+        row.connections.are_limited = true;
+        row.connections.used = why.counter[0].cluster_in_use;
+        row.connections.limit = why.counter[0].limit;
     }
     (void)json_array_append_new(limits, row_json(&row, false));
 }

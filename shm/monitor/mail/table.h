@@ -6,9 +6,7 @@
  * addresses. It is a JSON object, which snapshot_json_help() describes. A figure that nobody has
  * reported is null, never 0. Thread-safe.
  */
-#include <jansson.h>
-
-#include <slotshare/slotshare.h>
+#include "shm/monitor/mail/reports.h"
 
 /** The values of a row's `state`. Programs compare them, so they never change. */
 #define MAIL_STUCK "stuck"
@@ -17,10 +15,13 @@
 #define MAIL_EMPTY "empty"
 #define MAIL_UNKNOWN "unknown"
 
-/** Add up the reports of all hosts. This function is pure.
- * @param hosts  for the name of each, an array of its reports (reports.h); anything else: none
- * @return a new table; NULL: no memory */
-json_t *mail_table_merge(const json_t *hosts);
+struct mail_host {
+    const char *name;
+    const struct mail_reports *reports;
+};
+
+/** Add up the reports of all hosts. This function is pure. @return a new table; NULL: no memory */
+json_t *mail_table_merge(const struct mail_host *host, size_t hosts);
 
 /** Return the part of a row's name that begins with its sender; NULL: it has none. */
 const char *mail_row_sender(const char *name);

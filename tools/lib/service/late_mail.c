@@ -2,7 +2,7 @@
 #include "tools/lib/service/late_mail.h"
 
 #include "base/macros.h"
-#include "tools/lib/cache.h"
+#include "shm/util/cache.h"
 #include "tools/lib/service/booking.h"
 
 enum { QUOTAS = 8192, STEPS = 120, RING = STEPS + 1 };

@@ -26,7 +26,7 @@ bool status_publish(enum gate_mode mode) {
     char path[PATH_MAX];
     report.mode = mode;
     gate_file_path("gate", path);
-    file = report_open(path);
+    file = report_open(path, REPORT_LOCK_OF_PROCESS);
     if (file < 0 || !write_gate_status_file()) {
         service_log("%s: %s; the gate needs to write to the directory of the segment", path,
                     strerror(errno));

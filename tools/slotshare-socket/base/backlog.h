@@ -11,7 +11,7 @@
  * while the plugin still reports, so the mail of a Haraka that hangs or has ended stays.
  */
 #include "shm/monitor/mail/sent_meter.h"
-#include "tools/lib/cache.h"
+#include "shm/util/cache.h"
 #include "tools/slotshare-socket/base/request.h"
 
 enum { BACKLOG_CLASSES = 1024 };

@@ -18,11 +18,10 @@ void record_outcome(struct service *service, const struct request *request,
 
     const struct delivery_result result = {.outcome = outcome,
                                            .reply = request->reply,
-                                           .domain = request->to.domain,
-                                           .host = request->to.host,
+                                           .to = names_for_limits(service, request),
                                            .message = request->message,
                                            .age_s = request->queued_ms / 1000,
                                            .is_relay = request->alias != NULL};
-    receiver_health_note(&result, now / 1000);
+    receiver_health_note(service->segment.handle, &result, now / 1000);
     service->knows_outcomes = true;
 }

@@ -2,7 +2,7 @@
 #include "tools/slotshare-watcher/base/charge.h"
 
 #include "base/macros.h"
-#include "tools/lib/cache.h"
+#include "shm/util/cache.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/segment.h"

@@ -10,6 +10,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "shm/monitor/mail/report.h"
 #include "shm/util/text.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
@@ -79,7 +80,7 @@ void problems_list(char *out, size_t size) {
     }
 }
 
-json_t *problems_to_json(void) {
+void problems_add_to_report(struct mail_report *report) {
     static const struct {
         const char *about;
         bool is_event; /* nothing clears it, so it would keep an alert firing */
@@ -99,14 +100,11 @@ json_t *problems_to_json(void) {
         [PROBLEM_LOGINS] = {"logins", false},
         [PROBLEM_RECIPIENTS] = {"recipients", false},
     };
-    json_t *out = json_array();
+
     for (enum problem i = 0; i <= PROBLEM_RECIPIENTS; i++) {
         const bool is_over = kinds[i].is_event && now - problems[i].set_at > REPEAT_MS;
         if (problems[i].text[0] != '\0' && !is_over) {
-            (void)json_array_append_new(out,
-                                        json_pack("{s:s, s:o}", "about", kinds[i].about, "text",
-                                                  text_to_json_string(problems[i].text)));
+            mail_report_add_warning(report, kinds[i].about, problems[i].text);
         }
     }
-    return out;
 }

@@ -32,8 +32,8 @@ void problem_clear(enum problem problem);
 /** Write the present problems, one per line. */
 void problems_list(char *out, size_t size);
 
-/** Return them as the warnings of a report (shm/monitor/mail/reports.h). */
-struct json_t *problems_to_json(void);
+struct mail_report;
+void problems_add_to_report(struct mail_report *report);
 
 /** Take over a socket to postlogd(8), for a Postfix with maillog_file. */
 void problems_set_postlog_socket(int fd);

@@ -8,7 +8,7 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-#include "tools/lib/cache.h"
+#include "shm/util/cache.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/recent.h"
 

@@ -7,9 +7,25 @@
 
 #include "shm/monitor/mail/receiver_health.h"
 #include "tools/lib/service/events.h"
+#include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/queue/census.h"
+
+static void note_health(const struct job *job, enum mail_outcome outcome,
+                        struct slotshare_connection to) {
+    const struct route *route = &job->result.route;
+    const bool knows_sender = job->due_at != 0;
+    const struct delivery_result result = {.outcome = outcome,
+                                           .reply = job->result.reply,
+                                           .to = to,
+                                           .message = job->queue_id,
+                                           .age_s = time(NULL) - job->born_at,
+                                           .is_relay = next_hop_is_relayhost(route->domain) ||
+                                                       next_hop_is_relayhost(route->host),
+                                           .is_bounce = knows_sender && job->sender[0] == '\0'};
+    receiver_health_note(segment.handle, &result, now / 1000);
+}
 
 static void record(const struct job *job, enum mail_outcome outcome) {
     const struct job_result *result = &job->result;
@@ -22,16 +38,17 @@ static void record(const struct job *job, enum mail_outcome outcome) {
 
     struct mail_class *class = census_class_of(&result->route);
     sent_meter_record(class != NULL ? &class->meter : NULL, outcome, result->reply, now);
-    receiver_health_note(
-        &(struct delivery_result){.outcome = outcome,
-                                  .reply = result->reply,
-                                  .domain = result->route.domain,
-                                  .host = result->route.host,
-                                  .message = job->queue_id,
-                                  .is_relay = next_hop_is_relayhost(result->route.domain) ||
-                                              next_hop_is_relayhost(result->route.host),
-                                  .age_s = time(NULL) - job->born_at},
-        now / 1000);
+    note_health(job, outcome, route_connection_names(&result->route));
+}
+
+/* The shim does not follow a session with a content filter, so only Postfix's verdict is known. */
+static void record_at_filter(const struct job *job, enum outcome outcome) {
+    const struct slotshare_connection filter = {.host = "localhost"};
+    if (outcome == OUTCOME_SERVED) {
+        note_health(job, MAIL_ACCEPTED, filter);
+    } else if (outcome == OUTCOME_FAILED) {
+        note_health(job, MAIL_DEFERRED, filter);
+    }
 }
 
 void result_note(struct job *job, const struct route *route, enum progress progress) {
@@ -61,12 +78,18 @@ void result_note_refusal(struct job *job, const struct route *route, const char 
 /* Without a reply, only Postfix knows whether the receiver is to blame: the delivery can also have
  * been an address probe, or have been refused by a limit. */
 void result_record_failure(struct job *job, const struct request *done) {
+    const struct request *last = &job->request;
+    if (job->result.progress == PROGRESS_NONE && is_loopback(last->address) &&
+        !address_needs_slot(last->address, last->port)) {
+        record_at_filter(job, done->outcome);
+        return;
+    }
     if (job->result.reply[0] == '\0' && done->outcome != OUTCOME_FAILED) {
         return;
     }
 
     switch (job->result.progress) {
-    case PROGRESS_NONE: /* without a domain, it was for a content filter, or was not tried */
+    case PROGRESS_NONE: /* without a domain, it was not tried */
         if (done->domain[0] != '\0') {
             memcpy(job->result.route.domain, done->domain, sizeof done->domain);
             record(job, MAIL_UNREACHABLE);
@@ -80,7 +103,9 @@ void result_record_failure(struct job *job, const struct request *done) {
     case PROGRESS_MAIL_DEFERRED:
         record(job, MAIL_DEFERRED);
         break;
-    case PROGRESS_SESSION_REJECTED:
+    case PROGRESS_SESSION_REJECTED: /* after a 535, for example, Postfix keeps the mail */
+        record(job, done->outcome == OUTCOME_FAILED ? MAIL_DEFERRED : MAIL_REJECTED);
+        break;
     case PROGRESS_MAIL_REJECTED:
         record(job, MAIL_REJECTED);
         break;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Publish the watcher's warnings and its census for `slotshare status`, in the format of
- * shm/monitor/mail/reports.h.
+ * Publish the watcher's warnings and its census for `slotshare status`, as a report
+ * (shm/monitor/mail/report.h).
  *
  * shm/monitor/mail/rows.h says when a class is stuck. Mail that Postfix has not tried has no class,
  * and is stuck if none of it leaves while Postfix sends nothing else.
@@ -108,7 +108,8 @@ static struct mail_figures queue_statistics_of_class(const struct mail_class *cl
     return mail;
 }
 
-static void add_mail_class_to_rows(json_t *rows, json_t *senders, struct mail_class *class) {
+static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **senders,
+                                   struct mail_class *class) {
     struct slotshare_connection names = route_connection_names(&class->route);
     struct mail_class_view view = {.handle = segment.handle, .binding = class->route.binding};
     const int64_t messages = class->queued.messages;
@@ -134,25 +135,31 @@ static void add_mail_class_to_rows(json_t *rows, json_t *senders, struct mail_cl
 
 /* ---- the file ---- */
 
-static json_t *report_json(void) {
-    json_t *rows = json_object(), *senders = json_object();
+static struct mail_report *build_report(void) {
+    struct mail_report *report = mail_report_create("Postfix");
+    if (report == NULL) {
+        return NULL;
+    }
+
+    struct mail_rows *rows = NULL, *senders = NULL;
     note_open_connections();
     census_note_attempts_in_progress();
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
         const struct mail_figures mail = queue_statistics_of_class(class);
         if (mail_figures_matter(&mail) || now - class->used_at < MINUTE_MS) {
-            add_mail_class_to_rows(rows, senders, class);
+            add_mail_class_to_rows(&rows, &senders, class);
         }
     }
-    json_t *report = mail_report_create("Postfix", problems_to_json(), census.listed_at != 0);
     mail_report_add_rows(report, rows);
     mail_report_add_rows(report, senders);
-    const int64_t untried_stuck_s =
+
+    report->is_listed = census.listed_at != 0;
+    report->untried = census.untried.messages;
+    report->untried_stuck_s =
         stuck_s(&census.untried, census.untried_moved_at, settings->longest_rate_delay_ms);
-    (void)json_object_set_new(report, "untried", json_integer(census.untried.messages));
-    (void)json_object_set_new(report, "untried_stuck_s", json_integer(untried_stuck_s));
-    (void)json_object_set_new(report, "lifetime_s", json_integer(lifetime_of_mail_s()));
-    receiver_health_report(report, now / 1000);
+    report->lifetime_s = lifetime_of_mail_s();
+    problems_add_to_report(report);
+    receiver_health_report(segment.handle, report, now / 1000);
     return report;
 }
 
@@ -163,7 +170,7 @@ void report_update(pid_t master) {
     }
     const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
     note_local_deliveries(master);
-    mail_report_publish(segment.handle, report_json());
+    mail_report_publish(segment.handle, build_report());
     const int64_t pause = EVERY_MS + DUTY * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
     due_at = now + (pause < SLOWEST_MS ? pause : SLOWEST_MS);
     reported_listing = census.listed_at;

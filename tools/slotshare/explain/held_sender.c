@@ -42,25 +42,22 @@ static bool row_shows_limit_is_full(const json_t *entry, const struct conf_limit
     return why.counter[why.decisive].in_use >= why.counter[why.decisive].share;
 }
 
-/* Return whether a report of this host counts mail in a field of this row. */
-static bool is_reported_here(const struct found *found, const char *name, const char *field) {
-    size_t i, j;
-    const json_t *report, *row;
-    json_array_foreach(found->snapshot.reports, i, report) {
-        json_array_foreach(json_object_get(report, "limits"), j, row) {
-            if (field_equals(row, "name", name) && mail_report_get_number_field(row, field) > 0) {
-                return true;
-            }
+static struct mail_figures mail_of_this_host(const struct found *found, const char *name) {
+    struct mail_figures sum = {0};
+    for (size_t i = 0; i < found->snapshot.reports.count; i++) {
+        const struct mail_row *row = mail_report_find_row(found->snapshot.reports.report[i], name);
+        if (row != NULL) {
+            mail_figures_add(&sum, &row->mail);
         }
     }
-    return false;
+    return sum;
 }
 
 bool explain_mail_is_held_elsewhere(const struct found *found) {
     for (uint32_t i = 0; i < found->why.count; i++) {
         char row[SLOTSHARE_COUNTER_MAX + 1];
         mail_row_name(found->why.counter[i].counter, row);
-        if (is_reported_here(found, row, "held_by_senders")) {
+        if (mail_of_this_host(found, row).held_by_senders > 0) {
             return true;
         }
     }
@@ -73,7 +70,7 @@ static bool has_no_mail_for_receiver(const struct found *found, const json_t *se
     for (uint32_t i = 0; i < found->why.count; i++) {
         has_limit |= found->why.counter[i].limit >= 0 && !found->why.counter[i].observed;
     }
-    return has_limit && is_reported_here(found, field_text(sender, "name"), "queued") &&
+    return has_limit && mail_of_this_host(found, field_text(sender, "name")).queued > 0 &&
            !explain_mail_is_held_elsewhere(found);
 }
 

@@ -5,7 +5,6 @@
 #include <string.h>
 
 #include "conf/base/name.h"
-#include "shm/util/json_fields.h"
 #include "tools/slotshare/subprocess.h"
 
 /* line: "name", "name:port", "[name]" or "[name]:port", or a list of these */
@@ -18,10 +17,10 @@ static void parse_relayhost(char *line, struct relay *out) {
     }
 }
 
-void query_postfix_relayhost(const json_t *reports, struct relay *out) {
+void query_postfix_relayhost(const struct mail_reports *reports, struct relay *out) {
     char line[1024];
     *out = (struct relay){.is_certain = false};
-    if (!field_equals(json_array_get(reports, 0), "server", "Postfix")) {
+    if (reports->count == 0 || strcmp(reports->report[0]->server, "Postfix") != 0) {
         return;
     }
     pid_t child;
@@ -36,7 +35,7 @@ void query_postfix_relayhost(const json_t *reports, struct relay *out) {
     if (fgets(line, sizeof line, values) != NULL) {
         parse_relayhost(line, out);
     }
-    out->is_certain = out->name[0] != '\0' && json_array_size(reports) == 1;
+    out->is_certain = out->name[0] != '\0' && reports->count == 1;
     while (fgets(line, sizeof line, values) != NULL) {
         out->is_certain &= line[0] == '\n';
     }

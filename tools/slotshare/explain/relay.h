@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** Find the relay through which Postfix sends its mail, because limits count the next hop. */
-#include <jansson.h>
 #include <stdbool.h>
 
-#include <slotshare/slotshare.h>
+#include "shm/monitor/mail/reports.h"
 
 struct relay {
     char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< the name of the relay; "": there is none */
@@ -14,4 +13,4 @@ struct relay {
 
 /** Ask Postfix, if it is among the holders that report on this host (shm/monitor/mail/reports.h).
  */
-void query_postfix_relayhost(const json_t *reports, struct relay *out);
+void query_postfix_relayhost(const struct mail_reports *reports, struct relay *out);

@@ -1,0 +1,341 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/monitor/mail/report.h"
+
+#include <stddef.h>
+#include <string.h>
+
+#include "base/macros.h"
+#include "conf/base/array.h"
+#include "shm/util/json_fields.h"
+#include "shm/util/text.h"
+
+void mail_figures_add(struct mail_figures *sum, const struct mail_figures *more) {
+    sum->queued += more->queued;
+    sum->recipients += more->recipients;
+    sum->repeated += MIN(more->repeated, more->queued);
+    sum->closed += more->closed;
+    sum->held_by_senders += more->held_by_senders;
+    sum->retrying += more->retrying;
+    sum->retrying_recipients += more->retrying_recipients;
+    sum->sent += more->sent;
+    sum->pace += more->pace;
+
+    sum->oldest_s = MAX(sum->oldest_s, more->oldest_s);
+    sum->stuck_s = MAX(sum->stuck_s, more->stuck_s);
+    if (more->idle_s != 0 && (sum->idle_s == 0 || more->idle_s < sum->idle_s)) {
+        sum->idle_s = more->idle_s;
+    }
+    mail_outcomes_add(&sum->outcomes, &more->outcomes);
+}
+
+int64_t mail_figures_weight(const struct mail_figures *mail) {
+    const int64_t waiting = mail->queued + mail->retrying;
+    const int64_t sent =
+        mail->sent * MAIL_RECENT_MINUTES + mail_outcomes_attempts(mail->outcomes.recent);
+    return (int64_t)(mail->stuck_s > 0) << 62 | MIN(waiting, INT32_MAX) << 31 |
+           MIN(sent, INT32_MAX);
+}
+
+void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    (void)snprintf(out, SLOTSHARE_COUNTER_MAX + 1, "%s", counter);
+    char *last = strrchr(out, ',');
+    if (last != NULL && strchr(last, ':') == NULL) {
+        *last = '\0';
+    }
+}
+
+struct mail_rate *mail_row_add_rate(struct mail_row *row) {
+    if (row->rate == NULL) {
+        row->rate = calloc(MAIL_ROW_RATES, sizeof *row->rate);
+    }
+    if (row->rate == NULL || row->rates == MAIL_ROW_RATES) {
+        return NULL;
+    }
+    return &row->rate[row->rates++];
+}
+
+void mail_report_add_warning(struct mail_report *report, const char *about, const char *text) {
+    if (report->warnings < MAIL_REPORT_WARNINGS) {
+        struct mail_warning *warning = &report->warning[report->warnings++];
+        (void)snprintf(warning->about, sizeof warning->about, "%s", about);
+        (void)snprintf(warning->text, sizeof warning->text, "%s", text);
+    }
+}
+
+const struct mail_row *mail_report_find_row(const struct mail_report *report, const char *name) {
+    return array_find(report->row, report->rows, sizeof *report->row, name);
+}
+
+void mail_report_free(struct mail_report *report) {
+    for (size_t i = 0; report != NULL && i < report->rows; i++) {
+        free(report->row[i].rate);
+    }
+    free(report);
+}
+
+/* ---- the keys ---- */
+
+/* A member of a structure. A list of them ends with one that has no key. */
+struct field {
+    const char *key;
+    enum {
+        TEXT,
+        FLAG,
+        COUNT,
+        RARE_COUNT, /* left out if it is 0 */
+        TIME,       /* left out if it is 0 */
+        OUTCOMES    /* a number for each enum mail_outcome */
+    } type;
+    size_t offset, size;
+};
+#define AT(type, member) offsetof(struct type, member), sizeof(((struct type *)NULL)->member)
+
+static const struct field report_fields[] = {
+    {"server", TEXT, AT(mail_report, server)},
+    {"time", TIME, AT(mail_report, time)},
+    {"silent", FLAG, AT(mail_report, is_silent)},
+    {"listed", FLAG, AT(mail_report, is_listed)},
+    {"sent_only", FLAG, AT(mail_report, is_sent_only)},
+    {"tried_only", FLAG, AT(mail_report, tried_only)},
+    {"left_out", FLAG, AT(mail_report, left_out)},
+    {"untried", COUNT, AT(mail_report, untried)},
+    {"untried_stuck_s", COUNT, AT(mail_report, untried_stuck_s)},
+    {"lifetime_s", COUNT, AT(mail_report, lifetime_s)},
+    {"unreachable_s", RARE_COUNT, AT(mail_report, unreachable_s)},
+    {0},
+};
+
+static const struct field warning_fields[] = {
+    {"about", TEXT, AT(mail_warning, about)},
+    {"text", TEXT, AT(mail_warning, text)},
+    {0},
+};
+
+static const struct field failing_fields[] = {
+    {"name", TEXT, AT(mail_failing, name)},
+    {"reply", TEXT, AT(mail_failing, reply)},
+    {"for_s", COUNT, AT(mail_failing, for_s)},
+    {"unreachable", FLAG, AT(mail_failing, is_unreachable)},
+    {0},
+};
+
+static const struct field row_fields[] = {
+    {"name", TEXT, AT(mail_row, name)},
+    {"rank", COUNT, AT(mail_row, rank)},
+    {"queued", COUNT, AT(mail_row, mail.queued)},
+    {"recipients", COUNT, AT(mail_row, mail.recipients)},
+    {"sent", COUNT, AT(mail_row, mail.sent)},
+    {"pace", RARE_COUNT, AT(mail_row, mail.pace)},
+    {"elsewhere", RARE_COUNT, AT(mail_row, mail.repeated)},
+    {"closed", RARE_COUNT, AT(mail_row, mail.closed)},
+    {"oldest_s", RARE_COUNT, AT(mail_row, mail.oldest_s)},
+    {"held_by_senders", RARE_COUNT, AT(mail_row, mail.held_by_senders)},
+    {"retrying", RARE_COUNT, AT(mail_row, mail.retrying)},
+    {"retrying_recipients", RARE_COUNT, AT(mail_row, mail.retrying_recipients)},
+    {"idle_s", RARE_COUNT, AT(mail_row, mail.idle_s)},
+    {"stuck_s", RARE_COUNT, AT(mail_row, mail.stuck_s)},
+    {"opens_at", TIME, AT(mail_row, opens_at)},
+    {"open_ended", FLAG, AT(mail_row, is_open_ended)},
+    {0},
+};
+
+static const struct field connections_fields[] = {
+    {"used", COUNT, AT(mail_connections, used)},
+    {"limit", COUNT, AT(mail_connections, limit)},
+    {"per_node", FLAG, AT(mail_connections, is_per_node)},
+    {0},
+};
+
+static const struct field rate_fields[] = {
+    {"counter", TEXT, AT(mail_rate, counter)},
+    {"of", TEXT, AT(mail_rate, of)},
+    {"recipients", FLAG, AT(mail_rate, counts_recipients)},
+    {"per_node", FLAG, AT(mail_rate, is_per_node)},
+    {"used", COUNT, AT(mail_rate, used)},
+    {"limit", COUNT, AT(mail_rate, limit)},
+    {"window_s", COUNT, AT(mail_rate, window_s)},
+    {"retry_s", COUNT, AT(mail_rate, retry_s)},
+    {0},
+};
+
+static const struct field outcomes_fields[] = {
+    {"minute", OUTCOMES, AT(mail_outcomes, minute)},
+    {"recent", OUTCOMES, AT(mail_outcomes, recent)},
+    {"total", OUTCOMES, AT(mail_outcomes, total)},
+    {"accepted_at", TIME, AT(mail_outcomes, accepted_at)},
+    {"failures", RARE_COUNT, AT(mail_outcomes, failures)},
+    {"failing_since", TIME, AT(mail_outcomes, failing_since)},
+    {"reply_at", TIME, AT(mail_outcomes, reply_at)},
+    {"reply", TEXT, AT(mail_outcomes, reply)},
+    {0},
+};
+
+/* ---- encoding ---- */
+
+/* @return NULL: the member is left out */
+static json_t *encode_member(const struct field *field, const void *member) {
+    if (field->type == TEXT) {
+        return text_json_if_nonempty(member);
+    }
+    if (field->type == FLAG) {
+        return *(const bool *)member ? json_true() : NULL;
+    }
+
+    const int64_t *number = member;
+    if (field->type == OUTCOMES) {
+        json_t *array = json_array();
+        for (size_t i = 0; i < MAIL_OUTCOMES; i++) {
+            (void)json_array_append_new(array, json_integer(number[i]));
+        }
+        return array;
+    }
+    return *number != 0 || field->type == COUNT ? json_integer(*number) : NULL;
+}
+
+static void set(json_t *object, const char *key, json_t *value) {
+    (void)json_object_set_new_nocheck(object, key, value);
+}
+
+static json_t *encode(const struct field *fields, const void *structure) {
+    json_t *object = json_object();
+    for (const struct field *field = fields; field->key != NULL; field++) {
+        set(object, field->key, encode_member(field, (const char *)structure + field->offset));
+    }
+    return object;
+}
+
+static json_t *encode_array(const struct field *fields, const void *first, size_t count,
+                            size_t size) {
+    json_t *array = json_array();
+    for (size_t i = 0; i < count; i++) {
+        (void)json_array_append_new(array, encode(fields, (const char *)first + i * size));
+    }
+    return array;
+}
+
+static void encode_outcomes(json_t *parent, const struct mail_outcomes *outcomes) {
+    if (mail_outcomes_attempts(outcomes->total) > 0) {
+        set(parent, "outcomes", encode(outcomes_fields, outcomes));
+    }
+}
+
+static json_t *encode_row(const struct mail_row *row) {
+    json_t *object = encode(row_fields, row);
+    encode_outcomes(object, &row->mail.outcomes);
+    set(object, "rates", encode_array(rate_fields, row->rate, row->rates, sizeof *row->rate));
+    if (row->connections.are_limited) {
+        set(object, "connections", encode(connections_fields, &row->connections));
+    }
+    return object;
+}
+
+json_t *mail_report_encode(const struct mail_report *report) {
+    json_t *object = encode(report_fields, report);
+    set(object, "format", json_integer(MAIL_REPORT_FORMAT));
+    encode_outcomes(object, &report->outcomes);
+    set(object, "warnings",
+        encode_array(warning_fields, report->warning, report->warnings, sizeof *report->warning));
+    if (report->is_judged) {
+        set(object, "refusing",
+            encode_array(failing_fields, report->failing, report->failings,
+                         sizeof *report->failing));
+    }
+
+    json_t *rows = json_array();
+    for (size_t i = 0; i < report->rows; i++) {
+        (void)json_array_append_new(rows, encode_row(&report->row[i]));
+    }
+    set(object, "limits", rows);
+    return object;
+}
+
+/* ---- decoding ---- */
+
+static int64_t number_up_to(const json_t *value, int64_t most) {
+    const int64_t number = json_integer_value(value);
+    return number > 0 && number <= most ? number : 0;
+}
+
+static void decode(const struct field *fields, const json_t *object, void *structure) {
+    for (const struct field *field = fields; field->key != NULL; field++) {
+        const json_t *value = json_object_get(object, field->key);
+        void *member = (char *)structure + field->offset;
+        switch (field->type) {
+        case TEXT:
+            (void)snprintf(member, field->size, "%s", field_text(object, field->key));
+            break;
+        case FLAG:
+            *(bool *)member = json_is_true(value);
+            break;
+        case COUNT:
+        case RARE_COUNT:
+            *(int64_t *)member = number_up_to(value, INT32_MAX);
+            break;
+        case TIME:
+            *(int64_t *)member = number_up_to(value, UINT32_MAX - 1);
+            break;
+        case OUTCOMES: /* the bound leaves room for percentages of a cluster's sums */
+            for (size_t i = 0; i < MAIL_OUTCOMES; i++) {
+                ((int64_t *)member)[i] = number_up_to(json_array_get(value, i), INT64_C(1) << 36);
+            }
+            break;
+        }
+    }
+}
+
+/* @return the number of elements */
+static size_t decode_array(const struct field *fields, const json_t *array, void *first,
+                           size_t most, size_t size) {
+    const size_t count = MIN(json_array_size(array), most);
+    for (size_t i = 0; i < count; i++) {
+        decode(fields, json_array_get(array, i), (char *)first + i * size);
+    }
+    return count;
+}
+
+static void decode_outcomes(const json_t *parent, struct mail_outcomes *out) {
+    decode(outcomes_fields, json_object_get(parent, "outcomes"), out);
+    mail_outcomes_set_reply(out, out->reply, out->reply_at);
+}
+
+static void decode_row(const json_t *object, struct mail_row *row) {
+    decode(row_fields, object, row);
+    decode_outcomes(object, &row->mail.outcomes);
+
+    const json_t *connections = json_object_get(object, "connections");
+    row->connections.are_limited = connections != NULL;
+    decode(connections_fields, connections, &row->connections);
+
+    const json_t *rates = json_object_get(object, "rates");
+    if (json_array_size(rates) > 0 && mail_row_add_rate(row) != NULL) {
+        row->rates = decode_array(rate_fields, rates, row->rate, MAIL_ROW_RATES, sizeof *row->rate);
+    }
+}
+
+struct mail_report *mail_report_decode(const json_t *object) {
+    if (field_number(object, "format") != MAIL_REPORT_FORMAT) {
+        return NULL;
+    }
+    struct mail_report *report = calloc(1, sizeof *report);
+    if (report == NULL) {
+        return NULL;
+    }
+
+    decode(report_fields, object, report);
+    decode_outcomes(object, &report->outcomes);
+    report->warnings = decode_array(warning_fields, json_object_get(object, "warnings"),
+                                    report->warning, MAIL_REPORT_WARNINGS, sizeof *report->warning);
+
+    const json_t *failing = json_object_get(object, "refusing");
+    report->is_judged = failing != NULL;
+    report->failings = decode_array(failing_fields, failing, report->failing, MAIL_REPORT_FAILING,
+                                    sizeof *report->failing);
+
+    const json_t *rows = json_object_get(object, "limits");
+    report->rows = MIN(json_array_size(rows), ARRAY_SIZE(report->row));
+    report->left_out |= report->rows < json_array_size(rows);
+    for (size_t i = 0; i < report->rows; i++) {
+        decode_row(json_array_get(rows, i), &report->row[i]);
+    }
+    return report;
+}
