@@ -54,7 +54,7 @@ def seen_losses() -> list[str]:
     """Return the warning of each host whose watcher has lately seen mail that had lost its login."""
     done = subprocess.run([f"{mailserver.BIN}/slotshare", "status", "--json"], capture_output=True, check=False)
     try:
-        problems = json.loads(done.stdout)["problems"]
+        problems = json.loads(done.stdout)["trouble"]
     except (ValueError, KeyError):  # there is no segment
         return []
     return [bool(problem["node"]) * f"on {problem['node']}, " + problem["cost"] for problem in problems if problem["about"] == "logins"]
