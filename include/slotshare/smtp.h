@@ -45,6 +45,12 @@ extern "C" {
 /** A client, which has one connection at a time. */
 typedef struct slotshare_smtp slotshare_smtp;
 
+/** Facts that help to judge a refusal. No limit depends on them. */
+enum slotshare_mail_flag {
+    SLOTSHARE_MAIL_RELAY = 1, /**< the host is your relay, so it speaks for all domains */
+    SLOTSHARE_MAIL_BOUNCE = 2 /**< the return path is empty, so a refusal raises no alarm */
+};
+
 /** A message and its route. The library copies it. NULL, "" or 0 means "not known", and then limits
  * that need the name do not apply. Later versions can add fields at the end. */
 struct slotshare_mail {
@@ -55,11 +61,12 @@ struct slotshare_mail {
     const char *source_address; /**< the IP address to which you bind the socket */
     const char *sender;         /**< the login or customer; any bytes */
     const char *queue_id;       /**< lets the alarms tell a retry from another message */
-    unsigned age_s;             /**< seconds since the message was queued, also for the alarms */
+    uint64_t age_s;             /**< seconds since the message was queued, also for the alarms */
     unsigned recipients;        /**< how many RCPT commands you will send; at most 1,000,000 */
+    unsigned flags;             /**< enum slotshare_mail_flag */
 };
 #define SLOTSHARE_MAIL_INIT                                                                        \
-    { sizeof(struct slotshare_mail), NULL, NULL, NULL, NULL, NULL, NULL, 0, 0 }
+    { sizeof(struct slotshare_mail), NULL, NULL, NULL, NULL, NULL, NULL, 0, 0, 0 }
 
 /** Why mail is held. Later versions can add fields at the end. */
 struct slotshare_hold {

@@ -9,7 +9,8 @@ enum { ROW_FORMAT = 1 };
 
 struct row {
     uint64_t number;
-    uint16_t format, kind;
+    uint8_t format, kind;
+    uint16_t flags;
     uint32_t age_s;
     uint64_t message;
     char text[OUTCOME_TEXT_BYTES]; /* identity, domain, host and reply, each with a NUL */
@@ -37,7 +38,8 @@ static void pack_row(const struct outcome *outcome, struct row *row) {
     const char *const texts[] = {outcome->to.binding, outcome->to.domain, outcome->to.host,
                                  outcome->reply};
     *row = (struct row){.format = ROW_FORMAT,
-                        .kind = (uint16_t)outcome->kind,
+                        .kind = (uint8_t)outcome->kind,
+                        .flags = (uint16_t)outcome->flags,
                         .age_s = outcome->age_s,
                         .message = outcome->message};
 
@@ -56,7 +58,8 @@ static bool unpack_row(const struct row *row, char text[OUTCOME_TEXT_BYTES], str
     if (row->format != ROW_FORMAT || row->kind > OUTCOME_UNREACHABLE) {
         return false;
     }
-    *out = (struct outcome){.kind = row->kind, .message = row->message, .age_s = row->age_s};
+    *out = (struct outcome){
+        .kind = row->kind, .message = row->message, .age_s = row->age_s, .flags = row->flags};
     memcpy(text, row->text, OUTCOME_TEXT_BYTES);
 
     const char **const texts[] = {&out->to.binding, &out->to.domain, &out->to.host, &out->reply};

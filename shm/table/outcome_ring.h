@@ -12,7 +12,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <slotshare/slotshare.h>
+#include <slotshare/smtp.h>
 
 struct segment;
 
@@ -28,6 +28,7 @@ struct outcome {
     const char *reply; /**< the refusal, of which a row has as much as fits */
     uint64_t message;  /**< a hash of its name in the queue; 0: unknown */
     uint32_t age_s;
+    unsigned flags; /**< enum slotshare_mail_flag */
 };
 
 void outcome_ring_append(const struct segment *segment, const struct outcome *outcome);

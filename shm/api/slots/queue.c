@@ -7,7 +7,6 @@
 #include <errno.h>
 #include <pthread.h>
 #include <search.h>
-#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
@@ -21,6 +20,7 @@
 #include "shm/api/pacing.h"
 #include "shm/api/slots/demand.h"
 #include "shm/api/slots/waiter.h"
+#include "shm/api/thread.h"
 #include "shm/limits/recount.h"
 #include "shm/segment/lock.h"
 #include "shm/table/rate_window.h"
@@ -517,19 +517,6 @@ static void *run_queue_thread(void *arg) {
     return NULL;
 }
 
-/* Block all signals in the thread, because they are for the program's own threads. */
-static int start_thread(slotshare_queue *queue) {
-    sigset_t all;
-    sigset_t before;
-    sigfillset(&all);
-    int why = pthread_sigmask(SIG_SETMASK, &all, &before);
-    if (why == 0) {
-        why = pthread_create(&queue->thread, NULL, run_queue_thread, queue);
-        (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
-    }
-    return why;
-}
-
 /* ---- the public calls ------------------------------------------------------------------------ */
 
 int slotshare_queue_open(slotshare *handle, slotshare_queue **out) {
@@ -553,7 +540,7 @@ int slotshare_queue_open(slotshare *handle, slotshare_queue **out) {
     queue->event = fd_move_above_stdio(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK));
     int why = queue->event < 0 ? errno : pthread_mutex_init(&queue->mutex, NULL);
     if (why == 0) {
-        why = start_thread(queue);
+        why = thread_start(&queue->thread, run_queue_thread, queue);
     }
     if (why != 0) {
         close_keeping_errno(queue->event);

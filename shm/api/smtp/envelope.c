@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/api/smtp/envelope.h"
 
+#include "base/macros.h"
 #include "conf/base/hash.h"
 #include "conf/base/name.h"
 #include "conf/base/sender.h"
@@ -73,7 +74,8 @@ const char *envelope_read(struct envelope *out, const struct slotshare_mail *mai
     read_domain(out->domain, mail->domain);
     read_domain(out->host, mail->host);
     out->message = is_given(mail->queue_id) ? hash_name(mail->queue_id, strlen(mail->queue_id)) : 0;
-    out->age_s = mail->age_s;
+    out->age_s = (uint32_t)MIN(mail->age_s, UINT32_MAX);
+    out->flags = mail->flags;
     out->recipients = mail->recipients;
     return NULL;
 }

@@ -10,7 +10,8 @@ struct envelope {
     char domain[SLOTSHARE_DOMAIN_MAX + 1];
     char host[SLOTSHARE_DOMAIN_MAX + 1];
     uint64_t message; /**< a hash of its name in the queue; 0: unknown */
-    unsigned age_s;
+    uint32_t age_s;
+    unsigned flags;      /**< enum slotshare_mail_flag */
     unsigned recipients; /**< 0: unknown */
 };
 

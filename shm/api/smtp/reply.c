@@ -17,7 +17,8 @@ static void record_outcome(slotshare_smtp *smtp, enum outcome_kind kind, const c
                                         .to = envelope_names(&smtp->mail),
                                         .reply = reply,
                                         .message = smtp->mail.message,
-                                        .age_s = smtp->mail.age_s};
+                                        .age_s = smtp->mail.age_s,
+                                        .flags = smtp->mail.flags};
         outcome_ring_append(&session->handle->segment, &outcome);
     }
     session->owes_outcome = false;
@@ -43,7 +44,10 @@ static bool is_refusal(int code) {
 static void note_refusal(slotshare_smtp *smtp) {
     struct smtp_session *session = &smtp->session;
     if (session->handle != NULL) {
-        (void)slotshare_report(session->handle, session->slot, session->lines);
+        const struct slotshare_connection names = envelope_names(&smtp->mail);
+        const bool is_relay = (smtp->mail.flags & SLOTSHARE_MAIL_RELAY) != 0;
+        (void)slotshare_report_for(session->handle, &session->slot, &names,
+                                   is_relay ? SLOTSHARE_REPORT_RELAY : 0, session->lines);
     }
 
     /* The first refusal causes the others, but one deferred recipient keeps the message alive. */
