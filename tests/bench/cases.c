@@ -150,6 +150,19 @@ int case_name(struct bench *bench, struct report *report, const struct bench_cas
     return ready_host(bench) == 0 ? compare(bench, report, &line, &slot, NULL) : -1;
 }
 
+int case_delivery(struct bench *bench, struct report *report, const struct bench_case *self) {
+    const struct subject delivery = slot_subject(&subject_delivery, host_segment, "free.example");
+    const struct subject pair = slot_subject(&subject_name, host_segment, "free.example");
+    struct result lines[] = {{.name = "delivery-1", .what = self->what, .processes = 1},
+                             {.name = "delivery-32", .what = self->what, .processes = 32}};
+
+    int result = ready_host(bench);
+    for (size_t i = 0; result == 0 && i < sizeof lines / sizeof lines[0]; i++) {
+        result = compare(bench, report, &lines[i], &delivery, &pair);
+    }
+    return result;
+}
+
 int case_refusal(struct bench *bench, struct report *report, const struct bench_case *self) {
     const struct subject slot = slot_subject(&subject_refusal, host_segment, "single.example");
     struct result line = {
