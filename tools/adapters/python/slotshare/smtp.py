@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: MIT
+"""smtplib under the limits of this host and its cluster.
+
+    try:
+        with SMTP("mx.example.org", domain="example.org") as client:
+            client.sendmail(author, recipients, text)
+    except Held as held:
+        ...  # keep the mail, and try again after held.retry seconds
+
+The classes make the calls of <slotshare/smtp.h>, which says what is counted when.
+"""
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import select
+import smtplib
+import socket
+import struct
+import time
+import weakref
+from ctypes import POINTER, c_char_p, c_int, c_size_t, c_uint, c_uint64, c_void_p
+from typing import Any, Callable, Sequence
+
+from . import CLOSE_S, _load, _recipients
+
+__all__ = ["SMTP", "SMTP_SSL", "Held"]
+
+_AGAIN, _EINVAL = 3, -1
+_RELAY, _BOUNCE = 1, 2
+_WAIT_MAX_MS = 2**31 - 1
+
+
+class _Mail(ctypes.Structure):
+    _fields_ = [("size", c_size_t), ("domain", c_char_p), ("host", c_char_p), ("binding", c_char_p),
+                ("source_address", c_char_p), ("sender", c_char_p), ("queue_id", c_char_p), ("age_s", c_uint64),
+                ("recipients", c_uint), ("flags", c_uint)]
+
+
+class _Hold(ctypes.Structure):
+    _fields_ = [("reason", c_char_p), ("retry_ms", c_uint), ("max_recipients", c_uint), ("another_host", c_int)]
+
+
+def _declare(name: str, result: Any, *arguments: Any) -> Callable[..., Any]:
+    try:
+        return ctypes.CFUNCTYPE(result, *arguments)((name, _library))
+    except AttributeError:
+        raise ImportError(f"libslotshare has no {name}(): it is older than this module") from None
+
+
+_library = _load()
+_new = _declare("slotshare_smtp_new", c_void_p, c_char_p)
+_free = _declare("slotshare_smtp_free", None, c_void_p)
+_connect = _declare("slotshare_smtp_connect", c_int, c_void_p, POINTER(_Mail), c_uint)
+_mail = _declare("slotshare_smtp_mail", c_int, c_void_p, POINTER(_Mail))
+_data = _declare("slotshare_smtp_data", c_int, c_void_p, c_uint)
+_idle = _declare("slotshare_smtp_idle", c_int, c_void_p)
+_why = _declare("slotshare_smtp_why", POINTER(_Hold), c_void_p)
+_reply = _declare("slotshare_smtp_reply", None, c_void_p, c_char_p, c_size_t)
+_closed = _declare("slotshare_smtp_closed", None, c_void_p)
+_nonblocking = _declare("slotshare_smtp_nonblocking", c_int, c_void_p)
+
+
+class Held(Exception):
+    """The mail must wait, and the connection is closed. This is no SMTPException, because the receiver has not failed.
+
+    retry: seconds until you should connect again.
+    max_recipients: if it is not 0, split the message, because a limit never admits more.
+    another_host: another MX host of the domain may be free.
+    """
+
+    def __init__(self, reason: str, retry: float = 0, max_recipients: int = 0, another_host: bool = False) -> None:
+        super().__init__(reason)
+        self.retry = retry
+        self.max_recipients = max_recipients
+        self.another_host = another_host
+
+
+def _encode(name: str | None) -> bytes:
+    return (name or "").encode(errors="backslashreplace")
+
+
+def _await_close(connection: socket.socket) -> None:
+    """The receiver counts a connection until it has closed its side, too."""
+    deadline = time.monotonic() + CLOSE_S
+    with contextlib.suppress(OSError):
+        connection.shutdown(socket.SHUT_WR)
+        while (left := deadline - time.monotonic()) > 0:
+            connection.settimeout(left)
+            if not connection.recv(4096):
+                return
+
+
+class SMTP(smtplib.SMTP):
+    """An smtplib.SMTP whose connections and messages can raise Held. It has these further arguments.
+
+    domain: of the recipients.
+    binding: the sending identity, such as an IP pool.
+    sender: the login or customer whose limits apply.
+    is_relay: the host is a relay for all domains, and not their MX host.
+    recipients: how many the first message has. With it, no connection is opened for a message that would be held.
+        If you call mail() and rcpt() yourself, it must be right for each message.
+    queue_id, queued_at: the message's name in your queue, and its time.time(). Alarms tell retries by them.
+    wait: how many seconds to wait for a connection.
+    config: the file with the limits, if it is not this host's.
+
+    All but `config` are attributes, which you can change between messages.
+    """
+
+    def __init__(self, *arguments: Any, domain: str | None = None, binding: str | None = None, sender: str | None = None,
+                 is_relay: bool = False, recipients: int = 0, queue_id: str | None = None, queued_at: float | None = None,
+                 wait: float = 30, config: str | os.PathLike[str] | None = None, **options: Any) -> None:
+        self.domain = domain
+        self.binding = binding
+        self.sender = sender
+        self.is_relay = is_relay
+        self.recipients = recipients
+        self.queue_id = queue_id
+        self.queued_at = queued_at
+        self.wait = wait
+        self._receiver = ""
+        self._source = ""
+        self._accepted = 0
+
+        self._client = _new(os.fsencode(os.path.abspath(config)) if config else None)
+        if not self._client:
+            raise MemoryError
+        weakref.finalize(self, _free, self._client).atexit = False  # at the exit, a daemon thread may still use it
+
+        super().__init__(*arguments, **options)
+
+    def _describe(self, recipients: int, is_bounce: bool = False) -> _Mail:
+        flags = (_RELAY if self.is_relay else 0) | (_BOUNCE if is_bounce else 0)
+        age = time.time() - self.queued_at if self.queued_at else 0
+        return _Mail(size=ctypes.sizeof(_Mail), domain=_encode(self.domain), host=_encode(self._receiver),
+                     binding=_encode(self.binding), source_address=_encode(self._source), sender=_encode(self.sender),
+                     queue_id=_encode(self.queue_id), age_s=int(max(age, 0)), recipients=_recipients(recipients), flags=flags)
+
+    def _ask(self, step: Callable[..., int], *arguments: Any) -> None:
+        """Wait here and not in the library, so that signal handlers run."""
+        descriptor = _nonblocking(self._client)
+        while (result := step(self._client, *arguments)) == _AGAIN:
+            ready = select.poll()
+            ready.register(descriptor, select.POLLIN)
+            ready.poll()
+        if result == 0:
+            return
+
+        with contextlib.suppress(OSError):
+            self.quit()
+        self.close()
+
+        why = _why(self._client).contents
+        reason = why.reason.decode(errors="replace")
+        if result == _EINVAL:
+            raise ValueError(reason)
+        raise Held(reason, why.retry_ms / 1000, why.max_recipients, bool(why.another_host))
+
+    def _get_socket(self, host: str, port: int, timeout: float | None) -> socket.socket:
+        """Subclasses of smtplib.SMTP open their connections here."""
+        self.close()
+        self._receiver = host
+        self._source = ""
+        if self.source_address and self.source_address[0] not in ("", "0.0.0.0", "::"):
+            self._source = str(socket.getaddrinfo(self.source_address[0], None)[0][4][0])
+
+        try:
+            self._ask(_connect, self._describe(self.recipients), int(min(max(self.wait, 0) * 1000, _WAIT_MAX_MS)))
+            connection: socket.socket = super()._get_socket(host, port, timeout)  # type: ignore[misc]
+        except BaseException:
+            self.close()
+            raise
+
+        # If this process is killed, reset the connection, so that it does not outlive its slot.
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        return connection
+
+    def getreply(self) -> tuple[int, bytes]:
+        code, text = super().getreply()
+        line = b"%d %s" % (code, text.replace(b"\n", b" "))
+        _reply(self._client, line, len(line))
+        return code, text
+
+    def sendmail(self, from_addr: str, to_addrs: str | Sequence[str], *arguments: Any,
+                 **options: Any) -> dict[str, tuple[int, bytes]]:
+        addresses = [to_addrs] if isinstance(to_addrs, str) else list(to_addrs)
+        announced, self.recipients = self.recipients, len(addresses)
+        try:
+            return super().sendmail(from_addr, addresses, *arguments, **options)
+        finally:
+            self.recipients = announced
+
+    def mail(self, sender: str, options: Sequence[str] = ()) -> tuple[int, bytes]:
+        self._accepted = 0
+        if self.sock:
+            self._ask(_mail, self._describe(self.recipients or 1, is_bounce=sender in ("", "<>")))
+        return super().mail(sender, options)
+
+    def rcpt(self, recip: str, options: Sequence[str] = ()) -> tuple[int, bytes]:
+        code, text = super().rcpt(recip, options)
+        if code // 100 == 2:
+            self._accepted += 1
+        return code, text
+
+    def data(self, msg: Any) -> tuple[int, bytes]:
+        if self.sock and self._accepted:
+            self._ask(_data, self._accepted)
+        return super().data(msg)
+
+    def idle(self) -> None:
+        """Call this about once a second while you keep the connection for later mail. Held means that it had to end."""
+        self._ask(_idle)
+
+    def close(self) -> None:
+        try:
+            if self.sock:
+                _await_close(self.sock)
+        finally:
+            super().close()
+            _closed(self._client)
+
+
+class SMTP_SSL(SMTP, smtplib.SMTP_SSL):
+    """The same for smtplib.SMTP_SSL, which begins with TLS."""
