@@ -81,6 +81,22 @@ class EximTest(Case):
             self.turn_on(path)
             self.assertIn(f"Slotshare_largest='{largest}'", self.effective(path))
 
+    def test_domains_stay_apart_if_a_transport_says_so(self) -> None:
+        for line in "multi_domain", "no_multi_domain", "multi_domain = false", "multi_domain = ${if def:host}":
+            self.assertEqual(bool(self.command.exim_batches.grouping([line])), line == "multi_domain")
+
+    def test_domains_stay_apart_if_some_mail_goes_to_mx_hosts(self) -> None:
+        relay = {"driver": "manualroute", "domains": "! +local_domains", "route_list": "* relay.example"}
+        for more in {}, {"senders": "*@shop.example"}, {"domains": "one.example"}, {"route_list": "one.example relay.example"}:
+            routers = {"relay": {**relay, **more}, "mx": {"driver": "dnslookup"}}
+            self.assertEqual(self.command.exim_batches.relays_all_mail(routers), not more)
+
+    def test_an_old_exim_is_refused_before_any_change(self) -> None:
+        self.command.exim = lambda *_: "Exim version 4.95 #2 built 23-Nov-2022"
+        self.command.load_limits = self.command.set_up = self.fail
+        with self.assertRaisesRegex(self.command.Failure, "Exim 4.95, and slotshare needs 4.96"):
+            self.command.turn_on()
+
     def test_off_restores_each_byte(self) -> None:
         plain = CONFIGURATION.encode()
         for text in (plain, plain.rstrip(), plain.replace(b"\n", b"\r\n"), b"# \xff\n" + plain, MAIN.encode() + b"begin retry"):

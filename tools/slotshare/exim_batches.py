@@ -1,7 +1,11 @@
 # SPDX-License-Identifier: MIT
-"""The most recipients that Exim sends in one connection. No expansion yields max_rcpt, so 'on' writes it into a macro."""
+"""Which recipients Exim sends in one connection. No expansion yields max_rcpt, or the multi_domain that ours replaces, so 'on'
+writes them into macros."""
+import json
 import re
 from collections.abc import Iterable
+
+from mailserver import call
 
 MACRO = "Slotshare_largest"
 DEFAULT = 100  # of max_rcpt
@@ -15,6 +19,45 @@ def definition(statements: Iterable[str]) -> str:
             plain = re.fullmatch(r"max_rcpt\s*=\s*([1-9]\d{0,5})", text)
             sizes.append(int(plain[1]) if plain else 0)
     return f"{MACRO}='{0 if 0 in sizes else max(sizes)}'"
+
+
+def relays_all_mail(routers: dict[str, dict[str, str]]) -> bool:
+    """Return whether no mail reaches a router that looks up MX hosts."""
+    for options in routers.values():
+        if options["driver"] == "dnslookup" and not options.get("verify_only"):
+            return False
+        has_condition = any(options.get(name) for name in ("condition", "senders", "local_parts", "require_files", "unseen"))
+        has_fixed_route = re.match(r"\*\s", options.get("route_list", "")) or re.fullmatch(r"[^$]+", options.get("route_data", ""))
+        if has_fixed_route and not has_condition and re.fullmatch(r"\*?|! *\+local_domains", options.get("domains", "")):
+            return True
+    return True
+
+
+def grouping(statements: list[str]) -> list[str]:
+    """Return the macros that let domains share a message, unless some transport keeps them apart."""
+    own = [text for text in statements if re.match(r"(hide\s+)?(not?_)?multi_domain\b", text)]
+    if not all(re.fullmatch(r"multi_domain(\s*=\s*(true|yes))?", text) for text in own):
+        return []
+
+    macros = ["Slotshare_grouped='yes'"]
+    if any(re.match(r"domainlist\s+local_domains\s*=", text) for text in statements):
+        macros.append("Slotshare_own_domains='yes'")
+    return macros
+
+
+def splitting_advice(config: str, is_grouped: bool) -> list[str]:
+    """Say why a smarthost gets more messages than Exim alone would send it."""
+    if not is_grouped:
+        return ["a smarthost gets a separate message for each domain of the recipients: see 'Several domains in one message' in "
+                "docs/reference/adapters.md"]
+
+    status, text = call("slotshare", "__limits", config)
+    sections = [limit["section"] for limit in json.loads(text) if limit["domains"]] if status == 0 else []
+    if not sections:
+        return []
+    others = f" and {len(sections) - 1} more" if len(sections) > 1 else ""
+    return [f"if a recipient is under {sections[0]}{others}, the smarthost gets a separate message for each domain. If it counts "
+            "messages, allow for these"]
 
 
 def problems(transports: dict[str, dict[str, str]]) -> list[str]:

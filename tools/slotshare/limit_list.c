@@ -40,6 +40,11 @@ static json_t *list_exact_hosts(const struct conf *conf, const struct conf_limit
     return hosts;
 }
 
+static bool tells_domains_apart(const struct conf_limit *limit) {
+    return ((limit->parts | limit->listed) & (CONF_PART_DOMAIN | CONF_PART_NOT_DOMAIN)) != 0 ||
+           *conf_limit_names(limit).domain != '\0';
+}
+
 int list_limits(const char *path) {
     struct conf *conf = load_file(path);
     if (conf == NULL) {
@@ -52,13 +57,14 @@ int list_limits(const char *path) {
         char section[CONF_SECTION_TEXT];
         if (value >= 0 && !limit->observed) {
             (void)json_array_append_new(
-                list, json_pack("{s:o, s:i, s:b, s:b, s:I, s:I, s:o}", "section",
-                                text_to_json_string(conf_format_section_and_option(limit, section)),
-                                "limit", value, "recipients", conf_counts_recipients(limit->option),
-                                "senders", conf_is_by_sender(limit), "window_s",
-                                (json_int_t)limit->seconds, "closed_s",
-                                (json_int_t)60 * longest_closure_minutes(conf, limit), "hosts",
-                                list_exact_hosts(conf, limit)));
+                list,
+                json_pack("{s:o, s:i, s:b, s:b, s:I, s:I, s:o, s:b}", "section",
+                          text_to_json_string(conf_format_section_and_option(limit, section)),
+                          "limit", value, "recipients", conf_counts_recipients(limit->option),
+                          "senders", conf_is_by_sender(limit), "window_s",
+                          (json_int_t)limit->seconds, "closed_s",
+                          (json_int_t)60 * longest_closure_minutes(conf, limit), "hosts",
+                          list_exact_hosts(conf, limit), "domains", tells_domains_apart(limit)));
         }
     }
     const int status = json_dumpf(list, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;

@@ -22,6 +22,8 @@ struct facts {
     int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
     int64_t is_single;    /**< the connection has one recipient */
     int64_t is_callout;
+    int64_t has_groups;   /**< the configuration lets several domains share a batch (grouping.h) */
+    int64_t is_local;     /**< the domain is among local_domains */
     int64_t has_outcomes; /**< the configuration reports delivered recipients, as since 0.5.0 */
     /** Keep mail queued, instead of delivering it, on a host where slotshare is not configured
      * (Exim macro SLOTSHARE_ELSE_HOLD). */
@@ -141,6 +143,9 @@ void answer_no_slot(struct service *service, struct client *client, int result);
 bool result_defers_mail(const struct request *request, int result);
 
 /* ---- parent.c ---- */
+
+/** As part_of(), and begin its delivery. Another parent means another delivery. */
+struct part *part_in_delivery(const struct request *request, pid_t parent);
 
 void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts);

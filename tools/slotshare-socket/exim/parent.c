@@ -20,11 +20,10 @@ enum {
     PACED_MS = 30000 /* the turns of a few waiters at the slowest pace */
 };
 
-/* Another process means another delivery. */
-static struct part *domain_state_for_this_delivery(const struct client *client) {
-    struct part *part = part_of(&client->request);
-    if (part->parent != client->pid) {
-        part->parent = client->pid;
+struct part *part_in_delivery(const struct request *request, pid_t parent) {
+    struct part *part = part_of(request);
+    if (part->parent != parent) {
+        part->parent = parent;
         part->recipients = 0;
         part->is_postponed = false;
         part->stopped_host = part->probe.host = 0;
@@ -53,7 +52,7 @@ static void allow_for_pace(struct service *service, struct request *request) {
 void exim_answer_before_routing(struct service *service, struct client *client,
                                 const struct facts *facts) {
     struct request *request = &client->request;
-    struct part *part = domain_state_for_this_delivery(client);
+    struct part *part = part_in_delivery(request, client->pid);
     bool holds = false;
     part->recipients++;
     request->wait_ms = request->wait_ms > 0 ? request->wait_ms : 1; /* 0 asks only for waiters */
@@ -187,7 +186,7 @@ static bool process_may_predate_service(const struct service *service, const str
 void exim_answer_after_routing(struct service *service, struct client *client,
                                const struct facts *facts, struct parent *parent) {
     struct request *request = &client->request;
-    struct part *part = domain_state_for_this_delivery(client);
+    struct part *part = part_in_delivery(request, client->pid);
     if (part->account.parent != client->pid) {
         account_begin_delivery(&part->account, client->pid, part->recipients,
                                facts->has_outcomes != 0);

@@ -13,6 +13,7 @@
 #include "tools/slotshare-socket/base/backlog.h"
 #include "tools/slotshare-socket/exim/attempt.h"
 #include "tools/slotshare-socket/exim/delivery.h"
+#include "tools/slotshare-socket/exim/grouping.h"
 
 #define AT(field) offsetof(struct facts, field)
 static const struct key_value_row rows[] = {
@@ -36,6 +37,8 @@ static const struct key_value_row rows[] = {
     {"single", KEY_VALUE_FLAG, AT(is_single), 0, 0, 1},
     {"callout", KEY_VALUE_FLAG, AT(is_callout), 0, 0, 1},
     {"outcomes", KEY_VALUE_FLAG, AT(has_outcomes), 0, 0, 1},
+    {"groups", KEY_VALUE_FLAG, AT(has_groups), 0, 0, 1},
+    {"local", KEY_VALUE_FLAG, AT(is_local), 0, 0, 1},
     {"else_hold", KEY_VALUE_FLAG, AT(else_hold), 0, 0, 1},
     /* SLOTSHARE_SETTINGS */
     {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, 1000},
@@ -228,10 +231,21 @@ void exim_answer(struct service *service, struct client *client, char *words) {
     service->names_messages = true;
     service->server = "Exim";
     if (strcmp(facts.event, "address") == 0) {
+        grouping_note_address(client, &facts);
         exim_answer_before_routing(service, client, &facts);
-    } else if (is_for_other_segment(service, &facts)) {
+        return;
+    }
+
+    if (strcmp(facts.event, "routed") == 0) {
+        grouping_decide(service, client, &facts);
+    }
+    grouping_use_leader(client, &facts);
+
+    if (is_for_other_segment(service, &facts)) {
         client_append(client, "no mail waits: give slotshare-socket the --name and --directory "
                               "that SLOTSHARE_SETTINGS has\n");
+    } else if (strcmp(facts.event, "group") == 0) {
+        grouping_answer(client, &facts);
     } else if (strcmp(facts.event, "check") == 0) {
         answer_settings_check(service, client, wrong);
     } else if (strcmp(facts.event, "msg:delivery") == 0) {

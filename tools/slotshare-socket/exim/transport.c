@@ -8,6 +8,7 @@
 #include "tools/slotshare-socket/base/backlog.h"
 #include "tools/slotshare-socket/exim/attempt.h"
 #include "tools/slotshare-socket/exim/delivery.h"
+#include "tools/slotshare-socket/exim/grouping.h"
 
 enum { WAIT_MS = 60000, GREETED_MS = 5000, RENEWED_MS = 10000, ADDRESSES = 4096 };
 
@@ -20,6 +21,12 @@ static bool is_refused(const struct transport *transport) {
     return transport->verdict >= HOST_RENEWED;
 }
 
+/* A domain without a name makes the retry rule match all. */
+static void record_refused_domains(struct parent *parent, const struct request *request) {
+    const char *domain = grouping_has_leader(request) ? NULL : request->to.domain;
+    parent_record_host_or_domain(parent, REFUSED_DOMAIN, domain);
+}
+
 static void mark_host_refused(struct service *service, const struct request *request,
                               struct transport *transport) {
     struct parent *parent = find_parent_delivery_process(service, request);
@@ -30,7 +37,7 @@ static void mark_host_refused(struct service *service, const struct request *req
         part->stopped_host = part->probe.host;
     }
     parent_record_host_or_domain(parent, REFUSED_HOST, request->to.host);
-    parent_record_host_or_domain(parent, REFUSED_DOMAIN, request->to.domain);
+    record_refused_domains(parent, request);
     if (parent != NULL && parent->is_in_fallback) { /* Exim has regrouped the addresses */
         parent->is_incomplete = true;
     }
@@ -108,7 +115,7 @@ void exim_answer_before_trying_host(struct service *service, struct client *clie
                           parent_has_host_or_domain(parent, REFUSED_HOST, request->to.host))) {
         transport->verdict = HOST_DOUBTFUL;
         part_of(request)->is_postponed = true;
-        parent_record_host_or_domain(parent, REFUSED_DOMAIN, request->to.domain);
+        record_refused_domains(parent, request);
     }
     transport->address = address;
     transport->step = TRANSPORT_CHOOSING;

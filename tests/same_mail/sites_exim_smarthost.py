@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: MIT
+"""Sites in which a smarthost counts the messages that Exim sends to several domains at once."""
+
+from sites import EXIM
+from sites_exim import until_refused
+from sites_quotas import defers, require_used
+from trial import SENDER, site
+
+RELAY = "relay.example"
+
+
+def spread(people, domains, name="u"):
+    return SENDER, [f"{name}{n}@d{n % domains}.example" for n in range(people)]
+
+
+def start(t, **behaviour):
+    t.receiver(RELAY, port=587, **behaviour)
+    t.options.nodes = 1
+    t.start(relay=f"{RELAY}:587", bridge=True, quick_retries=True)
+
+
+def finish_with(t, messages):
+    t.finish()
+    t.require(len(t.ledger.messages) == messages, f"the smarthost has got {len(t.ledger.messages)} messages instead of {messages}")
+
+
+@site(*EXIM, short=["exim-light"])
+def smarthost_counts_messages(t):
+    """A message to several domains stays one message, and a list one for each 100 people. Each recipient counts once."""
+    t.limit(host=RELAY, connections=2, messages=(25, 3600), recipients=(1000, 3600))
+    start(t)
+    t.until_arrived(t.send([spread(5, 5)] * 6), "the short messages have arrived")
+    t.send([spread(150, 120)])
+    finish_with(t, 8)
+    require_used(t, RELAY, 180)
+
+
+@site(*EXIM)
+def smarthost_behind_an_alias(t):
+    """An alias for people in several domains becomes one message. Local addresses count nothing."""
+    t.limit(host=RELAY, recipients=(100, 3600))
+    start(t)
+    t.servers[0].host.write("/etc/aliases", f"club: {', '.join(spread(6, 3)[1])}\nsink: :blackhole:\n")
+    t.ignored += [sent.identity for sent in t.send([(SENDER, ["club@localhost", "sink@localhost", "u@far.example"])])]
+    finish_with(t, 1)
+    require_used(t, RELAY, 7)
+
+
+@site(*EXIM)
+def smarthost_after_waiting(t):
+    """A message to several domains stays one, and counts once, after it has waited for a slot and has been greylisted."""
+    closed = t.limit(host=RELAY, connections=1, recipients=(100, 3600), closed=True)
+    start(t, refuse=defers(1, "451 4.7.1 greylisted"))
+    until_refused(t, t.send([spread(8, 4, name) for name in "abc"]))
+    t.open(closed)
+    finish_with(t, 3)
+    require_used(t, RELAY, 24)
+
+
+@site(*EXIM)
+def smarthost_with_a_closed_domain(t):
+    """A domain is closed while its message waits. The other domains leave without it."""
+    relay = t.limit(host=RELAY, connections=2, closed=True)
+    start(t)
+    sent = t.send([spread(4, 4), (SENDER, spread(4, 4)[1][::-1])])
+    until_refused(t, sent)
+    domain = t.limit(domain="d0.example", connections=2, scope=False, closed=True)
+    t.open(relay)
+    t.until("the other domains have their mail", lambda: t.missing(sent) <= 2)
+    t.require(not t.with_slotshare or t.missing(sent) == 2, "the closed domain has got mail")
+    t.open(domain)
+    t.finish()
+
+
+@site(*EXIM)
+def smarthost_with_a_small_rate(t):
+    """A message with more recipients than a rate limit allows leaves in parts."""
+    t.limit(host=RELAY, recipients=(6, 4))
+    start(t)
+    t.send([spread(16, 8)])
+    t.finish()
+
+
+@site(*EXIM)
+def smarthost_with_a_rate_of_messages(t):
+    """Messages to several domains stay whole while they wait for a rate limit."""
+    t.limit(host=RELAY, messages=(2, 2))
+    start(t)
+    t.send([spread(5, 5)] * 10)
+    finish_with(t, 10)
