@@ -171,9 +171,11 @@ void control_record_stated_usage(struct control_assumed *assumed, uint64_t hash,
 bool control_usage_was_stated_since(const struct control_assumed *assumed, const char *name,
                                     int64_t time) {
     const uint64_t hash = name_hash_text(name);
+    const uint64_t whole = name_hash(name, strcspn(name, ","));
     for (uint32_t i = 0; i < assumed->statements; i++) {
-        if (assumed->statement[i].hash == hash) {
-            return assumed->statement[i].since >= time;
+        const struct control_statement *statement = &assumed->statement[i];
+        if ((statement->hash == hash || statement->hash == whole) && statement->since >= time) {
+            return true;
         }
     }
     return false;

@@ -89,6 +89,8 @@ class Trial:
         self.until("the commit", self.first.committed)
 
     def check(self):
+        self.until("a first message", lambda: sends(self.first, "carol", 1))
+        self.fuse.unlink()  # a crash would cost the large messages, which are stored in advance
         self.until("the rest of a used quota", lambda: sends(self.first, "anna", 560 - self.sent))
         self.until("a new sender's quota", lambda: sends(self.first, "bob", 560))
         assert not sends(self.first, "anna", 41), f"the quota is exceeded after write {self.writes}"

@@ -12,6 +12,11 @@ from quota_test import FULL, HOST, finish, in_use, send
 
 COUNTER = f"host:{HOST},recipients"
 OFFER = f"if you know how much is used: slotshare quota set-used {COUNTER} NUMBER"
+EACH = '[limit "each"]\ncount_per = sender\nrecipient_rate = 200/1d\n'
+
+
+def sends_as(node, sender, count):
+    return node.ask("run", "--host", "mx.example", "--sender", sender, "--recipients", str(count), "--wait", "1", "true")[0] == 0
 
 
 def usage_file(node):
@@ -53,6 +58,16 @@ class SingleHost(Stating):
         node.write_config(f"[node]\nname = {node.name}\nsegment = {node.segment}\ndirectory = {node.directory}\n"
                           f"state = {node.state}\n{limits}")
         return node.start(found=found)
+
+    def test_one_command_frees_all_senders_but_no_other_quota(self):
+        node = self.host(EACH + QUOTA)
+        self.sends(node, 1)
+        boot(node, damage)
+        self.assertFalse(sends_as(node, "anna", 1))
+        self.assertEqual(node.ask("quota", "set-used", "limit:each", "0")[0], 0)
+        for sender in "anna", "bob":
+            wait_for(sender, lambda sender=sender: sends_as(node, sender, 200))
+        self.is_refused(node, 1)
 
     def test_a_damaged_file_holds_mail_until_the_usage_is_stated(self):
         node = self.host(QUOTA + OTHER_QUOTA)
@@ -103,6 +118,24 @@ class SingleHost(Stating):
 
 
 class Members(Stating):
+    def test_one_command_frees_all_senders_of_a_limit(self):
+        with Cluster(EACH, session="20") as cluster:
+            first, lost, _ = self.started(cluster)
+            wait_for("mail before the loss", lambda: sends_as(first, "anna", 50))
+            lost.kill()
+            reinstall(lost)
+            wait_for("mail after it", lambda: sends_as(lost, "anna", 10))
+            self.assertFalse(sends_as(first, "anna", 140))
+            wait_for("the advice", lambda: "set-used limit:NAME 0" in first.ask("status")[1])
+            for node, used in (first, "0"), (lost, "1"):
+                self.assertEqual(node.ask("quota", "set-used", "limit:each", used)[0], 78)
+
+            wait_for("the statement", lambda: lost.ask("quota", "set-used", "limit:each", "0")[0] == 0)
+            wait_for("the rest of a known sender", lambda: sends_as(first, "anna", 140))
+            wait_for("all of a new one", lambda: sends_as(first, "bob", 200))
+            self.assertFalse(sends_as(lost, "anna", 1))
+            self.assertNotIn("quota-assumed", problems(lost))
+
     def test_the_number_replaces_what_the_members_count(self):
         with Cluster(QUOTA) as cluster:
             first, busy, last = self.started(cluster)

@@ -68,7 +68,8 @@ bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, 
             (released && conf_is_per_node(limit->option))) {
             continue;
         }
-        if (!name_sole_counter_of_quota(limit, counter) ||
+        if ((!name_sole_counter_of_quota(limit, counter) &&
+             limit->scope != SLOTSHARE_SCOPE_LIMIT) ||
             !control_usage_was_stated_since(&daemon->checkpoint.assumed, counter, since) ||
             (released && stated_usage_released_at(daemon, counter) == 0)) {
             return false;
@@ -131,6 +132,83 @@ static void finish_once_checkpoint_is_stored(struct daemon *daemon) {
     } else if (daemon->checkpoint.failed_since != 0) {
         daemon->stated.statement.stage = STATEMENT_FAILED;
     }
+}
+
+/* ---- all counters of a [limit] ---- */
+
+/* Return the shortest window of the quotas in "limit:NAME"; 0: it has none, or this is another
+ * name. */
+static uint32_t window_of_whole_limit(const struct daemon *daemon, const char *name) {
+    static const char prefix[] = "limit:";
+    struct conf *conf = NULL;
+    uint32_t shortest = 0;
+    if (!daemon->serving || strncmp(name, prefix, strlen(prefix)) != 0) {
+        return 0;
+    }
+
+    const struct ruleset rules = control_rules(daemon->control);
+    (void)ruleset_decompile(&rules, &conf);
+    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        if (limit->scope == SLOTSHARE_SCOPE_LIMIT && limit->parts != 0 &&
+            limit->seconds > CONF_SECONDS_STORED &&
+            strcmp(limit->binding, name + strlen(prefix)) == 0 &&
+            (shortest == 0 || limit->seconds < shortest)) {
+            shortest = limit->seconds;
+        }
+    }
+    conf_free(conf);
+    return shortest;
+}
+
+static int drop_assumed_usage_of_counter(const struct control_rate *rate, void *arg) {
+    struct daemon *daemon = arg;
+    const size_t length = strlen(daemon->stated.counter);
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    struct control_counter counter;
+    uint32_t index;
+
+    (void)snprintf(name, sizeof name, "%s", rate->name);
+    if (strncmp(name, daemon->stated.counter, length) == 0 && name[length] == ',' &&
+        control_read_assumed_usage(daemon->control, name, &counter) && counter.assumed.count > 0) {
+        (void)control_rate_correct_usage(daemon->control, name, counter.assumed.count, 0, &index);
+    }
+    return 0;
+}
+
+/* To the other members, this looks as if that usage had left the window. @return false: refused */
+static bool drop_assumed_usage_of_limit(struct daemon *daemon, const struct ruleset_match *whole,
+                                        uint64_t id, int32_t used, json_t *reply) {
+    struct checkpoint *checkpoint = &daemon->checkpoint;
+    struct stated_usage *stated = &daemon->stated;
+    if (used != 0) {
+        admin_add_error_to_reply(reply, "of a whole limit, only 0 can be stated. For another "
+                                        "number, name a counter as 'slotshare explain' does");
+        return false;
+    }
+    if (statement_is_in_progress(&stated->statement) || checkpoint->unadmitted) {
+        admin_add_error_to_reply(
+            reply, "this host waits for the other members. See 'slotshare status', and try again");
+        return false;
+    }
+
+    checkpoint_assume_unknown_usage(daemon, whole->seconds);
+    if (!checkpoint->assumed.base_shares && checkpoint->assumed.crashes == 0) {
+        admin_add_error_to_reply(
+            reply,
+            "this host has lost no usage. Run this on the host that 'slotshare status' names");
+        return false;
+    }
+
+    memcpy(stated->counter, whole->counter, sizeof stated->counter);
+    stated->statement = (struct statement){.stage = STATEMENT_STORING, .id = id};
+    stated->awaited = 0;
+    control_record_stated_usage(&checkpoint->assumed, name_hash_text(whole->counter),
+                                (int64_t)control_now());
+    control_set_assumed_usage(daemon->control, &checkpoint->assumed);
+    control_each_quota(daemon->control, drop_assumed_usage_of_counter, daemon);
+    checkpoint->stale = checkpoint->dirty = true;
+    return true;
 }
 
 /* ---- a quota of the cluster ---- */
@@ -283,9 +361,12 @@ static int32_t limit_in_use(const struct daemon *daemon, const struct ruleset_ma
 void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, json_t *reply) {
     const char *counter = field_text(request, "counter");
     const int64_t used = field_number(request, "used");
-    struct ruleset_match quota;
+    struct ruleset_match quota = {.seconds = window_of_whole_limit(daemon, counter)};
+    const bool is_whole = quota.seconds != 0;
     struct conf_note note;
-    if (!find_quota(daemon, counter, &quota)) {
+    if (is_whole) {
+        (void)snprintf(quota.counter, sizeof quota.counter, "%s", counter);
+    } else if (!find_quota(daemon, counter, &quota)) {
         admin_add_error_to_reply(
             reply,
             "%.400s: no quota has this counter. A quota is a rate limit with a window above "
@@ -299,7 +380,13 @@ void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, jso
     }
     checkpoint_tick(daemon); /* a quota that is new has no stored usage before that */
     const uint64_t id = (control_incarnation(daemon->control) ^ daemon->now << 1) | 1;
-    if (!begin_usage_statement(daemon, &quota, id, (int32_t)used, reply)) {
+    bool is_begun;
+    if (is_whole) {
+        is_begun = drop_assumed_usage_of_limit(daemon, &quota, id, (int32_t)used, reply);
+    } else {
+        is_begun = begin_usage_statement(daemon, &quota, id, (int32_t)used, reply);
+    }
+    if (!is_begun) {
         return;
     }
     conf_set_user_and_reason(&note, field_text(request, "user"), field_text(request, "reason"));

@@ -12,6 +12,9 @@ enum { SETTLE_MS = 60000 /* a part that is set aside for less is not worth a war
 
 static const char state_the_usage[] =
     "if you know how much of a quota is used, state it: slotshare quota set-used COUNTER NUMBER";
+static const char state_or_drop_the_usage[] =
+    "to free all senders of a limit, run 'slotshare quota set-used limit:NAME 0' on that host; "
+    "if you know how much of a quota is used, state it: slotshare quota set-used COUNTER NUMBER";
 
 int64_t daemon_quota_expiry_time(uint64_t left_ms) {
     return ((int64_t)time(NULL) + (int64_t)(left_ms / 1000)) / 60 * 60 + 60;
@@ -83,7 +86,7 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
                                         .about = texts[cause].about,
                                         .level = lost ? PROBLEM_WARNING : PROBLEM_NOTE,
                                         .cost = cost,
-                                        .advice = state_the_usage};
+                                        .advice = lost ? state_or_drop_the_usage : state_the_usage};
     uint64_t left_ms = daemon_ms_until(daemon, end > 0 ? (uint64_t)end : 0);
     if (control_find_longest_assumed_usage(daemon->control, cause, &most)) {
         (void)snprintf(example, sizeof example, ", such as %d of the %d that it counts of %s",

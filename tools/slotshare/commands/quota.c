@@ -48,6 +48,11 @@ static int print_result(const struct ask *ask, const char *counter, int64_t used
                    ask->program, *awaited != '\0' ? ": no answer from " : "", awaited, used);
         return EX_TEMPFAIL;
     }
+    if (strncmp(counter, "limit:", strlen("limit:")) == 0 && strchr(counter, ',') == NULL) {
+        print_line(stdout, "%s: this host assumes nothing any more; what it has sent still counts",
+                   counter);
+        return EX_OK;
+    }
     print_line(stdout, "%s: %" PRId64 " of %s used", counter, used, text_format_limit(limit).text);
     if (set_aside > 0 && used < limit) {
         print_line(stderr,
@@ -139,6 +144,9 @@ const struct command command_quota = {
         "\n"
         "NUMBER counts as sent now, so for one whole window. If it is too low, the quota is\n"
         "exceeded; if mail is leaving, add what will have left until this command ends.\n"
+        "\n"
+        "A [limit] with count_per has many counters. 'set-used limit:NAME 0' drops what this host\n"
+        "only assumes of them all, so run that on the host that has lost its state.\n"
         "\n"
         "The bridge must run. A cluster needs a coordinator, and keeps the reserve of a member\n"
         "that is down. 'slotshare changes' lists who has stated what.",
