@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
+#include <unistd.h>
 
 #include "conf/check/truncation.h"
 #include "conf/ruleset/ruleset.h"
@@ -16,6 +17,7 @@
 #include "conf/time/wall_clock.h"
 #include "shm/api/config_source.h"
 #include "shm/api/handle.h"
+#include "shm/api/local_pause.h"
 #include "shm/api/override_counter.h"
 #include "shm/api/own_config.h"
 #include "shm/api/report_reply.h"
@@ -328,14 +330,72 @@ static int set_drained(struct change *change) {
     return SLOTSHARE_OK;
 }
 
+/* Does a change begin a pause, or can it end one of these? */
+static bool concerns_pause(const struct change *change, const struct conf_changes *pauses) {
+    if (change->edit == set_override) {
+        return change->override.limit == 0;
+    }
+    if (change->edit == set_drained) {
+        return change->drained || pauses->nodes > 0;
+    }
+    return pauses->overrides > 0;
+}
+
+static int edit_local_pauses(struct change *change, uint32_t me) {
+    const struct segment *segment = &change->handle->segment;
+    struct conf_changes others;
+    void *rules = NULL;
+    size_t size = 0;
+    int result = SLOTSHARE_ECONFIG;
+
+    change->conf = local_pause_begin_edit(segment, &others);
+    if (change->conf != NULL && concerns_pause(change, &change->conf->changes)) {
+        result = change->edit(change);
+    }
+    if (result == SLOTSHARE_OK && !local_pause_finish_edit(change->conf, &others)) {
+        result = SLOTSHARE_ESYSTEM;
+    }
+    if (result == SLOTSHARE_OK) {
+        result = reload_compile_rules(segment, change->conf, &rules, &size, change->error);
+    }
+    if (result == SLOTSHARE_OK) {
+        caps_set_ceiling_rules(segment, me, rules, size);
+        wait_wake_all_of_segment(segment);
+        error_set(change->error, "%s", "");
+    }
+
+    free(rules);
+    conf_free(change->conf);
+    conf_changes_free(&others);
+    return result;
+}
+
+/* See local_pause.h. */
+static int change_member_without_bridge(struct change *change) {
+    struct thread *self;
+    int result = SLOTSHARE_ECONFIG;
+    error_set(change->error,
+              "in a cluster the bridge does that: see slotshare(1), override and drain");
+    const int lock = lock_file_open(change->handle->segment.lock_path, false);
+    if (lock < 0) {
+        return result;
+    }
+
+    if (lock_try_exclusive(lock, LOCK_BRIDGE) == 0 &&
+        handle_get_thread_state(change->handle, &self) == SLOTSHARE_OK) {
+        result = edit_local_pauses(change, self->owner);
+    }
+    lock_unlock_byte(lock, LOCK_BRIDGE); /* also for a child that another thread has forked */
+    close(lock);
+    return result;
+}
+
 static int apply_operator_change(struct change *change) {
     if (change->handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
     if (segment_is_clustered(&change->handle->segment)) {
-        error_set(change->error,
-                  "in a cluster the bridge does that: see slotshare(1), override and drain");
-        return SLOTSHARE_ECONFIG;
+        return change_member_without_bridge(change);
     }
     return change_single_host_limits(change, LOCK_WAIT_MS);
 }
@@ -423,6 +483,21 @@ static bool add_throttles_to_listing(const struct segment *segment, struct conf_
     return true;
 }
 
+/* @return false: out of memory */
+static bool add_local_pauses_to_listing(const struct segment *segment,
+                                        struct conf_changes *changes) {
+    struct conf_changes pauses;
+    local_pause_read(segment, &pauses);
+    bool good = pauses.nodes == 0 || conf_put_node_change(changes, &pauses.node[0]) != NULL;
+    for (uint32_t i = 0; good && i < pauses.overrides; i++) {
+        good = conf_override_put(changes, &pauses.override[i]) != NULL;
+    }
+
+    changes->version += pauses.version;
+    conf_changes_free(&pauses);
+    return good;
+}
+
 int slotshare_changes(slotshare *handle, char *out, size_t size) {
     struct conf_changes changes;
     if (handle == NULL || out == NULL) {
@@ -436,9 +511,11 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
     if (!segment_is_clustered(&handle->segment)) {
         drop_expired_overrides(&changes);
     }
-    char *text = add_throttles_to_listing(&handle->segment, &changes)
-                     ? conf_changes_serialize(&changes, false)
-                     : NULL;
+    char *text = NULL;
+    if (add_local_pauses_to_listing(&handle->segment, &changes) &&
+        add_throttles_to_listing(&handle->segment, &changes)) {
+        text = conf_changes_serialize(&changes, false);
+    }
     conf_changes_free(&changes);
     if (text == NULL) {
         return SLOTSHARE_ESYSTEM;

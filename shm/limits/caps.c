@@ -20,7 +20,7 @@
  * so read again. Reloads are rare, so many failed tries mean damage. */
 enum { TRIES = 100 };
 
-static struct ruleset ceiling_rule_set(const struct segment *segment) {
+struct ruleset caps_ceiling_rules(const struct segment *segment) {
     const uint32_t ceiling = atomic_load_explicit(&segment->header->ceiling, memory_order_acquire);
     return ceiling % 2 != 0 ? segment_rules_in_buffer(segment, 2) : (struct ruleset){.size = 0};
 }
@@ -73,7 +73,7 @@ int caps_resolve_connection(const struct segment *segment,
             atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
         struct ruleset set = segment_rules(segment, rules);
         struct ruleset pending = caps_pending_rules(segment);
-        struct ruleset ceiling = ceiling_rule_set(segment);
+        struct ruleset ceiling = caps_ceiling_rules(segment);
         int result = ruleset_resolve(&set, connection, message, matches);
         if (result == SLOTSHARE_OK) {
             add_counters_of_pending_rules(&set, &pending, connection, message, matches);
@@ -91,7 +91,7 @@ int caps_resolve_counter(const struct segment *segment, const char *name,
     const struct ruleset now = segment_rules(segment, rules);
     int result = ruleset_resolve_counter(&now, name, match);
     for (int i = 0; result == SLOTSHARE_ENAME && i < 2; i++) {
-        struct ruleset set = i == 0 ? caps_pending_rules(segment) : ceiling_rule_set(segment);
+        struct ruleset set = i == 0 ? caps_pending_rules(segment) : caps_ceiling_rules(segment);
         struct ruleset_match found;
         if (ruleset_resolve_counter(&set, name, &found) == SLOTSHARE_OK) {
             result = match_in_active_rules(&now, &found, match);
@@ -192,7 +192,7 @@ static bool change_keeps_rate_shares(const struct computed *now, const struct co
 static void find_locally_lowered_limit(const struct segment *segment, const char *name,
                                        const struct ruleset *in_force,
                                        struct counter_setup *setup) {
-    struct ruleset rules = ceiling_rule_set(segment);
+    struct ruleset rules = caps_ceiling_rules(segment);
     struct ruleset_match lower;
     struct computed computed;
     if (!compute_node_limit_by_name(segment, &rules, name, &lower, &computed) ||
@@ -585,7 +585,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
     uint32_t ceiling = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
     /* This set may be in use while its bytes change. Then the reader notices the new limits
      * generation at its end. */
-    const bool needs = rule_set_needs_other_counters(segment, ceiling_rule_set(segment));
+    const bool needs = rule_set_needs_other_counters(segment, caps_ceiling_rules(segment));
     ceiling += ceiling % 2;
     atomic_store_explicit(&header->ceiling, ceiling, memory_order_release);
     advance_limits_gen(segment, needs);
@@ -595,7 +595,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
         atomic_store_explicit(&header->rules_used[2], (uint32_t)size, memory_order_relaxed);
         atomic_store_explicit(&header->ceiling, ceiling + 1, memory_order_release);
         advance_limits_gen(segment,
-                           rule_set_needs_other_counters(segment, ceiling_rule_set(segment)));
+                           rule_set_needs_other_counters(segment, caps_ceiling_rules(segment)));
     }
     (void)recount_run_if_due(segment, me);
 }
@@ -656,7 +656,7 @@ struct ruleset caps_pending_rules(const struct segment *segment) {
 bool caps_node_is_drained(const struct segment *segment) {
     struct ruleset now = segment_rules(segment, NULL);
     struct ruleset next = caps_pending_rules(segment);
-    struct ruleset ceiling = ceiling_rule_set(segment);
+    struct ruleset ceiling = caps_ceiling_rules(segment);
     return ruleset_summary(&now).drained || ruleset_summary(&next).drained ||
            ruleset_summary(&ceiling).drained;
 }

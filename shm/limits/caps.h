@@ -155,7 +155,7 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
 
 /** Set the ceiling rule set: enforce its lower limits at once, before the cluster has agreed on
  * them, and even while another set is pending. The share that the bridge reports stays the same, so
- * the ceiling can be removed at any time, by size 0. Only the bridge calls this. */
+ * the ceiling can be removed at any time, by size 0. The caller has the bridge's lock. */
 void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const void *rules,
                             size_t size);
 
@@ -176,6 +176,9 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index);
 
 /** Return the pending rule set; size 0 if there is none. */
 struct ruleset caps_pending_rules(const struct segment *segment);
+
+/** Return the ceiling rule set in the same way. */
+struct ruleset caps_ceiling_rules(const struct segment *segment);
 
 /** Return whether this node is drained, or about to be. Then every acquire fails. */
 bool caps_node_is_drained(const struct segment *segment);

@@ -3,7 +3,7 @@
  * Carry the overrides of a single host over when it becomes a member of a cluster. An operator who
  * has stopped mail to a receiver does not expect it to flow again at that moment, so overrides that
  * lower a limit continue, now for all members. Those that raise one end, because they were not
- * meant for the other members.
+ * meant for the other members. The same goes for a member that was paused without its bridge.
  */
 #include "bridge/daemon/overrides/from_single_host.h"
 
@@ -22,7 +22,8 @@ static bool override_lowers_limit(const struct daemon *daemon,
     return override->limit >= 0 && (uint32_t) override->limit < (uint32_t)now;
 }
 
-void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_changes *single) {
+void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_changes *single,
+                                     const char *why) {
     const struct conf *conf = daemon->configs.committed.conf;
     struct conf_changes new = {.version = 0};
     bool kept = true;
@@ -53,8 +54,7 @@ void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_ch
         kept = new.nodes == 1 && kept;
     }
     if (new.overrides > 0 || new.nodes > 0) {
-        kept = daemon_apply_and_gossip_changes(daemon, &new, "made when this was a single host") &&
-               kept;
+        kept = daemon_apply_and_gossip_changes(daemon, &new, why) && kept;
     }
     if (!kept) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "changes_not_loaded", "reason",

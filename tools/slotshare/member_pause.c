@@ -1,0 +1,58 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/member_pause.h"
+
+#include <sysexits.h>
+
+/* @return NULL: this is no member, or its bridge runs */
+static slotshare *open_member_without_bridge(const struct ask *ask) {
+    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
+    struct slotshare_segment_stat stat;
+    slotshare *handle = NULL;
+    const int result = segment_reader_stat(&source, &stat);
+    segment_reader_close(&source);
+
+    if (result == SLOTSHARE_OK && stat.clustered && !stat.bridge_alive &&
+        open_segment(ask, false, &handle) == EX_OK) {
+        (void)slotshare_sign(handle, user_name(), ask->reason);
+    }
+    return handle;
+}
+
+static int close_and_report(slotshare *handle, int result, bool pauses) {
+    slotshare_close(handle);
+    if (result != SLOTSHARE_OK) {
+        return -1;
+    }
+    if (!pauses) {
+        puts("this host's own pause has ended. What the cluster has set stays: the bridge is down");
+        return EX_OK;
+    }
+
+    puts("paused on this host only, because its bridge is down. When the bridge starts, it "
+         "proposes\n"
+         "this to all members. Until then, the pause does not end by itself");
+    return EX_TEMPFAIL;
+}
+
+int member_pause_override(const struct ask *ask, const struct slotshare_section *section,
+                          const struct conf_override *override) {
+    slotshare *handle = open_member_without_bridge(ask);
+    if (handle == NULL) {
+        return -1;
+    }
+    if (override->over) {
+        return close_and_report(handle, slotshare_override_clear(handle, section, NULL, 0), false);
+    }
+
+    const unsigned seconds = (unsigned)(override->ms / 1000);
+    const int result = slotshare_override_set(handle, section, override->limit, seconds, NULL, 0);
+    return close_and_report(handle, result, true);
+}
+
+int member_pause_drain(const struct ask *ask, bool drain) {
+    slotshare *handle = open_member_without_bridge(ask);
+    if (handle == NULL) {
+        return -1;
+    }
+    return close_and_report(handle, slotshare_drain(handle, drain, NULL, 0), drain);
+}

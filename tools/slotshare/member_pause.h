@@ -1,0 +1,11 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Begin or end a pause on a member whose bridge is down (shm/api/local_pause.h). Both functions
+ * return an exit status; -1: nothing has changed, so ask the bridge. */
+#include "tools/slotshare/commands.h"
+
+/** @param section  NULL: clear all */
+int member_pause_override(const struct ask *ask, const struct slotshare_section *section,
+                          const struct conf_override *override);
+
+int member_pause_drain(const struct ask *ask, bool drain);
