@@ -1,0 +1,12 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/control/outcomes.h"
+
+#include "shm/control/sample.h"
+
+bool control_next_outcome(struct control *control, struct outcome *out) {
+    return outcome_ring_next(&control->handle->segment, &control->outcomes, out);
+}
+
+uint64_t control_lost_outcomes(const struct control *control) {
+    return control->outcomes.lost;
+}
