@@ -3,7 +3,7 @@ if(NOT SLOTSHARE_TOOLS OR SLOTSHARE_SANITIZE STREQUAL "thread") # a day has one 
     return()
 endif()
 
-add_library(watcher_world OBJECT checks.c holdings.c machine.c main.c plan.c postfix.c smtp.c wires.c)
+add_library(watcher_world OBJECT checks.c holdings.c machine.c main.c part.c plan.c postfix.c smtp.c wires.c)
 target_link_libraries(watcher_world PUBLIC slotshare_watcher_parts slotshare_shm)
 foreach(function child_run_and_capture_output child_start clock_gettime connection_tcp_state keeper_ensure_running
         mail_report_publish pthread_create queues_sleep time waitpid)
@@ -19,8 +19,9 @@ endfunction()
 
 watcher_day_program(watcher_day)
 add_test(NAME watcher_day COMMAND watcher_day 1 8)
-set_tests_properties(watcher_day PROPERTIES TIMEOUT 1200)
-slotshare_label(quick watcher_day)
+add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000003)
+set_tests_properties(watcher_day watcher_bystanders PROPERTIES TIMEOUT 1200)
+slotshare_label(quick watcher_day watcher_bystanders)
 
 # The copies take the place of their originals in slotshare_watcher_parts.
 if(NOT SLOTSHARE_SANITIZE)

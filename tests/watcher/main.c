@@ -17,6 +17,7 @@
 #include <unistd.h>
 
 #include "tests/watcher/day.h"
+#include "tests/watcher/part.h"
 #include "tools/lib/service/service.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/watcher.h"
@@ -120,6 +121,7 @@ void day_step(void) {
     }
 
     look_at = day_ms + LOOK_EVERY_MS;
+    part_check_bystanders();
     if (plan.has_neighbour) {
         let_neighbour_send();
     }
@@ -152,6 +154,9 @@ static _Noreturn void run_day(unsigned seed, const char *directory) {
     NEED(chdir(directory) == 0 && mkdir(WATCHER_DIRECTORY, 0700) == 0);
 
     plan_choose(seed);
+    if (seed >= PART_FIRST_SEED) {
+        part_choose(seed);
+    }
     day_ms = -70000; /* without a bridge, a new segment waits out each quota, which is an alarm */
     create_segment();
     day_ms = 0;

@@ -11,6 +11,7 @@
 
 #include "shm/system/fd_passing.h"
 #include "tests/watcher/day.h"
+#include "tests/watcher/part.h"
 
 enum { CONNECT_TIMEOUT_MS = 30000 };
 #define NEVER INT64_MAX
@@ -147,15 +148,23 @@ static bool is_unlucky(const struct smtp *smtp) {
     return chance(smtp->host == HOST_MOODY ? 8 : plan.mishap_percent / 3);
 }
 
-static void be_put_off(struct smtp *smtp) {
+static void be_put_off(struct smtp *smtp, const char *reply) {
     if (may_go(smtp)) {
         note_deferred_content(smtp->message, smtp->host);
     }
-    tell(smtp, -1, "reply 451 4.7.1 Greylisted, please try again later");
-    note_mishap(smtp, "greylisted by");
+    tell(smtp, -1, "reply %s", reply);
+    note_mishap(smtp, "deferred by");
     smtp->was_put_off = true;
     leave(smtp, ENDING_QUIT);
     after(smtp, pick(0, 200), try_next_address);
+}
+
+static void be_greylisted(struct smtp *smtp) {
+    be_put_off(smtp, "451 4.7.1 Greylisted, please try again later");
+}
+
+static void be_too_fast(struct smtp *smtp) {
+    be_put_off(smtp, "451 4.7.500 Server busy. Please try again later");
 }
 
 static void time_out(struct smtp *smtp) {
@@ -193,8 +202,10 @@ static void on_send_answer(struct smtp *smtp) {
     check_rates(smtp->message, smtp->host, smtp->is_attempt, may_go(smtp));
     smtp->is_attempt = false;
 
-    if (is_unlucky(smtp)) {
-        after(smtp, pick(1, 300), be_put_off);
+    if (part_refuses(smtp->message)) {
+        after(smtp, pick(1, 300), be_too_fast);
+    } else if (is_unlucky(smtp)) {
+        after(smtp, pick(1, 300), be_greylisted);
     } else if (is_unlucky(smtp)) {
         after(smtp, pick(5000, 30000), time_out);
     } else {

@@ -33,5 +33,6 @@ void recent_facts_set(enum recent_fact fact, const char *name, bool is_true) {
 bool recent_facts_contain(enum recent_fact fact, const char *name) {
     const uint64_t key = key_of_fact(fact, name);
     const struct cached *row = CACHE_PLACE(rows, key);
-    return row->key == key && now - row->used_at < (fact == RECENT_RETRIED ? RETRIED_MS : KEPT_MS);
+    const int64_t kept_ms = fact == RECENT_RETRIED ? RETRIED_MS : KEPT_MS;
+    return row->key == key && (fact == RECENT_DEFERRED || now - row->used_at < kept_ms);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Facts that last a minute at most. */
+/** Facts that last a minute at most, unless they say otherwise. */
 #include <stdbool.h>
 
 enum recent_fact {
@@ -14,7 +14,9 @@ enum recent_fact {
      * for example because the name of a backup MX host gets no answer. */
     RECENT_SLOW_LOOKUPS,
     /** The watcher has just retried the message with this queue ID, for any of its next hops. */
-    RECENT_RETRIED
+    RECENT_RETRIED,
+    /** A receiver has deferred the message with this queue ID. This lasts until it is evicted. */
+    RECENT_DEFERRED
 };
 
 void recent_facts_set(enum recent_fact fact, const char *name, bool is_true);

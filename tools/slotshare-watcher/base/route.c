@@ -49,7 +49,10 @@ static uint64_t snapshot_route_limits(struct route *route, unsigned recipients) 
     uint64_t sections = 0;
     route->result = explain_route(route, recipients, &why);
     route->read_at = now;
-    for (uint32_t i = 0; route->result == SLOTSHARE_OK && i < why.count; i++) {
+
+    const struct bound *pace = route_find_pace(route);
+    route->is_paused = pace != NULL && why.counter[pace->index].reserve == 0;
+    for (uint32_t i = 0; route->result == SLOTSHARE_OK && i < why.count - (pace != NULL); i++) {
         sections += limits_hash_name(why.counter[i].section);
     }
     /* Deferred mail is retried as soon as it can leave, so expect the worst of an unknown time. */
@@ -115,7 +118,18 @@ void route_set_account(struct route *route, uint64_t account, unsigned recipient
 }
 
 uint64_t route_wait_queue_id(const struct route *route, const struct bound *bound) {
+    if (bound_is_pace(bound) && route->is_paused) {
+        return bound->id + 3 * limits_hash_name(route->identity) + limits_hash_name(route->domain);
+    }
     return bound->id + (bound->window_ms == 0 ? limits_hash_name(route->binding) : 0);
+}
+
+const struct bound *route_find_pace(const struct route *route) {
+    const struct limits_view *limits = &route->limits;
+    if (limits->count == 0 || !bound_is_pace(&limits->bound[limits->count - 1])) {
+        return NULL;
+    }
+    return &limits->bound[limits->count - 1];
 }
 
 bool route_has_message_rate_limit(const struct route *route) {

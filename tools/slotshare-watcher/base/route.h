@@ -15,6 +15,7 @@ struct route {
     bool omits_domain, omits_host; /**< no configuration can have such a name */
     int result;                    /**< what the library has answered for the snapshot */
     int64_t read_at;               /**< time of the snapshot */
+    bool is_paused;                /**< its pace has paused this stream, or lets it probe */
     struct limits_view limits;
     uint64_t account; /**< that of the message which the snapshot is for (charge.h); 0: none */
     bool is_paid;     /**< the snapshot lacks the quotas that the account's credit pays for */
@@ -34,8 +35,12 @@ struct slotshare_connection route_connection_names(const struct route *route);
 
 /** Return the *line* in which this route waits for one of its limits: a number that is the same for
  * all mail that is served in the order of arrival. Bindings take turns for slots, so each has a
- * line of its own there. */
+ * line of its own there. So has a paused stream at its pace. */
 uint64_t route_wait_queue_id(const struct route *route, const struct bound *bound);
+
+/** Return the pace that holds this route's stream; NULL: none. */
+const struct bound *route_find_pace(const struct route *route);
+
 bool route_has_message_rate_limit(const struct route *route);
 bool route_has_flag(const struct route *route, enum slotshare_detail_flag flag);
 

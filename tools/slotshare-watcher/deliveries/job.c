@@ -315,6 +315,16 @@ static void on_acceptance(struct job *job, const struct connection *connection) 
     result_note(job, &connection->route, PROGRESS_ACCEPTED);
 }
 
+/* A pace holds the job's own sender and domain. The slot can have been acquired for others. */
+static void report_reply(const struct job *job, const struct connection *connection,
+                         const char *reply) {
+    struct route own;
+    route_init_and_read_limits(&own, job->service, job->sender, connection->last_domain,
+                               connection->route.host, 1);
+    const struct slotshare_connection names = route_connection_names(&own);
+    (void)slotshare_report_for(segment.handle, &connection->slot, &names, 0, reply);
+}
+
 static void on_reply(struct job *job, struct connection *connection, const char *reply) {
     connection->in_transaction = false;
     charge_end(&job->charge, reply);
@@ -327,10 +337,11 @@ static void on_reply(struct job *job, struct connection *connection, const char 
         recent_facts_set(RECENT_DEAD, connection->host, true);
     } else if (reply[0] == '4') {
         job->was_put_off = true;
+        recent_facts_set(RECENT_DEFERRED, job->queue_id, true);
         recent_facts_set(RECENT_PUT_OFF, connection->host, true);
     }
     result_note_refusal(job, &connection->route, reply);
-    (void)slotshare_report(segment.handle, connection->slot, reply);
+    report_reply(job, connection, reply);
 }
 
 /* Postfix makes a delivery for each next hop of a retried message, and only one is expected. */

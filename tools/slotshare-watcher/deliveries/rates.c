@@ -14,6 +14,7 @@
  * content is about to leave, and then counts the recipients that the receiver has accepted.
  * If it defers the content, that count pays for the next attempt (base/charge.h). */
 #include <stdio.h>
+#include <string.h>
 
 #include "base/macros.h"
 #include "tools/lib/service/events.h"
@@ -297,6 +298,9 @@ void rates_try_to_admit_message(struct job *job) {
     const bool was_rated = route_has_message_rate_limit(route);
     job->recipients = MAX(total, job->recipients);
     route_set_account(route, charge_account(job->queue_id, job->domain), uncounted_recipients(job));
+    /* A pace can have begun since the connection did. */
+    (void)snprintf(route->sender, sizeof route->sender, "%s", job_sender(job));
+    memcpy(route->domain, connection->last_domain, sizeof route->domain);
     route_refresh_limits(route, uncounted_recipients(job), 0);
     if (rates_refuse_oversized_message(job, route, total)) {
         return;

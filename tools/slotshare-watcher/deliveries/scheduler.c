@@ -18,11 +18,11 @@
  * free: only an unbroken series of failures makes Postfix move a whole destination to its deferred
  * queue. The slots then go to the watcher's retries.
  *
- * Where limits depend on senders, a deferral affects no other mail, and another rule replaces that
- * one. Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
- * there: see job_would_block_other_senders(). It must leave before another sender's mail comes,
- * because each deferral is a delivery, and that mail would wait for all of them. In the deferred
- * queue, senders take turns, and `first` applies (queue/lanes.h).
+ * Where limits or a pace depend on senders, a deferral affects no other mail, and another rule
+ * replaces that one. Postfix serves its active queue in the order of arrival, so a sender's backlog
+ * must not stay there: see job_would_block_other_senders(). It must leave before another sender's
+ * mail comes, because each deferral is a delivery, and that mail would wait for all of them. In the
+ * deferred queue, senders take turns, and `first` applies (queue/lanes.h).
  *
  * None of that applies to mail that a deferral would bounce (expiry.c): see
  * must_wait_to_avoid_bounce(). */
@@ -211,7 +211,17 @@ static void try_acquire_without_waiting(struct job *job, const struct candidate 
     }
 }
 
+/* A paused job would keep other senders from its destination, and the backlog chooses the probe. */
+static bool pause_is_too_long(const struct route *route) {
+    enum { MOST_MS = 2000 };
+    const struct bound *pace = route_find_pace(route);
+    return pace != NULL && route->is_paused && pace->retry_ms > MOST_MS;
+}
+
 static bool cannot_succeed_in_time(const struct job *job, const struct route *route) {
+    if (pause_is_too_long(route)) {
+        return true;
+    }
     if (limits_find_futile(&route->limits, job->deadline > now ? job->deadline - now : 0) != NULL) {
         return true;
     }
@@ -243,6 +253,13 @@ static void queue_job_for_limit(struct job *job, struct candidate *candidate,
     }
 }
 
+/* The turn of a pace comes with the slot, and is only for its own stream. */
+static bool routes_can_swap_slots(const struct route *one, const struct route *other) {
+    const bool is_paced = route_find_pace(one) != NULL || route_find_pace(other) != NULL;
+    return one->limits.key == other->limits.key && strcmp(one->identity, other->identity) == 0 &&
+           (!is_paced || strcmp(one->domain, other->domain) == 0);
+}
+
 /* A job in connect() has had its turn already, so it gets the slot of a later one. */
 static struct job *find_job_for_slot(const struct candidate *granted) {
     struct job *job;
@@ -250,8 +267,7 @@ static struct job *find_job_for_slot(const struct candidate *granted) {
     TAILQ_FOREACH(job, &jobs, link) {
         const struct candidate *own = &job->candidate[0];
         if (job->request.verb == VERB_CONNECT && job->candidates > 0 && own->is_queued &&
-            own->route.limits.key == granted->route.limits.key &&
-            strcmp(own->route.identity, granted->route.identity) == 0 &&
+            routes_can_swap_slots(&own->route, &granted->route) &&
             (is_older || (granted->job->request.verb == VERB_TURN &&
                           strcmp(job->domain, granted->job->domain) == 0))) {
             return job;
@@ -313,10 +329,13 @@ static void choose_candidate_hosts(struct job *job) {
 static void refresh_candidate_limits(struct job *job) {
     for (unsigned i = 0; i < job->candidates; i++) {
         struct route *route = &job->candidate[i].route;
-        if (route->result == SLOTSHARE_OK) {
+        if (route->result == SLOTSHARE_OK && strcmp(route->sender, job_sender(job)) == 0) {
             route_refresh_limits(route, job->recipients, SNAPSHOT_MS);
         } else if (segment.handle != NULL || route->result != segment.result) {
             const struct route names = *route;
+            if (job->candidate[i].is_queued) {
+                job_cancel_slot_requests(job);
+            }
             route_init_and_read_limits(route, names.service, job_sender(job), names.domain,
                                        names.host, job->recipients);
         }

@@ -7,6 +7,7 @@
 #include "base/macros.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
+#include "tools/slotshare-watcher/base/recent.h"
 #include "tools/slotshare-watcher/base/settings.h"
 
 enum {
@@ -164,7 +165,11 @@ static void forget_message(uint64_t key) {
 
 static void add_place(struct deferred *message, struct destination *destination, struct age age) {
     if (destination != NULL) {
-        message->place[message->places++] = (struct place){{.age = age}, destination, message};
+        message->place[message->places++] = (struct place){
+            .node.age = age,
+            .destination = destination,
+            .message = message,
+            .is_unrefused = !recent_facts_contain(RECENT_DEFERRED, message->queue_id)};
         destination->messages++;
     }
 }

@@ -175,6 +175,14 @@ static bool route_admits_retry(const struct bound *bound, unsigned recipients, s
                                  bound->share - bound->in_use);
 }
 
+/* A paused stream gets one message, when its pause is about to end. */
+static bool pause_admits_retry(const struct route *route, const struct bound *bound,
+                               struct ahead ahead) {
+    enum { LEAD_MS = 1000 };
+    return !route->is_paused || !bound_is_pace(bound) ||
+           (ahead.count == 0 && bound->retry_ms <= LEAD_MS);
+}
+
 /* The second quarter of the processes is for lines that have few, so that the largest backlog does
  * not starve the others. A sender's limit is no such line: all receivers of its campaign share it.
  */
@@ -262,7 +270,7 @@ static struct obstacle check_limit(const struct place *place, const struct route
      * back and forth between two busy lines for ever. */
     const bool has_turn = bound->window_ms == 0 && line == place->destination->passed_line;
     const struct ahead ahead = has_turn ? (struct ahead){0} : count_retries_in_line(line, bound);
-    if (route_admits_retry(bound, recipients, ahead) &&
+    if (route_admits_retry(bound, recipients, ahead) && pause_admits_retry(route, bound, ahead) &&
         retry_fits_process_budget(route, bound, ahead) &&
         !must_join_line(place->destination, line, bound)) {
         return (struct obstacle){0};
@@ -333,15 +341,20 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
         if (place == NULL) {
             return VISIT_BUSY;
         }
-        if (find_retry(place->message->keyed.key) != NULL) {
-            backlog_remove(place->message); /* a listing has shown it on its way */
-            continue;
-        }
 
         struct destination *destination = place->destination;
         struct route route;
         read_route(place, &route);
         ++*snapshots;
+        if (route.is_paused && lanes_choose_probe(destination) != place) {
+            place = lanes_choose_probe(destination);
+            read_route(place, &route);
+        }
+        if (find_retry(place->message->keyed.key) != NULL) {
+            backlog_remove(place->message); /* a listing has shown it on its way */
+            continue;
+        }
+
         const struct obstacle obstacle = find_obstacle(place, &route);
         if (obstacle.line == line->keyed.key) {
             return keep_waiting(line, &route, place->message->recipients, obstacle);

@@ -147,12 +147,32 @@ void lanes_update(struct destination *destination) {
     }
 }
 
+static void add_unrefused(struct place *place) {
+    struct place *latest = LIST_FIRST(&place->destination->unrefused);
+    if (latest != NULL && latest->node.age.arrival > place->node.age.arrival) {
+        LIST_INSERT_AFTER(latest, place, link);
+    } else {
+        LIST_INSERT_HEAD(&place->destination->unrefused, place, link);
+    }
+}
+
+const struct place *lanes_choose_probe(const struct destination *destination) {
+    const struct place *latest = LIST_FIRST(&destination->unrefused);
+    return latest != NULL ? latest : (const struct place *)destination->places;
+}
+
 void lanes_add(struct place *place) {
+    if (place->is_unrefused) {
+        add_unrefused(place);
+    }
     heap_insert(&place->destination->places, &place->node);
     lanes_update(place->destination);
 }
 
 void lanes_remove(struct place *place) {
+    if (place->is_unrefused) {
+        LIST_REMOVE(place, link);
+    }
     heap_remove(&place->node);
     lanes_update(place->destination);
 }

@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: MIT */
+#include "tests/watcher/part.h"
+
+enum {
+    BURST = 30,
+    TRICKLE = 60,
+    TRICKLE_MS = 3000,
+    BYSTANDER_MS = 25000 /* the burst takes less at the limit of connections */
+};
+
+static enum { BY_NOTHING, BY_DOMAIN, BY_SENDER, BY_MESSAGE } kind;
+static int64_t refuses_until;
+static bool was_refused[SENDERS][DOMAINS];
+
+/* Nothing but a limit of connections delays the mail. The burst is in each kind of part. */
+void part_choose(unsigned seed) {
+    kind = BY_DOMAIN + seed % 3;
+    refuses_until = chance(50) ? pick(10000, 90000) : TRICKLE * TRICKLE_MS + 2 * BYSTANDER_MS;
+    plan.host[HOST_BIG] = (struct allowance){.most[CONNECTIONS] = pick(3, 5)};
+    plan.sender = (struct allowance){0};
+    plan.mishap_percent = plan.reload_percent = 0;
+    plan.has_neighbour = false;
+
+    plan.messages = BURST + TRICKLE;
+    for (int i = 0; i < plan.messages; i++) {
+        struct message *message = &plan.message[i];
+        *message = (struct message){.number = i, .recipients = 1, .domain = DOMAIN_A};
+        if (i >= BURST) {
+            message->sender = pick(0, SENDERS - 1);
+            message->domain = (enum domain_id)pick(DOMAIN_A, DOMAIN_B);
+            message->born_at = message->due_at = pick(0, TRICKLE * TRICKLE_MS);
+        }
+    }
+}
+
+static bool is_in_part(const struct message *message) {
+    switch (kind) {
+    case BY_DOMAIN:
+        return message->domain == DOMAIN_A;
+    case BY_SENDER:
+        return message->sender == 0;
+    case BY_MESSAGE:
+        return message->number < BURST || message->number % 40 == 0;
+    default:
+        return false;
+    }
+}
+
+bool part_refuses(const struct message *message) {
+    if (!is_in_part(message) || day_ms >= refuses_until) {
+        return false;
+    }
+
+    was_refused[message->sender][message->domain] = true;
+    return true;
+}
+
+void part_check_bystanders(void) {
+    for (int i = 0; kind != BY_NOTHING && i < plan.messages; i++) {
+        struct message *message = &plan.message[i];
+        if (was_refused[message->sender][message->domain]) {
+            message->had_mishap = true; /* other streams and probes may overtake it */
+        } else if (message->place != GONE && day_ms - message->born_at > BYSTANDER_MS) {
+            fail("bystander: M%d waits, but its stream was never refused: %s", message->number,
+                 message->reason);
+        }
+    }
+}
