@@ -133,12 +133,13 @@ int count_message_of_lease(struct service *service, const struct client *client,
     const unsigned recipients = client->cost.recipients;
     const int64_t stage =
         client->cost.quotas == QUOTAS_WITH_ATTEMPT ? request->stage : SLOTSHARE_COUNT_ATTEMPT;
+    char *identity = line_lease_of(lease)->last_identity;
+    identity[0] = '\0';
     if (request->sender == NULL && stage == 0) {
         return slotshare_message_for(handle, lease->slots.slot[0], recipients, retry_ms);
     }
 
     struct slotshare_connection to = names_of_lease(lease);
-    char identity[SLOTSHARE_BINDING_MAX + 1];
     if (request->sender != NULL) {
         to.binding = sender_word_join(line_lease_of(lease)->binding, request->sender, identity);
     }

@@ -599,7 +599,8 @@ static int report_reply_of_closed_connection(struct service *service,
     if (result == SLOTSHARE_OK &&
         refused_hosts_find_awaited(&service->reported, request->message, host) == NULL) {
         const struct slotshare_connection to = names_for_limits(service, request);
-        result = slotshare_report_closed(service->segment.handle, &to, request->reply);
+        result = slotshare_report_for(service->segment.handle, NULL, &to, report_flags(request),
+                                      request->reply);
     }
     if (result > SLOTSHARE_REPLY_OTHER) {
         refused_hosts_record(&service->reported, request->message, host, host, REPORTED_S);
@@ -607,12 +608,32 @@ static int report_reply_of_closed_connection(struct service *service,
     return result;
 }
 
+/* The reply is about the last message of the connection. */
+static int report_reply_of_lease(struct service *service, const struct request *request,
+                                 struct lease *lease) {
+    slotshare *handle = service->segment.handle;
+    struct slotshare_connection to = names_of_lease(lease);
+    if (line_lease_of(lease)->last_identity[0] != '\0') {
+        to.binding = line_lease_of(lease)->last_identity;
+    }
+
+    int result;
+    do {
+        result = slotshare_report_for(handle, &lease->slots.slot[0], &to, report_flags(request),
+                                      request->reply);
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    return result;
+}
+
+static bool has_names(const struct request *request) {
+    return request->to.binding != NULL || request->to.domain != NULL || request->to.host != NULL;
+}
+
 /* Answer "report": of the slot, or of a closed connection with these names. */
 void answer_smtp_reply_report(struct service *service, struct client *client) {
     const struct request *request = &client->request;
-    const struct slotshare_connection *to = &request->to;
-    const bool named = to->binding != NULL || to->domain != NULL || to->host != NULL;
-    const struct lease *lease = named ? NULL : find_lease_with_valid_slot(service, client);
+    const bool named = has_names(request);
+    struct lease *lease = named ? NULL : find_lease_with_valid_slot(service, client);
     if (request->reply == NULL) {
         client_append(client, "error reply=TEXT is missing\n");
         return;
@@ -621,9 +642,8 @@ void answer_smtp_reply_report(struct service *service, struct client *client) {
         answer_unknown_slot_id(client);
         return;
     }
-    const int result =
-        named ? report_reply_of_closed_connection(service, request)
-              : slotshare_report(service->segment.handle, lease->slots.slot[0], request->reply);
+    const int result = named ? report_reply_of_closed_connection(service, request)
+                             : report_reply_of_lease(service, request, lease);
     if (result < 0) {
         client_append(client, "error %s\n", service_error_text(service, result));
     } else {
@@ -776,7 +796,7 @@ void dispatch_line_request(struct service *service, struct client *client) {
         return;
     }
     struct request *request = &client->request;
-    if (strcmp(request->verb, "report") != 0) { /* a reply is not about a sender */
+    if (strcmp(request->verb, "report") != 0 || has_names(request)) {
         request->to.binding =
             sender_word_join(request->to.binding, request->sender, request->identity);
     }

@@ -9,7 +9,8 @@ struct line_lease {
     struct lease lease;
     /* The names of its connection, for a message of another sender. */
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
-    char identity[SLOTSHARE_BINDING_MAX + 1]; /**< the binding with its sender */
+    char identity[SLOTSHARE_BINDING_MAX + 1];      /**< the binding with its sender */
+    char last_identity[SLOTSHARE_BINDING_MAX + 1]; /**< of its last message; "": `identity` */
     struct {
         uint64_t part;        /**< key of its mail (struct part) */
         bool is_unclaimed;    /**< it is reserved for a transport that has yet to come */
@@ -70,3 +71,8 @@ void finish_waiting_request(struct service *service, struct client *client, int 
 /** Try again for the clients that wait for capacity in a rate limit outside of the library's queue.
  * @return the milliseconds until the next call */
 int retry_waiting_requests(struct service *service);
+
+/** Return the flags of slotshare_report_for(). A host with an alias is a relay. */
+static inline unsigned report_flags(const struct request *request) {
+    return request->alias != NULL ? SLOTSHARE_REPORT_RELAY : 0;
+}

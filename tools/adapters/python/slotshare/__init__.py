@@ -97,6 +97,7 @@ def _load() -> ctypes.CDLL:
         "acquire_for": (number, [pointer, connection, ctypes.c_uint, ctypes.POINTER(_Slot), number, number]),
         "release": (number, [pointer, _Slot]),
         "report": (number, [pointer, _Slot, text]),
+        "report_for": (number, [pointer, ctypes.POINTER(_Slot), connection, ctypes.c_uint, text]),
         "message_for": (number, [pointer, _Slot, ctypes.c_uint, ctypes.POINTER(ctypes.c_uint64)]),
         "with_sender": (number, [text, text, text]),
         "count": (number, [pointer, connection, ctypes.c_uint, number, ctypes.POINTER(ctypes.c_uint64)]),
@@ -253,6 +254,7 @@ class Slot:
 
     def __init__(self, segment: "Segment", slot: Optional[_Slot], names: Names = (None, None, None)) -> None:
         self._segment, self._slot, self._names = segment, slot, names
+        self._sender: Name = None  # of the last message
 
     def __bool__(self) -> bool:
         """Can you connect?"""
@@ -289,6 +291,7 @@ class Slot:
         sender: of this message, if it is not that of acquire().
         Raise Error with TOO_MANY_RECIPIENTS if a limit never has room for so many."""
         retry_ms = ctypes.c_uint64()
+        self._sender = sender
         if sender is not None and self:
             result = self._segment._call("count", self._segment._connection(self._names, sender), _recipients(recipients),
                                          1, ctypes.byref(retry_ms))
@@ -302,8 +305,11 @@ class Slot:
 
     def report(self, reply: Union[str, bytes]) -> int:
         """Report the receiver's reply. Return TOO_MANY, TOO_FAST, or 0 if the reply means anything else."""
-        return self._segment._check(self._segment._call(
-            "report", self._slot or _Slot(), os.fsencode(reply).replace(b"\0", b" ")))
+        slot, text = self._slot or _Slot(), os.fsencode(reply).replace(b"\0", b" ")
+        if self._sender is None:
+            return self._segment._check(self._segment._call("report", slot, text))
+        names = self._segment._connection(self._names, self._sender)
+        return self._segment._check(self._segment._call("report_for", ctypes.byref(slot), names, 0, text))
 
     def __enter__(self) -> "Slot":
         return self
