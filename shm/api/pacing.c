@@ -190,6 +190,21 @@ bool pacing_find_limit(const struct segment *segment, const struct pace_entry *e
            back_off_is_adaptive(match->back_off);
 }
 
+bool pacing_slows_counter(const struct segment *segment, const char *counter) {
+    if (!paces_may_exist(segment, 0)) {
+        return false;
+    }
+
+    struct pace_names names = {0};
+    struct pace_entry entry;
+    struct ruleset_match match;
+    copy_cut(names.counter, sizeof names.counter, counter);
+    const struct pace_row *row = paces_find(segment, &names);
+    return row != NULL && paces_read(segment, (uint32_t)(row - segment->paces), &entry) &&
+           entry.delays_mail && streams_count_of_pace(segment, entry.index) > 0 &&
+           pacing_find_limit(segment, &entry, &match) && !match.observed;
+}
+
 void pacing_get_stat(const struct pace_entry *entry, struct slotshare_pace_stat *out) {
     enum { MINUTE_US = 60000000 };
     const uint32_t gap_us = MAX(entry->pace.gap_us, PACE_LEAST_US);

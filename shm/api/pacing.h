@@ -40,6 +40,9 @@ struct pace_row *pacing_find_by_name(const struct segment *segment, const char *
 bool pacing_find_limit(const struct segment *segment, const struct pace_entry *entry,
                        struct ruleset_match *match);
 
+/** Return whether a pace of this counter delays streams of this host. */
+bool pacing_slows_counter(const struct segment *segment, const char *counter);
+
 /** Fill in what monitors see of a pace that delays mail. */
 void pacing_get_stat(const struct pace_entry *entry, struct slotshare_pace_stat *out);
 

@@ -166,7 +166,8 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     if (choice->anonymous && counter_is_of_sender(stat->name)) {
         return 0;
     }
-    compared.overridden = stat->lowered || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
+    compared.overridden =
+        detail->cause == SLOTSHARE_CAUSE_REPLY || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
     if (choice->problem) {
         busy = compared.held_since != 0 || compared.overridden ||
                snapshot_shows_unreported_flood(out, stat);

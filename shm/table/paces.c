@@ -142,6 +142,7 @@ bool paces_read(const struct segment *segment, uint32_t index, struct pace_entry
                                .pause_ms = time_left(load(&row->paused), PACE_LONGEST_PAUSE_MS),
                                .messages = (uint32_t)load(&row->messages),
                                .refusals = (uint32_t)load(&row->refusals)};
+    out->lacks_room = streams_were_full(segment);
     out->delays_mail = pace_has_gap(&out->pace) || load(&row->paused) != 0;
 
     atomic_copy_load(names, row->names, sizeof *names);

@@ -62,6 +62,7 @@ struct pace_entry {
     uint64_t wait_ms;  /**< until its next turn */
     uint64_t pause_ms; /**< that are left of the longest pause of its streams */
     bool delays_mail;  /**< it has a gap, or a stream has paused and none has recovered since */
+    bool lacks_room;   /**< streams_were_full() */
     uint32_t messages, refusals; /**< of this host, since it began */
 };
 

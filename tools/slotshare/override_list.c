@@ -6,6 +6,7 @@
 
 #include <slotshare/stat.h>
 
+#include "conf/base/sender.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/format/override_json.h"
 #include "tools/slotshare/commands.h"
@@ -81,16 +82,27 @@ int changes_read(slotshare *handle, struct conf_changes *out) {
     return result;
 }
 
+/* @return NULL: this host knows none */
+static json_t *last_refused_stream(const struct slotshare_pace_stat *pace) {
+    const struct identity from = identity_split(pace->binding);
+    if (pace->domain[0] == '\0') {
+        return NULL;
+    }
+    return json_pack("{s:s, s:s, s:s, s:s}", "binding", from.binding, "address", from.address,
+                     "sender", from.sender, "domain", pace->domain);
+}
+
 static int add_pace(const struct slotshare_pace_stat *pace, void *list) {
     if (json_object_get(list, "paces") == NULL) {
         (void)json_object_set_new(list, "paces", json_array());
     }
     return json_array_append_new(
         json_object_get(list, "paces"),
-        json_pack("{s:s, s:s, s:s, s:I, s:o?, s:s}", "name", pace->name, "counter", pace->counter,
-                  "host", pace->host, "per_minute", (json_int_t)pace->per_minute, "paused_until",
-                  pace->paused_until != 0 ? json_integer(pace->paused_until) : NULL, "reply",
-                  pace->reply));
+        json_pack("{s:s, s:s, s:s, s:I, s:o?, s:s, s:I, s:o?}", "name", pace->name, "counter",
+                  pace->counter, "host", pace->host, "per_minute", (json_int_t)pace->per_minute,
+                  "paused_until", pace->paused_until != 0 ? json_integer(pace->paused_until) : NULL,
+                  "reply", pace->reply, "streams", (json_int_t)pace->streams, "last_refused",
+                  last_refused_stream(pace)));
 }
 
 int changes_list(slotshare *handle, const json_t *status, json_t **out) {

@@ -121,6 +121,31 @@ static void add_live_throttles(struct listing *listing) {
     }
 }
 
+/* A pace has no stamp, so the newest entry about it stands for it. */
+static void add_live_pace(struct listing *listing, const char *name) {
+    const struct audit_log *log = &listing->daemon->auditor->audit_log;
+    for (size_t i = 0; i < log->count; i++) {
+        if (field_equals(log->entry[i], "of", name)) {
+            add_active_change_to_listing(listing, json_copy(log->entry[i]),
+                                         make_change_status(CHANGE_IN_FORCE, "", ""));
+            return;
+        }
+    }
+}
+
+static void add_live_paces(struct listing *listing) {
+    for (uint32_t row = 0; row < PACES_MAX; row++) {
+        struct pace_entry entry;
+        struct ruleset_match limit;
+        struct slotshare_pace_stat stat;
+        if (control_read_pace(listing->daemon->control, row, &entry, &limit) && entry.delays_mail &&
+            !limit.observed) {
+            pacing_get_stat(&entry, &stat);
+            add_live_pace(listing, stat.name);
+        }
+    }
+}
+
 static void find_live_changes(struct listing *listing) {
     struct daemon *daemon = listing->daemon;
     const struct conf_changes *seen = &daemon->auditor->seen;
@@ -131,6 +156,7 @@ static void find_live_changes(struct listing *listing) {
         }
     }
     add_live_throttles(listing);
+    add_live_paces(listing);
     if (!daemon->conf->clustered) {
         return;
     }

@@ -240,7 +240,19 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
     append_entry_with_generated_id(daemon, "quota", quota->counter, fields);
 }
 
-/* ---- throttles ---- */
+/* ---- paces and throttles ---- */
+
+void daemon_audit_pace(struct daemon *daemon, const struct slotshare_pace_stat *pace) {
+    daemon_audit_tick(daemon); /* which loads the audit log first */
+    if (daemon->auditor == NULL) {
+        return;
+    }
+
+    json_t *fields = json_pack("{s:s, s:o, s:s}", "counter", pace->counter, "what",
+                               json_sprintf("%s slows the mail that was refused", pace->counter),
+                               "reply", pace->reply);
+    append_entry_with_generated_id(daemon, "reply", pace->name, fields);
+}
 
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle) {
     /* An older one was found at the start, or is too old for the audit log. */

@@ -52,6 +52,9 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
 /** Record a throttle that was made on this node. */
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle);
 
+/** Record that a pace has begun to delay mail. Its entry is a "reply" without a limit. */
+void daemon_audit_pace(struct daemon *daemon, const struct slotshare_pace_stat *pace);
+
 /** Record that an operator has stated how much of a quota is used. */
 void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match *quota,
                                int32_t used, const struct conf_note *note);

@@ -2,6 +2,7 @@
 #include "bridge/daemon/overrides/pace_gossip.h"
 
 #include "base/macros.h"
+#include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
 #include "conf/base/name.h"
 
@@ -37,6 +38,10 @@ static void log_pace(struct daemon *daemon, struct known_pace *known,
         return;
     }
 
+    /* Only the host that was refused records it. */
+    if (known->logged_name[0] == '\0' && stat.domain[0] != '\0') {
+        daemon_audit_pace(daemon, &stat);
+    }
     memcpy(known->logged_name, names->name, sizeof known->logged_name);
     if (is_paused) {
         known->logged_pause_end = daemon->now + MAX(entry->pause_ms, LOG_MS);
@@ -92,6 +97,7 @@ void daemon_paces_poll(struct daemon *daemon) {
     struct throttles *state = &daemon->throttles;
     const uint32_t first = state->pace_row;
     uint32_t sent = 0, delaying = 0;
+    bool lacks_room = false;
     for (uint32_t i = 0; i < PACES_MAX; i++) {
         const uint32_t row = (first + i) % PACES_MAX;
         struct known_pace *known = &state->pace[row];
@@ -105,6 +111,7 @@ void daemon_paces_poll(struct daemon *daemon) {
             begin_row(daemon, known, &entry);
         }
 
+        lacks_room = entry.lacks_room;
         if (entry.delays_mail) {
             delaying++;
             log_pace(daemon, known, &entry, limit.observed);
@@ -122,6 +129,11 @@ void daemon_paces_poll(struct daemon *daemon) {
         log_rate_limit_allows_event(&state->paces_full_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
                   "each further receiver that is slowed ends the oldest pace", NULL);
+    }
+    if (lacks_room &&
+        log_rate_limit_allows_event(&state->paces_full_rate, daemon->now, COMPLAIN_MS)) {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
+                  "the table of refused streams is full, so further senders are not slowed", NULL);
     }
 }
 

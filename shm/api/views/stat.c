@@ -10,6 +10,7 @@
 
 #include "conf/ruleset/describe.h"
 #include "shm/api/handle.h"
+#include "shm/api/pacing.h"
 #include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/excess.h"
@@ -143,7 +144,7 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     (void)caps_get_setup_and_rule(segment, out->name, &match, &setup);
     uint64_t cap = readonly_counter_cap(view, counter, out->name, &setup);
     out->scope = setup.scope;
-    out->lowered = setup.reply[0] != '\0';
+    out->lowered = setup.reply[0] != '\0' || pacing_slows_counter(segment, out->name);
     readonly_get_limit_details(segment, &match, &setup, detail);
     describe_limit_source(detail, out->source, sizeof out->source);
     out->limit = caps_effective_limit(&setup);
