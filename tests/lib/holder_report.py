@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""A stand-in for a holder that reports its queue, in the format of shm/monitor/mail/reports.h."""
+"""A stand-in for a holder that reports its queue, in the format of shm/monitor/mail/report.c."""
 import contextlib
 import fcntl
 import json

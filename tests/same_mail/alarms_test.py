@@ -137,7 +137,7 @@ def all_succeed(children):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("stories", nargs="*", help=f"default: all but the first of {', '.join(situations.STORIES)}")
+    parser.add_argument("stories", nargs="*", help=f"of {', '.join(situations.STORIES)}; default: the short ones")
     parser.add_argument("--server", choices=("postfix", "exim-light"), help="default: both")
     parser.add_argument("--minutes", type=float, default=60, help="of the story 'hour'")
     parser.add_argument("--build", type=os.path.abspath, default=os.environ.get("SLOTSHARE_BUILD", f"{RUN['SOURCE']}/build/release"))
@@ -146,7 +146,7 @@ def main():
     parser.set_defaults(cache=f"{RUN['SOURCE']}/build/same_mail", release="", short=True, scale=1, on=[])
     options = parser.parse_args()
     options.promtool = shutil.which("promtool") or shutil.which("promtool", path=os.path.expanduser("~/.cache/slotshare/tools/bin"))
-    stories = [situations.STORIES[name] for name in options.stories or list(situations.STORIES)[1:]]
+    stories = [situations.STORIES[name] for name in options.stories or situations.SHORT_STORIES]
     children = []
     try:
         if not options.promtool:

@@ -14,7 +14,7 @@ from trial import SENDER, to
 
 Story = collections.namedtuple("Story", "name begin nodes rows")
 Row = collections.namedtuple("Row", "name cause code kind alert has_exim")
-STORIES = {}
+STORIES, SHORT_STORIES = {}, []
 TROUBLE, FLOODS, DOWN = "SlotshareTrouble", "SlotshareSenderFloods", "SlotshareDown"
 BLOCKED = "554 5.7.1 Service unavailable; Client host [198.19.1.2] blocked using zen.spamhaus.org"
 GREYLISTED, FULL, UNKNOWN = "451 4.7.1 Greylisted, try again later", "452 4.2.2 Mailbox full", "550 5.1.1 No such user"
@@ -23,9 +23,11 @@ EACH_SENDER = '[limit "each"]\ncount_per = sender\nmessage_rate = 3/h\n'
 MALLORY = "mallory@sender.example"
 
 
-def story(nodes=1):
+def story(nodes=1, is_long=False):
     def register(begin):
         STORIES[begin.__name__] = Story(begin.__name__, begin, nodes, [])
+        if not is_long:
+            SHORT_STORIES.append(begin.__name__)
     return register
 
 
@@ -44,6 +46,10 @@ def start(t, limits, **of_postfix):
 
 def receiver(t, name, reply=None):
     return t.receiver(f"mx.{name}.example", f"{name}.example", tls="none", message_s=0, refuse=lambda _: reply)
+
+
+def limit_for(name):
+    return f'[limit "{name}"]\nhosts = mx.{name}.example\nconnections = 5\n'
 
 
 def dead(t, name):
@@ -68,7 +74,7 @@ def refused(t, name, count, reply):
     t.stays_quiet(3)
 
 
-@story()
+@story(is_long=True)
 def hour(t):
     t.text = (EACH_DOMAIN + '[limit "big"]\ndomains = one.example\nconnections = 3\nmessage_rate = 60/min\n'
               '[limit "each"]\ncount_per = sender\nmessage_rate = 1000/h\n')
@@ -107,7 +113,8 @@ def an_hour_of_ordinary_mail(t):
 
 @story()
 def receivers(t):
-    start(t, EACH_DOMAIN)
+    """The large receivers have accepted nothing yet, so their alarms need not wait for two minutes."""
+    start(t, EACH_DOMAIN + "".join(limit_for(name) for name in ("large", "picky", "far")))
 
 
 @row(exim=True)
@@ -136,6 +143,11 @@ def full_mailboxes(t):
 
 
 @row()
+def company_has_closed(t):
+    refused(t, "closed", 25, "554 5.7.1 Relay access denied")
+
+
+@row()
 def campaign_is_greylisted(t):
     refused(t, "grey", 25, GREYLISTED)
 
@@ -143,11 +155,11 @@ def campaign_is_greylisted(t):
 @row(1, "refused", TROUBLE, exim=True)
 def large_receiver_rejects(t):
     def repair():
-        t.good[0].refuse = None
-        deliver(t, to("one.example", 6))
+        large.refuse = None
+        deliver(t, to("large.example", 1))
 
-    t.good[0].refuse = lambda _: "550 5.7.26 Unauthenticated email is not accepted"
-    t.send(to("one.example", 22))
+    large = receiver(t, "large", "550 5.7.26 Unauthenticated email is not accepted")
+    t.send(to("large.example", 5))
     return repair
 
 
@@ -161,8 +173,20 @@ def queue_manager_hangs(t):
 
 @row(1, "refused", TROUBLE)
 def large_receiver_rejects_the_text(t):
-    t.good[1].refuse_text = lambda _: "554 5.6.0 Message content rejected"
-    t.send(to("two.example", 22))
+    receiver(t, "picky").refuse_text = lambda _: "554 5.6.0 Message content rejected"
+    t.send(to("picky.example", 5))
+
+
+@row()
+def rejecting_receiver_is_paused(t):
+    t.type("slotshare override set 0 --limit picky --for 1d")
+
+
+@row(1, "unreachable", TROUBLE)
+def only_an_internal_route_works(t):
+    dead(t, "far")
+    t.send(to("far.example", 8))
+    deliver(t, to("three.example", 1))
 
 
 @story()
@@ -335,7 +359,72 @@ def relay_is_down(t):
 def relay_denies_access(t):
     t.receiver("relay.example", address=t.relay, tls="none", refuse=lambda _: "554 5.7.1 Relay access denied")
     t.each("flush")
-    t.send([(SENDER, f"u@far{n}.example") for n in range(22)])
+    t.send([(SENDER, f"u@far{n}.example") for n in range(5)])
+
+
+@story()
+def small_host(t):
+    start_with_relay(t, content_filter="smtp:[127.0.0.1]:10024")
+
+
+def start_with_relay(t, **of_postfix):
+    t.relay = t.receiver("relay.example", tls="none", message_s=0)
+    start(t, EACH_DOMAIN, relay="relay.example:25", **of_postfix)
+
+
+@row(1, "refused", TROUBLE)
+def content_filter_is_dead(t):
+    t.send(to("one.example", 8))
+
+
+@story()
+def relay_session(t):
+    start_with_relay(t, smtp_tls_security_level="encrypt")
+
+
+@row(1, "refused", TROUBLE)
+def relay_offers_no_tls(t):
+    """As with SASL that has no mechanism, Postfix gives up without a refusal."""
+    t.send(to("one.example", 8))
+    return lambda: (t.type("postconf smtp_tls_security_level=may; postfix reload"), t.each("flush"))
+
+
+@story(is_long=True)
+def late_relay(t):
+    start_with_relay(t)
+
+
+def relay_begins_to_refuse(t, reply):
+    def repair():
+        t.relay.refuse = None
+        deliver(t, to("one.example", 1))
+
+    repair()
+    t.relay.refuse = lambda _: reply
+    t.send(to("one.example", 5))
+    return repair
+
+
+@row(1, "refused", TROUBLE)
+def account_at_the_relay_is_suspended(t):
+    return relay_begins_to_refuse(t, "554 5.7.1 This account may not send")
+
+
+@row(1, "refused", TROUBLE)
+def relay_defers_all(t):
+    return relay_begins_to_refuse(t, "454 4.7.1 Relay access denied")
+
+
+@story(is_long=True)
+def late_provider(t):
+    start(t, EACH_DOMAIN + limit_for("large"))
+
+
+@row(1, "refused", TROUBLE)
+def provider_defers_all(t):
+    receiver(t, "large", "421 4.7.0 [TSS04] Messages from 198.19.1.2 temporarily deferred due to unexpected volume")
+    t.send(to("large.example", 30))
+    deliver(t, to_all_good())
 
 
 @story()

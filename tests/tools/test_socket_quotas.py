@@ -70,6 +70,15 @@ class ServiceCase(Case):
 
 
 class StagesTest(ServiceCase):
+    def test_a_block_is_a_warning_for_a_client_that_tells_no_outcomes(self):
+        client = self.connect()
+        client.ask("take send host=mx.example message=first")
+        eventually("it reports its queue", lambda: self.json()["mail"]["uncounted_on"] == [])
+        for number in range(20):
+            for line in f"take send host=mx.example message={number}", "report reply=554 5.7.1 Your IP is on our block list", "give untied":
+                client.ask(line)
+        eventually("it warns", lambda: ("blocked", "warning") in [(entry["kind"], entry["level"]) for entry in self.json()["trouble"]])
+
     def test_a_quota_is_reserved_until_the_accepted_recipients_are_counted(self):
         client = self.connect()
         for result in "deferred reply=451 try later", "rejected reply=550 no", "accepted":

@@ -196,6 +196,16 @@ class OutcomeTest(test_watcher.WatcherCase):
             self.end(smtp, "" if has_other_address else "4.4.1")
         self.assertNotIn("failures", self.outcomes([1, 4, 2, 2])["outcomes"])
 
+    def test_a_wrong_password_defers_mail_and_raises_the_alarm(self):
+        self.begin(LIMITS + test_watcher.ONE)
+        for number in range(5):
+            client, ours, theirs = self.connected(name=f"A{number}")
+            for request in "reply 535 5.7.8 wrong", "left other", "done failed":
+                client.send(request.encode())
+            ours.close()
+            theirs.close()
+        self.assertEqual([entry["reply"] for entry in self.outcomes([0, 5, 0, 0])["refusing"]], ["535 5.7.8 wrong"])
+
     def test_an_earlier_shim_pays_at_mail_from(self):
         self.begin()
         for used, reply in ((2, ""), (4, UNKNOWN)):

@@ -27,7 +27,7 @@
 enum {
     EVERY_MS = 2000,
     SLOWEST_MS = 20000,
-    DUTY = 100, /* the pause after a report is so many times as long as the work */
+    DUTY = 100, /* while no mail leaves, the pause is so many times as long as the work */
     MINUTE_MS = 60000,
     AGENTS_MS = 10000,
 };
@@ -111,7 +111,9 @@ static struct mail_figures queue_statistics_of_class(const struct mail_class *cl
 static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **senders,
                                    struct mail_class *class) {
     struct slotshare_connection names = route_connection_names(&class->route);
-    struct mail_class_view view = {.handle = segment.handle, .binding = class->route.binding};
+    struct mail_class_view view; /* too large to clear for each of thousands of classes */
+    view.handle = segment.handle;
+    view.binding = class->route.binding;
     const int64_t messages = class->queued.messages;
     const int64_t each = messages > 0 ? (class->queued.recipients + messages - 1) / messages : 1;
     const unsigned recipients = route_max_recipients(
@@ -163,17 +165,39 @@ static struct mail_report *build_report(void) {
     return report;
 }
 
+/* After a repair, the operator looks at once. */
+static bool outcomes_need_report(const struct mail_outcomes *reported, int64_t age_ms) {
+    enum { OUTAGE = 5 };
+    const bool was_failing = reported->failures >= OUTAGE;
+    if (age_ms < EVERY_MS && !was_failing) {
+        return false;
+    }
+
+    const struct mail_outcomes outcomes = sent_meter_read_all();
+    if (age_ms < EVERY_MS) {
+        return outcomes.failures == 0;
+    }
+    return mail_outcomes_attempts(outcomes.minute) + mail_outcomes_attempts(reported->minute) > 0;
+}
+
 void report_update(pid_t master) {
-    static int64_t due_at, reported_listing;
-    if (segment.handle == NULL || (now < due_at && census.listed_at == reported_listing)) {
+    static int64_t due_at, reported_at, reported_listing;
+    static struct mail_outcomes reported;
+    const bool is_due = now >= due_at || census.listed_at != reported_listing ||
+                        outcomes_need_report(&reported, now - reported_at);
+    if (segment.handle == NULL || !is_due) {
         return;
     }
+
     const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
     note_local_deliveries(master);
     mail_report_publish(segment.handle, build_report());
+
     const int64_t pause = EVERY_MS + DUTY * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
-    due_at = now + (pause < SLOWEST_MS ? pause : SLOWEST_MS);
+    due_at = now + MIN(pause, SLOWEST_MS);
+    reported_at = now;
     reported_listing = census.listed_at;
+    reported = sent_meter_read_all();
 }
 
 void report_close(void) {
