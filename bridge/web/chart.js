@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: MIT
-/* The chart of one receiver: queued mail on the left axis, and sent and deferred mail a minute on the right one. */
+/* The chart of one receiver: queued mail on the left axis, and the attempts of a minute on the right one. */
 /* global make, number, counterLink, nameOf, clock */
 
 /**
  * @typedef {(?number)[]} Series the oldest reading first; null: none
- * @typedef {{name: string, queued: Series, sent_per_minute: Series, deferred_per_minute: Series}} MailPast
+ * @typedef {{name: string, queued: Series, sent_per_minute: Series, deferred_per_minute: Series, rejected_per_minute: Series}} MailPast
  */
 
 /**
@@ -33,12 +33,14 @@ function runsOf(series, top) {
  * @returns {Element}
  */
 function mailChart(past, interval) { // eslint-disable-line no-unused-vars -- both pages call it
-  const {name, queued, sent_per_minute: sent, deferred_per_minute: deferred} = past;
-  const left = topOf(queued), right = topOf([...sent, ...deferred]), last = queued.length - 1;
-  const counts = deferred.some(n => n !== null);
+  const {name, queued} = past;
+  const rates = ["sent", "deferred", "rejected"].map(kind => ({kind, series: past[`${kind}_per_minute`]}))
+    .filter(({kind, series}) => kind === "sent" || series.some(n => n > 0));
+  const left = topOf(queued), right = topOf(rates.flatMap(rate => rate.series)), last = queued.length - 1;
   const most = series => number(Math.max(...series));
-  const label = `${nameOf(name).title}: up to ${most(queued)} queued, ${most(sent)} sent a minute` +
-    (counts ? `, ${most(deferred)} deferred a minute` : "");
+  const label = `${nameOf(name).title}: up to ${most(queued)} queued, ` +
+    rates.map(({kind, series}) => `${most(series)} ${kind} a minute`).join(", ");
+  const strokes = {sent: "—", deferred: "- -", rejected: "···"};
 
   const span = (classes, ...children) => make("span", {class: classes}, children);
   const ticks = (classes, top) => span(`ticks ${classes}`, [top, top / 2, 0].map(n => span("", number(n))));
@@ -47,11 +49,11 @@ function mailChart(past, interval) { // eslint-disable-line no-unused-vars -- bo
 
   return make("figure", {"data-key": name}, make("figcaption", {}, counterLink(name)),
     make("p", {class: "axis"}, span("queued", "■ queued"),
-      span("quiet", span("sent", "— sent "), counts && span("deferred", "- - deferred "), "a minute")),
+      span("quiet", rates.map(({kind}) => span(kind, `${strokes[kind]} ${kind} `)), "a minute")),
     make("div", {class: "plot"}, ticks("queued", left),
       make("svg", {class: "chart", viewBox: `0 0 ${last} 100`, preserveAspectRatio: "none", role: "img", "aria-label": label},
         make("path", {class: "grid", d: `M0 0H${last}M0 50H${last}`}), make("path", {class: "area", d: area}),
-        curve("queued", queued, left), curve("sent", sent, right), curve("deferred", deferred, right)),
+        curve("queued", queued, left), rates.map(({kind, series}) => curve(kind, series, right))),
       ticks("quiet", right),
       make("p", {class: "axis quiet"}, [last, last / 2, 0].map(ago => span("", when(clock.now - ago * interval / 1000).slice(-5))))));
 }

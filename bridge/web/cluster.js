@@ -6,7 +6,7 @@ const ofKind = (status, kind) => status.trouble.filter(entry => entry.kind === k
 /* Return the verdict, and its level. */
 function verdictOf(status) {
   const alarms = status.trouble.filter(entry => entry.level !== "note");
-  const worst = alarms.find(entry => entry.level === "critical") ?? alarms[0];
+  const worst = alarms.find(entry => entry.level === "critical") ?? alarms[0] ?? ofKind(status, "blocked")[0];
   if (!worst) return [`OK. ${mailSentence(status.mail, ofKind(status, "mail-waits"))}`, "ok"];
   return [`${LEVELS[worst.level]}: ${worst.what}${alarms.length > 1 ? ` (and ${alarms.length - 1} more)` : ""}`, worst.level];
 }
@@ -14,7 +14,7 @@ function verdictOf(status) {
 function showNodes({cluster, segment}) {
   byId("clustered").hidden = !segment.clustered;
   const roles = {coordinator: ", divides the limits", witness: ", only votes"};
-  show("nodes", table("Hosts", ["host", "state", "#connections", "#slots wanted", "does not hear"], cluster.map(node => [
+  show("nodes", table("Hosts", ["host", "state", "#connections", "#slots wanted", "no contact with"], cluster.map(node => [
     node.name, [node.name, node.name === segment.node && make("span", {class: "quiet"}, " serves this page")],
     node.state === "down" ? make("b", {class: "critical"}, "down", node.since > 0 && ` since ${when(node.since)}`)
       : make("span", {class: node.state === "works" ? "" : "warning"}, node.state === "no session" ? "lacks contact" : node.state, roles[node.role]),
@@ -22,7 +22,8 @@ function showNodes({cluster, segment}) {
 }
 
 function showChanges({changes, left_out: unsent, error}) {
-  show("changes", changes.length === 0 ? note(error ?? "None.") : shortened("changes", changes, shown =>
+  byId("changes").parentNode.hidden = changes.length === 0 && !error;
+  show("changes", error ? note(error) : shortened("changes", changes, shown =>
     table("Changes", ["when", "who", "what", "state"], shown.map(change => [keyOfChange(change), when(change.at),
       authorOf(change), [deedOf(change), line("quiet", reasonOf(change))], stateOf(change)])), unsent));
 }
@@ -30,10 +31,11 @@ function showChanges({changes, left_out: unsent, error}) {
 function showToday({counters, since, error}) {
   const full = counters.filter(counter => counter.full_s > 0).sort((a, b) => b.full_s - a.full_s);
   const least = counters.length >= 1000 ? "At least " : ""; /* the bridge keeps no more */
+  byId("today").parentNode.hidden = full.length === 0 && !error;
   show("today", note(error ?? `${least}${counted(full.length, "limit")} ${full.length === 1 ? "was" : "were"} full since ` +
     `${when(since)}${since > startOfDay(0) ? ", when the history of this host begins" : ""}.`),
   full.length > 0 && shortened("full limits", full, shown => table("Full today",
-    ["receiver", "#full for", "#from this host", "#delays here", "#longest wait of a process"], shown.map(c => [c.name, counterLink(c.name),
+    ["receiver", "#full for", "#from this host", "#times this host found it full", "#longest wait of a process"], shown.map(c => [c.name, counterLink(c.name),
       duration(c.full_s), counted(c.sent, /[,-](message|recipient)s$/.exec(c.name)?.[1] ?? "connection"),
       number(c.refused), c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"]))));
 }
@@ -64,9 +66,6 @@ function showCluster(facts) {
   const {status} = facts;
   const todo = status.trouble.filter(entry => entry.level !== "note");
   const notes = status.trouble.filter(entry => entry.level === "note" && !isAboutLimit(entry));
-  show("sections", [todo.length > 0 && ["to-do", `To do (${todo.length})`], ["all-mail", "Mail"],
-    status.segment.clustered && ["all-nodes", "Hosts"], ["last-changes", "Changes"], ["full-today", "Full today"],
-    ["all-limits", "Limits"]].filter(Boolean).map(([id, text]) => make("a", {href: `#${id}`}, text)));
   byId("alarms").hidden = todo.length === 0;
   show("tasks", shortened("problems", todo, tasks));
   show("notes", notes.length > 0 && shortened("notes", notes, tasks));
@@ -76,5 +75,8 @@ function showCluster(facts) {
   showToday(facts.today);
   showCounters(status);
   showEvents(status);
+  const sections = {"to-do": `To do (${todo.length})`, "all-mail": "Mail", "all-nodes": "Hosts", "last-changes": "Changes",
+    "full-today": "Full today", "all-limits": "Limits"};
+  show("sections", Object.keys(sections).filter(id => !byId(id).parentNode.hidden).map(id => make("a", {href: `#${id}`}, sections[id])));
   return verdictOf(status);
 }

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 #include "bridge/web/mail_history.h"
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "shm/util/json_fields.h"
 
-enum figure { QUEUED, SENT, DEFERRED };
+static const char *const figures[] = {"queued", "sent_per_minute", "deferred_per_minute",
+                                      "rejected_per_minute"};
 
 /* Senders are kept together, as the row MAIL_ROW_OF_SENDERS. */
 static bool row_is_kept_in_history(const json_t *row) {
@@ -19,11 +21,13 @@ void mail_history_add(struct mail_history *history, const json_t *table, int64_t
     json_t *row;
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         if (row_is_kept_in_history(row)) {
-            (void)json_object_set_new(
-                point, field_text(row, "name"),
-                json_pack("[IIo?]", (json_int_t)field_number(row, "queued"),
-                          (json_int_t)field_number(row, "sent_per_minute"),
-                          json_deep_copy(json_object_get(row, "deferred_per_minute"))));
+            json_t *reading = json_array();
+            for (size_t k = 0; k < ARRAY_SIZE(figures); k++) {
+                json_t *number = json_object_get(row, figures[k]);
+                (void)json_array_append_new(reading,
+                                            number != NULL ? json_copy(number) : json_null());
+            }
+            (void)json_object_set_new(point, field_text(row, "name"), reading);
         }
     }
     for (int64_t at = interval; at > history->last && at > interval - MAIL_HISTORY_POINTS; at--) {
@@ -36,8 +40,7 @@ void mail_history_add(struct mail_history *history, const json_t *table, int64_t
 }
 
 /* It begins with the first reading of this limit. */
-static json_t *series_json(const struct mail_history *history, const char *name,
-                           enum figure figure) {
+static json_t *series_json(const struct mail_history *history, const char *name, size_t figure) {
     json_t *series = json_array();
     for (int64_t i = 1; i <= MAIL_HISTORY_POINTS; i++) {
         const json_t *point = history->point[(history->last + i) % MAIL_HISTORY_POINTS];
@@ -56,11 +59,11 @@ json_t *mail_history_json(const struct mail_history *history, const json_t *tabl
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         const char *name = field_text(row, "name");
         if (row_is_kept_in_history(row)) {
-            (void)json_array_append_new(
-                limits, json_pack("{s:s, s:o, s:o, s:o}", "name", name, "queued",
-                                  series_json(history, name, QUEUED), "sent_per_minute",
-                                  series_json(history, name, SENT), "deferred_per_minute",
-                                  series_json(history, name, DEFERRED)));
+            json_t *past = json_pack("{s:s}", "name", name);
+            for (size_t k = 0; k < ARRAY_SIZE(figures); k++) {
+                (void)json_object_set_new(past, figures[k], series_json(history, name, k));
+            }
+            (void)json_array_append_new(limits, past);
         }
     }
     return json_pack("{s:i, s:o}", "interval_ms", MAIL_HISTORY_INTERVAL_MS, "limits", limits);

@@ -41,6 +41,7 @@ function showAll() {
   for (const part of document.querySelectorAll(".of-cluster, .of-receiver")) part.hidden = part.matches(".of-cluster") === Boolean(asked);
   if (asked) showFirst(showReceiver(shown, asked));
   else showFirst(...showCluster(shown));
+  show("product", make("b", {}, "slotshare"), ` on ${segment.node || location.hostname}`);
   show("facts", `${segment.clustered ? "All hosts" : "This host"}, ${when(clock.now)} ${zone.name}`, !asked &&
     `, ${counted(segment.clustered ? sum(cluster.map(node => node.connections)) : segment.slots_used, "connection")} open`);
 }

@@ -11,7 +11,7 @@ from holder_report import reporting  # found through bridges
 from web_test import Served
 
 ROW = {"name": "limit:google", "queued": 2105, "oldest_s": 420, "sent": 305, "pace": 305, "connections": {"used": 5, "limit": 5},
-       "outcomes": {"minute": [305, 20, 0, 0], "recent": [80, 15, 5, 0], "total": [80, 15, 5, 0], "reply": "451 <b>", "reply_at": 1}}
+       "outcomes": {"minute": [305, 20, 3, 0], "recent": [80, 15, 5, 0], "total": [80, 15, 5, 0], "reply": "451 <b>", "reply_at": 1}}
 
 
 def report(node, *rows, **fields):
@@ -30,9 +30,11 @@ class InACluster(page_test.Case):
                 self.see("h1[data-level=ok]", "^OK. 4,210 messages wait for google, about 7 min$")
                 self.see("#queues", "google Last refusal, .*“451 <b>” 5 of 5 4,210 610 15% 5% 7 min 7 min .*is not counted on mta1:")
                 self.see("#flows", "^google . queued .* 6,000 3,000 0 800 400 0 ")
-                wait_for("the chart", lambda: "google: up to 4,210 queued, 610 sent a minute, 40 deferred a minute" in (
+                label = "google: up to 4,210 queued, 610 sent a minute, 40 deferred a minute, 6 rejected a minute"
+                wait_for("the chart", lambda: label in (
                     name for _, name in self.page.spoken()))
-                self.check_access("Mail", "Mail over time", "Hosts", "Changes since yesterday", "Full today", "Limits")
+                self.check_access("Mail", "Mail over time", "Hosts", "Limits")
+                self.see("header", "^slotshare on mta1 .* Mail Hosts Limits ")
                 self.assertIn('slotshare_mail_queued{limit="limit:google"} 4210\n', cluster.get("/metrics")[2])
             with report(second, ROW, {"name": "senders", "queued": 9000}, {"name": "limit:each,sender:eve", "queued": 50}):
                 self.see("#queues tbody", "^sender eve limit “each” – 50 .* google ")
