@@ -91,7 +91,8 @@ TEST(a_rate_has_a_time) {
     assert_false(conf_digest(before) == conf_digest(after));
     assert_false(conf_digest(other) == conf_digest(after));
     conf_describe_differences(before, after, said, sizeof said);
-    assert_string_equal(said, "limit of [host \"h\"] for connections begun 5/60 -> 5");
+    assert_string_equal(said,
+                        "limit of [host \"h\"] for connections begun 5 per minute -> 5 per second");
 }
 
 TEST(many_are_cut) {

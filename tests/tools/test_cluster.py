@@ -68,13 +68,12 @@ class Cluster(Case):
         """Without an answer from the bridge, the segment is shown, and why the rest is missing."""
         status, out, errors = self.call(SHMSTAT, "--counter", COUNTER)
         self.assertEqual((status, errors), (0, ""))
-        self.assertRegex(out, r"\nhosts are not known: \S+slotshare.admin: no slotshare-bridge "
-                              r"serves a segment of this name there ")
+        self.assertRegex(out, r"\nhosts are not known: \S+slotshare.admin: slotshare-bridge is not running")
         self.assertEqual(self.json()["answered"], False)
         for words in (["--from", "mta2"], ["--events"]):
             status, out, errors = self.call(SHMSTAT, *words)
             self.assertEqual((status, out), (UNAVAILABLE, ""))
-            self.assertIn("no slotshare-bridge serves a segment of this name there", errors)
+            self.assertIn("slotshare-bridge is not running, or uses another --name or --directory", errors)
 
     def test_without_its_bridge(self):
         self.end_bridge()

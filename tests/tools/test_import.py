@@ -115,7 +115,7 @@ ROWS = (
      "Domain d.net { Max_Outbound_Connections = 7 }",
      '[global]\ncluster_max_outbound_connections = 9\n\n[limit "all"]\nmax_outbound_connections = 99\n\n'
      '[domain "d.net"]\nmax_outbound_connections = 7\ncount_per = binding domain\n\n'
-     '[limit "each"]\ndomains = !d.net\ncount_per = binding domain\nmax_outbound_connections = 5'),
+     '[limit "imported-default"]\ndomains = !d.net\ncount_per = binding domain\nmax_outbound_connections = 5'),
     # Only the most specific rate counts, and of two expressions the first.
     ('Outbound_Throttle_Messages = 100 Binding_Group "g" { Outbound_Throttle_Messages = 500 Binding b1 { } '
      "Binding b2 { } Binding b3 { Outbound_Throttle_Messages = 700 } Domain d.net { Outbound_Throttle_Messages = 0 } }",

@@ -94,7 +94,7 @@ class Display(Live):
         terminal.until_matches(r"^ nothing to show$")
         for key in "56e":
             terminal.type(key)
-            terminal.until_matches(r"^ /\S+: no slotshare-bridge serves a segment of this name")
+            terminal.until_matches(r"^ /\S+: slotshare-bridge is not running")
             terminal.type("1")
             terminal.until_matches(r"^ nothing to show$")
         terminal.type("n")

@@ -165,7 +165,7 @@ class Text(Case):
         for words in (["--from", "mta2"], ["--events"]):
             status, out, errors = self.call(SHMSTAT, *words)
             self.assertEqual((status, out), (UNAVAILABLE, ""))
-            self.assertIn("no slotshare-bridge serves a segment of this name there", errors)
+            self.assertIn("slotshare-bridge is not running, or uses another --name or --directory", errors)
 
     def test_several_readings(self):
         self.make_segment()

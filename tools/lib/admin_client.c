@@ -101,7 +101,7 @@ static void explain_connection_error(char *error, size_t size, const char *path,
         return;
     }
     if (why == ENOENT) {
-        hint = "no slotshare-bridge serves a segment of this name there";
+        hint = "slotshare-bridge is not running, or uses another --name or --directory";
     } else if (why == EACCES || why == EPERM) {
         hint = "run this with sudo";
     } else if (why == EAGAIN || why == ECONNRESET) {

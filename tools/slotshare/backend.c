@@ -518,9 +518,7 @@ static void print_limit_until_commit(const struct ask *ask, const struct conf_ov
                    "the limit is %s already on the hosts that run; the commit waits for the others",
                    text_format_limit(override->limit).text);
     } else if (rises) {
-        print_line(stdout,
-                   "the limit rises from %s to %s when the members have agreed; a small limit "
-                   "also waits for a host that is down",
+        print_line(stdout, "the limit rises from %s to %s when the members have agreed",
                    text_format_limit(before).text, text_format_limit(override->limit).text);
     } else if (override->limit >= 0) {
         print_line(stdout, "%s until %s on each host that is in contact with this one",

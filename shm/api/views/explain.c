@@ -231,11 +231,11 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
             limit->in_use, limit->share, limit->seconds,
             readonly_bridge_is_running(segment) ? "" : ": start slotshare-bridge if it has ended");
     } else if (*next != '\0') {
-        (void)snprintf(text, size,
-                       "this host has just started, and does not know what it sent before%s", next);
+        (void)snprintf(text, size, "this host does not know what it sent before its last start%s",
+                       next);
     } else if (limit->in_use < limit->share) {
         (void)snprintf(text, size,
-                       "this host has just started, and does not know what others have used of its "
+                       "since its last start, this host does not know what others have used of its "
                        "part: it requests a share");
     } else {
         (void)snprintf(text, size,

@@ -14,7 +14,7 @@
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/limit_words.h"
 
-enum { EXIT_NO_BRIDGE = 3, EXIT_NO_CLUSTER = 4 };
+enum { EXIT_NO_BRIDGE = 3, EXIT_NO_CLUSTER = 4, SECTIONS_NAMED = 5 };
 
 struct settings {
     bool bridge, cluster;
@@ -169,8 +169,13 @@ static void warn_if_bindings_share_address(const struct conf *conf) {
                 "count_per = address in ",
                 conf->file);
         }
-        (void)conf_format_section_and_option(&conf->limit[i], header);
-        fprintf(stderr, "%s%s", count > 1 ? ", " : "", text_make_printable(header));
+        if (count <= SECTIONS_NAMED) {
+            (void)conf_format_section_and_option(&conf->limit[i], header);
+            fprintf(stderr, "%s%s", count > 1 ? ", " : "", text_make_printable(header));
+        }
+    }
+    if (count > SECTIONS_NAMED) {
+        fprintf(stderr, " and %u more", count - SECTIONS_NAMED);
     }
     fputs(count > 0 ? "\n" : "", stderr);
 }
