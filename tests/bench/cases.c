@@ -2,6 +2,8 @@
 /* Comparisons of one operation with one other. */
 #include <string.h>
 
+#include <slotshare/slotshare.h>
+
 #include "tests/bench/bench.h"
 
 #define SECTION(head, limit) "[" head "]\ncluster_max_outbound_connections = " #limit "\n"
@@ -148,6 +150,33 @@ int case_name(struct bench *bench, struct report *report, const struct bench_cas
     struct result line = {
         .name = self->name, .what = self->what, .processes = 1, .wanted_value = 150};
     return ready_host(bench) == 0 ? compare(bench, report, &line, &slot, NULL) : -1;
+}
+
+static int start_pace(struct bench *bench, const char *segment) {
+    const struct slotshare_connection refused = {.host = "single.example"};
+    slotshare *handle = segment_open(bench, segment);
+    if (handle == NULL) {
+        return -1;
+    }
+
+    slotshare_slot slot;
+    (void)slotshare_report_closed(handle, &refused, "550 5.4.5 Daily SMTP relay limit exceeded");
+    const int result = slotshare_acquire(handle, &refused, &slot);
+    slotshare_close(handle);
+    return result == SLOTSHARE_FULL ? 0 : bench_fail(bench, "a refusal has started no pace");
+}
+
+int case_beside_pace(struct bench *bench, struct report *report, const struct bench_case *self) {
+    static const char paced_segment[] = "paced";
+    const struct subject beside = slot_subject(&subject_name, paced_segment, "free.example");
+    const struct subject alone = slot_subject(&subject_name, host_segment, "free.example");
+    struct result line = {
+        .name = self->name, .what = self->what, .processes = 1, .wanted_ratio = 1.5};
+    if (ready_host(bench) != 0 || segment_host(bench, paced_segment, 1024, limits) != 0 ||
+        start_pace(bench, paced_segment) != 0) {
+        return -1;
+    }
+    return compare(bench, report, &line, &beside, &alone);
 }
 
 int case_delivery(struct bench *bench, struct report *report, const struct bench_case *self) {

@@ -40,6 +40,7 @@ static const struct bench_case cases[] = {
     {"contended", "acquire and release, two processes on one counter", case_contended},
     {"several", "acquire and release, when a connection has so many counters", case_several},
     {"name", "acquire by name and release, warm", case_name},
+    {"beside-pace", "the same, while another receiver has a pace", case_beside_pace},
     {"delivery", "all calls of smtp.h for a connection with one message", case_delivery},
     {"refusal", "acquire on a full counter", case_refusal},
     {"redis", "acquire and release", case_redis},

@@ -137,7 +137,7 @@ def complaints_within_tls(t):
     t.receiver("mx.other.example", "other.example")
     t.limit(host="mx.one.example", connections=4)
     t.start()
-    t.send(to("one.example", 4))
+    t.send(to("one.example", 8))
     t.until("the mail is deferred", lambda: len(t.ledger.refusals) >= 3, lambda: len(t.ledger.refusals))
     t.until_arrived(t.send(to("other.example", 2)), "other mail has arrived")
     t.require(all(session.tls for session in t.ledger.sessions if session.domain), "a session had no TLS")

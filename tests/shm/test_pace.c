@@ -299,6 +299,14 @@ PLACE_TEST(a_campaign_with_verp_is_one_stream, NULL) {
     }
 }
 
+PLACE_TEST(the_counter_shows_its_pace, NULL) {
+    slotshare *handle = open_with(place, GOOGLE);
+    assert_true(attempt(handle, usual, QUOTA));
+    assert_false(attempt(handle, usual, NULL));
+    assert_int_equal(stat_of(handle, "limit:g,binding:a").refusals, 1);
+    assert_true(stat_of(handle, "limit:g,binding:a").lowered);
+}
+
 PLACE_TEST(a_relay_is_one_domain, NULL) {
     slotshare *handle = open_with(place, EACH_DOMAIN);
     assert_int_equal(slotshare_report_for(handle, NULL, &usual, SLOTSHARE_REPORT_RELAY, QUOTA),

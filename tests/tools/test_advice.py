@@ -122,9 +122,10 @@ class Advice(Case):
         for command in (None, "slotshare override clear relay.test"):
             with segment.acquire(domain="one.test", host="relay.test") as slot:
                 slot.report("550 5.4.5 Daily SMTP relay limit exceeded")
-            self.assertFalse(segment.explain(domain="two.test", host="relay.test").would_admit)
+            self.assertFalse(segment.explain(domain="one.test", host="relay.test").would_admit)
             self.assertRegex(self.problems("paced")[0]["cost"], 'paused until .* after the reply "550 5.4.5')
-            answer = self.type("slotshare explain --domain two.test --host relay.test")[1]
+            answer = self.type("slotshare explain --domain one.test --host relay.test")[1]
+            self.assertIn("1 stream on this host, the last to one.test", answer)
             printed = re.search("mail is paused until .*To end it now: (.*)", answer)[1]
             self.assertEqual((self.type(command or printed)[0], self.problems("paced")), (0, []))
 

@@ -73,8 +73,8 @@ class EximTest(Case):
             self.assertEqual([is_turned_away(binding, number) for number in range(room + 1)], [False] * room + [True], binding)
 
     def test_the_last_reply_stands_for_each_host_that_has_deferred(self):
-        """Exim has no event for the others. The third refusal begins a pace."""
-        for host in "mx1.example", "mx2.example", "mx3.example":
+        """Exim has no event for the others. The fourth refusal begins a pace."""
+        for host in "mx0.example", "mx1.example", "mx2.example", "mx3.example":
             self.ask("host", host)
             for event in "tcp:connect", "smtp:connect", "tcp:close":
                 self.assertRegex(self.ask(event, host), "^ok")

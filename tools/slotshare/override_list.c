@@ -145,6 +145,23 @@ static void print_change_footer(const json_t *change, const char *before) {
     }
 }
 
+void write_whom_pace_holds(FILE *out, const json_t *pace) {
+    static const char *const parts[][2] = {{"domain", ", the last to"},
+                                           {"sender", ", sender"},
+                                           {"binding", ", binding"},
+                                           {"address", ", address"}};
+    const long long streams = field_number(pace, "streams");
+    fprintf(out, "that holds only refused senders and domains: %lld stream%s on this host", streams,
+            streams == 1 ? "" : "s");
+
+    for (size_t i = 0; streams > 0 && i < sizeof parts / sizeof *parts; i++) {
+        const char *name = field_text(json_object_get(pace, "last_refused"), parts[i][0]);
+        if (*name != '\0') {
+            fprintf(out, "%s %s", parts[i][1], name);
+        }
+    }
+}
+
 static void print_pace(const char *before, const json_t *pace) {
     char text[DESCRIBE_CAUSE_TEXT];
     const char *name = field_text(pace, "name");
@@ -154,6 +171,9 @@ static void print_pace(const char *before, const json_t *pace) {
                   field_text(pace, "reply"), text);
     print_line(stdout, "%space      %.*s: %s", before, suffix != NULL ? (int)(suffix - name) : 0,
                name, text);
+    printf("%s          ", before);
+    write_whom_pace_holds(stdout, pace);
+    putchar('\n');
 }
 
 bool print_changes(const char *before, const json_t *changes) {

@@ -94,17 +94,14 @@ static bool is_ip_address(const char *text) {
            (inet_pton(AF_INET, text, &address) == 1 || inet_pton(AF_INET6, text, &address) == 1);
 }
 
-/* Join the binding, the source address and the sender. A reply is not about a sender. */
+/* Join the binding, the source address and the sender. */
 static void set_binding_and_sender_identity(struct request *request, const struct facts *facts) {
     if (request->to.binding != NULL && strlen(request->to.binding) <= SLOTSHARE_BINDING_MAX &&
         is_ip_address(facts->source)) {
         identity_join_binding_address(request->with_address, request->to.binding, facts->source);
         request->to.binding = request->with_address;
     }
-    if (request->reply == NULL) {
-        request->to.binding =
-            sender_word_join(request->to.binding, request->sender, request->identity);
-    }
+    request->to.binding = sender_word_join(request->to.binding, request->sender, request->identity);
 }
 
 /* A new message delays no other mail, so it can wait longer. */
@@ -154,7 +151,8 @@ static void report_replies_of_earlier_hosts(struct service *service, const struc
 
     const struct slotshare_connection to = names_for_limits(service, request);
     for (unsigned i = 1; i < greetings && i < HOSTS_MAX_TRY; i++) {
-        (void)slotshare_report_closed(service->segment.handle, &to, request->reply);
+        (void)slotshare_report_for(service->segment.handle, NULL, &to, report_flags(request),
+                                   request->reply);
     }
 }
 
