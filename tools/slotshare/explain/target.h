@@ -6,8 +6,8 @@
  */
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/commands.h"
-#include "tools/slotshare/explain/relay.h"
 #include "tools/slotshare/mx_lookup.h"
+#include "tools/slotshare/relay.h"
 
 struct target {
     const char *text; /**< the operand, as it was typed */

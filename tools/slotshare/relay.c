@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare/explain/relay.h"
+#include "tools/slotshare/relay.h"
 
 #include <stdio.h>
 #include <string.h>
