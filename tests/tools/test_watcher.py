@@ -556,6 +556,11 @@ class WatcherTest(WatcherCase):
         for sender, waits in (*[("news", True)] * 4, ("news", False), ("app", True), ("app", False), ("bob", True), ("eve", False)):
             self.assertEqual(self.is_waiting(self.job(name=f"A1 {int(time.time())} 1 {due} {sender}")), waits)
 
+    def test_a_delivery_that_outlived_a_watcher_still_has_its_sender(self):
+        self.begin(ONE + '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n')
+        self.assertEqual(self.job(name="A1 0 0 1 bob").recv(9), b"s")
+        self.assertEqual(self.ask(self.dial(), "status"), "y")
+
     def test_an_unknown_sender_is_a_problem_if_limits_need_it(self):
         """Without a count of recipients, the shim has not understood the queue manager's request."""
         self.begin(ONE + '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n')
