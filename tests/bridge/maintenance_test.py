@@ -72,6 +72,19 @@ class Maintenance(unittest.TestCase):
             self.assertEqual((done.returncode, done.stdout), (78, ""))
             self.assertIn("reload --all", done.stderr)
 
+    def test_providers_on_succeeds_if_the_sent_file_has_them(self):
+        def turn_on(node):
+            return subprocess.run([SLOTSHARE, "providers", "--config", node.config, "on"], capture_output=True, text=True, check=False)
+
+        with Cluster() as cluster:
+            sender, other, _ = cluster.nodes
+            turn_on(sender)
+            sender.ask("reload", "--all")
+            wait_for("the sent file", lambda: other.status().get("adopted"))
+            done = turn_on(other)
+            self.assertEqual((done.returncode, done.stderr), (0, ""))
+            self.assertIn("limits are on", done.stdout)
+
     def test_a_quota_warms_up_without_one_node(self):
         """Its host is down, or it has another file, as a member or as the coordinator."""
         quota = limit("600/1d") + f"warm_up = 60 + 100% daily from {in_days(0)}\n"

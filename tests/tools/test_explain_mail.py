@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """slotshare explain: what became of mail, whose mail waits, and limits that were meant to apply."""
+import os
 import re
 import shlex
 import time
 import unittest
 
-from support import FULL, SLOTSHARE, Case
+from support import FULL, SLOTSHARE, Case, serve_dns
 from test_senders import EACH, SendersCase
 
 # isort: split
@@ -28,6 +29,8 @@ class Mail(SendersCase):
                 ([9, 0, 0, 0], now - 800, "no limit delays this mail"),
                 ([9, 1, 0, 0], now, "mail flows: .*10% were deferred"),
                 ([7, 0, 3, 0], now - 100, "no limit delays this mail: .*30% were rejected"),
+                ([2, 8, 0, 0], now + 1, "mail flows: .*80% were deferred"),
+                ([2, 0, 0, 8], now + 1, "much mail is NOT ACCEPTED"),
                 ([2, 8, 0, 0], now, "much mail is NOT ACCEPTED.*80% were deferred; last refusal, at .*: 451 no"),
                 ([0, 0, 5, 5], 0, "mail is NOT ACCEPTED.*50% were rejected, 50% could not connect")):
             outcomes = {"recent": recent, "total": recent, "accepted_at": accepted_at, "reply": "451 no", "reply_at": now}
@@ -48,6 +51,50 @@ class Mail(SendersCase):
         self.assertEqual(self.call(SLOTSHARE, *shlex.split(command))[0], 0)
         self.assertIn("its limit is 0", self.answer(about=("--sender", "o'neil")))
         self.assertEqual([self.send("o'neil", "--wait", "0"), self.send("other")], [FULL, 0])
+
+
+class Waiting(Case):
+    """Postfix has mail only for far.example."""
+
+    def answers(self, limits, row, postconf=""):
+        self.make_segment(limits)
+        self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+        for program, text in ("postqueue", '{"recipients": [{"address": "u@far.example"}]}'), ("postconf", postconf):
+            os.chmod(self.write(program, f"#!/bin/sh\necho '{text}'\n"), 0o755)
+        hosts = {"far.example": ["mx.far.example"], "near.example": ["mx.near.example"]}
+        server = serve_dns({"mx": hosts}, self.addCleanup)
+        with reporting(self.path("slotshare"), {"name": row, "queued": 9}):
+            return [self.call(SLOTSHARE, "explain", "--server", server, domain)[1].partition("\n")[0] for domain in hosts]
+
+    def check_transport(self, section, row):
+        far, near = self.answers(f"{section}\nconnections = 0\n", row)
+        self.assertRegex(far, f'^far.example: mail WAITS: .*"slow".*; 9 queued under {row}$')
+        self.assertEqual(near, "near.example: no limit applies")
+
+    def test_the_row_of_a_domain_reveals_its_transport(self):
+        self.check_transport('[limit "slow"]\nbindings = slow\ncount_per = domain', "limit:slow,domain:far.example")
+
+    def test_a_row_for_all_domains_holds_only_those_with_mail(self):
+        self.check_transport('[limit "slow"]\nbindings = slow-*', "limit:slow")
+
+    def test_a_binding_needs_no_counter_on_this_host(self):
+        self.check_transport('[binding "slow"]', "binding:slow")
+
+    def test_waiting_mail_reveals_the_relay_despite_a_transport_map(self):
+        far, near = self.answers('[limit "relay"]\nhosts = relay.example\nconnections = 0\n', "limit:relay", "[relay.example]\nhash:/map")
+        self.assertRegex(far, 'mail WAITS: .*"relay".*probably sends it through relay.example')
+        self.assertRegex(near, "no limit applies.* is unknown")
+
+
+class Unused(Case):
+    def test_a_limit_is_explained_before_it_has_counted_anything(self):
+        forms = ("hosts = *.google.com\ncount_per = address", "count_per = sender", "count_per = sender_domain",
+                 "senders = *@a.example\ncount_per = sender", "senders = uid:root", "bindings = new-*\ncount_per = binding domain host")
+        self.make_segment("".join(f'[limit "l{i}"]\n{form}\nmessage_rate = 5/1\n' for i, form in enumerate(forms)))
+        for i, form in enumerate(forms):
+            status, out, errors = self.call(SLOTSHARE, "explain", f"l{i}")
+            self.assertEqual((status, errors), (0, ""), form)
+            self.assertIn(f'[limit "l{i}"]', out.partition("\n")[0])
 
 
 class NearMiss(Case):

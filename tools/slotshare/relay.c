@@ -17,12 +17,10 @@ static void parse_relayhost(char *line, struct relay *out) {
     }
 }
 
-void query_postfix_relayhost(const struct mail_reports *reports, struct relay *out) {
+bool query_postfix_relayhost(struct relay *out) {
     char line[1024];
     *out = (struct relay){.is_certain = false};
-    if (reports->count == 0 || strcmp(reports->report[0]->server, "Postfix") != 0) {
-        return;
-    }
+
     pid_t child;
     FILE *values =
         subprocess_open((const char *const[]){"postconf", "-xh", "relayhost", "transport_maps",
@@ -30,14 +28,15 @@ void query_postfix_relayhost(const struct mail_reports *reports, struct relay *o
                                               "sender_dependent_default_transport_maps", NULL},
                         &child);
     if (values == NULL) {
-        return;
+        return false;
     }
     if (fgets(line, sizeof line, values) != NULL) {
         parse_relayhost(line, out);
     }
-    out->is_certain = out->name[0] != '\0' && reports->count == 1;
+    out->is_certain = out->name[0] != '\0';
     while (fgets(line, sizeof line, values) != NULL) {
         out->is_certain &= line[0] == '\n';
     }
     (void)subprocess_close(values, child);
+    return out->name[0] != '\0';
 }

@@ -3,7 +3,7 @@
 /** Find the relay through which Postfix sends its mail, because limits count the next hop. */
 #include <stdbool.h>
 
-#include "shm/monitor/mail/reports.h"
+#include <slotshare/slotshare.h>
 
 struct relay {
     char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< the name of the relay; "": there is none */
@@ -11,6 +11,5 @@ struct relay {
     bool is_certain;                     /**< no table can choose another route */
 };
 
-/** Ask Postfix, if it is among the holders that report on this host (shm/monitor/mail/reports.h).
- */
-void query_postfix_relayhost(const struct mail_reports *reports, struct relay *out);
+/** @return false: there is no Postfix, or it has no relay */
+bool query_postfix_relayhost(struct relay *out);

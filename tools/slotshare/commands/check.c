@@ -12,6 +12,7 @@
 #include "conf/cluster/member_url.h"
 #include "shm/util/text.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/ineffective.h"
 #include "tools/slotshare/limit_words.h"
 
 enum { EXIT_NO_BRIDGE = 3, EXIT_NO_CLUSTER = 4, SECTIONS_NAMED = 5 };
@@ -210,6 +211,10 @@ static int run_check(const struct command *self, int argc, char **argv) {
         }
         print_limits_in_words(conf);
         status = command_flush_stdout(self->program, EX_OK);
+        if (!settings.bridge && !settings.cluster) {
+            warn_of_ineffective_limits(conf);
+            warn_of_rate_delays();
+        }
         if (status == EX_OK && settings.bridge && !conf_needs_bridge(conf) &&
             !conf_is_empty(conf, path)) {
             status = EXIT_NO_BRIDGE;
@@ -231,7 +236,8 @@ const struct command command_check = {
     .details =
         "Prints all errors on standard error, as 'file:line: message'. If there are none,\n"
         "prints a summary on standard output, and then each limit in words. Prints a warning for\n"
-        "each valid line that looks like a mistake. The default FILE is\n"
+        "each valid line that looks like a mistake, and for a relayhost or _rate_delay of\n"
+        "Postfix that defeats a limit. The default FILE is\n"
         "/etc/slotshare/slotshare.ini, or else the same below /usr/local.",
     .options = option_rows,
     .exits = "  0      the file is good\n"

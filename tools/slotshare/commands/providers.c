@@ -14,6 +14,7 @@
 #include "conf/base/parser.h"
 #include "conf/providers/providers.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/ineffective.h"
 #include "tools/slotshare/limit_words.h"
 
 struct settings {
@@ -148,7 +149,7 @@ static void print_connections_briefly(const struct conf *conf) {
             limit->limit >= 0) {
             (void)snprintf(text + used, sizeof text - used, "%s %s %d", used > 0 ? "," : "",
                            limit->scope == SLOTSHARE_SCOPE_LIMIT ? limit->binding
-                                                                 : "any unlisted domain",
+                                                                 : "any one domain",
                            (int)limit->limit);
         }
     }
@@ -189,6 +190,7 @@ static int exec_reload_if_config_is_active(const struct command *self, const str
         strcmp(real[0], real[1]) != 0) {
         print_line(stdout, "%s is not in force yet. Next: sudo slotshare postfix on (or exim on)",
                    plan->path);
+        warn_of_ineffective_limits(plan->new);
         return EX_OK;
     }
     if (plan->new->clustered) {
@@ -201,8 +203,27 @@ static int exec_reload_if_config_is_active(const struct command *self, const str
     return EX_OSERR;
 }
 
-/* Return whether this host uses a file from `reload --all` of another member instead of its own. */
-static bool uses_file_of_other_member(const struct command *self, const struct plan *plan) {
+/* A file that was sent has the text of its drop-ins, each behind a mark with its name. */
+static bool sent_file_has_list(const char *path) {
+    FILE *file = fopen(path, "re");
+    if (file == NULL) {
+        return false;
+    }
+
+    char line[PATH_MAX + sizeof FILES_MARK];
+    bool has_list = false;
+    while (!has_list && fgets(line, sizeof line, file) != NULL) {
+        has_list = strncmp(line, FILES_MARK, strlen(FILES_MARK)) == 0 &&
+                   strstr(line, PROVIDERS_FILE "\n") != NULL;
+    }
+    (void)fclose(file);
+    return has_list;
+}
+
+/* Return whether this host uses a file from `reload --all` of another member instead of its own.
+ * @param is_on  set to whether that file has the providers' limits */
+static bool uses_file_of_other_member(const struct command *self, const struct plan *plan,
+                                      bool *is_on) {
     struct ask ask = {.name = plan->new->segment, .directory = plan->new->directory};
     char path[PATH_MAX];
     if (!plan->new->clustered || realpath(plan->path, path) == NULL) {
@@ -213,6 +234,7 @@ static bool uses_file_of_other_member(const struct command *self, const struct p
     json_t *status = ask_bridge_status_quietly(&ask);
     const bool adopted =
         field_equals(status, "file", path) && *field_text(status, "adopted") != '\0';
+    *is_on = sent_file_has_list(field_text(status, "adopted"));
     json_decref(status);
     return adopted;
 }
@@ -275,7 +297,11 @@ static int run_providers(const struct command *self, int argc, char **argv) {
     int status = plan_provider_list_change(&plan, on, &errors);
     print_conf_errors(&errors);
     const bool applies = first < argc && !settings.dry_run;
-    if (status == EX_OK && uses_file_of_other_member(self, &plan)) {
+    bool is_on = false;
+    const bool is_adopted = status == EX_OK && uses_file_of_other_member(self, &plan, &is_on);
+    if (is_adopted && on && is_on) {
+        puts("the providers' limits are on, in the file that another member has sent");
+    } else if (is_adopted) {
         print_line(stderr,
                    "%s: this host uses the limits that another member has sent, not %s. Run this "
                    "command on that member, and then: slotshare reload --all",

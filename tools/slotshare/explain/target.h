@@ -19,7 +19,12 @@ struct target {
     struct mx_list mx;  /**< the domain's MX hosts; if there are none, see `status` */
     size_t full;        /**< MX hosts to which this binding gets no slot now */
     int status;         /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
-    struct relay relay; /**< Postfix's relay; if is_certain, the connection is to it */
+    struct relay relay; /**< Postfix's relay */
+    bool is_relayed; /**< the connection is to the relay, certainly or as the waiting mail shows */
+    struct {
+        char row[SLOTSHARE_COUNTER_MAX + 1]; /**< has a binding's queued mail; "": none */
+        int64_t queued;                      /**< 0: that mail seems to be for other receivers */
+    } waiting;
     /** The counter to explain, if the text does not name a connection. */
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     /** Another counter that delays the mail of `counter`; "": none. */

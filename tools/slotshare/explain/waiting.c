@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/explain/waiting.h"
+
+#include "conf/base/sender.h"
+#include "shm/monitor/mail/table.h"
+#include "tools/slotshare/explain/backlog.h"
+
+#define ANY_RECEIVER "unlisted.invalid"
+
+/* Return the rows of a connection's limits, by their names. */
+static json_t *rows_of(const struct limits *limits, const json_t *table,
+                       struct slotshare_connection to) {
+    struct slotshare_explanation why;
+    json_t *rows = json_object();
+    const bool is_known = limits_explain(limits, &to, "", &why) == SLOTSHARE_OK;
+    for (uint32_t i = 0; is_known && i < why.count; i++) {
+        const json_t *row = mail_table_find_row(table, why.counter[i].counter);
+        if (row != NULL && !counter_is_of_sender(why.counter[i].counter)) {
+            (void)json_object_set(rows, field_text(row, "name"), (json_t *)row);
+        }
+    }
+    return rows;
+}
+
+static json_t *rows_of_target(const struct limits *limits, const json_t *table, const char *binding,
+                              const struct target *target) {
+    struct slotshare_connection to = {binding, target->domain, target->host};
+    json_t *rows = json_object();
+    for (size_t i = 0; i == 0 || i < target->mx.count; i++) {
+        to.host = target->mx.count > 0 ? target->mx.host[i].name : target->host;
+        json_t *more = rows_of(limits, table, to);
+        (void)json_object_update(rows, more);
+        json_decref(more);
+    }
+    return rows;
+}
+
+/* Return the row with the longest queue, but none of `except`; NULL: there is none. */
+static const json_t *longest_queue(json_t *rows, const json_t *except) {
+    const json_t *longest = NULL;
+    const char *name;
+    json_t *row;
+    json_object_foreach(rows, name, row) {
+        if (json_object_get(except, name) == NULL &&
+            (longest == NULL || field_number(row, "queued") > field_number(longest, "queued"))) {
+            longest = row;
+        }
+    }
+    return longest;
+}
+
+/* Listing the queue can take seconds, so `queue` keeps the result. Without one, any mail may wait.
+ */
+static bool has_unaccounted_mail(json_t *plain, const char *domain, struct backlog *queue) {
+    if (field_number(longest_queue(plain, NULL), "queued") > 0) {
+        return false;
+    }
+    if (queue->server == NULL) {
+        backlog_read(domain, queue);
+    }
+    return queue->server == NULL || queue->messages > 0;
+}
+
+/* A counter of such a section need not have the binding in its name, or may not exist here. */
+static void add_bindings_of_file(const struct conf *conf, json_t *bindings) {
+    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        if (limit->scope != SLOTSHARE_SCOPE_LIMIT) {
+            (void)json_object_set_new_nocheck(bindings, limit->binding, json_true());
+        }
+        for (uint32_t k = limit->selector; k < limit->selector + limit->selectors; k++) {
+            if ((conf->selector[k].part & (CONF_PART_BINDING | CONF_PART_PREFIX)) != 0) {
+                (void)json_object_set_new_nocheck(bindings, conf->selector[k].name, json_true());
+            }
+        }
+    }
+}
+
+void waiting_choose_bindings(const struct limits *limits, const json_t *table,
+                             const struct conf *conf, json_t *bindings, struct target *target) {
+    struct backlog queue = {0};
+    json_t *plain = rows_of_target(limits, table, "", target);
+    json_t *candidates = json_copy(bindings);
+    add_bindings_of_file(conf, candidates);
+
+    const char *binding;
+    json_t *unused;
+    json_object_foreach(candidates, binding, unused) {
+        json_t *own = rows_of_target(limits, table, binding, target);
+        json_t *of_any = rows_of(
+            limits, table, (struct slotshare_connection){binding, ANY_RECEIVER, ANY_RECEIVER});
+        const json_t *row = longest_queue(own, plain);
+        const char *name = field_text(row, "name");
+        const bool is_of_receiver = json_object_get(of_any, name) == NULL;
+        json_decref(own);
+        json_decref(of_any);
+        if (field_number(row, "queued") <= target->waiting.queued) {
+            continue;
+        }
+
+        if (is_of_receiver ||
+            has_unaccounted_mail(plain, target->is_relayed ? target->text : target->domain,
+                                 &queue)) {
+            target->waiting.queued = field_number(row, "queued");
+            (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
+            (void)json_object_clear(bindings);
+            (void)json_object_set_new_nocheck(bindings, binding, json_true());
+        } else if (json_object_get(bindings, binding) != NULL) {
+            (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
+            (void)json_object_del(bindings, binding);
+        }
+    }
+    json_decref(candidates);
+    json_decref(plain);
+}
+
+bool waiting_takes_relay(const struct limits *limits, const json_t *table,
+                         const struct target *target) {
+    struct backlog queue = {0};
+    const char *relay = target->relay.name;
+    json_t *plain = rows_of_target(limits, table, "", target);
+    json_t *relayed = rows_of(limits, table, (struct slotshare_connection){"", relay, relay});
+    if (longest_queue(relayed, plain) != NULL && longest_queue(plain, relayed) == NULL) {
+        backlog_read(target->domain, &queue);
+    }
+
+    json_decref(relayed);
+    json_decref(plain);
+    return queue.messages > 0;
+}

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Find the way that a domain's waiting mail takes. Only the mail server knows its transport and
+ * next hop, but the table of mail shows under which limits it is queued. So a connection is that of
+ * waiting mail if it adds a row with a queue to those of the plain connection.
+ *
+ * Such a row can count mail for any receiver. It then holds this domain's mail only if the mail
+ * server has some, which no limit of the domain itself accounts for.
+ */
+#include "tools/slotshare/explain/target.h"
+
+/**
+ * Narrow the bindings to try to the one with the most waiting mail, and set target->waiting. If
+ * there is none, remove those whose mail is for other receivers.
+ * @param conf      adds the bindings that it names; can be NULL
+ * @param bindings  an object with one key for each
+ */
+void waiting_choose_bindings(const struct limits *limits, const json_t *table,
+                             const struct conf *conf, json_t *bindings, struct target *target);
+
+/** Return whether the target's mail shows that it takes the relay, although a map could route it.
+ */
+bool waiting_takes_relay(const struct limits *limits, const json_t *table,
+                         const struct target *target);

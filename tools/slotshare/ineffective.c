@@ -1,0 +1,198 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/ineffective.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+
+#include "conf/base/parser.h"
+#include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/commands.h"
+#include "tools/slotshare/relay.h"
+#include "tools/slotshare/subprocess.h"
+
+enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
+
+/* A segment in a private directory is not that of the host's Postfix. */
+static bool concerns_postfix(void) {
+    return getenv("SLOTSHARE_DIR") == NULL || getenv("MAIL_CONFIG") != NULL;
+}
+
+/* ---- behind a relay ---- */
+
+/* name: NULL: any receiver */
+static bool covers(const struct conf *conf, const struct conf_limit *limit, const char *name) {
+    return section_matches_name(conf, limit, DOMAIN, name) &&
+           section_matches_name(conf, limit, HOST, name);
+}
+
+/* Without brackets, the relay has MX hosts, which any of the operator's own sections may name. */
+static bool misses_relay(const struct conf *conf, const struct conf_limit *limit,
+                         const struct relay *relay) {
+    if (covers(conf, limit, NULL)) {
+        return false;
+    }
+    if (relay->is_host || conf_line_is_in_provider_list(conf, limit->line)) {
+        return !covers(conf, limit, relay->name);
+    }
+    return !section_matches_name(conf, limit, DOMAIN, relay->name);
+}
+
+static void warn_of_relay(const struct conf *conf, const struct relay *relay, const char *what) {
+    char header[CONF_SECTION_TEXT];
+    print_line(stderr,
+               "warning: Postfix sends %s through %s. Limits of recipients' domains and MX hosts, "
+               "such as %s, do not apply to that mail.",
+               relay->is_certain ? "all mail" : "mail without another route", relay->name, what);
+
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        if (limit->limit >= 0 && !covers(conf, limit, NULL) && covers(conf, limit, relay->name)) {
+            print_line(stderr, "  The limit for the relay is %s.",
+                       section_format_header(limit, header));
+            return;
+        }
+    }
+
+    fputs("  To limit the relay, add this to slotshare.ini, with the numbers that it allows:\n"
+          "    [limit \"relay\"]\n",
+          stderr);
+    print_line(stderr, "    %s = %s", relay->is_host ? "hosts" : "domains", relay->name);
+    fputs("    connections = 5\n", stderr);
+}
+
+static void warn_of_limits_behind_relay(const struct conf *conf, const struct relay *relay) {
+    const struct conf_limit *newest = NULL; /* probably the last one of the operator's files */
+    bool has_providers = false;
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        if (limit->limit < 0 || !misses_relay(conf, limit, relay)) {
+            continue;
+        }
+        if (conf_line_is_in_provider_list(conf, limit->line)) {
+            has_providers = true;
+        } else if (newest == NULL || limit->line > newest->line) {
+            newest = limit;
+        }
+    }
+
+    char header[CONF_SECTION_TEXT];
+    if (newest != NULL) {
+        warn_of_relay(conf, relay, section_format_header(newest, header));
+    } else if (has_providers) {
+        warn_of_relay(conf, relay, "those of the providers");
+    }
+}
+
+void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
+                                  const struct slotshare_section *names) {
+    struct relay relay;
+    if (conf == NULL || !concerns_postfix() || !query_postfix_relayhost(&relay)) {
+        return;
+    }
+
+    const struct conf_limit section = conf_override_to_limit(override);
+    const struct conf_limit *limit = &section;
+    for (size_t i = 0; names->limit != NULL && i < conf->limits; i++) {
+        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
+            strcmp(conf->limit[i].binding, section.binding) == 0) {
+            limit = &conf->limit[i];
+        }
+    }
+
+    const bool is_other_counter =
+        names->limit != NULL && names->domain != NULL && strcasecmp(names->domain, relay.name) != 0;
+    if (!is_other_counter && !misses_relay(conf, limit, &relay)) {
+        return;
+    }
+
+    warn_of_relay(conf, &relay, "this override");
+    if (override->limit == 0) {
+        fputs("  To pause all mail through the relay:\n    slotshare override set 0", stderr);
+        write_shell_quoted_option(stderr, "domain", relay.name);
+        fputs(" --for 1h\n", stderr);
+    }
+}
+
+/* ---- tighter settings ---- */
+
+/* Return whether a [host] or [domain] takes precedence over [global] for a name of a [limit]. */
+static bool has_own_scope(const struct conf *conf, const char *name) {
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        if (limit->scope < SLOTSHARE_SCOPE_GLOBAL && limit->option == CONF_OPEN &&
+            *limit->name != '\0' && covers(conf, limit, name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A [limit] counts besides [global], which surprises if the operator has not written that. */
+static void warn_of_limit_above_default(const struct conf *conf) {
+    const struct conf_limit wanted = {.scope = SLOTSHARE_SCOPE_GLOBAL, .option = CONF_OPEN};
+    const struct conf_limit *global = section_find(conf, conf->limits, &wanted);
+    if (global == NULL || global->limit < 0 || !conf_line_is_in_provider_list(conf, global->line)) {
+        return;
+    }
+
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        const bool is_higher = limit->option == CONF_OPEN && limit->limit > global->limit;
+        for (uint32_t i = 0; is_higher && i < limit->selectors; i++) {
+            const struct conf_selector *listed = &conf->selector[limit->selector + i];
+            if ((listed->part & CONF_PART_RECEIVER) != 0 && !has_own_scope(conf, listed->name)) {
+                print_line(
+                    stderr,
+                    "warning: [limit \"%s\"] allows %d connections, but [global] of the providers "
+                    "allows only %d to any one domain. To lift that, add for each of its names:",
+                    limit->binding, (int)limit->limit, (int)global->limit);
+                print_line(stderr, "    [%s \"%s\"]",
+                           listed->part == CONF_PART_HOST ? "host" : "domain", listed->name);
+                fputs("    connections = -1\n", stderr);
+                return;
+            }
+        }
+    }
+}
+
+void warn_of_ineffective_limits(const struct conf *conf) {
+    struct relay relay;
+    if (conf == NULL) {
+        return;
+    }
+
+    (void)fflush(stdout);
+    warn_of_limit_above_default(conf);
+    if (concerns_postfix() && query_postfix_relayhost(&relay)) {
+        warn_of_limits_behind_relay(conf, &relay);
+    }
+}
+
+void warn_of_rate_delays(void) {
+    static const char ending[] = "_rate_delay = ";
+    if (!concerns_postfix()) {
+        return;
+    }
+
+    pid_t child;
+    FILE *settings = subprocess_open((const char *const[]){"postconf", "-nx", NULL}, &child);
+    if (settings == NULL) {
+        return;
+    }
+
+    char line[1024];
+    while (fgets(line, sizeof line, settings) != NULL) {
+        const char *found = strstr(line, ending);
+        if (found != NULL && strtol(found + strlen(ending), NULL, 10) > 0) {
+            print_line(stderr,
+                       "warning: Postfix has %.*s. It also waits that long after each message that "
+                       "a limit defers, so held mail delays other mail. Write a message_rate "
+                       "instead, and run:",
+                       (int)strcspn(line, "\n"), line);
+            print_line(stderr, "    postconf -X %.*s && postfix reload", (int)strcspn(line, " "),
+                       line);
+        }
+    }
+    (void)subprocess_close(settings, child);
+}

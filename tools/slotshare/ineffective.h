@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Warn of limits that are in force, but cannot act as their author expects: Postfix connects only
+ * to a relay, or another setting is tighter. These warnings go to standard error, and change no
+ * exit status. A `conf` of NULL is an unknown file.
+ */
+#include "conf/conf.h"
+
+void warn_of_ineffective_limits(const struct conf *conf);
+
+/** @param names  as typed, because they can narrow a [limit] to one receiver */
+void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
+                                  const struct slotshare_section *names);
+
+/** Name each _rate_delay in Postfix's main.cf that is not 0. */
+void warn_of_rate_delays(void);
