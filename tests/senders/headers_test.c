@@ -1,0 +1,120 @@
+/* SPDX-License-Identifier: MIT */
+/* Which Received headers are believed, and when a login counts as lost. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+
+#include "tools/lib/postfix/sender.h"
+
+/* Each line is a record, and begins with its type. The file has the queue ID NEW. */
+#define FROM "Sany@shop.example\n"
+#define ENVELOPE "from:any@shop.example"
+#define CLIENT(address, port, id)                                                                  \
+    "Alog_ident=" id "\nAlog_client_address=" address "\nAclient_address=" address                 \
+    "\nAserver_port=" port "\nM\n"
+#define SMTPD(address, id)                                                                         \
+    "NReceived: from pc (unknown [" address "])\nN\tby mta (Postfix) with ESMTP id " id ";\n"
+#define LOGIN(name, id)                                                                            \
+    "NReceived: from pc (unknown [198.51.100.9])\nN\t(Authenticated sender: " name ")\n"           \
+    "N\tby mta (Postfix) with ESMTPSA id " id "\n"
+#define PICKUP(uid, id) "NReceived: by mta (Postfix, from userid " uid ")\nN\tid " id "; today\n"
+#define FILTERED(id) CLIENT("127.0.0.1", "10025", id) SMTPD("127.0.0.1", "NEW")
+#define FORGED LOGIN("victim", "GUESS")
+
+static void expect(const char *name, enum loss loss, const char *records) {
+    const int file = memfd_create("queue file", 0);
+    for (const char *at = records; *at != '\0'; at = strchr(at, '\n') + 1) {
+        const int length = (int)strcspn(at + 1, "\n");
+        assert_true(dprintf(file, "%c%c%.*s", *at, length, length, at + 1) > 0);
+    }
+
+    const struct own_hops own = {geteuid(), "port:10025+uid:70120+192.0.2.7/32"};
+    const struct postfix_sender sender = postfix_find_sender(file, "active/NEW", &own);
+    (void)close(file);
+    assert_string_equal(sender.name, name);
+    assert_int_equal(sender.loss, loss);
+}
+
+static void the_header_below_an_own_hop_is_believed(void **state) {
+    (void)state;
+    expect("bob", LOSS_NONE, FROM FILTERED("OLD") LOGIN("bob", "OLD") FORGED);
+    expect("bob", LOSS_NONE, FROM "M\n" PICKUP("70120", "NEW") LOGIN("bob", "OLD") FORGED);
+}
+
+static void no_header_below_another_client_or_user_is_believed(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_NONE, FROM FILTERED("OLD") SMTPD("192.0.2.8", "OLD") FORGED);
+    expect(ENVELOPE, LOSS_NONE, FROM FILTERED("OLD") SMTPD("127.0.0.1", "OLD") FORGED);
+    expect("uid:70001", LOSS_NONE, FROM "M\n" PICKUP("70001", "NEW") FORGED);
+}
+
+static void a_client_cannot_replace_its_removed_header(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_NONE,
+           FROM CLIENT("192.0.2.8", "25", "NEW") SMTPD("192.0.2.7", "GUESS") FORGED);
+    expect(ENVELOPE, LOSS_NONE, FROM CLIENT("192.0.2.8", "10025", "NEW") FORGED);
+}
+
+static void a_local_user_cannot_replace_its_removed_header(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_UNREADABLE, FROM "M\n" PICKUP("70002", "GUESS"));
+}
+
+static void a_login_cannot_replace_a_header_that_was_removed_before_the_filter(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_UNREADABLE, FROM FILTERED("OLD") FORGED);
+    expect("", LOSS_UNREADABLE, "S\n" FILTERED("OLD"));
+}
+
+static void a_hidden_session_is_no_own_hop(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_UNREADABLE,
+           FROM FILTERED("NEW") "NReceived: by mta (Postfix)\nN\tfor <a@b>; today\n" FORGED);
+}
+
+static void a_wrapped_message_has_lost_its_login(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_UNREADABLE,
+           FROM "M\n" PICKUP("70120", "NEW") "NReceived: from localhost by mta\nN\n" FORGED);
+}
+
+static void a_header_without_the_name_has_lost_its_login(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_UNNAMED,
+           FROM FILTERED("OLD") "NReceived: from pc (unknown [192.0.2.8])\n"
+                                "N\tby mta (Postfix) with ESMTPSA id OLD\n" FORGED);
+}
+
+static void an_untrusted_filter_has_lost_the_login(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_UNTRUSTED,
+           FROM CLIENT("127.0.0.1", "10027", "OLD") SMTPD("127.0.0.1", "NEW") LOGIN("bob", "OLD"));
+}
+
+static void a_notice_has_lost_nothing(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_NONE, FROM "M\nNReceived: by mta (Postfix)\nN\tid NEW; today\n");
+    expect("", LOSS_NONE, "S\n" FILTERED("NEW"));
+}
+
+int main(void) {
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(the_header_below_an_own_hop_is_believed),
+        cmocka_unit_test(no_header_below_another_client_or_user_is_believed),
+        cmocka_unit_test(a_client_cannot_replace_its_removed_header),
+        cmocka_unit_test(a_local_user_cannot_replace_its_removed_header),
+        cmocka_unit_test(a_login_cannot_replace_a_header_that_was_removed_before_the_filter),
+        cmocka_unit_test(a_hidden_session_is_no_own_hop),
+        cmocka_unit_test(a_wrapped_message_has_lost_its_login),
+        cmocka_unit_test(a_header_without_the_name_has_lost_its_login),
+        cmocka_unit_test(an_untrusted_filter_has_lost_the_login),
+        cmocka_unit_test(a_notice_has_lost_nothing)};
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
