@@ -84,7 +84,7 @@ class Hosting(Postfix):
         """redirects: {mailbox: address}, for Sieve."""
         settings = {"services": SERVICES, **MAIN_CF, **settings}
         super().configure(**settings)
-        self.has_amavis = settings["services"] == SERVICES
+        self.has_amavis = settings["services"] != SPAMC["services"]
         self.host.write(SPAM_RULES, "header OFFER X-Offer =~ /pills/\nscore OFFER 20\nuse_bayes 0\n")
         self.host.write("/etc/dovecot/dovecot.conf", DOVECOT)
         self.host.write("/etc/amavis/conf.d/50-user", AMAVIS)

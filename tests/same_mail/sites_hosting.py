@@ -9,7 +9,7 @@ import time
 
 import fates
 from limits import Limit
-from server_hosting import SPAM, SPAM_RULES, SPAMC
+from server_hosting import SERVICES, SPAM, SPAM_RULES, SPAMC
 from server_postfix import table
 from sites import EXIM, POSTFIX
 from sites_senders import EXIM_LOGIN, XCLIENT, counted_senders
@@ -177,7 +177,8 @@ def header_removed_later(t):
 @site(*HOSTING)
 def hidden_session(t):
     """amavis is a proxy filter. From Postfix 3.10 on, the operator then hides the session, and with it the login."""
-    start_behind_amavis(t, content_filter="", smtpd_proxy_filter="127.0.0.1:10024")
+    start_behind_amavis(t, content_filter="", smtpd_proxy_filter="127.0.0.1:10024",
+                        services=[line.partition(" -o receive_override")[0] for line in SERVICES])
     server = t.servers[0]
     if t.with_slotshare and "smtpd_hide_client_session" in server.run("postconf", "-d"):
         server.run("postconf", "-P", "587/inet/smtpd_hide_client_session=yes")
