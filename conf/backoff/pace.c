@@ -160,6 +160,7 @@ struct pace_step pace_note_refusal(struct pace *pace, struct pace_stream *stream
     struct pace_step step = {0};
     if (!pace_holds_stream(stream)) {
         *stream = (struct pace_stream){0};
+        pace->rounds.strikes = 0; /* they were not of this stream */
     }
 
     const bool counts =

@@ -7,7 +7,7 @@ import json
 import time
 
 from namespaces import Failed
-from sites import EXIM, HARAKA
+from sites import EXIM, HARAKA, POSTFIX
 from sites_hosting import MALLORY, Recipe, runbook
 from sites_senders import EXIM_LOGIN
 from trial import SENDER, site, to
@@ -183,3 +183,51 @@ def mail_waits_for_a_pace(t):
     if t.with_slotshare:
         t.until("the receiver has a pace", lambda: time.sleep(1) or "slow down" in t.servers[0].host.run("slotshare", "override", "list"))
     t.finish()
+
+
+def refuse_one_part(t, other_sender, other_domain, **settings):
+    """Defer a batch until its stream pauses, and then until other mail for the same MX host has arrived."""
+    def listed():
+        return json.loads(t.servers[0].host.run("slotshare", "override", "list", "--json")).get("paces", [])
+
+    def refuse(recipient):
+        return "451 4.7.500 Server busy. Please try again later" if is_refusing and recipient.startswith("bad") else None
+
+    is_refusing = t.with_slotshare
+    t.receiver("mx.one.example", "one.example", "two.example", message_s=0, refuse=refuse)
+    t.limit(host="mx.one.example", connections=2)
+    t.start(quick_retries=True, **settings)
+    t.send([(SENDER, recipient) for recipient in people(20, name="bad")])
+    if t.with_slotshare:
+        t.until("the stream pauses", lambda: time.sleep(1) or any(pace["paused_until"] for pace in listed()),
+                lambda: len(t.ledger.refusals))
+
+    t.until_arrived(t.send(to(other_domain, 5, other_sender)), "other mail has arrived")
+    if t.with_slotshare:
+        t.require([pace["streams"] for pace in listed()] == [1], "the pace does not hold exactly the refused stream")
+        is_refusing = False
+        t.servers[0].host.run("slotshare", "override", "clear", "--all")
+    t.finish(flush=True)
+
+
+@site(*POSTFIX, *EXIM, *HARAKA)
+def refused_tenant(t):
+    """A provider defers one of its domains. Mail to another one does not wait."""
+    refuse_one_part(t, SENDER, "two.example")
+
+
+@site(*POSTFIX, *EXIM, *HARAKA)
+def refused_sender(t):
+    """A receiver defers one sender. Mail of another one does not wait."""
+    refuse_one_part(t, "other@sender.example", "one.example")
+
+
+@site(*EXIM, *HARAKA)
+def refused_binding(t):
+    """A receiver defers one binding. The same sender's mail with another one does not wait."""
+    settings = {"macros": "SLOTSHARE_BINDING = ${if match{$sender_address}{second}{second}{first}}\n"}
+    if t.options.server in HARAKA:
+        settings = {"files": {"slotshare.ini": "[bindings]\n{net}.3 = second\n"},
+                    "code": "exports.hook_send_email = (next, { todo }) => {\n"
+                            "    if (/second/.test(todo.mail_from.user)) todo.notes.outbound_ip = '{net}.3';\n    next();\n};\n"}
+    refuse_one_part(t, SENDER.replace("@", "+second@"), "one.example", **settings)

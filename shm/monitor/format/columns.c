@@ -45,7 +45,7 @@ static const struct view_column counter_columns[] = {
     {"observed", NULL, VIEW_BOOL, VIEW_PLAIN, VIEW_JSON, IN_COUNTER(stat.observed),
      "whether the limit refuses nothing (enforce = no)"},
     {"lowered", NULL, VIEW_BOOL, VIEW_PLAIN, VIEW_JSON, IN_COUNTER(stat.lowered),
-     "whether the limit is lower because receivers refused connections"},
+     "whether receivers' refusals have lowered the limit, or begun a pace"},
     {"would_refuse", "WOULD REFUSE", VIEW_UINT64, VIEW_COUNT, VIEW_ALL,
      IN_COUNTER(stat.would_refuse), "acquired slots that an enforced limit would have refused"},
     {NULL, "WOULD/S", VIEW_INT64, VIEW_COUNT, VIEW_LIVE, IN_COUNTER(would_refuse_rate),
