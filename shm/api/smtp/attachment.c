@@ -132,13 +132,17 @@ static bool is_obsolete(slotshare *handle) {
 }
 
 static void retire_if_obsolete(struct attachment *self) {
-    if (self->state == SERVING && is_obsolete(self->handle)) {
+    if (self->handle != NULL && self->state == SERVING && is_obsolete(self->handle)) {
         retire(self);
     }
 }
 
 /* Check the segment only as its owner, because until then another one can replace it. */
-static void become_owner(struct attachment *self) {
+static void become_owner_if_dormant(struct attachment *self) {
+    if (self->handle == NULL || self->state != DORMANT) {
+        return;
+    }
+
     struct thread *thread;
     const int result = handle_get_thread_state(self->handle, &thread);
 
@@ -172,15 +176,11 @@ static void *watch_segment(void *attachment) {
 static void try_to_serve(struct attachment *self) {
     retire_if_obsolete(self);
     close_if_retired_and_unused(self);
-    if (self->state == DORMANT) {
-        become_owner(self);
-    }
+    become_owner_if_dormant(self);
 
     if (self->state == UNOPENED && clock_coarse() >= self->reopen_at) {
         open_handle(self);
-        if (self->state == DORMANT) {
-            become_owner(self);
-        }
+        become_owner_if_dormant(self);
     }
 
     pthread_t thread;

@@ -162,7 +162,7 @@ class SMTP(smtplib.SMTP):
         self.close()
         self._receiver = host
         self._source = ""
-        if self.source_address and self.source_address[0] not in ("", "0.0.0.0", "::"):
+        if isinstance(self.source_address, tuple) and self.source_address[0] not in ("", "0.0.0.0", "::"):
             self._source = str(socket.getaddrinfo(self.source_address[0], None)[0][4][0])
 
         try:
