@@ -265,8 +265,9 @@ def selinux_problems(server: str, directory: str = "/run/slotshare") -> list[str
     except OSError:
         return []
     rule = "" if directory == "/run/slotshare" else f"semanage fcontext -a -t slotshare_var_run_t '{directory}(/.*)?'; "
+    programs = os.path.normpath(f"{BIN}/../libexec/slotshare")
     return [f"SELinux keeps {server} from using slotshare, because {directory} does not have the label of its module: "
-            f"semodule -X 200 -i {SHARE}/selinux/slotshare.cil; {rule}restorecon -R {directory}; "
+            f"semodule -X 200 -i {SHARE}/selinux/slotshare.cil; {rule}restorecon -R {directory} {programs}; "
             f"systemctl restart {server.lower()}"]
 
 
