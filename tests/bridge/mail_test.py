@@ -50,6 +50,20 @@ class InACluster(page_test.Case):
                 self.see("#queues", "^Queued mail is not counted on mta1, mta2, and mta3")
 
 
+class Gossip(unittest.TestCase):
+    def test_a_restarted_member_gets_a_report_that_has_not_changed(self):
+        def has_mail():
+            return [row["queued"] for row in third.status().get("mail", {}).get("limits", [])] == [2105]
+
+        with Served(session="6") as cluster:
+            _, second, third = cluster.nodes
+            with report(second, ROW):
+                wait_for("the report", has_mail)
+                third.kill()
+                third.start()
+                wait_for("the report again", has_mail)
+
+
 class OnASingleHost(unittest.TestCase):
     start = page_test.OnASingleHost.start
 

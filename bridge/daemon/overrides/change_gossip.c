@@ -290,7 +290,8 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
     struct conf_changes received = {.version = 0};
     const char *problem = NULL;
     size_t size = strnlen(message->text, CONF_CHANGES_TEXT);
-    if (size == CONF_CHANGES_TEXT || conf_changes_parse(message->text, size, &received) != 0) {
+    if (size == CONF_CHANGES_TEXT ||
+        (size > 0 && conf_changes_parse(message->text, size, &received) != 0)) {
         problem = "invalid; maybe from another version of slotshare-bridge";
     } else if (size > 0) {
         problem = merge_member_changes(daemon, &received);

@@ -2,7 +2,7 @@
 #pragma once
 /** What the service knows of Exim's deliveries (delivery.c), and the steps of one: see exim.h.
  */
-#include "tools/lib/cache.h"
+#include "shm/util/cache.h"
 #include "tools/slotshare-socket/exim/account.h"
 #include "tools/slotshare-socket/exim/exim.h"
 #include "tools/slotshare-socket/line/line_protocol.h"

@@ -48,6 +48,7 @@
 
 enum {
     SNAPSHOT_MS = 100,
+    QUEUED_MS = 500,     /* the same for a job that gets its slot from segment.queue */
     SLOT_FRESH_MS = 1000 /* a rate limit has counted the connection when its slot was acquired */
 };
 
@@ -330,7 +331,8 @@ static void refresh_candidate_limits(struct job *job) {
     for (unsigned i = 0; i < job->candidates; i++) {
         struct route *route = &job->candidate[i].route;
         if (route->result == SLOTSHARE_OK && strcmp(route->sender, job_sender(job)) == 0) {
-            route_refresh_limits(route, job->recipients, SNAPSHOT_MS);
+            route_refresh_limits(route, job->recipients,
+                                 job->candidate[i].is_queued ? QUEUED_MS : SNAPSHOT_MS);
         } else if (segment.handle != NULL || route->result != segment.result) {
             const struct route names = *route;
             if (job->candidate[i].is_queued) {
@@ -542,6 +544,7 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
     job->deadline = now + settings->wait_ms; /* this is no wait for a limit */
     if (recent_facts_contain(RECENT_DEAD, path.text) && !deferral_could_bounce(job)) {
         job->detour = *route;
+        result_note(job, route, PROGRESS_UNREACHABLE);
         job_send_verdict(job, VERDICT_NOT_THIS, "not tried: other connections to it time out");
     }
     return true;

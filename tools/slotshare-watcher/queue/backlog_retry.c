@@ -16,6 +16,7 @@ enum {
     ARRIVAL_MS = 5000, /* a retry that has not reached smtp(8) by then is no longer expected */
     RETRIES_MAX = 128,
     PASS_EVERY_MS = 20,
+    REST_MS = 125, /* after a whole pass, unless a retry ends or more mail is deferred */
     SNAPSHOTS_MAX = 2 * RETRIES_MAX, /* in one pass, so that it does not block the loop */
     VISITS_MAX = 1000
 };
@@ -374,6 +375,14 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
 }
 
 static void retry_mail_that_limits_admit(void) {
+    static struct {
+        int64_t until;
+        size_t retries, messages;
+    } rest;
+    if (now < rest.until && retry_count == rest.retries && backlog_count() == rest.messages) {
+        return;
+    }
+
     unsigned snapshots = 0;
     struct line *line = lanes_begin_pass();
     if (line == NULL || settings_are_stale()) {
@@ -385,6 +394,10 @@ static void retry_mail_that_limits_admit(void) {
          visits++) {
         line = lanes_end_visit(line, visit_line(line, &snapshots));
     }
+
+    rest.until = line == NULL ? now + REST_MS : 0;
+    rest.retries = retry_count;
+    rest.messages = backlog_count();
 }
 
 bool backlog_tick(void) {
