@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""Sites in which Exim and Haraka send lists and retries under quotas, and report what receivers do."""
+"""Sites in which mail servers send lists and retries under quotas, and report what receivers do."""
 
 import collections
 import contextlib
@@ -106,9 +106,22 @@ def outage_of_a_relay(t):
     require_used(t, "relay.example", 10)
 
 
+@site(*POSTFIX, *EXIM)
+def relay_defers_the_content(t):
+    """A relay defers each message three times after its content, under a daily quota that has room for it only once."""
+    refuse = defers(3, "451 4.3.0 the scanner is down")
+    t.receiver("relay.example", message_s=0, refuse_text=lambda recipients: refuse(min(recipients)))
+    t.limit(host="relay.example", recipients=(10, 86400))
+    t.options.nodes = 1
+    t.start(bridge=True, relay="relay.example:25", quick_retries=True)
+    t.send([(SENDER, people(5, name=name)) for name in "ab"])
+    t.finish()
+    require_used(t, "relay.example", 10)
+
+
 @site(*EXIM)
 def forced_runs_in_an_outage(t):
-    """The same if the operator forces the attempts, which also wait for a rate limit."""
+    """In an outage of the relay, the operator forces the attempts, which also wait for a rate limit."""
     outage(t, messages=(1, 2))
     t.until("all mail was tried", lambda: len({recipient for recipient, _ in t.ledger.refusals}) == 10)
     t.until("the mail has arrived", lambda: t.servers[0].host.run("exim4", "-qff") is not None and not t.missing(t.sent))
