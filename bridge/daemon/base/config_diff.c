@@ -89,10 +89,38 @@ const char *daemon_describe_config_difference(const struct daemon *daemon, struc
                                               uint64_t digest) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
     if (member->comparison.theirs != digest || member->comparison.ours != ours) {
-        member->comparison =
-            (struct comparison){.theirs = digest, .ours = ours, .until = daemon->now + WAIT_MS};
+        member->comparison = (struct comparison){.theirs = digest,
+                                                 .ours = ours,
+                                                 .until = daemon->now + WAIT_MS,
+                                                 .file = member->comparison.file};
     }
     return member->comparison.text;
+}
+
+static bool differs_only_in_runtime_changes(const struct config_version *theirs,
+                                            const struct config_version *ours) {
+    struct config_version mixed = {0};
+    const bool same = ours->conf != NULL &&
+                      config_version_with_changes(&mixed, theirs, &ours->conf->changes) == 0 &&
+                      mixed.digest == ours->digest;
+    config_version_free(&mixed);
+    return same;
+}
+
+static enum member_file classify_member_file(const struct daemon *daemon,
+                                             const struct member *member,
+                                             const struct config_version *theirs) {
+    struct core_member_state state = {0};
+    if (differs_only_in_runtime_changes(theirs, daemon_latest_config(daemon))) {
+        return MEMBER_FILE_SAME;
+    }
+
+    (void)core_member_state(daemon->core, member->hash, &state);
+    if (state.epoch < daemon->configs.epoch ||
+        differs_only_in_runtime_changes(theirs, &daemon->configs.committed)) {
+        return MEMBER_FILE_OLDER;
+    }
+    return MEMBER_FILE_EDITED;
 }
 
 /* Compare the file that daemon_describe_config_difference() has requested. */
@@ -108,6 +136,7 @@ static void describe_difference_of_received_config(const struct daemon *daemon,
     comparison->until = 0;
     if (daemon_parse_member_config(daemon, member, file, &theirs)) {
         conf_describe_differences(ours, theirs.conf, comparison->text, sizeof comparison->text);
+        comparison->file = classify_member_file(daemon, member, &theirs);
         config_version_free(&theirs);
     }
 }

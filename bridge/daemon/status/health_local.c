@@ -47,14 +47,23 @@ static void add_config_mismatch_problem(const struct daemon *daemon, struct memb
     const char *version = daemon_version_mismatch_hint(daemon, member);
     const bool compared = *difference != '\0';
     char cost[PROBLEM_PART_MAX];
-    const struct problem_facts facts = {.kind = "files-differ",
-                                        .level = PROBLEM_WARNING,
-                                        .node = member->name,
-                                        .since = daemon_wall_time(member->differs_since),
-                                        .cost = cost,
-                                        .advice = "to keep that file, run 'slotshare reload --all' "
-                                                  "there; or correct the file there, then",
-                                        .command = "slotshare reload"};
+    char advice[PROBLEM_PART_MAX];
+    struct problem_facts facts = {.kind = "files-differ",
+                                  .level = PROBLEM_WARNING,
+                                  .node = member->name,
+                                  .since = daemon_wall_time(member->differs_since),
+                                  .cost = cost,
+                                  .advice = advice,
+                                  .command = "slotshare reload"};
+    (void)snprintf(
+        advice, sizeof advice,
+        "to update it, run 'slotshare reload --all' on %.64s; or correct its own file, then",
+        daemon->conf->node);
+    if (compared && member->comparison.file == MEMBER_FILE_EDITED) {
+        facts.advice = "to keep that file, run 'slotshare reload --all' there; or correct the file "
+                       "there, then";
+    }
+
     (void)snprintf(cost, sizeof cost,
                    "%s%s%sno limit can rise, and no override can end, on any host",
                    compared ? "there: " : "", difference, compared ? "; " : "");
@@ -67,9 +76,18 @@ static void add_config_mismatch_problems(struct daemon *daemon, struct problem_l
     daemon_each_member(daemon, member) {
         const uint64_t theirs = config_digest_of_member(daemon, member);
         const bool differs = theirs != 0 && theirs != daemon_latest_config(daemon)->digest;
+        if (!differs) {
+            member->comparison = (struct comparison){0};
+        } else if (member->differs_since != 0 &&
+                   daemon->now >= member->differs_since + daemon->timers.session / 2) {
+            (void)daemon_describe_config_difference(daemon, member, theirs); /* ask in time */
+        }
+
+        const bool only_lags = member->comparison.file == MEMBER_FILE_SAME &&
+                               *daemon_version_mismatch_hint(daemon, member) == '\0';
         if (daemon_condition_has_lasted(daemon, differs, &member->differs_since,
                                         2 * daemon->timers.session) &&
-            member_has_the_deviating_config(daemon, member, theirs)) {
+            !only_lags && member_has_the_deviating_config(daemon, member, theirs)) {
             add_config_mismatch_problem(daemon, member, theirs, out);
         }
     }
