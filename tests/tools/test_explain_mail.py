@@ -89,7 +89,7 @@ class Waiting(Case):
 class Unused(Case):
     def test_a_limit_is_explained_before_it_has_counted_anything(self):
         forms = ("hosts = *.google.com\ncount_per = address", "count_per = sender", "count_per = sender_domain",
-                 "senders = *@a.example\ncount_per = sender", "senders = uid:root", "bindings = new-*\ncount_per = binding domain host")
+                 "senders = *@a.example\ncount_per = sender", "senders = uid:root", "bindings = new-*\ncount_per = binding host")
         self.make_segment("".join(f'[limit "l{i}"]\n{form}\nmessage_rate = 5/1\n' for i, form in enumerate(forms)))
         for i, form in enumerate(forms):
             status, out, errors = self.call(SLOTSHARE, "explain", f"l{i}")
