@@ -370,12 +370,16 @@ static int edit_local_pauses(struct change *change, uint32_t me) {
     return result;
 }
 
-/* See local_pause.h. */
+/* See local_pause.h. A pause reaches all members later, so it takes an operator's signature. */
 static int change_member_without_bridge(struct change *change) {
     struct thread *self;
     int result = SLOTSHARE_ECONFIG;
     error_set(change->error,
               "in a cluster the bridge does that: see slotshare(1), override and drain");
+    if (change->handle->note.user[0] == '\0') {
+        return result;
+    }
+
     const int lock = lock_file_open(change->handle->segment.lock_path, false);
     if (lock < 0) {
         return result;
