@@ -63,6 +63,7 @@ static void attempt(const char *domain, int count, enum mail_outcome outcome, co
                                                        .to = {NULL, domain, domain},
                                                        .is_relay = usual.is_relay,
                                                        .is_bounce = usual.is_bounce,
+                                                       .suspends = usual.suspends,
                                                        .message = message},
                              now_s);
     }
@@ -177,6 +178,27 @@ static void ten_messages_an_hour_show_a_wrong_password(void **state) {
     assert_int_equal(alarms(), 1);
 }
 
+static void four_sessions_suffice_if_the_server_then_stops_trying(void **state) {
+    (void)state;
+    usual.suspends = true;
+    attempt("large", 3, MAIL_UNREACHABLE, NULL);
+    assert_int_equal(alarms(), 0);
+    attempt("large", 4, MAIL_UNREACHABLE, NULL);
+    assert_int_equal(alarms(), 1);
+}
+
+static void an_unknown_sender_is_no_reply_about_a_mailbox(void **state) {
+    (void)state;
+    attempt("large", 5, MAIL_REJECTED, "550 5.1.0 <a>: Sender address rejected: User unknown");
+    assert_int_equal(alarms(), 1);
+}
+
+static void a_parked_domain_is_no_content_filter(void **state) {
+    (void)state;
+    attempt("localhost", 9, MAIL_UNREACHABLE, NULL);
+    assert_int_equal(alarms(), 0);
+}
+
 static void a_route_that_works_hides_no_other(void **state) {
     (void)state;
     attempt("large", 5, MAIL_UNREACHABLE, NULL);
@@ -244,6 +266,9 @@ int main(void) {
         cmocka_unit_test_setup(deferrals_must_last_fifteen_minutes, next_day),
         cmocka_unit_test_setup(a_session_without_a_reply_is_a_failure, next_day),
         cmocka_unit_test_setup(ten_messages_an_hour_show_a_wrong_password, next_day),
+        cmocka_unit_test_setup(four_sessions_suffice_if_the_server_then_stops_trying, next_day),
+        cmocka_unit_test_setup(an_unknown_sender_is_no_reply_about_a_mailbox, next_day),
+        cmocka_unit_test_setup(a_parked_domain_is_no_content_filter, next_day),
         cmocka_unit_test_setup(a_route_that_works_hides_no_other, next_day),
         cmocka_unit_test_setup(replies_about_a_mailbox_never_count, next_day),
         cmocka_unit_test_setup(refused_bounces_never_count, next_day),

@@ -18,6 +18,10 @@ bool mail_reply_refuses_mailbox(const char *reply) {
     static const char *const patterns[] = {
         "????[45].2.[1-4] *",  "????[45].1.[1236] *", "????5.1.10 *",  "????5.5.0 *mailbox*",
         "*mailbox not found*", "*user unknown*",      "*no such user*"};
+    if (strcasestr(reply, "sender address") != NULL) {
+        return false;
+    }
+
     for (size_t i = 0; i < ARRAY_SIZE(patterns); i++) {
         if (fnmatch(patterns[i], reply, FNM_CASEFOLD) == 0) {
             return true;

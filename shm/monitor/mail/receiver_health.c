@@ -117,6 +117,9 @@ static void note_at(struct receiver *receiver, const char *name, size_t needed,
     if (run->count == 0 || now_s - run->last_at > FORGET_S) {
         *run = (struct run){.began_at = now_s, .needed = needed};
     }
+    if (result->suspends) {
+        run->needed = needed - 1;
+    }
     run->last_at = now_s;
     run->firm += *result->reply != '4';
     count_once(run, result->message);
@@ -132,7 +135,7 @@ static void note_at(struct receiver *receiver, const char *name, size_t needed,
 
 static bool is_failing(const struct receiver *receiver, int64_t now_s) {
     const struct run *run = &receiver->run;
-    return run->count > 0 && run->count == run->needed && now_s >= receiver->patient_until &&
+    return run->count > 0 && run->count >= run->needed && now_s >= receiver->patient_until &&
            (run->firm >= run->needed || now_s - run->began_at >= GREYLISTING_S) &&
            now_s - run->last_at <= FORGET_S;
 }
@@ -200,24 +203,21 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
     attempt.reply = text_or(result->reply, "");
     attempt.message = text_or(result->message, "");
     const bool is_accepted = attempt.outcome == MAIL_ACCEPTED;
-    if (*name == '\0') {
+    if (attempt.is_filter) {
+        note_at(&filter, "the content filter", FAILURES, &attempt, now_s);
+        return;
+    }
+    /* That is a parked domain, or a program that replies whatever becomes of the mail. */
+    if (*name == '\0' || (is_this_host(host) && !attempt.is_relay)) {
         return;
     }
 
-    /* A content filter replies whatever becomes of the mail afterwards. */
-    const bool is_filter = is_this_host(host) && !attempt.is_relay;
     struct receiver *domain = find_or_add(domains, ARRAY_SIZE(domains), name, now_s);
-    if (!is_filter) {
-        note_contact(domain, &attempt, now_s);
-    }
+    note_contact(domain, &attempt, now_s);
     if (attempt.is_bounce || (!is_accepted && mail_reply_refuses_mailbox(attempt.reply))) {
         return;
     }
 
-    if (is_filter) {
-        note_at(&filter, "the content filter", FAILURES, &attempt, now_s);
-        return;
-    }
     if (attempt.is_relay) {
         note_at(&relay, host, FAILURES, &attempt, now_s);
         return;

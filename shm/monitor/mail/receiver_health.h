@@ -26,7 +26,10 @@ struct delivery_result {
     const char *message; /**< its name in the queue */
     int64_t age_s;       /**< the time since the message was queued */
     bool is_relay;       /**< the next hop is the one for all mail */
+    bool is_filter;      /**< the next hop is a content filter */
     bool is_bounce;
+    /** The session has failed. After four such, Postfix defers the fifth message untried. */
+    bool suspends;
 };
 
 /** @param handle  NULL: no limits are known */

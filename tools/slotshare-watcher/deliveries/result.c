@@ -12,18 +12,18 @@
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/queue/census.h"
 
-static void note_health(const struct job *job, enum mail_outcome outcome,
-                        struct slotshare_connection to) {
+static void note_health(const struct job *job, enum mail_outcome outcome) {
     const struct route *route = &job->result.route;
     const bool knows_sender = job->due_at != 0;
-    const struct delivery_result result = {.outcome = outcome,
-                                           .reply = job->result.reply,
-                                           .to = to,
-                                           .message = job->queue_id,
-                                           .age_s = time(NULL) - job->born_at,
-                                           .is_relay = next_hop_is_relayhost(route->domain) ||
-                                                       next_hop_is_relayhost(route->host),
-                                           .is_bounce = knows_sender && job->sender[0] == '\0'};
+    const struct delivery_result result = {
+        .outcome = outcome,
+        .reply = job->result.reply,
+        .to = route_connection_names(route),
+        .message = job->queue_id,
+        .age_s = time(NULL) - job->born_at,
+        .is_relay = next_hop_is_relayhost(route->domain) || next_hop_is_relayhost(route->host),
+        .suspends = job->result.progress < PROGRESS_MAIL_REJECTED,
+        .is_bounce = knows_sender && job->sender[0] == '\0'};
     receiver_health_note(segment.handle, &result, now / 1000);
 }
 
@@ -38,16 +38,18 @@ static void record(const struct job *job, enum mail_outcome outcome) {
 
     struct mail_class *class = census_class_of(&result->route);
     sent_meter_record(class != NULL ? &class->meter : NULL, outcome, result->reply, now);
-    note_health(job, outcome, route_connection_names(&result->route));
+    note_health(job, outcome);
 }
 
 /* The shim does not follow a session with a content filter, so only Postfix's verdict is known. */
 static void record_at_filter(const struct job *job, enum outcome outcome) {
-    const struct slotshare_connection filter = {.host = "localhost"};
-    if (outcome == OUTCOME_SERVED) {
-        note_health(job, MAIL_ACCEPTED, filter);
-    } else if (outcome == OUTCOME_FAILED) {
-        note_health(job, MAIL_DEFERRED, filter);
+    const struct delivery_result result = {.outcome = outcome == OUTCOME_SERVED ? MAIL_ACCEPTED
+                                                                                : MAIL_DEFERRED,
+                                           .message = job->queue_id,
+                                           .is_filter = true,
+                                           .suspends = true};
+    if (outcome == OUTCOME_SERVED || outcome == OUTCOME_FAILED) {
+        receiver_health_note(segment.handle, &result, now / 1000);
     }
 }
 
