@@ -99,7 +99,7 @@ class Trial:
 class CrashPoints(unittest.TestCase):
     def survives(self, change):
         def crashes(writes, boots):
-            with Cluster(EACH, count=2, start=False) as cluster:
+            with Cluster(EACH, count=2, session="6", start=False) as cluster:
                 trial = Trial(cluster, writes, boots)
                 change(trial)
                 trial.check()

@@ -16,7 +16,7 @@ def sends(node, domain):
 
 class Outage(unittest.TestCase):
     def setUp(self):
-        self.cluster = self.enterContext(Cluster())
+        self.cluster = self.enterContext(Cluster(session="6"))
         self.first, self.second, self.last = self.cluster.nodes
         wait_for("sessions", lambda: all(node.has_session() for node in self.cluster.nodes))
 
