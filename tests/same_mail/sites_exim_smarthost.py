@@ -27,7 +27,8 @@ def finish_with(t, messages):
 @site(*EXIM, short=["exim-light"])
 def smarthost_counts_messages(t):
     """A message to several domains stays one message, and a list one for each 100 people. Each recipient counts once."""
-    t.limit(host=RELAY, connections=2, messages=(25, 3600), recipients=(1000, 3600))
+    t.limit(per="domain", connections=20)  # as in the providers' list
+    t.limit(host=RELAY, messages=(25, 3600), recipients=(1000, 3600))
     start(t)
     t.until_arrived(t.send([spread(5, 5)] * 6), "the short messages have arrived")
     t.send([spread(150, 120)])
@@ -41,7 +42,7 @@ def smarthost_behind_an_alias(t):
     t.limit(host=RELAY, recipients=(100, 3600))
     start(t)
     t.servers[0].host.write("/etc/aliases", f"club: {', '.join(spread(6, 3)[1])}\nsink: :blackhole:\n")
-    t.ignored += [sent.identity for sent in t.send([(SENDER, ["club@localhost", "sink@localhost", "u@far.example"])])]
+    t.send([(SENDER, ["club@localhost", "sink@localhost", "u@far.example"])])
     finish_with(t, 1)
     require_used(t, RELAY, 7)
 

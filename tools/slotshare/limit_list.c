@@ -40,7 +40,11 @@ static json_t *list_exact_hosts(const struct conf *conf, const struct conf_limit
     return hosts;
 }
 
+/* Does it keep Exim from sending several domains to a smarthost in one message? */
 static bool tells_domains_apart(const struct conf_limit *limit) {
+    if (limit->scope == SLOTSHARE_SCOPE_GLOBAL && !conf_counts_messages(limit->option)) {
+        return false;
+    }
     return ((limit->parts | limit->listed) & (CONF_PART_DOMAIN | CONF_PART_NOT_DOMAIN)) != 0 ||
            *conf_limit_names(limit).domain != '\0';
 }

@@ -98,21 +98,34 @@ void grouping_note_address(const struct client *client, const struct facts *fact
 
 /* ---- the decision ---- */
 
-static struct limits_view limits_of(struct service *service, struct request request) {
+/* Identify the enforced limits of a request. [global] has a default for the connections to each
+ * domain, but this one goes to the smarthost. So that is left out, and counts for the leader. */
+static uint64_t key_of_limits(struct service *service, struct request request) {
     struct slotshare_explanation why;
     struct limits_view limits = {0};
+    uint64_t key = 0;
     (void)read_limits_of_request(service, &request, &why, &limits);
-    return limits;
+
+    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
+        const bool is_default = why.counter[at->index].scope == SLOTSHARE_SCOPE_GLOBAL &&
+                                !bound_counts_messages(at) && !at->is_closed;
+        if (!is_default && !bound_is_pace(at)) {
+            key += at->id;
+        }
+    }
+    return key;
 }
 
 static bool has_own_limits(struct service *service, struct request request) {
-    const struct limits_view own = limits_of(service, request);
-    const struct limits_view usual = limits_of(service, with_domain(&request, "slotshare.invalid"));
-    return own.key != usual.key || own.message_key != usual.message_key;
+    return key_of_limits(service, request) !=
+           key_of_limits(service, with_domain(&request, "slotshare.invalid"));
 }
 
 static bool is_too_large(struct service *service, const struct request *request, int64_t batch) {
-    const struct limits_view limits = limits_of(service, *request);
+    struct slotshare_explanation why;
+    struct limits_view limits = {0};
+    (void)read_limits_of_request(service, request, &why, &limits);
+
     for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
         if (at->unit == SLOTSHARE_UNIT_RECIPIENTS && at->limit > 0 && batch > at->limit) {
             return true;
