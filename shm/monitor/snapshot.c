@@ -57,49 +57,89 @@ static bool mail_was_deferred_since_last_read(const struct counter_totals *befor
                : before->waiting > now->waiting + (now->takes - before->takes);
 }
 
+static bool is_full(const struct slotshare_counter_stat *stat) {
+    return stat->share >= 0 && stat->in_use >= stat->share;
+}
+
+/* For a first reading, which cannot tell how old a refusal is. */
+static bool exhausted_rate_defers_mail(const struct snapshot *snapshot,
+                                       const struct slotshare_counter_stat *stat) {
+    if (stat->seconds == 0 || stat->waiting != 0 || stat->in_use <= 0 || !is_full(stat)) {
+        return false;
+    }
+
+    /* A share that has only moved, as after a join, returns. */
+    const bool is_used_up =
+        stat->cluster_in_use >= stat->limit || !snapshot->segment.stat.bridge_alive;
+    return is_used_up && !mail_reports_show_no_backlog(&snapshot->reports, stat->name);
+}
+
+/* Return for how many seconds after a refusal its mail can still be waiting for this counter. */
+static uint32_t refusal_lifetime(const struct slotshare_segment_stat *segment,
+                                 const struct slotshare_counter_stat *stat) {
+    if (stat->cluster_in_use >= stat->limit) {
+        return REFUSED_S + stat->seconds;
+    }
+
+    /* An idle node often has no share, but gets one when it asks. */
+    const bool can_ask = segment->clustered && segment->session && !segment->drained;
+    return can_ask && stat->in_use == 0 && stat->seconds == 0 ? MOVING_S : REFUSED_S;
+}
+
+static bool deferred_mail_still_waits(const struct snapshot *snapshot,
+                                      const struct slotshare_counter_stat *stat, uint32_t age_s) {
+    if (!is_full(stat) || age_s > refusal_lifetime(&snapshot->segment.stat, stat)) {
+        return false;
+    }
+    return age_s <= LISTED_S || !mail_reports_show_no_backlog(&snapshot->reports, stat->name);
+}
+
+static void find_retry_time(struct reading *reading, const char *counter, struct counter_row *row) {
+    if (reading->retries++ >= RETRIES_MAX) {
+        return;
+    }
+
+    struct slotshare_explanation why;
+    const int result = slotshare_explain_counter(reading->source->handle, counter, &why);
+    if (result == SLOTSHARE_OK && why.counter[0].retry_ms < INT64_MAX / 2) {
+        row->retry_ms = (int64_t)why.counter[0].retry_ms;
+    }
+}
+
 /* Find whether a counter delays mail. One reading shows only processes that wait, and rate
  * limits that are exhausted. */
 static void detect_waiting_mail(struct reading *reading, const struct slotshare_counter_stat *stat,
                                 bool deferred, struct counter_totals *totals,
                                 struct counter_row *row) {
-    const uint32_t now = (uint32_t)time(NULL);
-    const bool full = stat->share >= 0 && stat->in_use >= stat->share;
-    const struct slotshare_segment_stat *segment = &reading->out->segment.stat;
-    /* An idle node often has no share. That is not full, because it gets one when it asks. */
-    const bool moves = segment->clustered && segment->session && !segment->drained &&
-                       stat->in_use == 0 && stat->cluster_in_use < stat->limit &&
-                       stat->seconds == 0;
-    const uint32_t lasts =
-        moves ? MOVING_S : REFUSED_S + (stat->cluster_in_use >= stat->limit ? stat->seconds : 0);
-    const struct mail_reports *reports = &reading->out->reports;
-    struct slotshare_explanation why;
     if (stat->observed || (stat->waiting == 0 && stat->refusals == 0)) {
         totals->held_since = 0;
         return;
     }
+
+    const uint32_t now = (uint32_t)time(NULL);
     if (reading->elapsed_ms == 0) {
-        /* The refusal can be old. A share that has only moved, as after a join, returns. */
-        const bool is_used_up = stat->cluster_in_use >= stat->limit || !segment->bridge_alive;
-        deferred = stat->waiting == 0 && full && is_used_up && stat->seconds != 0 &&
-                   stat->in_use > 0 && !mail_reports_show_no_backlog(reports, stat->name);
+        deferred = exhausted_rate_defers_mail(reading->out, stat);
     }
-    totals->deferred_last = deferred ? now : totals->deferred_last;
+    if (deferred) {
+        totals->deferred_last = now;
+    }
+
     if (stat->waiting > 0 || deferred) {
-        const uint32_t began =
-            now - (uint32_t)(stat->waiting > 0 ? stat->longest_wait_ms / 1000 : 0);
-        totals->held_since = totals->held_since != 0 ? totals->held_since : began;
+        if (totals->held_since == 0) {
+            totals->held_since =
+                now - (uint32_t)(stat->waiting > 0 ? stat->longest_wait_ms / 1000 : 0);
+        }
         totals->held_last = now;
-    } else if (!full || now - totals->deferred_last > lasts ||
-               (now - totals->deferred_last > LISTED_S &&
-                mail_reports_show_no_backlog(reports, stat->name))) {
-        totals->held_since = now - totals->held_last > GAP_S ? 0 : totals->held_since;
+    } else if (!deferred_mail_still_waits(reading->out, stat, now - totals->deferred_last)) {
+        if (now - totals->held_last > GAP_S) {
+            totals->held_since = 0;
+        }
         return;
     }
+
     row->held_since = totals->held_since;
-    if (row->held_since != 0 && stat->seconds != 0 && reading->retries++ < RETRIES_MAX &&
-        slotshare_explain_counter(reading->source->handle, stat->name, &why) == SLOTSHARE_OK &&
-        why.counter[0].retry_ms < INT64_MAX / 2) {
-        row->retry_ms = (int64_t)why.counter[0].retry_ms;
+    if (row->held_since != 0 && stat->seconds != 0) {
+        find_retry_time(reading, stat->name, row);
     }
 }
 

@@ -198,6 +198,45 @@ static int acquire_from_one_counter(const struct segment *segment, struct thread
     return result;
 }
 
+/* Validate what was acquired of the counters from `first` to before `taken`, and date its slots.
+ * @return the first counter whose acquire is not valid; `taken`: all are */
+static uint32_t validate_acquires(slotshare *handle, struct thread *self,
+                                  const slotshare_counters *counters,
+                                  struct acquired_slots *acquired, uint32_t first, uint32_t taken) {
+    const uint32_t slots = count_connection_limits(counters);
+    const uint64_t tick = clock_tick();
+
+    for (uint32_t i = first; i < taken; i++) {
+        if (!acquire_stays_valid(handle, self, counters, i, tick, &acquired->cover[i])) {
+            return i;
+        }
+        if (i < slots) {
+            atomic_store_explicit(&handle->segment.slots[acquired->record[i]].since, tick,
+                                  memory_order_relaxed);
+        }
+    }
+    return taken;
+}
+
+/* Every counter has admitted the caller: date the events, and join the slots to a connection. */
+static void commit_acquires(slotshare *handle, const slotshare_counters *counters,
+                            struct acquired_slots *acquired, struct rate_event *start, uint64_t now,
+                            slotshare_slot *out) {
+    const uint32_t slots = count_connection_limits(counters);
+    for (uint32_t i = slots; i < counters->count; i++) {
+        rate_write_timestamp(&handle->segment, counters->counter[i].index, &start[i], now);
+        if (start[i].count > 1) {
+            rate_set_waiting_message_size(counter_entry_at(handle, counters, i), 0);
+        }
+    }
+
+    if (slots > 0) {
+        link_slots_of_connection(&handle->segment, acquired, out);
+    }
+    count_acquires(handle, counters, acquired);
+    acquired->count = 0;
+}
+
 int acquire_slot_of_each_counter(slotshare *handle, struct thread *self,
                                  const slotshare_counters *counters, struct waiter *waiter,
                                  slotshare_slot *out) {
@@ -211,6 +250,7 @@ int acquire_slot_of_each_counter(slotshare *handle, struct thread *self,
         refresh_cached_boot_time(self, clock_tick());
     }
     const uint64_t asked = self->known;
+
     /* Check all counters first, so that a refused caller rarely acquires slots that others need. */
     for (uint32_t i = first; !keeps && i < counters->count; i++) {
         if (!counter_admits_now(handle, self, counters, i, waiter->recipients)) {
@@ -218,6 +258,7 @@ int acquire_slot_of_each_counter(slotshare *handle, struct thread *self,
             return SLOTSHARE_FULL;
         }
     }
+
     int result = SLOTSHARE_OK;
     uint32_t taken = first;
     while (result == SLOTSHARE_OK && taken < counters->count) {
@@ -226,34 +267,20 @@ int acquire_slot_of_each_counter(slotshare *handle, struct thread *self,
                                           &start[taken]);
         taken += result == SLOTSHARE_OK;
     }
-    const uint64_t tick = clock_tick();
-    uint32_t good = first;
-    while (good < taken &&
-           acquire_stays_valid(handle, self, counters, good, tick, &acquired->cover[good])) {
-        if (good < slots) {
-            atomic_store_explicit(&segment->slots[acquired->record[good]].since, tick,
-                                  memory_order_relaxed);
-        }
-        good++;
-    }
+
+    const uint32_t good = validate_acquires(handle, self, counters, acquired, first, taken);
     waiter->refused = good;
-    result = good < taken ? SLOTSHARE_FULL : result;
+    if (good < taken) {
+        result = SLOTSHARE_FULL;
+    }
+
     const uint64_t now = counters->rates > 0 ? clock_boot() : asked;
     const bool late = now - asked > CONF_RATE_DELAY_MS;
     if (result == SLOTSHARE_OK && !late) {
-        for (uint32_t i = slots; i < taken; i++) {
-            rate_write_timestamp(segment, counters->counter[i].index, &start[i], now);
-            if (start[i].count > 1) {
-                rate_set_waiting_message_size(counter_entry_at(handle, counters, i), 0);
-            }
-        }
-        if (slots > 0) {
-            link_slots_of_connection(segment, acquired, out);
-        }
-        count_acquires(handle, counters, acquired);
-        acquired->count = 0;
+        commit_acquires(handle, counters, acquired, start, now, out);
         return SLOTSHARE_OK;
     }
+
     while (taken > slots) {
         taken--;
         rate_undo_acquire(segment, self->owner, counters->counter[taken].index, &start[taken]);
@@ -262,9 +289,11 @@ int acquire_slot_of_each_counter(slotshare *handle, struct thread *self,
         result == SLOTSHARE_FULL) { /* try_acquire_all() undoes the rest */
         release_acquired_slots(handle, self, acquired, good < waiter->keeps ? good : waiter->keeps);
     }
-    return result == SLOTSHARE_OK
-               ? acquire_slot_of_each_counter(handle, self, counters, waiter, out)
-               : result;
+
+    if (result == SLOTSHARE_OK) { /* it was only late */
+        return acquire_slot_of_each_counter(handle, self, counters, waiter, out);
+    }
+    return result;
 }
 
 int result_code_for_stale_counters(const slotshare *handle, const slotshare_counters *counters) {
