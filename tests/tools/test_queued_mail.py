@@ -147,13 +147,12 @@ class TwoHosts(Case):
         return "".join(sorted(os.listdir(self.path("hold"))))
 
     def test_nothing_is_deleted_until_one_host_is_chosen(self):
-        for origin in "", "mta":
-            with self.assertRaisesRegex(mailserver.Failure, r"mta\[192.0.2.2]"):
-                self.delete(origin)
+        with self.assertRaisesRegex(mailserver.Failure, r"mta\[192.0.2.2]"):
+            self.delete()
         self.assertEqual(self.left(), "ABL")
 
     def test_only_the_mail_of_the_chosen_host_is_deleted(self):
-        for origin, left in ("local", "AB"), ("mta[192.0.2.2]", "A"), ("192.0.2.1", ""):
+        for origin, left in ("local", "AB"), ("mta[192.0.2.2]", "A"), ("mta[192.0.2.9]", "A"), ("", ""):
             self.delete(origin)
             self.assertEqual(self.left(), left)
 

@@ -20,18 +20,8 @@ COMMANDS = "list", "delete"
 ROUNDS, PAUSE_S = 30, 1  # Exim cannot remove a message while its delivery waits for a slot
 IDS_AT_ONCE, PASSES = 1000, 4
 POSTFIX_QUEUES = "maildrop", "incoming", "active", "deferred", "hold"
-
-
-class Origin(NamedTuple):
-    """The host of a local user. Clones can have one name, and hosts behind NAT one address, so it takes both."""
-    name: str = ""
-    address: str = ""
-
-    def __str__(self) -> str:
-        return f"{self.name}[{self.address}]" if self.address else "local"
-
-    def is_called(self, word: str) -> bool:
-        return word.lower() in (self.name, self.address, str(self))
+# The *origin* of a local user's mail is this, or NAME[ADDRESS]: clones can have one name, and hosts behind NAT one address.
+LOCAL = "local"
 
 
 class Selection(NamedTuple):
@@ -42,8 +32,8 @@ class Selection(NamedTuple):
 class Queue(Protocol):
     label: str  # follows each ID in a list
 
-    def find(self, sender: str) -> dict[str, Origin]:
-        """Return the sender's messages by their IDs."""
+    def find(self, sender: str) -> dict[str, str]:
+        """Return the ID and the origin of each of the sender's messages."""
 
     def delete(self, ids: list[str]) -> str:
         """Return the mail server's last words."""
@@ -53,14 +43,14 @@ def feed(command: Sequence[str], data: bytes) -> subprocess.CompletedProcess[byt
     return subprocess.run(command, input=data, capture_output=True, check=False, env={**os.environ, "PATH": mailserver.search_path()})
 
 
-def select(items: Iterable[bytes], *operands: str) -> dict[int, Origin]:
+def select(items: Iterable[bytes], *operands: str) -> dict[int, str]:
     """See sender_select.h."""
     done = feed([f"{mailserver.BIN}/slotshare", "__select", *operands], b"".join(item + b"\0" for item in items))
     if done.returncode != 0:
         raise Failure(USAGE if done.returncode == USAGE else UNAVAILABLE, done.stderr.decode(errors="replace").strip())
 
     lines = (line.split("\t") for line in done.stdout.decode().splitlines())
-    return {int(number): Origin(name, address) if name and address else Origin() for number, name, address in lines}
+    return {int(number): f"{name}[{address}]" if name and address else LOCAL for number, name, address in lines}
 
 
 def files_below(directory: str) -> list[str]:
@@ -72,9 +62,9 @@ class PostfixQueue:
         self.config, self.trust, self.label = config, trust, label
         self.directory, self.owner = mailserver.must("postconf", "-c", config, "-xh", "queue_directory", "mail_owner").splitlines()
 
-    def find(self, sender: str) -> dict[str, Origin]:
+    def find(self, sender: str) -> dict[str, str]:
         """Postfix moves files between its queues meanwhile, so each pass reads those that the earlier ones have missed."""
-        found: dict[str, Origin] = {}
+        found: dict[str, str] = {}
         read: set[str] = set()
         for _ in range(PASSES):
             paths = [path for queue in POSTFIX_QUEUES for path in files_below(os.path.join(self.directory, queue))
@@ -122,9 +112,9 @@ class EximQueue:
         except FileNotFoundError:
             return b""
 
-    def find(self, sender: str) -> dict[str, Origin]:
+    def find(self, sender: str) -> dict[str, str]:
         paths = [path for path in files_below(self.directory) if path.endswith("-H")]
-        return {os.path.basename(paths[number]).removesuffix("-H"): Origin() for number in select(map(self.sender_of, paths), sender)}
+        return {os.path.basename(paths[number]).removesuffix("-H"): LOCAL for number in select(map(self.sender_of, paths), sender)}
 
     def delete(self, ids: list[str]) -> str:
         return "\n".join(mailserver.call(*self.command, "-Mrm", *ids[first:first + IDS_AT_ONCE])[1]
@@ -137,25 +127,24 @@ def exim_queues(program: str, spool: str, user: str) -> list[EximQueue]:
     return [EximQueue(program, spool, user, name) for name in ("", *names)]
 
 
-def find(queue: Queue, selection: Selection) -> dict[str, Origin]:
-    return {name: origin for name, origin in queue.find(selection.sender).items()
-            if not selection.origin or origin.is_called(selection.origin)}
+def find(queue: Queue, selection: Selection) -> dict[str, str]:
+    return {name: origin for name, origin in queue.find(selection.sender).items() if selection.origin in ("", origin)}
 
 
-def only_origin(selection: Selection, queues: Sequence[Queue]) -> Origin | None:
+def only_origin(selection: Selection, queues: Sequence[Queue]) -> str | None:
     """The same user ID on two hosts can be two customers, so the operator must choose. None: there is no such mail."""
     if not selection.sender.lower().startswith("uid:"):
-        return Origin()
+        return LOCAL
 
     counts = collections.Counter(origin for queue in queues for origin in find(queue, selection).values())
     if len(counts) > 1:
-        choices = " or ".join(f"--origin {shlex.quote(str(origin))} ({count} queued)" for origin, count in counts.most_common())
+        choices = " or ".join(f"--origin {shlex.quote(origin)} ({count} queued)" for origin, count in counts.most_common())
         raise Failure(USAGE, f"nothing is deleted, because {selection.sender} has mail from {len(counts)} hosts, and can be another "
                              f"user on each. Add {choices}")
     return next(iter(counts), None)
 
 
-def delete_all(queue: Queue, sender: str, origin: Origin) -> int:
+def delete_all(queue: Queue, sender: str, origin: str) -> int:
     """Look again until nothing is found, because messages move, and come back from a filter. Return their number."""
     deleted: set[str] = set()
     for _ in range(ROUNDS):
