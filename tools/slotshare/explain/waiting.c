@@ -105,7 +105,7 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
             (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
             (void)json_object_clear(bindings);
             (void)json_object_set_new_nocheck(bindings, binding, json_true());
-        } else if (json_object_get(bindings, binding) != NULL) {
+        } else if (target->waiting.queued == 0 && json_object_get(bindings, binding) != NULL) {
             (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
             (void)json_object_del(bindings, binding);
         }
