@@ -141,14 +141,13 @@ static void warn_of_limit_above_default(const struct conf *conf) {
         const bool is_higher = limit->option == CONF_OPEN && limit->limit > global->limit;
         for (uint32_t i = 0; is_higher && i < limit->selectors; i++) {
             const struct conf_selector *listed = &conf->selector[limit->selector + i];
-            if ((listed->part & CONF_PART_RECEIVER) != 0 && !has_own_scope(conf, listed->name)) {
+            if (listed->part == CONF_PART_HOST && !has_own_scope(conf, listed->name)) {
                 print_line(
                     stderr,
                     "warning: [limit \"%s\"] allows %d connections, but [global] of the providers "
-                    "allows only %d to any one domain. To lift that, add for each of its names:",
+                    "allows only %d to any one domain. To lift that, add for each of its hosts:",
                     limit->binding, (int)limit->limit, (int)global->limit);
-                print_line(stderr, "    [%s \"%s\"]",
-                           listed->part == CONF_PART_HOST ? "host" : "domain", listed->name);
+                print_line(stderr, "    [host \"%s\"]", listed->name);
                 fputs("    connections = -1\n", stderr);
                 return;
             }
@@ -187,8 +186,8 @@ void warn_of_rate_delays(void) {
         if (found != NULL && strtol(found + strlen(ending), NULL, 10) > 0) {
             print_line(stderr,
                        "warning: Postfix has %.*s. It also waits that long after each message that "
-                       "a limit defers, so held mail delays other mail. Write a message_rate "
-                       "instead, and run:",
+                       "a limit defers, so held mail delays other mail. If that transport sends by "
+                       "SMTP, write a message_rate instead, and run:",
                        (int)strcspn(line, "\n"), line);
             print_line(stderr, "    postconf -X %.*s && postfix reload", (int)strcspn(line, " "),
                        line);
