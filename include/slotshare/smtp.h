@@ -45,7 +45,7 @@ extern "C" {
 /** A client, which has one connection at a time. */
 typedef struct slotshare_smtp slotshare_smtp;
 
-/** Facts that help to judge a refusal. No limit depends on them. */
+/** Facts that help to judge a refusal. No limit depends on them, so unknown ones are ignored. */
 enum slotshare_mail_flag {
     SLOTSHARE_MAIL_RELAY = 1, /**< the host is your relay, so it speaks for all domains */
     SLOTSHARE_MAIL_BOUNCE = 2 /**< the return path is empty, so a refusal raises no alarm */
@@ -116,7 +116,7 @@ SLOTSHARE_STEP int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotsh
 
 /**
  * Ask before the content. Rate limits with a longer window, the *quotas*, count only here, so a
- * message that was greylisted has used none. Waits for at most five seconds.
+ * refusal of MAIL or RCPT uses none. Waits for at most five seconds.
  *
  * Call it before DATA or the first BDAT. If you pipeline DATA, call it after the reply 354. If the
  * mail is held then, close the socket without a final dot or QUIT.
@@ -165,6 +165,8 @@ SLOTSHARE_API void slotshare_smtp_closed(slotshare_smtp *smtp);
  *         SLOTSHARE_ESYSTEM, SLOTSHARE_EINVAL: steps still block
  */
 SLOTSHARE_API int slotshare_smtp_nonblocking(slotshare_smtp *smtp);
+
+#undef SLOTSHARE_STEP
 
 #ifdef __cplusplus
 }

@@ -126,6 +126,21 @@ SMTP_TEST(a_first_message_that_has_grown_counts_only_the_difference, RATE) {
     assert_int_equal(counted(), 5);
 }
 
+SMTP_TEST(recipients_that_were_not_announced_count_before_the_content, RATE) {
+    begin(a, MAIL(1));
+    finish(a, 4);
+    assert_int_equal(counted(), 4);
+}
+
+SMTP_TEST(a_first_message_that_outlasts_its_window_is_no_longer_prepaid, RATE) {
+    assert_goes(dial(a, MAIL(20)));
+    skipped_ms += 70000;
+    (void)usleep(20000); /* the library reads the clock once in each tick */
+
+    begin(b, MAIL(20));
+    assert_int_equal(slotshare_smtp_mail(a, MAIL(20)), SLOTSHARE_FULL);
+}
+
 SMTP_TEST(a_connection_without_a_message_counts_none, RATE) {
     assert_goes(dial(a, MAIL(0)));
     assert_int_equal(counted(), 0);
@@ -189,7 +204,7 @@ SMTP_TEST(repeated_and_misplaced_steps_count_nothing, QUOTA) {
     begin(a, MAIL(2));
     assert_int_equal(slotshare_smtp_connect(a, MAIL(2), 0), SLOTSHARE_EINVAL);
     assert_int_equal(slotshare_smtp_mail(a, MAIL(2)), SLOTSHARE_EINVAL);
-    assert_int_equal(slotshare_smtp_data(a, 3), SLOTSHARE_EINVAL);
+    assert_int_equal(slotshare_smtp_data(a, 0), SLOTSHARE_EINVAL);
     assert_goes(slotshare_smtp_data(a, 2));
     assert_int_equal(slotshare_smtp_data(a, 2), SLOTSHARE_EINVAL);
     assert_int_equal(counted(), 2);

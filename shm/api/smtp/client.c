@@ -61,8 +61,12 @@ int smtp_count(slotshare_smtp *smtp, unsigned recipients, unsigned what, uint64_
 }
 
 unsigned smtp_prepaid_recipients(const slotshare_smtp *smtp) {
-    if (smtp->prepaid == 0 || !envelopes_share_limits(smtp->session.handle, LIMITS_OF_MESSAGE,
-                                                      &smtp->first, &smtp->mail)) {
+    /* By then, the count has left the window of each short rate limit. */
+    const bool has_expired =
+        clock_coarse() - smtp->prepaid_at > conf_padded_window_ms(CONF_SECONDS_STORED);
+    if (smtp->prepaid == 0 || has_expired ||
+        !envelopes_share_limits(smtp->session.handle, LIMITS_OF_MESSAGE, &smtp->first,
+                                &smtp->mail)) {
         return 0;
     }
     return smtp->prepaid;

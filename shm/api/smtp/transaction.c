@@ -4,6 +4,7 @@
 #include "shm/api/smtp/reply.h"
 #include "shm/api/smtp/step.h"
 #include "shm/table/counter.h"
+#include "shm/table/rate_window.h"
 #include "shm/table/slot.h"
 
 enum {
@@ -149,7 +150,22 @@ int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotshare_mail *mail)
 /* ---- the content ---- */
 
 static int try_data(slotshare_smtp *smtp, uint64_t *retry_ms) {
-    return smtp_count(smtp, smtp->session.accepted, COUNT_QUOTAS, retry_ms);
+    const unsigned accepted = smtp->session.accepted;
+
+    /* Short rate limits have not seen the recipients that were not announced. */
+    if (accepted > smtp->mail.recipients) {
+        int result = smtp_count(smtp, accepted, COUNT_QUOTAS | COUNT_ONLY_CHECK, retry_ms);
+        if (result == SLOTSHARE_OK) {
+            result = smtp_count(smtp, accepted - smtp->mail.recipients,
+                                SLOTSHARE_COUNT_RECIPIENTS | SLOTSHARE_COUNT_ATTEMPT, retry_ms);
+        }
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+        smtp->mail.recipients = accepted;
+    }
+
+    return smtp_count(smtp, accepted, COUNT_QUOTAS, retry_ms);
 }
 
 int slotshare_smtp_data(slotshare_smtp *smtp, unsigned accepted) {
@@ -161,9 +177,8 @@ int slotshare_smtp_data(slotshare_smtp *smtp, unsigned accepted) {
         return smtp_step_misused(smtp,
                                  "call slotshare_smtp_mail() before each slotshare_smtp_data()");
     }
-    if (accepted == 0 || accepted > smtp->mail.recipients) {
-        return smtp_step_misused(
-            smtp, "the accepted recipients must be from 1 to slotshare_mail.recipients");
+    if (!rate_count_is_valid(accepted)) {
+        return smtp_step_misused(smtp, "the accepted recipients must be from 1 to 1,000,000");
     }
 
     session->accepted = accepted;

@@ -100,7 +100,6 @@ class SMTP(smtplib.SMTP):
     sender: the login or customer whose limits apply.
     is_relay: the host is a relay for all domains, and not their MX host.
     recipients: how many the first message has. With it, no connection is opened for a message that would be held.
-        If you call mail() and rcpt() yourself, it must be right for each message.
     queue_id, queued_at: the message's name in your queue, and its time.time(). Alarms tell retries by them.
     wait: how many seconds to wait for a connection.
     config: the file with the limits, if it is not this host's.
