@@ -62,7 +62,7 @@ struct slotshare_counter_stat {
     int64_t longest_wait_ms; /**< how long the first of `waiting` has waited; -1: none waits */
     int observed;            /**< nonzero: the limit is only observed, and refuses nothing */
     int lowered;           /**< nonzero: receivers refused connections, so the limit is lower for a
-                              time; `source` has the reply */
+                              time, and `source` has the reply; or a pace delays some mail */
     uint64_t would_refuse; /**< slots acquired that an enforced limit would have refused; can miss a
                               few */
     unsigned seconds; /**< nonzero: the window of a rate limit, and in_use is the number of events

@@ -68,7 +68,8 @@ static void name_pace(const struct ruleset_match *match, const char *host, struc
 
 /* ---- streams ---- */
 
-/* VERP gives each recipient a sender: list+ann=example.org@ or list-7-ann=example.org@. */
+/* VERP gives each recipient a sender: list+ann=example.org@ or list-7-ann=example.org@.
+ * SRS is one sender, too, as in the adapters. */
 static void remove_verp(char *identity) {
     char *sender = strchr(identity, ',');
     const char *domain = sender != NULL ? strrchr(sender, '@') : NULL;

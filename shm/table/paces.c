@@ -288,7 +288,7 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
     } while (!stream_write(held, &own));
     (void)replace(&row->state, before.word, after.word);
 
-    stream_keep(held, (uint32_t)own.pause_ms);
+    stream_keep(segment, held, (uint32_t)own.pause_ms);
     apply_refusal(segment, row, names->reply, step);
     atomic_copy_store(row->names + offsetof(struct pace_names, stream) / 8, names->stream,
                       sizeof names->stream);

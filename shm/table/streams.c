@@ -121,11 +121,24 @@ bool stream_write(struct stream_row *row, const struct stream_state *state) {
     return true;
 }
 
-void stream_keep(struct stream_row *row, uint32_t pause_ms) {
-    const union key key = load_key(row);
+static uint64_t last_minute(const struct segment *segment) {
+    return atomic_load_explicit(&segment->streams->until, memory_order_relaxed);
+}
+
+void stream_keep(const struct segment *segment, struct stream_row *row, uint32_t pause_ms) {
+    const union key key = load_key(row), kept = kept_after(key, pause_ms);
     if (is_in_use(key)) {
-        (void)replace(&row->key, key.word, kept_after(key, pause_ms).word);
+        (void)replace(&row->key, key.word, kept.word);
     }
+
+    const uint64_t last = last_minute(segment);
+    if (kept.until > last) {
+        (void)replace(&segment->streams->until, last, kept.until);
+    }
+}
+
+bool streams_may_exist(const struct segment *segment) {
+    return last_minute(segment) > clock_boot() / MINUTE_MS;
 }
 
 uint32_t streams_count_of_pace(const struct segment *segment, uint32_t pace) {

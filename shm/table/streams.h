@@ -39,7 +39,10 @@ struct stream_state stream_read(const struct stream_row *row);
 bool stream_write(struct stream_row *row, const struct stream_state *state);
 
 /** Keep a stream for about ten minutes after a pause that begins now. */
-void stream_keep(struct stream_row *row, uint32_t pause_ms);
+void stream_keep(const struct segment *segment, struct stream_row *row, uint32_t pause_ms);
+
+/** Return false if that time is up for all streams. */
+bool streams_may_exist(const struct segment *segment);
 
 uint32_t streams_count_of_pace(const struct segment *segment, uint32_t pace);
 void streams_free_of_pace(const struct segment *segment, uint32_t pace);

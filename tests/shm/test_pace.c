@@ -307,6 +307,14 @@ PLACE_TEST(the_counter_shows_its_pace, NULL) {
     assert_true(stat_of(handle, "limit:g,binding:a").lowered);
 }
 
+PLACE_TEST(senders_matter_while_a_stream_is_held, NULL) {
+    slotshare *handle = open_with(place, GOOGLE);
+    assert_true(attempt(handle, usual, FAST));
+    assert_int_equal(slotshare_uses_senders(handle), 2);
+    now_ms += 720000;
+    assert_int_equal(slotshare_uses_senders(handle), 0);
+}
+
 PLACE_TEST(a_relay_is_one_domain, NULL) {
     slotshare *handle = open_with(place, EACH_DOMAIN);
     assert_int_equal(slotshare_report_for(handle, NULL, &usual, SLOTSHARE_REPORT_RELAY, QUOTA),

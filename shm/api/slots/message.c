@@ -154,13 +154,12 @@ int slotshare_uses_senders(slotshare *handle) {
     if (handle == NULL) {
         return 0;
     }
-    if (paces_may_exist(&handle->segment, 0) && paces_may_exist(&handle->segment, clock_boot())) {
-        return 1;
-    }
-
     const struct ruleset rules = segment_rules(&handle->segment, NULL);
     const struct ruleset pending = caps_pending_rules(&handle->segment);
-    return ruleset_summary(&rules).has_senders || ruleset_summary(&pending).has_senders;
+    if (ruleset_summary(&rules).has_senders || ruleset_summary(&pending).has_senders) {
+        return 1;
+    }
+    return paces_may_exist(&handle->segment, 0) && streams_may_exist(&handle->segment) ? 2 : 0;
 }
 
 int message_count(slotshare *handle, const struct slotshare_connection *connection,

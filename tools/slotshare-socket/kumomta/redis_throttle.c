@@ -92,7 +92,7 @@ static bool count_messages(struct service *service, struct client *client, const
         }
         /* The remaining capacity tells the module whether it must send SENDER for each message. */
         slotshare *handle = service->segment.handle;
-        const bool has_senders = handle == NULL || slotshare_uses_senders(handle) != 0;
+        const bool has_senders = handle == NULL || slotshare_uses_senders(handle) == 1;
         append_cl_throttle_reply(client, waits, 1, has_senders, waits ? AWAY_S : -1,
                                  waits ? AWAY_S : 0);
         return true;

@@ -100,6 +100,10 @@ bool segment_limits_depend_on_sender(void) {
     return slotshare_uses_senders(segment.handle) != 0;
 }
 
+bool segment_config_depends_on_sender(void) {
+    return slotshare_uses_senders(segment.handle) == 1;
+}
+
 int segment_note_result(int result) {
     if (segment.result == SLOTSHARE_OK &&
         (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {

@@ -23,6 +23,9 @@ bool segment_is_of_cluster(void);
 /** Does a limit or `first` in force depend on the sender? */
 bool segment_limits_depend_on_sender(void);
 
+/** The same without paces. */
+bool segment_config_depends_on_sender(void);
+
 /** Note the result of a call of the library. @return result */
 int segment_note_result(int result);
 

@@ -207,7 +207,7 @@ static void insert_job_round_robin_by_sender(struct job *job) {
 static void check_sender_is_known(const struct request *request) {
     const bool is_known =
         request->due_at != 0 && (request->recipients > 0 || request->sender[0] != '\0');
-    if (segment_limits_depend_on_sender() && !is_known) {
+    if (segment_config_depends_on_sender() && !is_known) {
         problem_set(PROBLEM_SENDERS,
                     "limits for senders do not apply, because slotshare cannot read the sender of "
                     "a delivery: after an upgrade of slotshare, run 'postfix reload'; otherwise, "

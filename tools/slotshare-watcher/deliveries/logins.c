@@ -26,7 +26,7 @@ static void end_warning(struct event_timer *timer) {
 
 void logins_check_job(const struct request *job) {
     static struct event_timer timer = {.handle = end_warning};
-    if (job->loss == LOSS_NONE || !segment_limits_depend_on_sender()) {
+    if (job->loss == LOSS_NONE || !segment_config_depends_on_sender()) {
         return;
     }
 
