@@ -24,18 +24,24 @@ static bool find_watcher_program(char out[PATH_MAX]) {
     *strrchr(own, '/') = '\0';
     char path[PATH_MAX + sizeof LIBDIR_TO_WATCHER];
     (void)snprintf(path, sizeof path, "%s/%s", own, LIBDIR_TO_WATCHER);
-    return realpath(path, out) != NULL;
+    return realpath(path, out) != NULL && access(out, X_OK) == 0;
 }
 
 void starter_ensure_running(void) {
     char path[PATH_MAX];
     posix_spawn_file_actions_t actions;
     pid_t pid;
-    const int lock = is_daemon_of_master() ? watcher_directory_lock() : -1;
+    /* Under SELinux, only some daemons may run it. The others must leave the lock to those. */
+    if (!is_daemon_of_master() || !find_watcher_program(path)) {
+        return;
+    }
+
+    const int lock = watcher_directory_lock();
     if (lock < 0) {
         return;
     }
-    if (find_watcher_program(path) && posix_spawn_file_actions_init(&actions) == 0) {
+
+    if (posix_spawn_file_actions_init(&actions) == 0) {
         if (posix_spawn_file_actions_adddup2(&actions, lock, STDIN_FILENO) == 0 &&
             posix_spawn(&pid, path, &actions, NULL, (char *[]){path, NULL}, environ) == 0) {
             while (waitpid(pid, NULL, 0) < 0 && errno == EINTR) {
