@@ -4,7 +4,7 @@ if(NOT SLOTSHARE_TOOLS OR SLOTSHARE_SANITIZE STREQUAL "thread") # a day has one 
 endif()
 
 add_library(watcher_world OBJECT checks.c holdings.c machine.c main.c part.c plan.c postfix.c smtp.c wires.c)
-target_link_libraries(watcher_world PUBLIC slotshare_watcher_parts slotshare_shm)
+target_link_libraries(watcher_world PUBLIC slotshare_watcher_parts slotshare_shm slotshare_dep::urcu)
 foreach(function child_run_and_capture_output child_start clock_gettime connection_tcp_state keeper_ensure_running
         mail_report_publish pthread_create queues_sleep time waitpid)
     target_link_options(watcher_world INTERFACE LINKER:--wrap=${function})

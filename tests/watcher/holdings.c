@@ -2,8 +2,13 @@
 /* No job keeps capacity that it cannot use. That would exceed no limit, and end with the job, so it
  * does not show from outside. These rules hold only for clients that follow the protocol, and so
  * they are not among the watcher's own invariants. */
+#include <string.h>
+
+#include "shm/api/handle.h"
+#include "shm/limits/recount.h"
 #include "tests/watcher/day.h"
 #include "tools/slotshare-watcher/base/connection.h"
+#include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/deliveries/job.h"
 
 static void check_counted_message(const struct job *job) {
@@ -27,6 +32,17 @@ static void check_wait_for_turn(const struct job *job) {
     }
 }
 
+/* When a pace begins, a waiting job must ask again with its sender, or it would take no turn. */
+static void check_names_of_slot(const struct job *job) {
+    char text[SLOTSHARE_NAMES_MAX + 3];
+    struct slotshare_connection names;
+    if (!segment_config_depends_on_sender() &&
+        read_connection_names(&segment.handle->segment, job->slot, text, &names) &&
+        strcmp(names.binding, job->slot_route.identity) != 0) {
+        fail("exceeded: %s has passed its pace with a slot of %s", job->queue_id, names.binding);
+    }
+}
+
 void check_holdings(void) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
@@ -34,6 +50,9 @@ void check_holdings(void) {
             fail("waste: %s keeps a slot while it waits for another", job->queue_id);
         }
 
+        if (job->has_slot) {
+            check_names_of_slot(job);
+        }
         if (job->state == JOB_CONNECTED && job->counted > 0) {
             check_counted_message(job);
         } else if (job->state == JOB_WAITING && job->request.verb == VERB_TURN) {

@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 
 WATCHER = Path(__file__).resolve().parents[2] / "tools/slotshare-watcher"
-SEEDS = 300
+SEEDS = [1, 2, 3, *range(1000001, 1000004), *range(4, 301)]  # with days on which a part of the mail is refused
 CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|booking_cancel|booking_keep_quotas|slotshare_queue_cancel)\("
             r"|slotshare_release\(segment.handle, \w+->slot")
 # A call, what is put before it, and how the day must fail without it.
@@ -44,7 +44,7 @@ def failure_of(program, name, seed):
 
 
 def is_caught(program, name, call, expected):
-    for seed in range(1, SEEDS + 1):
+    for seed in SEEDS:
         failure = failure_of(program, name, seed)
         if failure is not None and expected in failure and failure_of(program, "", seed) is None:
             print(f"{name} {call}\n    seed {seed}: {failure}", flush=True)
