@@ -139,7 +139,14 @@ class Maintenance(unittest.TestCase):
             status, _, errors = cluster.nodes[0].ask("override", "set", "4", "--limit", "all", "--host", HOST, "--for", "1h")
             self.assertEqual(status, 0, errors)
             wait_for("the override", lambda: all(worker.explain().limit == 4 for worker in workers))
-            wait_for("four slots", lambda: workers[0].take_all(4) == 4)
+
+            def one_host_has_all():  # the shares follow a moment after the limit
+                for worker in workers:
+                    worker.give_back()
+                wait_for("four slots", lambda: workers[0].take_all(4) == 4)
+                return workers[0].explain().share == 4 and all(worker.explain().share == 0 for worker in workers[1:])
+
+            wait_for("the shares", one_host_has_all)
             for _ in range(100):  # each refusal asks the coordinator for a share
                 self.assertEqual([worker.take() for worker in workers], [0, 0, 0])
                 cluster.nodes[0].status()
