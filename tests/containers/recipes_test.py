@@ -103,12 +103,13 @@ class Images(unittest.TestCase):
             self.assertIn(field, kubernetes)
         self.assertIn(f"gid={group}", recipe("compose.yaml"))
 
-    def start_container(self, limits):
+    def start_container(self, limits, segments="."):
         """Run the image's command with stand-ins for all that would change this machine. Return its status, and their calls."""
         script, *command = json.loads(re.findall(r"(?m)^CMD (.*)", self.containerfile)[-1])
         with tempfile.TemporaryDirectory() as folder:
             files = {"slotshare.ini": limits,
-                     "start": recipe(os.path.basename(script)).replace(CONFIG, f"{folder}/slotshare.ini"),
+                     "start": recipe(os.path.basename(script)).replace(CONFIG, f"{folder}/slotshare.ini")
+                                                              .replace("/run/slotshare", f"{folder}/{segments}"),
                      "slotshare": f'[ "$1" != check ] || exec {BIN}/slotshare "$@"\necho slotshare "$@"',
                      "sleep": "kill $PPID",  # ends the loop after its first round
                      **{name: f'echo {name} "$@"' for name in ("postfix", "setpriv", "install", "chown")}}
@@ -130,6 +131,9 @@ class Images(unittest.TestCase):
         cluster = "[cluster]\ntls = off\nreplicate = outbound_domains\nmember a = tcp://127.0.0.1:1\n[node]\nname = a\n"
         self.assertIn("slotshare-bridge --config", self.start_container(limit)[1])
         self.assertEqual(self.start_container(cluster + limit), (0, "slotshare postfix on\npostfix start-fg\n"))
+
+    def test_a_missing_directory_of_segments_is_created_first(self):
+        self.assertRegex(self.start_container("[global]\nconnections = 2\n", "missing")[1], r"\Ainstall -d -m 2770 .*/missing\n")
 
     def test_names_and_targets(self):
         targets = set(re.findall(r"^FROM \S+ AS (\S+)$", self.containerfile, re.M))
