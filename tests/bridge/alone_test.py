@@ -189,6 +189,14 @@ class Alone(unittest.TestCase):
         self.assertTrue(warns_after_run(own))
         self.assertEqual(worker.take(5), 4)
 
+    def test_status_says_that_a_program_came_before_the_bridge(self):
+        own = Path(self.cluster.directory, "own.ini")
+        own.write_text("[global]\nconnections = 8\n", encoding="ascii")
+        self.assertEqual(self.node.ask("run", "--config", str(own), "--host", HOST, "true")[0], 0)
+        self.configure("[global]\nconnections = 2\n")
+        self.node.start(found=False)
+        self.assertIn("two-files", self.node.ask("status", "--json")[1])
+
     @unittest.skipUnless(os.geteuid() == 0, "needs root")
     def test_a_file_that_the_services_cannot_read(self):
         node = self.node
