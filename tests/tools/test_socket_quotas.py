@@ -69,6 +69,61 @@ class ServiceCase(Case):
         eventually(f"the outcomes are {totals}", lambda: reported() == totals)
 
 
+class SmarthostTest(ServiceCase):
+    """Exim's messages to several domains."""
+
+    def limits(self):
+        return LIMITS + '[host "small.example"]\nrecipient_rate = 6/h\n[host "smart.example"]\nmessage_rate = 3/h\n'
+
+    def setUp(self):
+        super().setUp()
+        self.delivery = multiprocessing.get_context("fork").Pool(1)  # it must be younger than the service
+        self.addCleanup(self.delivery.terminate)
+
+    def ask(self, event, host, more="", message="m"):
+        words = f"message={message} recipients=8 domain=d0.example host={host} address=192.0.2.1 port=25 wait=30"
+        return self.delivery.apply(request, (self.socket, f"exim {words} event={event} {more}"))
+
+    def route_to_eight_domains(self, host, message="m"):
+        for number in range(8):
+            self.ask("address", "", f"groups domain=d{number}.example", message)
+        return self.ask("routed", host, "groups outcomes", message)
+
+    def fill_batch(self, host, message="m"):
+        return [self.ask("group", host, "domain=", message) for _ in range(8)].count("true")
+
+    def test_a_domain_that_is_paused_during_the_wait_shares_no_batch(self):
+        self.assertRegex(self.route_to_eight_domains("two.example"), "^ok")
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "--domain", "d3.example", "0", "--for", "1h")[0], 0)
+        self.assertEqual(self.ask("group", "two.example"), "apart")
+
+    def test_a_message_above_a_limit_is_divided_by_size(self):
+        self.assertRegex(self.route_to_eight_domains("small.example"), "^ok")
+        self.assertEqual(self.fill_batch("small.example"), 3)
+
+    def relay_replies(self, *replies):
+        self.assertRegex(self.route_to_eight_domains("smart.example"), "^ok")
+        self.assertEqual(self.fill_batch("smart.example"), 8)
+        for event in "host", "tcp:connect", "smtp:connect":
+            self.assertRegex(self.ask(event, "smart.example"), "^ok")
+        for reply in replies:
+            self.assertEqual(self.ask("msg:rcpt:host:defer", "smart.example", f"data=after RCPT TO:<u@d.example>: {reply}"), "ok")
+
+    def test_the_further_messages_after_too_many_recipients_are_counted(self):
+        self.relay_replies(*["452 4.5.3 Too many recipients"] * 2)
+        self.assertRegex(self.route_to_eight_domains("smart.example", "next"), "^no mail waits for")
+
+    def test_batches_are_halved_after_too_many_recipients(self):
+        self.relay_replies("452 4.5.3 Too many recipients")
+        self.assertRegex(self.route_to_eight_domains("smart.example", "next"), "^ok")
+        self.assertEqual(self.fill_batch("smart.example", "next"), 4)
+
+    def test_a_full_mailbox_counts_no_further_message(self):
+        self.relay_replies(*["452 4.2.2 Mailbox full"] * 2)
+        self.assertRegex(self.route_to_eight_domains("smart.example", "next"), "^ok")
+        self.assertEqual(self.fill_batch("smart.example", "next"), 8)
+
+
 class StagesTest(ServiceCase):
     def test_a_block_is_a_warning_for_a_client_that_tells_no_outcomes(self):
         client = self.connect()

@@ -5,9 +5,10 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "conf/base/sender.h"
 #include "tools/slotshare-socket/base/backlog.h"
 
-enum { MESSAGES = 1 << 12, DOMAINS = 1 << 14 };
+enum { MESSAGES = 1 << 12, DOMAINS = 1 << 14, HOSTS = 256, COUNT_WAIT_MS = 4000 };
 
 /* If a message or one of its domains is forgotten, the domains stay apart in that delivery. */
 static struct message {
@@ -25,6 +26,8 @@ static struct message {
         uint64_t host;         /* hash of the first host for which `is_grouped` holds */
         unsigned batched;      /* the addresses in all batches so far */
         unsigned batch_begins; /* that number before the last batch */
+        unsigned batch_size;   /* the most addresses in one; fixed, because transports count it */
+        unsigned resent;       /* further messages that are counted after a 452 */
     } decision;
 } messages[MESSAGES];
 
@@ -32,6 +35,12 @@ static struct domain {
     struct cached cached;
     char previous[HOST_BYTES];
 } domains[DOMAINS];
+
+/* Those that have said "too many recipients". */
+static struct host {
+    struct cached cached; /* used_at: when the size was set */
+    unsigned batch_size;
+} hosts[HOSTS];
 
 static struct message *find_message(const struct request *request) {
     const uint64_t key = exim_hash(request->message, 0);
@@ -121,17 +130,29 @@ static bool has_own_limits(struct service *service, struct request request) {
            key_of_limits(service, with_domain(&request, "slotshare.invalid"));
 }
 
-static bool is_too_large(struct service *service, const struct request *request, int64_t batch) {
+static unsigned size_for_host(const struct request *request, unsigned batch) {
+    enum { REMEMBERED_MS = 24 * 60 * 60 * 1000 };
+    const uint64_t key = exim_hash(request->to.host, 0);
+    const struct host *host = CACHE_PLACE(hosts, key);
+    if (host->cached.key != key || service_clock() - host->cached.used_at > REMEMBERED_MS) {
+        return batch;
+    }
+    return MIN(batch, host->batch_size);
+}
+
+/* A part takes half of a limit, so that it need not wait until that is quite unused. */
+static unsigned size_for_limits(struct service *service, const struct request *request,
+                                unsigned batch) {
     struct slotshare_explanation why;
     struct limits_view limits = {0};
     (void)read_limits_of_request(service, request, &why, &limits);
 
     for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
-        if (at->unit == SLOTSHARE_UNIT_RECIPIENTS && at->limit > 0 && batch > at->limit) {
-            return true;
+        if (at->unit == SLOTSHARE_UNIT_RECIPIENTS && at->limit > 0 && batch > (unsigned)at->limit) {
+            batch = MAX((unsigned)at->limit / 2, 1);
         }
     }
-    return false;
+    return batch;
 }
 
 /* @return the domain that was noted before this one; "": none; NULL: it is forgotten */
@@ -142,10 +163,9 @@ static const char *previous_domain(const struct message *message, const char *na
 }
 
 static bool may_be_grouped(struct service *service, const struct request *request,
-                           const struct message *message, int64_t max_rcpt) {
-    const int64_t recipients = message->routing.remote_recipients;
-    if (recipients == 0 ||
-        is_too_large(service, request, max_rcpt != 0 ? MIN(max_rcpt, recipients) : recipients)) {
+                           const struct message *message) {
+    const unsigned size = message->decision.batch_size;
+    if (size == 0 || size_for_limits(service, request, size) < size) {
         return false;
     }
     if (message->leader[0] != '\0' &&
@@ -199,11 +219,18 @@ void grouping_decide(struct service *service, const struct client *client,
         message->is_grouped |=
             message->routing.parent == client->pid && message->routing.remote_domains > 1;
     }
+    if (message->is_grouped && is_first) {
+        unsigned size = size_for_host(&client->request, message->routing.remote_recipients);
+        if (facts->max_rcpt != 0) {
+            size = MIN(size, (unsigned)facts->max_rcpt);
+        }
+        decision->batch_size = size_for_limits(service, &client->request, size);
+    }
 
     const uint64_t host = exim_hash(client->request.to.host, 0);
     if (message->is_grouped && decision->host != host) {
-        message->is_grouped = facts->has_groups &&
-                              may_be_grouped(service, &client->request, message, facts->max_rcpt);
+        message->is_grouped =
+            facts->has_groups && may_be_grouped(service, &client->request, message);
     }
     if (message->is_grouped && is_first) {
         give_recipients_to_leader(service, client, message);
@@ -221,6 +248,7 @@ void grouping_use_leader(struct client *client, struct facts *facts) {
     if (message != NULL && message->leader[0] != '\0' &&
         (message->is_grouped || request->to.domain == NULL)) {
         facts->request.to.domain = request->to.domain = message->leader;
+        facts->max_rcpt = message->decision.batch_size;
     }
 }
 
@@ -230,8 +258,14 @@ bool grouping_has_leader(const struct request *request) {
 }
 
 /* The room of a batch is its least price: see account_price(). */
-void grouping_answer(struct client *client, const struct facts *facts) {
+void grouping_answer(struct service *service, struct client *client, const struct facts *facts) {
     struct message *message = find_message(&client->request);
+
+    /* The limits can have changed while this batch waited for its slot. */
+    if (message != NULL && message->is_grouped &&
+        message->decision.batched == message->decision.batch_begins) {
+        message->is_grouped = may_be_grouped(service, &client->request, message);
+    }
     if (message == NULL || !message->is_grouped || message->decision.parent != client->pid) {
         client_append(client, "apart\n");
         return;
@@ -247,4 +281,59 @@ void grouping_answer(struct client *client, const struct facts *facts) {
     const bool fits = decision->batched - decision->batch_begins < room;
     decision->batched += fits;
     client_append(client, fits ? "true\n" : "false\n");
+}
+
+/* ---- a host that takes fewer recipients ---- */
+
+static bool says_too_many_recipients(const char *reply) {
+    return reply != NULL && strncmp(reply, "452", 3) == 0 &&
+           (strstr(reply, ".5.3 ") != NULL || strcasestr(reply, "many recipients") != NULL);
+}
+
+/* The sender has paid for its recipients. A quota can refuse while the bridge stores more of it. */
+static void count_further_message(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    struct slotshare_connection to = names_for_limits(service, request);
+    const struct identity names = identity_split(empty_if_null(to.binding));
+    to.binding = request->with_address[0] != '\0' ? request->with_address : names.binding;
+
+    struct slotshare_explanation why;
+    struct limits_view limits = {0};
+    (void)explain_connection(service, &to, 1, &why, &limits);
+    const enum slotshare_counting what = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED;
+    uint64_t retry_ms = 0;
+    if (limits_any_enforced_with_unit(&limits, SLOTSHARE_UNIT_MESSAGES) &&
+        slotshare_count(service->segment.handle, &to, 1, what, &retry_ms) == SLOTSHARE_FULL &&
+        limits_find_futile(&limits, COUNT_WAIT_MS) == NULL &&
+        schedule_request_retry(service, client, count_further_message)) {
+        return;
+    }
+    answer_smtp_reply_report(service, client);
+}
+
+static bool has_limit_of_messages(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits = {0};
+    (void)read_limits_of_request(service, request, &why, &limits);
+    return limits_any_enforced_with_unit(&limits, SLOTSHARE_UNIT_MESSAGES);
+}
+
+void grouping_answer_deferred_recipient(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    struct message *message = find_message(request);
+    if (message == NULL || !message->is_grouped || !says_too_many_recipients(request->reply) ||
+        message->decision.resent + 1 >= message->routing.remote_domains ||
+        !has_limit_of_messages(service, request)) {
+        answer_smtp_reply_report(service, client);
+        return;
+    }
+
+    const uint64_t key = exim_hash(request->to.host, 0);
+    const unsigned size = size_for_host(request, (message->decision.batch_size + 1) / 2);
+    struct host *host = CACHE_PLACE(hosts, key);
+    *host = (struct host){{key, service_clock()}, size};
+
+    message->decision.resent++;
+    client->deadline = service_clock() + COUNT_WAIT_MS;
+    count_further_message(service, client);
 }

@@ -176,7 +176,11 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
         report_replies_of_earlier_hosts(service, &client->request, part->greetings);
     }
     part->greetings = 0;
-    answer_smtp_reply_report(service, client);
+    if (strcmp(facts->event, "msg:rcpt:host:defer") == 0) {
+        grouping_answer_deferred_recipient(service, client);
+    } else {
+        answer_smtp_reply_report(service, client);
+    }
 }
 
 static void answer_delivered_recipient(struct service *service, struct client *client) {
@@ -243,7 +247,7 @@ void exim_answer(struct service *service, struct client *client, char *words) {
         client_append(client, "no mail waits: give slotshare-socket the --name and --directory "
                               "that SLOTSHARE_SETTINGS has\n");
     } else if (strcmp(facts.event, "group") == 0) {
-        grouping_answer(client, &facts);
+        grouping_answer(service, client, &facts);
     } else if (strcmp(facts.event, "check") == 0) {
         answer_settings_check(service, client, wrong);
     } else if (strcmp(facts.event, "msg:delivery") == 0) {
