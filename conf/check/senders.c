@@ -45,6 +45,8 @@ const char *sender_find_mistake(const char *sender) {
     if (has_prefix(sender, USER_PREFIX)) {
         return sender_resolve_user(sender, room) == NULL
                    ? "matches no mail: this host has no such user. Correct the name, or write "
+                     "uid:NUMBER. If you have deleted the user, its queued mail can leave, even if "
+                     "you had stopped it: delete that mail with --sender "
                      "uid:NUMBER"
                    : NULL;
     }

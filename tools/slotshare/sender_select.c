@@ -44,7 +44,8 @@ int select_by_sender(int argc, char **argv) {
     const char *name = sender_resolve_user(argv[0], room);
     if (name == NULL || name_normalize_listed_sender(name, wanted) <= 0) {
         print_line(stderr, "--sender %s: %s", argv[0],
-                   name == NULL ? "this host has no such user" : "write a name or *@DOMAIN");
+                   name == NULL ? "this host has no such user. For a deleted one, write uid:NUMBER"
+                                : "write a name or *@DOMAIN");
         return EX_USAGE;
     }
 
