@@ -57,6 +57,14 @@ static void send_content(unsigned recipients, const char *reply) {
     charge_end(&charge, reply);
 }
 
+static void assert_top_up(unsigned recipients, struct volume expected) {
+    const struct limits_view limits = snapshot();
+    const struct volume shortfall = charge_find_shortfall(ACCOUNT, &limits, recipients);
+    assert_int_equal(shortfall.batches, expected.batches);
+    assert_int_equal(shortfall.recipients, expected.recipients);
+    charge_add_shortfall(ACCOUNT, &limits, shortfall);
+}
+
 static bool admits(unsigned recipients) {
     struct limits_view limits = snapshot();
     late_mail_add_to_view(&limits, recipients, now);
@@ -78,6 +86,26 @@ static void credit_pays_for_no_more_messages_than_were_counted(void **state) {
     send_content(50, "451");
     send_content(20, "250");
     assert_false(is_paid(30));
+}
+
+static void parts_of_a_message_pay_only_what_its_credit_lacks(void **state) {
+    (void)state;
+    send_content(50, "451");
+    assert_top_up(10, (struct volume){0, 0});
+    send_content(10, "250");
+
+    assert_top_up(50, (struct volume){1, 10});
+    assert_true(is_paid(50));
+    assert_false(is_paid(51));
+}
+
+static void more_recipients_are_no_further_message(void **state) {
+    (void)state;
+    quota.unit = SLOTSHARE_UNIT_MESSAGES;
+    send_content(10, "451");
+    assert_top_up(50, (struct volume){0, 40});
+    send_content(20, "250");
+    assert_false(is_paid(1));
 }
 
 static void only_a_deferral_leaves_credit(void **state) {
@@ -144,6 +172,9 @@ int main(void) {
                                begin_with_new_quota),
         cmocka_unit_test_setup(credit_pays_for_no_more_messages_than_were_counted,
                                begin_with_new_quota),
+        cmocka_unit_test_setup(parts_of_a_message_pay_only_what_its_credit_lacks,
+                               begin_with_new_quota),
+        cmocka_unit_test_setup(more_recipients_are_no_further_message, begin_with_new_quota),
         cmocka_unit_test_setup(only_a_deferral_leaves_credit, begin_with_new_quota),
         cmocka_unit_test_setup(credit_expires_with_its_first_count, begin_with_new_quota),
         cmocka_unit_test_setup(credit_does_not_pass_a_stop, begin_with_new_quota),

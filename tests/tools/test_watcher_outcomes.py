@@ -134,6 +134,14 @@ class OutcomeTest(test_watcher.WatcherCase):
             self.attempt(5, reply)
         self.assertEqual((self.quota_used(), self.counter("limit:short,recipients")["takes"]), (5, 4))
 
+    def test_unequal_parts_of_a_deferred_message_count_each_recipient_once(self):
+        """The quota has room for 12. The last part fits only with the credit that the one before has left."""
+        self.begin('[limit "day"]\nrecipient_rate = 13/d\nmessage_rate = 4/d\n')
+        for recipients, reply, used in (2, LATER, 2), (5, OK, 5), (5, LATER, 10), (2, OK, 10), (5, OK, 12):
+            self.attempt(recipients, reply)
+            self.assertEqual(self.quota_used(), used)
+        self.assertEqual(self.in_use("limit:day,messages"), 1 + 3)
+
     def test_in_a_cluster_deferred_content_counts_again_only_for_the_receiver(self):
         cluster = cluster_section({"one": f"tcp://127.0.0.1:{free_ports(1)[0]}"})
         self.begin(f'name = one\n{cluster}[limit "day"]\nrecipient_rate = 99/d\n[limit "ann"]\nsenders = ann\nrecipient_rate = 99/h\n')

@@ -59,6 +59,38 @@ bool charge_drop_paid_quotas(uint64_t account, struct limits_view *limits, unsig
     return true;
 }
 
+/* @return NULL: the account has no valid credit for just these quotas */
+static struct credit *find_credit(uint64_t account, const struct limits_view *limits) {
+    const uint64_t key = key_of(account, limits);
+    struct entry *entry = CACHE_PLACE(entries, key);
+    if (account == 0 || entry->cached.key != key || !credit_is_valid(&entry->credit, limits, now)) {
+        return NULL;
+    }
+    return &entry->credit;
+}
+
+struct volume charge_find_shortfall(uint64_t account, const struct limits_view *limits,
+                                    unsigned recipients) {
+    const struct credit *credit = find_credit(account, limits);
+    if (credit == NULL || limits_find_closed(limits) != NULL ||
+        credit_covers(credit, limits, (struct volume){1, recipients}, now)) {
+        return (struct volume){0};
+    }
+
+    /* The library counts no message without a recipient. */
+    const unsigned paid = MIN(credit->paid.recipients, recipients - 1);
+    return (struct volume){.batches = credit->paid.batches == 0, .recipients = recipients - paid};
+}
+
+void charge_add_shortfall(uint64_t account, const struct limits_view *limits,
+                          struct volume shortfall) {
+    struct credit *credit = find_credit(account, limits);
+    if (credit != NULL) {
+        credit->paid.batches += shortfall.batches;
+        credit->paid.recipients += shortfall.recipients;
+    }
+}
+
 static void withdraw_credit(struct charge *charge) {
     struct entry *entry = CACHE_PLACE(entries, charge->key);
     struct volume *paid = &entry->credit.paid;

@@ -26,6 +26,15 @@ uint64_t charge_account(const char *queue_id, const char *domain);
  * @return false: the snapshot is unchanged */
 bool charge_drop_paid_quotas(uint64_t account, struct limits_view *limits, unsigned recipients);
 
+/** Return what the account's credit lacks for so many recipients. limits: with all quotas
+ * @return all 0: it lacks nothing, there is none, or it cannot pay for all of these quotas */
+struct volume charge_find_shortfall(uint64_t account, const struct limits_view *limits,
+                                    unsigned recipients);
+
+/** The quotas have just counted that shortfall. */
+void charge_add_shortfall(uint64_t account, const struct limits_view *limits,
+                          struct volume shortfall);
+
 /** The content leaves. limits: with all quotas */
 struct charge charge_begin(uint64_t account, const struct limits_view *limits, unsigned recipients,
                            bool is_on_credit);

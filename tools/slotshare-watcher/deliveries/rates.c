@@ -84,6 +84,52 @@ static bool has_withheld_quota(const struct route *route) {
     return false;
 }
 
+/* limits: a snapshot for the recipients of that volume */
+static bool quotas_admit(const struct limits_view *limits, struct volume volume) {
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        const bool applies = volume.batches > 0 || at->unit == SLOTSHARE_UNIT_RECIPIENTS;
+        if (bound_counts_accepted(at) && applies && !at->admits) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* The deliveries of a message share its credit and differ in size, so it can pay for a part of one.
+ * Count only the rest. */
+static void top_up_credit(struct route *route, unsigned recipients) {
+    const struct volume rest = charge_find_shortfall(route->account, &route->limits, recipients);
+    if (rest.recipients == 0) {
+        return;
+    }
+
+    struct route unpaid = *route;
+    unpaid.account = 0;
+    route_refresh_limits(&unpaid, rest.recipients, 0);
+    if (!quotas_admit(&unpaid.limits, rest)) {
+        return;
+    }
+
+    const struct slotshare_connection names = route_connection_names(route);
+    enum slotshare_counting what = SLOTSHARE_COUNT_ACCEPTED;
+    if (rest.batches > 0) {
+        what |= SLOTSHARE_COUNT_MESSAGE;
+    }
+    const int result = slotshare_count(segment.handle, &names, rest.recipients, what, NULL);
+    if (segment_note_message_result(result, rest.recipients) == SLOTSHARE_OK) {
+        charge_add_shortfall(route->account, &unpaid.limits, rest);
+        route_refresh_limits(route, recipients, 0);
+    }
+}
+
+/* The receiver may yet refuse recipients, so count early only if the delivery would have to wait.
+ */
+static void top_up_credit_if_refused(struct route *route, unsigned recipients) {
+    if (!quotas_admit(&route->limits, (struct volume){1, recipients})) {
+        top_up_credit(route, recipients);
+    }
+}
+
 const struct bound *rates_reserve_for_message(struct job *job, struct route *route) {
     route_set_account(route, charge_account(job->queue_id, job->domain), job->recipients);
     if (!route_has_message_rate_limit(route) ||
@@ -96,6 +142,7 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
     }
     if (!is_booked || find_exhausted_rate_limit(route) != NULL) {
         route_refresh_limits(route, job->recipients, 0);
+        top_up_credit_if_refused(route, job->recipients);
     }
 
     const struct bound *lack = find_exhausted_rate_limit(route);
@@ -306,7 +353,10 @@ void rates_try_to_admit_message(struct job *job) {
         return;
     }
     if (job->counted == 0 && job->request.stage == STAGE_ATTEMPT) {
+        top_up_credit_if_refused(route, total);
         job->owes_quota = quotas_can_count_later(&route->limits);
+    } else if (job->request.stage == STAGE_ACCEPTED) {
+        top_up_credit(route, total);
     }
 
     const struct bound *lack = find_exhausted_limit(job, route);
