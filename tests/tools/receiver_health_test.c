@@ -13,12 +13,20 @@
 #include <cmocka.h>
 
 #include "shm/monitor/mail/receiver_health.h"
+#include "shm/monitor/mail/rows.h"
 
 static int64_t now_s;
 static slotshare *handle;
 static char folder[] = "/tmp/slotshare-health-XXXXXX";
 static struct delivery_result usual; /* what the attempts of a test have in common */
 static struct mail_report report;
+
+/* NOLINTBEGIN(bugprone-reserved-identifier): a name of the linker's --wrap */
+uint64_t __wrap_clock_boot(void);
+uint64_t __wrap_clock_boot(void) {
+    return (uint64_t)(now_s + 1) * 1000;
+}
+/* NOLINTEND(bugprone-reserved-identifier) */
 
 static void write_limits(int of_large) {
     FILE *file = fopen("limits.ini", "we");
@@ -62,6 +70,8 @@ static void attempt(const char *domain, int count, enum mail_outcome outcome, co
                                                        .reply = reply,
                                                        .to = {NULL, domain, domain},
                                                        .is_relay = usual.is_relay,
+                                                       .is_filter = usual.is_filter,
+                                                       .is_of_worker = usual.is_of_worker,
                                                        .is_bounce = usual.is_bounce,
                                                        .suspends = usual.suspends,
                                                        .message = message},
@@ -256,6 +266,64 @@ static void a_pause_ends_the_alarm(void **state) {
     }
 }
 
+static void a_worker_can_fail_at_this_host(void **state) {
+    (void)state;
+    usual.is_of_worker = true;
+    attempt("localhost", 100, MAIL_REJECTED, "535 5.7.8 no");
+    assert_int_equal(alarms(), 1);
+}
+
+static void many_failing_receivers_are_all_listed(void **state) {
+    (void)state;
+    for (char domain[] = "m"; domain[0] < 'm' + 8; domain[0]++) {
+        attempt(domain, 100, MAIL_DEFERRED, "451 4.7.1 later");
+    }
+    now_s += 900;
+    assert_int_equal(alarms(), 8);
+}
+
+static void an_unqualified_name_counts_unless_it_is_the_recipient(void **state) {
+    (void)state;
+    attempt("large", 5, MAIL_REJECTED,
+            "504 5.5.2 <x@web1>: Recipient address rejected: need fully-qualified address");
+    assert_int_equal(alarms(), 0);
+    attempt("large", 5, MAIL_REJECTED,
+            "504 5.5.2 <web1>: Helo command rejected: need fully-qualified hostname");
+    assert_int_equal(alarms(), 1);
+}
+
+static void removing_the_filter_ends_its_alarm(void **state) {
+    (void)state;
+    usual.is_filter = true;
+    attempt("filter", 5, MAIL_DEFERRED, NULL);
+    receiver_health_forget_relay();
+    assert_int_equal(alarms(), 1);
+    receiver_health_forget_filter();
+    assert_int_equal(alarms(), 0);
+}
+
+static void a_relay_whose_probe_bounces_is_failing_and_not_stuck(void **state) {
+    (void)state;
+    const char *reply = "550 5.4.5 Daily user sending limit exceeded.";
+    struct slotshare_connection to = {NULL, "quota", "quota"};
+    usual.is_relay = true;
+    for (int bounced = 1; bounced <= 2; bounced++) {
+        slotshare_slot slot;
+        now_s += 61;
+        assert_int_equal(alarms(), 0);
+        assert_int_equal(slotshare_acquire_for(handle, &to, 1, &slot, 0, -1), SLOTSHARE_OK);
+        assert_true(slotshare_report(handle, slot, reply) >= 0);
+        assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
+        attempt("quota", bounced, MAIL_REJECTED, reply);
+    }
+    assert_int_equal(alarms(), 1);
+
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    assert_int_equal(limits_read(handle, &to, 1, &why, &limits), SLOTSHARE_OK);
+    assert_true(limits_explain_wait(&limits));
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup(dead_domains_are_no_outage, next_day),
@@ -275,6 +343,11 @@ int main(void) {
         cmocka_unit_test_setup(a_domain_without_a_limit_needs_a_hundred_messages, next_day),
         cmocka_unit_test_setup(accepted_bounces_do_not_hide_a_blocklist, next_day),
         cmocka_unit_test_setup(a_pause_ends_the_alarm, next_day),
+        cmocka_unit_test_setup(a_worker_can_fail_at_this_host, next_day),
+        cmocka_unit_test_setup(many_failing_receivers_are_all_listed, next_day),
+        cmocka_unit_test_setup(an_unqualified_name_counts_unless_it_is_the_recipient, next_day),
+        cmocka_unit_test_setup(removing_the_filter_ends_its_alarm, next_day),
+        cmocka_unit_test_setup(a_relay_whose_probe_bounces_is_failing_and_not_stuck, next_day),
     };
     return cmocka_run_group_tests(tests, open_segment, remove_segment);
 }

@@ -87,6 +87,7 @@ static void note_outcome(slotshare *handle, const struct outcome *outcome, int64
         .age_s = outcome->age_s,
         .is_relay = (outcome->flags & SLOTSHARE_MAIL_RELAY) != 0,
         .is_bounce = (outcome->flags & SLOTSHARE_MAIL_BOUNCE) != 0,
+        .is_of_worker = true,
     };
     sent_meter_record(find_meter(handle, &result.to, now), result.outcome, result.reply, now);
     receiver_health_note(handle, &result, now / 1000);

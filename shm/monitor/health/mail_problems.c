@@ -110,6 +110,12 @@ static void add_report_problems(const struct mail_report *report, struct problem
     for (size_t i = 0; i < report->failings; i++) {
         add_failing_receiver(report->server, &report->failing[i], out);
     }
+    if (report->failings == MAIL_REPORT_FAILING) {
+        const struct problem_facts facts = {.kind = PROBLEM_RECORD,
+                                            .about = "refused",
+                                            .advice = "the log of the mail server has all"};
+        problem_add(out, &facts, "the list of receivers that accept no mail is full");
+    }
 }
 
 void problems_detect_in_mail_reports(const struct mail_reports *reports, struct problem_list *out) {

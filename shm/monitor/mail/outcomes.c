@@ -15,9 +15,15 @@ int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]) {
 }
 
 bool mail_reply_refuses_mailbox(const char *reply) {
-    static const char *const patterns[] = {
-        "????[45].2.[1-4] *",  "????[45].1.[1236] *", "????5.1.10 *",  "????5.5.0 *mailbox*",
-        "*mailbox not found*", "*user unknown*",      "*no such user*"};
+    static const char *const patterns[] = {"????[45].2.[1-4] *",
+                                           "????[45].1.[1236] *",
+                                           "????5.1.10 *",
+                                           "????5.5.0 *mailbox*",
+                                           "*mailbox not found*",
+                                           "*user unknown*",
+                                           "*no such user*",
+                                           "*recipient address rejected: need fully-qualified*",
+                                           "*recipient address must contain a domain*"};
     if (strcasestr(reply, "sender address") != NULL) {
         return false;
     }

@@ -11,6 +11,7 @@
 
 enum {
     FAILURES = 5,
+    FAILURES_BEFORE_PAUSE = 2,
     FAILURES_OF_DOMAIN = 100,
     PATIENCE_S = 120,
     GREYLISTING_S = 900,
@@ -117,9 +118,7 @@ static void note_at(struct receiver *receiver, const char *name, size_t needed,
     if (run->count == 0 || now_s - run->last_at > FORGET_S) {
         *run = (struct run){.began_at = now_s, .needed = needed};
     }
-    if (result->suspends) {
-        run->needed = needed - 1;
-    }
+    run->needed = MIN(run->needed, needed - result->suspends);
     run->last_at = now_s;
     run->firm += *result->reply != '4';
     count_once(run, result->message);
@@ -131,6 +130,25 @@ static void note_at(struct receiver *receiver, const char *name, size_t needed,
     (void)snprintf(run->binding, sizeof run->binding, "%s", text_or(result->to.binding, ""));
     (void)snprintf(run->domain, sizeof run->domain, "%s", text_or(result->to.domain, ""));
     (void)snprintf(run->host, sizeof run->host, "%s", text_or(result->to.host, ""));
+}
+
+/* Once a probe has bounced, too, a pace pauses so long that five failures would take an hour. */
+static size_t failures_needed(slotshare *handle, const struct delivery_result *result) {
+    enum { FIRST_PAUSE_MS = 90000 }; /* with a margin */
+    struct slotshare_connection to = result->to;
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (handle == NULL || *result->reply != '5' ||
+        limits_read(handle, &to, 1, &why, &limits) != SLOTSHARE_OK) {
+        return FAILURES;
+    }
+
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (bound_is_pace(bound) && bound->retry_ms > FIRST_PAUSE_MS) {
+            return FAILURES_BEFORE_PAUSE;
+        }
+    }
+    return FAILURES;
 }
 
 static bool is_failing(const struct receiver *receiver, int64_t now_s) {
@@ -184,8 +202,8 @@ static bool note_at_named_limits(slotshare *handle, const struct delivery_result
 
         char name[SLOTSHARE_COUNTER_MAX + 1];
         mail_row_name(limit->counter, name);
-        note_at(find_or_add(named_limits, ARRAY_SIZE(named_limits), name, now_s), name, FAILURES,
-                result, now_s);
+        note_at(find_or_add(named_limits, ARRAY_SIZE(named_limits), name, now_s), name,
+                failures_needed(handle, result), result, now_s);
         is_named = true;
     }
     return is_named;
@@ -208,7 +226,7 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
         return;
     }
     /* That is a parked domain, or a program that replies whatever becomes of the mail. */
-    if (*name == '\0' || (is_this_host(host) && !attempt.is_relay)) {
+    if (*name == '\0' || (is_this_host(host) && !attempt.is_relay && !attempt.is_of_worker)) {
         return;
     }
 
@@ -219,7 +237,7 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
     }
 
     if (attempt.is_relay) {
-        note_at(&relay, host, FAILURES, &attempt, now_s);
+        note_at(&relay, host, failures_needed(handle, &attempt), &attempt, now_s);
         return;
     }
 
@@ -231,6 +249,14 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
         attempt.message = name;
         note_at(&other_domains, "", FAILURES, &attempt, now_s);
     }
+}
+
+void receiver_health_forget_relay(void) {
+    relay.run = (struct run){0};
+}
+
+void receiver_health_forget_filter(void) {
+    filter.run = (struct run){0};
 }
 
 /* ---- the report ---- */

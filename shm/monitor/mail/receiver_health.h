@@ -7,6 +7,7 @@
  * A receiver is *failing* if five different messages in a row have failed there, and it has
  * accepted nothing for two minutes. Replies 4xx count only once they have lasted fifteen minutes.
  * Bounces and replies about a mailbox never count, and closing the receiver's limit ends the run.
+ * Fewer messages suffice if their failures keep the next ones from being tried.
  *
  * A *receiver* is the relay, a content filter, or a limit that names hosts or domains. All other
  * domains form one more, at which each domain's rejections count once. Such a domain is a receiver
@@ -27,6 +28,7 @@ struct delivery_result {
     int64_t age_s;       /**< the time since the message was queued */
     bool is_relay;       /**< the next hop is the one for all mail */
     bool is_filter;      /**< the next hop is a content filter */
+    bool is_of_worker;   /**< mail for this host does not come back for a second delivery */
     bool is_bounce;
     /** The session has failed. After four such, Postfix defers the fifth message untried. */
     bool suspends;
@@ -34,6 +36,10 @@ struct delivery_result {
 
 /** @param handle  NULL: no limits are known */
 void receiver_health_note(slotshare *handle, const struct delivery_result *result, int64_t now_s);
+
+/** End the run of a receiver that the operator has replaced or removed. */
+void receiver_health_forget_relay(void);
+void receiver_health_forget_filter(void);
 
 /** Set `failing` and `unreachable_s`. */
 void receiver_health_report(slotshare *handle, struct mail_report *report, int64_t now_s);

@@ -24,7 +24,7 @@ enum {
     MAIL_REPORT_LIMITS = 20, /**< rows of a report or table, and as many for senders */
     MAIL_REPORT_ROWS = 64,   /**< room for those, and for minor ones */
     MAIL_REPORT_WARNINGS = 16,
-    MAIL_REPORT_FAILING = 3,
+    MAIL_REPORT_FAILING = 16,
     MAIL_ROW_RATES = 4,
 };
 

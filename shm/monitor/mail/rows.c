@@ -30,7 +30,7 @@ static bool bound_explains_wait(const struct bound *bound) {
     if (bound->admits || (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
         return false;
     }
-    return bound->is_closed || is_used || is_starting;
+    return bound->is_closed || is_used || is_starting || bound_is_pace(bound);
 }
 
 bool limits_explain_wait(const struct limits_view *limits) {

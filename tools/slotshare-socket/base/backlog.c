@@ -53,9 +53,14 @@ struct backlog_class *backlog_class_of_request(struct service *service,
     }
     const uint64_t key = (limits.key + limits.message_key) | 1;
     struct backlog_class *class = CACHE_PLACE(classes, key);
-    if (class->cached.key != key) {
-        const struct slotshare_connection to = names_for_limits(service, request);
+    const bool is_new = class->cached.key != key;
+    if (is_new) {
         *class = (struct backlog_class){.cached.key = key, .explained_at = service_clock()};
+    }
+
+    /* A pace holds single streams, so only their names show why mail waits. */
+    if (is_new || limits_explain_wait(&limits)) {
+        const struct slotshare_connection to = names_for_limits(service, request);
         (void)snprintf(class->binding, sizeof class->binding, "%s", empty_if_null(to.binding));
         (void)snprintf(class->domain, sizeof class->domain, "%s", empty_if_null(to.domain));
         (void)snprintf(class->host, sizeof class->host, "%s", empty_if_null(to.host));

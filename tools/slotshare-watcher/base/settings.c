@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <time.h>
 
+#include "shm/monitor/mail/receiver_health.h"
 #include "shm/system/smtp_ports.h"
 #include "tools/lib/key_value.h"
 #include "tools/slotshare-watcher/base/child.h"
@@ -132,6 +133,7 @@ static void read_main_cf(const char *lines, struct settings *out) {
         parse_positive_number(find_postconf_value(lines, "qmgr_message_active_limit"), INT_MAX);
     out->has_log_file = *find_postconf_value(lines, "maillog_file") == '/';
     copy_line(out->relays, sizeof out->relays, find_postconf_value(lines, "relayhost"));
+    copy_line(out->filter, sizeof out->filter, find_postconf_value(lines, "content_filter"));
     copy_line(out->paused, sizeof out->paused, find_postconf_value(lines, "defer_transports"));
     copy_line(out->mail_owner, sizeof out->mail_owner, find_postconf_value(lines, "mail_owner"));
     copy_line(out->setgid_group, sizeof out->setgid_group,
@@ -221,6 +223,15 @@ static struct stat stat_config_file(const char *name) {
     return stat(path, &status) == 0 ? status : (struct stat){0};
 }
 
+static void forget_replaced_receivers(const struct settings *next) {
+    if (strings_differ(loaded->relays, next->relays)) {
+        receiver_health_forget_relay();
+    }
+    if (strings_differ(loaded->filter, next->filter)) {
+        receiver_health_forget_filter();
+    }
+}
+
 static bool load_settings(bool *has_moved) {
     enum { WAIT_MS = 20000 };
     const time_t began = time(NULL);
@@ -245,6 +256,7 @@ static bool load_settings(bool *has_moved) {
                                                            "bounce_queue_lifetime",
                                                            "defer_transports",
                                                            "relayhost",
+                                                           "content_filter",
                                                            "connection_cache_ttl_limit",
                                                            "smtp_mx_address_limit",
                                                            "smtp_bind_address",
@@ -270,6 +282,7 @@ static bool load_settings(bool *has_moved) {
     if (loaded != NULL) {
         *has_moved = strings_differ(loaded->place.name, next->place.name) ||
                      strings_differ(loaded->place.directory, next->place.directory);
+        forget_replaced_receivers(next);
         free(loaded->service);
         free(loaded);
     }

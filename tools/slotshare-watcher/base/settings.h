@@ -39,6 +39,7 @@ struct settings {
     bool loads_shim;   /**< main.cf loads the shim at the next start of Postfix */
     char paused[1024]; /**< the value of defer_transports */
     char relays[1024]; /**< the value of relayhost */
+    char filter[256];  /**< the value of content_filter */
     char mail_owner[64], setgid_group[64];
     char directory[1024]; /**< the directory of main.cf */
     struct service *service;

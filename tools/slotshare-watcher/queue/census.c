@@ -357,6 +357,11 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
     if (class != NULL && class->being_listed.messages == 0) {
         learn_class_from_listed_message(&route);
     }
+
+    /* A pace holds single streams, so the route of the class need not show it. */
+    if (class != NULL && limits_explain_wait(&route.limits)) {
+        class->explained_at = now;
+    }
     return class;
 }
 
