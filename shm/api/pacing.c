@@ -122,17 +122,38 @@ bool pacing_knows_stream(const struct segment *segment,
     return paces_may_exist(segment, 0) && find_stream(segment, connection, STREAM_ANY_PACE) != NULL;
 }
 
+/* Read the domain in "<ann@example.org>: Recipient address rejected". @return false: none */
+static bool read_refused_domain(const char *reply, char out[SLOTSHARE_DOMAIN_MAX + 1]) {
+    const char *end = strcasestr(reply, ">: recipient");
+    const char *sign = end != NULL ? memrchr(reply, '@', (size_t)(end - reply)) : NULL;
+    if (sign == NULL) {
+        return false;
+    }
+
+    char domain[SLOTSHARE_DOMAIN_MAX + 1];
+    copy_cut(domain, MIN((size_t)(end - sign), sizeof domain), sign + 1);
+    return name_normalize_domain(domain, out, SLOTSHARE_DOMAIN_MAX) > 0;
+}
+
 unsigned pacing_note_refusal(const struct segment *segment,
                              const struct slotshare_connection *connection,
-                             const struct report *note, bool is_relay, bool is_block) {
+                             const struct report *note, struct pacing_reply reply, bool is_block) {
     struct ruleset_match match;
     if (!choose_limit(segment, connection, &match)) {
         return 0;
     }
 
+    /* A reply that names a recipient holds at most that domain. A stream with another name, such as
+     * a next hop, can have mail for any domain. */
+    char refused[SLOTSHARE_DOMAIN_MAX + 1];
+    const bool names_recipient = read_refused_domain(reply.text, refused);
     struct stream_names stream;
+    const uint64_t hash = name_stream(connection, reply.is_relay && !names_recipient, &stream);
+    if (names_recipient && strcmp(refused, stream.domain) != 0) {
+        return 0;
+    }
+
     char text[sizeof stream];
-    const uint64_t hash = name_stream(connection, is_relay, &stream);
     (void)stpcpy(stpcpy(stpcpy(text, stream.domain), " "), stream.identity);
 
     struct pace_names names = {0};
@@ -140,9 +161,11 @@ unsigned pacing_note_refusal(const struct segment *segment,
     copy_cut(names.stream, sizeof names.stream, text);
     memcpy(names.reply, note->reply, sizeof names.reply);
 
-    enum pace_refusal refusal = note->reply[0] == '5' ? PACE_BOUNCE : PACE_DEFERRAL;
+    enum pace_refusal refusal = PACE_DEFERRAL;
     if (is_block) {
         refusal = PACE_BLOCK;
+    } else if (note->reply[0] == '5' && !names_recipient) {
+        refusal = PACE_BOUNCE;
     }
     return paces_note_refusal(segment, &names, hash, note->record != 0 ? note->tag : 0, refusal);
 }

@@ -15,13 +15,18 @@
 
 #include "shm/table/paces.h"
 
+/** What tells which stream a reply is about. */
+struct pacing_reply {
+    const char *text; /**< not cut, unlike that of a report */
+    bool is_relay;    /**< it is about all domains of this host, unless it names a recipient */
+};
+
 /** Slow the stream of a connection after a refusal, unless the configuration says otherwise.
- * @param is_relay  the stream has all domains of this host
  * @param is_block  the reply is no complaint about a rate
  * @return as paces_note_refusal() */
 unsigned pacing_note_refusal(const struct segment *segment,
                              const struct slotshare_connection *connection,
-                             const struct report *note, bool is_relay, bool is_block);
+                             const struct report *note, struct pacing_reply reply, bool is_block);
 
 /** Return false if no pace holds this mail, until streams_generation() changes. */
 bool pacing_knows_stream(const struct segment *segment,

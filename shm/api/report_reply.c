@@ -270,14 +270,14 @@ static bool is_answered_by_throttle(const struct ruleset_match *match, bool fast
  * probes are refused, what the throttle has learned is wrong. @return true: it is a rate */
 static bool pace_if_none_is_accepted(const struct segment *segment,
                                      const struct slotshare_connection *connection, uint32_t index,
-                                     bool is_relay, struct report *note) {
+                                     struct pacing_reply whole, struct report *note) {
     struct conf_override throttle;
     const uint32_t here = (uint32_t)counter_in_use(segment, &segment->counters[index]);
     note->counter = counter_unique_id(segment, index);
     if (note->reply[0] == '5' || !throttle_read(segment, index, &throttle) ||
         throttle_count_open_connections(segment, index) > here ||
         count_local_accepted_connections(segment, index, note, SLOTSHARE_UNLIMITED) > 0 ||
-        pacing_note_refusal(segment, connection, note, is_relay, false) < STRIKES_OF_A_RATE) {
+        pacing_note_refusal(segment, connection, note, whole, false) < STRIKES_OF_A_RATE) {
         return false;
     }
 
@@ -293,7 +293,7 @@ static bool pace_if_none_is_accepted(const struct segment *segment,
  * as caps_resolve_connection() */
 static int throttle_for_reply(const struct segment *segment,
                               const struct slotshare_connection *connection, bool fast,
-                              bool is_relay, const struct report *note) {
+                              struct pacing_reply whole, const struct report *note) {
     struct ruleset_matches matches[2];
     const struct ruleset_match *best[2] = {NULL, NULL};
     unsigned rank[2];
@@ -325,13 +325,13 @@ static int throttle_for_reply(const struct segment *segment,
             continue;
         }
         if (!back_off_is_adaptive(best[i]->back_off) ||
-            !pace_if_none_is_accepted(segment, connection, index, is_relay, &copy)) {
+            !pace_if_none_is_accepted(segment, connection, index, whole, &copy)) {
             record_reply_and_throttle(segment, &rules, best[i], index, ruleset_summary(&rules).node,
                                       &copy);
         }
     }
     if (needs_pace) {
-        (void)pacing_note_refusal(segment, connection, note, is_relay, false);
+        (void)pacing_note_refusal(segment, connection, note, whole, false);
     }
     return SLOTSHARE_OK;
 }
@@ -352,9 +352,10 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
     const bool fast = means == REPLY_TOO_FAST;
     note.at = clock_boot();
     back_off_sanitize_reply(note.reply, reply);
+    const struct pacing_reply whole = {reply, is_relay};
     struct ruleset_matches names; /* resolved only to check them */
     const int result = fast || means == REPLY_TOO_MANY
-                           ? throttle_for_reply(segment, connection, fast, is_relay, &note)
+                           ? throttle_for_reply(segment, connection, fast, whole, &note)
                            : caps_resolve_connection(segment, connection, false, &names, NULL);
     if (result != SLOTSHARE_OK) {
         return result;
@@ -363,7 +364,7 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
         record_blocking_receiver(segment, connection, reply);
     }
     if (means == REPLY_BLOCKED && reply[0] == '4') {
-        (void)pacing_note_refusal(segment, connection, &note, is_relay, true);
+        (void)pacing_note_refusal(segment, connection, &note, whole, true);
     }
     return fast                      ? SLOTSHARE_REPLY_TOO_FAST
            : means == REPLY_TOO_MANY ? SLOTSHARE_REPLY_TOO_MANY

@@ -14,6 +14,9 @@
 #define FAST "421 4.7.0 unusual rate"
 #define MANY "421 4.7.0 too many connections"
 #define QUOTA "550 5.4.5 Daily SMTP relay limit exceeded"
+#define FOR_ANN                                                                                    \
+    " <ann.whose.name.is.longer.than.what.is.kept.of.a.reply@D>: Recipient address rejected: "     \
+    "Rate limit exceeded"
 
 static _Atomic uint64_t now_ms = 1000000;
 static const struct slotshare_connection usual = {"a", "d", "mx"};
@@ -321,6 +324,31 @@ PLACE_TEST(a_relay_is_one_domain, NULL) {
                      SLOTSHARE_REPLY_TOO_FAST);
     assert_false(attempt(handle, (struct slotshare_connection){"a", "e", "mx"}, NULL));
     assert_true(attempt(handle, (struct slotshare_connection){"a,ben", "e", "mx"}, NULL));
+}
+
+PLACE_TEST(a_relay_that_names_a_recipient_slows_only_that_domain, NULL) {
+    slotshare *handle = open_with(place, EACH_DOMAIN);
+    for (int i = 0; i < 6; i++) {
+        assert_int_equal(
+            slotshare_report_for(handle, NULL, &usual, SLOTSHARE_REPORT_RELAY, "450" FOR_ANN),
+            SLOTSHARE_REPLY_TOO_FAST);
+    }
+    assert_false(attempt(handle, usual, NULL));
+    assert_true(attempt(handle, (struct slotshare_connection){"a", "e", "mx"}, NULL));
+}
+
+PLACE_TEST(a_refused_recipient_slows_no_next_hop, NULL) {
+    slotshare *handle = open_with(place, EACH_DOMAIN);
+    for (int i = 0; i < 20; i++) {
+        assert_true(attempt(handle, (struct slotshare_connection){"a", "mx", "mx"}, "450" FOR_ANN));
+    }
+}
+
+PLACE_TEST(one_bounced_recipient_is_no_pause, NULL) {
+    slotshare *handle = open_with(place, EACH_DOMAIN);
+    assert_int_equal(slotshare_report_closed(handle, &usual, "554 5.7.1" FOR_ANN),
+                     SLOTSHARE_REPLY_TOO_FAST);
+    assert_true(attempt(handle, usual, NULL));
 }
 
 PLACE_TEST(first_gets_three_turns_out_of_four, NULL) {

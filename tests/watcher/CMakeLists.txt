@@ -19,7 +19,7 @@ endfunction()
 
 watcher_day_program(watcher_day)
 add_test(NAME watcher_day COMMAND watcher_day 1 8)
-add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000003)
+add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000004)
 set_tests_properties(watcher_day watcher_bystanders PROPERTIES TIMEOUT 1200)
 slotshare_label(quick watcher_day watcher_bystanders)
 

@@ -5,16 +5,30 @@ enum {
     BURST = 30,
     TRICKLE = 60,
     TRICKLE_MS = 3000,
-    BYSTANDER_MS = 25000 /* the burst takes less at the limit of connections */
+    CAMPAIGN = 75,
+    LATER_AT_MS = 100000,
+    LATER_WAITS_MS = 150000, /* at most: a pause, and a gap for each message */
+    BYSTANDER_MS = 25000     /* the burst takes less at the limit of connections */
 };
 
-static enum { BY_NOTHING, BY_DOMAIN, BY_SENDER, BY_MESSAGE } kind;
+static enum { BY_NOTHING, BY_DOMAIN, BY_SENDER, BY_MESSAGE, BY_AGE } kind;
 static int64_t refuses_until;
 static bool was_refused[SENDERS][DOMAINS];
 
+/* One stream has a refused campaign, and later mail that is welcome. */
+static void plan_mail_behind_campaign(void) {
+    refuses_until = LATER_AT_MS + LATER_WAITS_MS;
+    for (int i = 0; i < plan.messages; i++) {
+        struct message *message = &plan.message[i];
+        message->sender = 0;
+        message->domain = DOMAIN_A;
+        message->born_at = message->due_at = i < CAMPAIGN ? 0 : LATER_AT_MS;
+    }
+}
+
 /* Nothing but a limit of connections delays the mail. The burst is in each kind of part. */
 void part_choose(unsigned seed) {
-    kind = BY_DOMAIN + seed % 3;
+    kind = seed % 4 == 0 ? BY_AGE : BY_DOMAIN + seed % 3;
     refuses_until = chance(50) ? pick(10000, 90000) : TRICKLE * TRICKLE_MS + 2 * BYSTANDER_MS;
     plan.host[HOST_BIG] = (struct allowance){.most[CONNECTIONS] = pick(3, 5)};
     plan.sender = (struct allowance){0};
@@ -31,6 +45,9 @@ void part_choose(unsigned seed) {
             message->born_at = message->due_at = pick(0, TRICKLE * TRICKLE_MS);
         }
     }
+    if (kind == BY_AGE) {
+        plan_mail_behind_campaign();
+    }
 }
 
 static bool is_in_part(const struct message *message) {
@@ -41,6 +58,8 @@ static bool is_in_part(const struct message *message) {
         return message->sender == 0;
     case BY_MESSAGE:
         return message->number < BURST || message->number % 40 == 0;
+    case BY_AGE:
+        return message->number < CAMPAIGN;
     default:
         return false;
     }
@@ -58,6 +77,10 @@ bool part_refuses(const struct message *message) {
 void part_check_bystanders(void) {
     for (int i = 0; kind != BY_NOTHING && i < plan.messages; i++) {
         struct message *message = &plan.message[i];
+        if (kind == BY_AGE && !is_in_part(message) && message->place != GONE &&
+            day_ms >= refuses_until) {
+            fail("starved: M%d waits behind refused mail of its stream", message->number);
+        }
         if (was_refused[message->sender][message->domain]) {
             message->had_mishap = true; /* other streams and probes may overtake it */
         } else if (message->place != GONE && day_ms - message->born_at > BYSTANDER_MS) {

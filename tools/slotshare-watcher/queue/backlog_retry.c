@@ -347,8 +347,12 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
         struct route route;
         read_route(place, &route);
         ++*snapshots;
-        if (route.is_paused && lanes_choose_probe(destination) != place) {
-            place = lanes_choose_probe(destination);
+
+        /* After an accepted probe, the oldest mail could pause the stream again. */
+        destination->has_paused =
+            route.is_paused || (destination->has_paused && route_find_pace(&route) != NULL);
+        if (destination->has_paused && lanes_latest_unrefused(destination) != place) {
+            place = lanes_latest_unrefused(destination);
             read_route(place, &route);
         }
         if (find_retry(place->message->keyed.key) != NULL) {

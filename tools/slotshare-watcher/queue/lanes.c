@@ -148,17 +148,16 @@ void lanes_update(struct destination *destination) {
 }
 
 static void add_unrefused(struct place *place) {
-    struct place *latest = LIST_FIRST(&place->destination->unrefused);
-    if (latest != NULL && latest->node.age.arrival > place->node.age.arrival) {
-        LIST_INSERT_AFTER(latest, place, link);
-    } else {
-        LIST_INSERT_HEAD(&place->destination->unrefused, place, link);
-    }
+    const struct age age = place->node.age;
+    place->in_unrefused.age = (struct age){~age.arrival, ~age.serial}; /* reverses the order */
+    heap_insert(&place->destination->unrefused, &place->in_unrefused);
 }
 
-const struct place *lanes_choose_probe(const struct destination *destination) {
-    const struct place *latest = LIST_FIRST(&destination->unrefused);
-    return latest != NULL ? latest : (const struct place *)destination->places;
+const struct place *lanes_latest_unrefused(const struct destination *destination) {
+    if (destination->unrefused == NULL) {
+        return (const struct place *)destination->places;
+    }
+    return (void *)((char *)destination->unrefused - offsetof(struct place, in_unrefused));
 }
 
 void lanes_add(struct place *place) {
@@ -171,7 +170,7 @@ void lanes_add(struct place *place) {
 
 void lanes_remove(struct place *place) {
     if (place->is_unrefused) {
-        LIST_REMOVE(place, link);
+        heap_remove(&place->in_unrefused);
     }
     heap_remove(&place->node);
     lanes_update(place->destination);

@@ -7,7 +7,7 @@
  *      lane         the mail of one sender and service in that line. Lanes take turns, and those
  *                   that `first` lists get three out of four.
  *        destination   the mail with the same names, and so the same limits. Oldest first.
- *          place       one message. Oldest first, except for a probe: lanes_choose_probe().
+ *          place       one message. Oldest first, except after a pause: lanes_latest_unrefused().
  *
  * Only the next message of a line is looked at. If something else refuses it, its destination moves
  * to that line as a whole, so it blocks no other mail, and its messages keep their order. A line
@@ -36,11 +36,12 @@ struct destination {
     struct keyed keyed; /**< by its names */
     struct heap_node in_lane;
     struct heap_node *places;
-    LIST_HEAD(, place) unrefused; /**< its places that no receiver has deferred */
-    struct lane *lane;            /**< NULL: it has no places */
-    uint64_t line;                /**< where it waits; 0: nothing has refused it yet */
-    uint64_t passed_line; /**< where its next message has had its turn already; 0: nowhere */
+    struct heap_node *unrefused; /**< its places that no receiver has deferred, latest first */
+    struct lane *lane;           /**< NULL: it has no places */
+    uint64_t line;               /**< where it waits; 0: nothing has refused it yet */
+    uint64_t passed_line;        /**< where its next message has had its turn already; 0: nowhere */
     bool goes_first;
+    bool has_paused; /**< under the pace that still holds it */
 
     /* For backlog.c */
     size_t messages; /**< including those that have no place yet */
@@ -56,7 +57,7 @@ struct place {
     struct destination *destination;
     struct deferred *message;
     bool is_unrefused;
-    LIST_ENTRY(place) link;
+    struct heap_node in_unrefused;
 };
 
 void lanes_add(struct place *place);
@@ -78,9 +79,9 @@ bool line_was_full_lately(const struct line *line);
 /** Return the message whose turn it is, among the services that have room; NULL: none. */
 struct place *line_next_place(const struct line *line, bool (*has_room)(const char *service));
 
-/** Return the message with which a paused stream probes: a late one that was never refused, because
- * that is least like the refused mail. Otherwise it is the oldest. */
-const struct place *lanes_choose_probe(const struct destination *destination);
+/** Return the latest message that was never refused, which is least like the refused mail. If there
+ * is none, return the oldest. */
+const struct place *lanes_latest_unrefused(const struct destination *destination);
 
 enum visit {
     VISIT_SERVED, /**< the line goes last, and can be visited again in this pass */
