@@ -16,8 +16,9 @@ enum { ROWS = 8192, KEPT_MS = 60000, RETRIED_MS = 10000 };
 
 static struct cached rows[ROWS];
 
+/* With the fact as its seed, the hash would confuse the facts of short, similar names. */
 static uint64_t key_of_fact(enum recent_fact fact, const char *name) {
-    return XXH3_64bits_withSeed(name, strlen(name), fact);
+    return XXH3_64bits(name, strlen(name)) + fact;
 }
 
 void recent_facts_set(enum recent_fact fact, const char *name, bool is_true) {
