@@ -173,14 +173,14 @@ def take_option(arguments: list[str], name: str) -> str:
 def take_sender(arguments: list[str], has_origins: bool = False) -> Selection | None:
     """Remove the options of COMMANDS, and return their values; None: it is another command."""
     sender = take_option(arguments, "--sender")
+    origin = take_option(arguments, "--origin") if has_origins else ""
+    if origin and not sender.lower().startswith("uid:"):
+        raise Failure(USAGE, "--origin goes with --sender uid:USER")
     if not sender:
         if len(arguments) == 1 and arguments[0] in COMMANDS:
             raise Failure(USAGE, f"'{arguments[0]}' needs --sender")
         return None
 
-    origin = take_option(arguments, "--origin") if has_origins else ""
-    if origin and not sender.lower().startswith("uid:"):
-        raise Failure(USAGE, "--origin goes with --sender uid:USER")
     if len(arguments) != 1 or arguments[0] not in COMMANDS:
         raise Failure(USAGE, "--sender goes with 'list' or 'delete', and no other option")
     mailserver.need_root()
