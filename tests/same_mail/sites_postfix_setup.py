@@ -31,9 +31,9 @@ def value(server, name="import_environment"):
 
 
 def complaints(server):
-    """Return what `check` finds wrong."""
+    """Return what `check` finds wrong with Postfix. It also repeats the warnings about slotshare.ini."""
     said = server.run("sh", "-c", "slotshare postfix check 2>&1 && echo content", check=False)
-    return "" if said.endswith("content\n") else re.sub("(?m)^(advice: |    ).*\n", "", said)
+    return "" if said.endswith("content\n") else re.sub(f"(?m)^(advice: |    |warning: {CONFIG}:).*\n", "", said)
 
 
 @site(*POSTFIX, short=POSTFIX)
