@@ -22,12 +22,10 @@ static struct config_version parse(const char *text) {
 static bool opens_as(const char *text, const char *hashed, const char *release) {
     struct config_version file = parse(hashed);
     struct config_version restored;
-    struct state_saved saved = {.digest = file.digest,
-                                .whole = strdup(text),
-                                .whole_size = strlen(text),
-                                .size = strlen(text)};
-    saved.text = saved.whole;
+    struct state_saved saved = {
+        .digest = file.digest, .whole_size = strlen(text), .size = strlen(text)};
     (void)stpcpy(saved.version, release);
+    saved.text = saved.whole = strdup(text);
 
     const bool opens = config_version_restore(&restored, &saved, "t", file.conf, NULL, 0) == 0 &&
                        conf_digest(restored.conf) == file.digest;
