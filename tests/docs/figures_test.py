@@ -1,0 +1,43 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: MIT
+# Labels: quick unsanitized
+"""The README and its picture repeat figures of docs/performance.md, and must agree with its tables."""
+import re
+import statistics
+import unittest
+from pathlib import Path
+
+SOURCE = Path(__file__).resolve().parents[2]
+README = " ".join((SOURCE / "README.md").read_text(encoding="utf-8").split())
+QUICK, ALONE, TUNED = "slotshare, the quick start", "Postfix alone", "Postfix, tuned with a delay of 1 s"
+
+
+def column(section, title):
+    """Return the mean of each row's figures in this column."""
+    text = (SOURCE / "docs/performance.md").read_text(encoding="utf-8").partition(f"## {section}\n")[2].partition("\n## ")[0]
+    head, _, *rows = ([cell.strip() for cell in line.split("|")] for line in text.splitlines() if line.startswith("|"))
+    return {row[1].replace("`", ""): statistics.fmean(map(float, row[head.index(title)].replace("-", "inf").split(","))) for row in rows}
+
+
+class Figures(unittest.TestCase):
+    def test_the_headline_is_that_of_the_day(self):
+        deferred, seconds = column("What you gain", "deferred by receivers, %"), column("What you gain", "90%, s")
+        self.assertIn(f"deferred {deferred[QUICK]:.0f}% of the mail", README)
+        self.assertIn(f" {deferred[ALONE]:.0f}% with Postfix alone", README)
+        self.assertIn(f"came to {deferred[TUNED]:.0f}%, but took {seconds[TUNED] / seconds[QUICK]:.1f} times", README)
+
+    def test_the_cpu_time_is_that_of_the_day(self):
+        self.assertIn(f" {column('What you gain', 'bridge and watcher, % of a core')[QUICK]:.1f}% of a core", README)
+
+    def test_the_use_of_a_limit_is_that_of_the_mail_servers(self):
+        used = column("Mail servers", "of what the receiver can take").values()
+        self.assertIn(f"reach {100 * min(used):.0f} to {100 * max(used):.0f}%", README)
+
+    def test_the_picture_shows_the_day(self):
+        _, *texts = re.findall(r">([^<]+)</text>", (SOURCE / "docs/day.svg").read_text(encoding="utf-8"))
+        self.assertEqual(dict(zip(texts[::2], texts[1::2])),
+                         {name: f"{mean:.1f}%" for name, mean in column("What you gain", "deferred by receivers, %").items()})
+
+
+if __name__ == "__main__":
+    unittest.main()
