@@ -3,6 +3,7 @@
 
 Use them inside namespaces.isolated(), after namespaces.become_internet() and control_groups()."""
 
+import argparse
 import contextlib
 import os
 import signal
@@ -22,6 +23,15 @@ def wait_for(what, condition, pause=0.5):
             raise Failed(f"did not come about: {what}")
         time.sleep(pause)
     return result
+
+
+def packages_in(directory):
+    """The type of an argument that names a directory with our Debian packages."""
+    architecture = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
+    found = [path.resolve() for name in ("libslotshare1", "slotshare") for path in Path(directory).glob(f"{name}_*_{architecture}.deb")]
+    if len(found) != 2:
+        raise argparse.ArgumentTypeError(f"{directory} needs one libslotshare1 and one slotshare for {architecture}")
+    return found
 
 
 @contextlib.contextmanager
@@ -107,6 +117,10 @@ class BootedHost:
         self.nspawn.wait(PATIENCE)
         shell(f"ip link delete to{self.number}")
         self.init = None
+
+    def old_programs(self):
+        """List the processes that run a program of slotshare whose file was replaced."""
+        return self.run("ls -l /proc/[0-9]*/exe 2>&1 | grep 'slotshare.*deleted'", check=False)
 
     def run(self, script, check=True):
         """Run lines of bash as root, and return their output. A file takes that, because a daemon would keep a pipe open."""
