@@ -27,7 +27,7 @@ class OutcomeTest(test_watcher.WatcherCase):
     def make_segment(self, _):
         """Only a bridge knows that nothing of a quota is used yet. One recipient is used to see that it runs."""
         config = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{SIZES}{self.limits}")
-        self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", config, "--found", stderr=subprocess.DEVNULL)
+        self.bridge = self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", config, "--found", stderr=subprocess.DEVNULL)
         eventually("the bridge runs", lambda: os.path.exists(self.path("slotshare.bulletin")))
         eventually("the quota has room", lambda: self.use_elsewhere(1))
 
@@ -115,10 +115,12 @@ class OutcomeTest(test_watcher.WatcherCase):
 
     def attempt(self, recipients, reply, sender=""):
         """Deliver one and the same message, whose content gets this reply."""
+        self.send_content(self.job(name=f"A1 0 {recipients} 1 {sender}"), recipients, reply)
+
+    def send_content(self, client, recipients, reply):
         def answer():
             return next(verdict for verdict in iter(lambda: client.recv(999)[:1], None) if verdict != b"s")
 
-        client = self.job(name=f"A1 0 {recipients} 1 {sender}")
         answer()
         for request, verdict in ((f"connect 1 127.0.0.1 {self.port} a.example 10:{MX}", b"r"),
                                  (f"send {recipients} attempt", b"q"), (f"send {recipients} accepted", b"y")):
@@ -141,6 +143,25 @@ class OutcomeTest(test_watcher.WatcherCase):
             self.attempt(recipients, reply)
             self.assertEqual(self.quota_used(), used)
         self.assertEqual(self.in_use("limit:day,messages"), 1 + 3)
+
+    def larger_part_waits_for_the_bridge(self, sender):
+        """The quota has no room for all of its 19 recipients, and the 17 unpaid ones must be stored first."""
+        self.attempt(2, LATER, sender)
+        self.bridge.send_signal(signal.SIGSTOP)
+        client = self.job(name=f"A1 0 19 1 {sender}")
+        self.assertTrue(self.is_waiting(client))
+        self.bridge.send_signal(signal.SIGCONT)
+        self.send_content(client, 19, OK)
+
+    def test_a_partly_paid_delivery_waits_while_the_bridge_stores_the_rest(self):
+        self.begin('[limit "day"]\nrecipient_rate = 20/d\n')
+        self.larger_part_waits_for_the_bridge("")
+        self.assertEqual(self.quota_used(), 19)
+
+    def test_a_sender_is_not_over_its_limit_while_the_bridge_stores_the_rest(self):
+        self.begin('[limit "day"]\nrecipient_rate = 99/d\n[limit "ann"]\nsenders = ann\nrecipient_rate = 19/d\nmessage_rate = 1/d\n')
+        self.larger_part_waits_for_the_bridge("ann")
+        self.assertEqual(self.in_use("limit:ann,recipients"), 19)
 
     def test_in_a_cluster_deferred_content_counts_again_only_for_the_receiver(self):
         cluster = cluster_section({"one": f"tcp://127.0.0.1:{free_ports(1)[0]}"})

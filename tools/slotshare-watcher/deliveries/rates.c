@@ -29,6 +29,7 @@
 enum {
     BLOCKED_MAX = 256,
     DEMAND_EVERY_MS = 200,
+    STORING_MS = 100,             /* a quota with room refuses until the bridge has stored more */
     SESSION_WAIT_MS = 15000,      /* even after the deadline */
     LAST_SESSION_WAIT_MS = 240000 /* in a last attempt; receivers wait 5 minutes (RFC 5321) */
 };
@@ -84,15 +85,42 @@ static bool has_withheld_quota(const struct route *route) {
     return false;
 }
 
+static bool quota_counts_volume(const struct bound *quota, struct volume volume) {
+    return volume.batches > 0 || quota->unit == SLOTSHARE_UNIT_RECIPIENTS;
+}
+
 /* limits: a snapshot for the recipients of that volume */
-static bool quotas_admit(const struct limits_view *limits, struct volume volume) {
+static bool quotas_admit_within(const struct limits_view *limits, struct volume volume, int ms) {
     for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        const bool applies = volume.batches > 0 || at->unit == SLOTSHARE_UNIT_RECIPIENTS;
-        if (bound_counts_accepted(at) && applies && !at->admits) {
+        const bool admits = at->admits || (at->retry_ms > 0 && at->retry_ms <= ms);
+        if (bound_counts_accepted(at) && quota_counts_volume(at, volume) && !admits) {
             return false;
         }
     }
     return true;
+}
+
+/* The snapshot is for the whole delivery. As it is, that would be deferred or counted in full. */
+static void wait_until_shortfall_is_stored(struct limits_view *limits, struct volume rest) {
+    for (struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (bound_counts_accepted(at)) {
+            at->admits = !quota_counts_volume(at, rest);
+            at->is_withheld = true;
+            at->flags |= SLOTSHARE_DETAIL_NOT_STORED;
+            at->retry_ms = STORING_MS;
+        }
+    }
+}
+
+static int count_shortfall(const struct route *route, struct volume rest) {
+    const struct slotshare_connection names = route_connection_names(route);
+    enum slotshare_counting what = SLOTSHARE_COUNT_ACCEPTED;
+    if (rest.batches > 0) {
+        what |= SLOTSHARE_COUNT_MESSAGE;
+    }
+
+    const int result = slotshare_count(segment.handle, &names, rest.recipients, what, NULL);
+    return segment_note_message_result(result, rest.recipients);
 }
 
 /* The deliveries of a message share its credit and differ in size, so it can pay for a part of one.
@@ -106,26 +134,27 @@ static void top_up_credit(struct route *route, unsigned recipients) {
     struct route unpaid = *route;
     unpaid.account = 0;
     route_refresh_limits(&unpaid, rest.recipients, 0);
-    if (!quotas_admit(&unpaid.limits, rest)) {
+    if (!quotas_admit_within(&unpaid.limits, rest, STORING_MS)) {
         return;
     }
 
-    const struct slotshare_connection names = route_connection_names(route);
-    enum slotshare_counting what = SLOTSHARE_COUNT_ACCEPTED;
-    if (rest.batches > 0) {
-        what |= SLOTSHARE_COUNT_MESSAGE;
+    int result = SLOTSHARE_FULL;
+    if (quotas_admit_within(&unpaid.limits, rest, 0)) {
+        result = count_shortfall(route, rest);
     }
-    const int result = slotshare_count(segment.handle, &names, rest.recipients, what, NULL);
-    if (segment_note_message_result(result, rest.recipients) == SLOTSHARE_OK) {
+
+    if (result == SLOTSHARE_OK) {
         charge_add_shortfall(route->account, &unpaid.limits, rest);
         route_refresh_limits(route, recipients, 0);
+    } else if (result == SLOTSHARE_FULL) {
+        wait_until_shortfall_is_stored(&route->limits, rest);
     }
 }
 
 /* The receiver may yet refuse recipients, so count early only if the delivery would have to wait.
  */
 static void top_up_credit_if_refused(struct route *route, unsigned recipients) {
-    if (!quotas_admit(&route->limits, (struct volume){1, recipients})) {
+    if (!quotas_admit_within(&route->limits, (struct volume){1, recipients}, 0)) {
         top_up_credit(route, recipients);
     }
 }
