@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/table/streams.h"
 
-enum { MINUTE_MS = 60000, KEEP_MINUTES = 11, TIME_BITS = 36 };
+enum { ROW_FORMAT = 1, TAG_BITS = 29, MINUTE_MS = 60000, KEEP_MINUTES = 11, TIME_BITS = 36 };
+#define TAG_MASK ((UINT64_C(1) << TAG_BITS) - 1)
 #define TIME_MASK ((UINT64_C(1) << TIME_BITS) - 1)
 
 union key {
     uint64_t word;
     struct {
-        uint64_t tag : 32, pace : 8, until : 24; /* until: the minute in which the row is free */
+        uint64_t format : 3, tag : TAG_BITS;
+        uint64_t pace : 8, until : 24; /* until: the minute in which the row is free */
     };
 };
 
@@ -30,8 +32,9 @@ static bool replace(_Atomic uint64_t *word, uint64_t before, uint64_t after) {
                                                    memory_order_relaxed);
 }
 
+/* A row of another format counts as free. */
 static bool is_in_use(union key key) {
-    return key.until != 0 && key.until > clock_boot() / MINUTE_MS;
+    return key.format == ROW_FORMAT && key.until > clock_boot() / MINUTE_MS;
 }
 
 static union key kept_after(union key key, uint32_t pause_ms) {
@@ -52,7 +55,7 @@ struct stream_row *streams_find(const struct segment *segment, uint64_t hash, ui
     struct stream_row *const set = set_of(segment, hash);
     for (struct stream_row *row = set; row < set + STREAM_WAYS; row++) {
         const union key key = load_key(row);
-        if (key.tag == hash >> 32 && (pace == STREAM_ANY_PACE || key.pace == pace) &&
+        if (key.tag == (hash >> 32 & TAG_MASK) && (pace == STREAM_ANY_PACE || key.pace == pace) &&
             is_in_use(key)) {
             return row;
         }
@@ -68,7 +71,8 @@ struct stream_row *streams_find_or_add(const struct segment *segment, uint64_t h
         return known;
     }
 
-    const union key own = {.tag = (uint32_t)(hash >> 32), .pace = (uint8_t)pace};
+    const union key own = {
+        .format = ROW_FORMAT, .tag = hash >> 32 & TAG_MASK, .pace = (uint8_t)pace};
     struct stream_row *const set = set_of(segment, hash);
     for (struct stream_row *row = set; row < set + STREAM_WAYS; row++) {
         const union key key = load_key(row);
