@@ -195,7 +195,7 @@ class Alone(unittest.TestCase):
         self.assertEqual(self.node.ask("run", "--config", str(own), "--host", HOST, "true")[0], 0)
         self.configure("[global]\nconnections = 2\n")
         self.node.start(found=False)
-        self.assertIn("two-files", self.node.ask("status", "--json")[1])
+        wait_for("the warning", lambda: "two-files" in self.node.ask("status", "--json")[1])
 
     @unittest.skipUnless(os.geteuid() == 0, "needs root")
     def test_a_file_that_the_services_cannot_read(self):

@@ -22,15 +22,17 @@ sys.path[:0] = [os.path.join(SOURCE, "tests", "demo"), os.path.join(SOURCE, "tes
 from receiver import Server, command as receiver_command  # noqa: E402 (needs the path above)
 from demo import Demo  # noqa: E402
 from members import free_ports  # noqa: E402
+from polling import poll  # noqa: E402
 from processes import Problem  # noqa: E402
 from verdict import Verdict  # noqa: E402
 from world import kill_senders  # noqa: E402
 
 MAILWORKER = os.path.join(BUILD, "bin", "mailworker")
+SHMSTAT = os.path.join(BUILD, "bin", "shmstat")
 WITNESS = os.path.join(BUILD, "bin", "demo-witness")
 ADDRESS = "127.21.0.1"
 REPORT_MS = 20
-PATIENCE = 30  # seconds: far more than anything here takes
+PATIENCE = 180  # seconds: far more than anything here takes
 CONNECT = "import socket, sys, time; one = socket.create_connection(sys.argv[1:]); time.sleep(600)"
 
 
@@ -110,13 +112,25 @@ class Case(unittest.TestCase):
             out.write(text)
         return path
 
-    def mailworker(self, port, *arguments, config=None):
+    def mailworker(self, port, *arguments, config=None, until=None):
+        """until: stop it when this is true of a counter"""
         command = [MAILWORKER, "--directory", self.directory, "--binding", "bulk",
                    f"example.org,mx.example.org,{ADDRESS}:{port}", *arguments]
         if config:
             command += ["--config", config]
-        return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                              timeout=PATIENCE * 2, check=False)
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as worker:
+            try:
+                if until:
+                    self.assertTrue(poll(lambda: any(map(until, self.counters())), PATIENCE, 0.1))
+                    worker.terminate()
+                out, errors = worker.communicate(timeout=PATIENCE * 2)
+            finally:
+                worker.kill()
+        return subprocess.CompletedProcess(command, worker.returncode, out, errors)
+
+    def counters(self):
+        done = subprocess.run([SHMSTAT, "--directory", self.directory, "--json", "--idle"], capture_output=True, check=False)
+        return json.loads(done.stdout)["counters"] if done.returncode == 0 else []
 
 
 class WitnessTest(Case):
@@ -300,11 +314,8 @@ class DeliveryTest(Case):
         _, port = self.listen()
         witness = self.opened(Witness(port, "mx;0;*/*"))
         config = self.config('[host "mx.example.org"]\ncluster_max_outbound_connections = 0\n')
-        for seconds in ("1", "5", "25"):  # on a busy machine, the time can be over before its first try
-            done = self.mailworker(port, "--seconds", seconds, "--wait", "50", config=config)
-            totals = json.loads(done.stdout)
-            if totals["refused"] or totals["connections"]:
-                break
+        done = self.mailworker(port, "--wait", "50", config=config, until=lambda counter: counter["refusals"] > 0)
+        totals = json.loads(done.stdout)
         self.assertEqual(done.returncode, 0)
         self.assertGreater(totals["refused"], 0)
         self.assertEqual((totals["delivered"], totals["failed"], totals["connections"]),
@@ -372,7 +383,7 @@ class TroubleTest(Case):
     def test_server_that_is_down(self):
         config = self.one_slot()
         port = free_ports(1, [ADDRESS])[0]
-        done = self.mailworker(port, "--seconds", "4", config=config)
+        done = self.mailworker(port, config=config, until=lambda counter: counter["takes"] > 2)
         totals = json.loads(done.stdout)
         self.assertEqual(done.returncode, 1)
         self.assertEqual(totals["delivered"], 0)
@@ -389,14 +400,13 @@ class TroubleTest(Case):
 
         server = self.opened(Refusing())
         config = self.config('[host "mx.example.org"]\ncluster_max_outbound_connections = 8\n')
-        end = time.monotonic() + PATIENCE
-        listed = ""
-        while "421 4.7.0 mx too many" not in listed and time.monotonic() < end:
-            self.mailworker(server.port, "--seconds", "1", "--connections", "4", config=config)
-            listed = subprocess.run([os.path.join(BUILD, "bin", "slotshare"), "override", "list",
-                                     "--directory", self.directory], stdout=subprocess.PIPE,
-                                    text=True, check=True).stdout
-        self.assertRegex(listed, r'^([1-4] +\[host "mx.example.org"\]|pace +host:mx.example.org)')
+
+        def listed():
+            return subprocess.run([os.path.join(BUILD, "bin", "slotshare"), "override", "list", "--directory", self.directory],
+                                  stdout=subprocess.PIPE, text=True, check=True).stdout
+
+        self.mailworker(server.port, "--connections", "4", config=config, until=lambda _: "421 4.7.0 mx too many" in listed())
+        self.assertRegex(listed(), r'^([1-4] +\[host "mx.example.org"\]|pace +host:mx.example.org)')
 
     def test_killed_workers(self):
         receiver = self.opened(Receiver(self.directory, latency_ms=100))

@@ -180,9 +180,12 @@ class Paths(unittest.TestCase):
             f"directory = {two.directory}", f"directory = {clone.directory}\nlisten = tls+tcp://0.0.0.0:7946"))
         cluster.nodes.append(clone.start())
         wait_for("the log", lambda: one.says("event=member_twice member=mta2"))
-        code, out, _ = one.ask("status", "--check")
-        self.assertEqual(code, 1)
-        self.assertIn("two machines are member mta2, at 10.1.0.2 and 10.1.0.3", out.splitlines()[0])
+
+        def warns_first():  # while it has no session, status begins with that
+            code, out, _ = one.ask("status", "--check")
+            return code == 1 and "two machines are member mta2, at 10.1.0.2 and 10.1.0.3" in out.splitlines()[0]
+
+        wait_for("the warning", warns_first)
         clone.kill()
         wait_for("the end of the warning", lambda: "two machines" not in one.ask("status")[1])
 

@@ -27,7 +27,7 @@ static int store(struct control *control, const char *counter, int share) {
     }
     control_set_cluster_in_use(control, index, IN_CLUSTER);
     control_set_contended(control, index, true);
-    control_set_member_contact(control, 1, now);
+    control_set_member_contact(control, 1, now + SESSION_MS); /* so that it stays connected */
     control_set_member_contact(control, 2, now > LONG_AGO_MS ? now - LONG_AGO_MS : 1);
     control_set_coordinator(control, 1);
     return EXIT_SUCCESS;

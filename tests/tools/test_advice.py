@@ -15,6 +15,7 @@ import shlex
 import struct
 import subprocess
 import sys
+import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -59,6 +60,8 @@ class Advice(Case):
     def test_a_full_file_system(self):
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m,mode=700", "tmpfs", self.folder], check=True)
         self.addCleanup(subprocess.run, ["umount", "--lazy", self.folder], check=True)
+        # At the root of a tmpfs, the segments of other tests would look like those of other containers.
+        self.folder = self.environment["SLOTSHARE_DIR"] = tempfile.mkdtemp(dir=self.folder)
         segment = self.open(f"[node]\ncounters = 64\n{EACH_HOST}")
         with open(self.path("other"), "wb", buffering=0) as other, contextlib.suppress(OSError):
             while True:

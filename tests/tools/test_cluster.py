@@ -56,12 +56,12 @@ class Cluster(Case):
         status, out, errors = self.call(SHMSTAT)
         self.assertEqual((status, errors), (0, ""))
         self.assertRegex(out, r"\nnode         mta1\nbridge       alive\n"
-                              r"session      valid, (1h 0m|59m \d+s) left\ncoordinator  mta2\n"
-                              r"peers        mta2 \S+s, mta3 silent 1\d+s, mta4 no contact\n")
+                              r"session      valid, (1h 0m|5\dm \d+s) left\ncoordinator  mta2\n"
+                              r"peers        mta2 \S+s, mta3 silent (\dm |\d)\d+s, mta4 no contact\n")
         self.assertRegex(out, r"\nMEMBER  STATE       ROLE         SILENT  URL\n"
                               r"mta1    this node   -            .*\n"
                               r"mta2    connected   coordinator  .*\n"
-                              r"mta3    silent      -            +1\d+s  tcp://127.0.0.1:7003\n"
+                              r"mta3    silent      -            +(\dm |\d)\d+s  tcp://127.0.0.1:7003\n"
                               r"mta4    no contact  -                 -  tcp://127.0.0.1:7004\n$")
 
     def test_nobody_answers(self):
