@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/explain/advice.h"
+
+#include "conf/base/sender.h"
+#include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/explain/overrides.h"
+#include "tools/slotshare/quota_breakdown.h"
+
+void append_segment_options(FILE *line, const struct found *found) {
+    write_segment_options(line, found->ask->name, found->ask->directory);
+}
+
+/* Add the options of slotshare override that name a limit.
+ * @param counter  name its counter, and not all that the section counts */
+static void write_override_options(FILE *line, const struct found *found,
+                                   const struct slotshare_limit *limit, bool counter) {
+    struct name_parts name;
+    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
+    struct slotshare_section of = {detail->section.binding, detail->section.domain,
+                                   detail->section.host, .limit = detail->section.limit};
+    if (counter && name_split_counter(limit->counter, &name)) {
+        of = (struct slotshare_section){name.connection.binding, name.connection.domain,
+                                        name.connection.host, .limit = name.limit};
+    } else if (limit->scope == SLOTSHARE_SCOPE_GLOBAL) {
+        write_shell_quoted_option(line, "scope", "global");
+    }
+    if (limit->seconds != 0) {
+        of.rate = name_option[find_limit_option_by_name(limit->option)].unit;
+    }
+    write_section_options(line, &of);
+}
+
+/* Return whether an override with the names of the counter raises it, and leaves the other counters
+ * of its section alone. Such an override makes a section, which must come before this one. */
+static bool counter_can_be_raised_alone(const struct slotshare_limit *limit) {
+    struct conf_override own = {.scope = SLOTSHARE_SCOPE_NONE};
+    return limit->seconds == 0 && limit->scope != SLOTSHARE_SCOPE_LIMIT &&
+           conf_override_set_counter(&own, limit->counter) && own.scope != SLOTSHARE_SCOPE_NONE &&
+           own.scope != SLOTSHARE_SCOPE_GLOBAL && own.scope <= limit->scope &&
+           !name_is_pattern(own.name);
+}
+
+/* Return whether a member that is down or has left may have used the rest of a quota. It may then
+ * have used the rest of a higher one, too. */
+static bool rest_of_quota_is_set_aside(const struct found *found,
+                                       const struct slotshare_limit *limit) {
+    size_t i;
+    const json_t *reason;
+    json_array_foreach(json_object_get(explain_quota_breakdown_of(found, limit), "reasons"), i,
+                       reason) {
+        if (field_equals(reason, "cause", "down") ||
+            field_equals(reason, "cause", "left-unbounded")) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void write_command_to_stop_sender(FILE *line, const struct found *found,
+                                         const struct slotshare_limit *limit) {
+    struct name_parts name;
+    if (!counter_is_of_sender(limit->counter) || !name_split_counter(limit->counter, &name)) {
+        return;
+    }
+
+    fputs("\nto stop this sender:\tslotshare override set 0", line);
+    write_shell_quoted_option(line, "sender", identity_split(name.connection.binding).sender);
+    fputs(" --for 1d", line);
+    append_segment_options(line, found);
+}
+
+static void write_command_to_raise_limit(FILE *line, const struct found *found,
+                                         const struct slotshare_limit *limit) {
+    if (limit->section[0] == '\0' || limit_is_per_node(limit)) {
+        fprintf(line, "\nset at %s", limit->source);
+    } else if (limit->seconds > CONF_SECONDS_STORED && rest_of_quota_is_set_aside(found, limit)) {
+        fprintf(line, "\nwhy:\tslotshare status");
+        append_segment_options(line, found);
+    } else {
+        fprintf(line, "\nallow more:\tslotshare override set");
+        write_override_options(line, found, limit, counter_can_be_raised_alone(limit));
+        fprintf(line, " NUMBER --for 1h");
+        append_segment_options(line, found);
+        if ((explain_details_of_limit(found, limit)->flags & SLOTSHARE_DETAIL_BY_SENDER) != 0) {
+            fputs("\nthat applies to all senders under this limit", line);
+            write_command_to_stop_sender(line, found, limit);
+        }
+    }
+}
+
+void write_suggested_command(FILE *line, const struct found *found,
+                             const struct slotshare_limit *limit, const json_t *override) {
+    const json_t *differs =
+        status_file_find_problem(found->snapshot.status_file, "files-differ", NULL);
+    if (found->snapshot.segment.stat.drained) {
+        fprintf(line, "\nend that:\tslotshare resume");
+        append_segment_options(line, found);
+    } else if (limit->limit < 0 || (limit->seconds == 0 && limit->in_use < limit->share)) {
+        return; /* this limit refuses nothing */
+    } else if ((found->why.clustered && !found->why.session) ||
+               !override_is_in_force(override, limit)) {
+        fprintf(line, "\nwhy:\tslotshare status");
+        append_segment_options(line, found);
+    } else if (differs != NULL && json_object_get(override, "counter") == NULL &&
+               !limit_is_per_node(limit)) {
+        fprintf(line, "\nno limit can rise while %s:\tslotshare status",
+                field_text(differs, "what"));
+        append_segment_options(line, found);
+    } else if (override != NULL &&
+               !limit_is_lower(limit_without_override(found, limit, override), limit->limit)) {
+        fprintf(line, "\nend that:\tslotshare override clear");
+        write_override_options(line, found, limit,
+                               json_object_get(override, "counter") != NULL ||
+                                   override_creates_new_section(override, limit));
+        append_segment_options(line, found);
+    } else if (limit->seconds == 0 || limit->in_use > 0) { /* else, a higher one would not help */
+        write_command_to_raise_limit(line, found, limit);
+    } else if (!found->why.clustered && limit->seconds > CONF_SECONDS_STORED && limit->limit > 0 &&
+               limit->retry_ms > 1000 && limit->retry_ms < INT64_MAX / 2) {
+        fputs("\nif you know how much is used:\t", line);
+        quota_write_set_used_command(line, found->ask, limit->counter);
+    }
+}

@@ -1,0 +1,186 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/explain/full_limit.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "shm/monitor/health/list.h"
+#include "tools/slotshare/explain/advice.h"
+#include "tools/slotshare/explain/overrides.h"
+#include "tools/slotshare/quota_breakdown.h"
+
+enum { HOLDERS_NAMED = 4 };
+
+/* ---- the holders of slots: nodes, or on a single host commands ---- */
+
+struct holder {
+    const char *name; /* NULL: the end of the list */
+    int slots;
+};
+
+static int compare_by_slots_held(const void *one, const void *other) {
+    const struct holder *a = one;
+    const struct holder *b = other;
+    return (a->slots < b->slots) - (a->slots > b->slots);
+}
+
+static void add_slots_to_holder(struct holder holder[CONF_MEMBERS_MAX], const char *name,
+                                int slots) {
+    for (size_t i = 0; slots > 0 && i < CONF_MEMBERS_MAX; i++) {
+        if (holder[i].name == NULL || strcmp(holder[i].name, name) == 0) {
+            holder[i].name = name;
+            holder[i].slots += slots;
+            return;
+        }
+    }
+}
+
+/* The kernel keeps only 15 bytes of a program's name. */
+static const char *name_of_program(const char *command, bool is_brief) {
+    if (strcmp(command, "slotshare-watch") == 0) {
+        return is_brief ? "Postfix" : "slotshare-watcher";
+    }
+    return strcmp(command, "slotshare-socke") == 0 ? "slotshare-socket" : command;
+}
+
+void write_slot_holders(FILE *line, const struct found *found) {
+    const struct snapshot *snapshot = &found->snapshot;
+    struct holder holder[CONF_MEMBERS_MAX] = {{0}};
+    for (size_t i = 0; i < snapshot->nodes; i++) {
+        add_slots_to_holder(holder, field_text(snapshot->node[i], "name"),
+                            (int)field_number(snapshot->node[i], "in_use"));
+    }
+    for (size_t i = 0; snapshot->nodes == 0 && i < snapshot->slots; i++) {
+        add_slots_to_holder(holder, name_of_program(snapshot->slot[i].command, found->brief), 1);
+    }
+    qsort(holder, CONF_MEMBERS_MAX, sizeof *holder, compare_by_slots_held);
+    for (size_t i = 0; i < HOLDERS_NAMED && holder[i].name != NULL; i++) {
+        fprintf(line, "%s%s %d", i == 0 ? " (" : ", ", holder[i].name, holder[i].slots);
+    }
+    bool open = holder[0].name != NULL;
+    fprintf(line, "%s", open && holder[HOLDERS_NAMED].name != NULL ? " and others" : "");
+    for (size_t i = 0; i < snapshot->nodes; i++) {
+        const char *name = field_text(snapshot->node[i], "name");
+        const char *state = field_text(snapshot->node[i], "state");
+        const char *posted =
+            field_text(status_file_find_node(snapshot->status_file, name), "state");
+        if (node_is_unreachable(snapshot->node[i]) &&
+            !field_equals(snapshot->node[i], "role", "witness")) {
+            fprintf(line, "%s%s %s", open ? ", " : " (", name,
+                    *posted == '\0'               ? state
+                    : strcmp(posted, "down") == 0 ? "down"
+                                                  : "behind a cut link");
+            open = true;
+        }
+    }
+    fprintf(line, "%s", open ? ")" : "");
+}
+
+/* ---- the reason ---- */
+
+void explain_format_reason(const struct found *found, char *out, size_t size) {
+    const struct slotshare_limit *limit = explain_decisive_limit(found);
+    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
+    const bool one = detail->unit != SLOTSHARE_UNIT_RECIPIENTS || found->recipients <= 1;
+    const bool timed = limit->seconds != 0 && limit->limit > 0 && one && limit->retry_ms > 0 &&
+                       limit->retry_ms < INT64_MAX / 2 && !found->snapshot.segment.stat.drained;
+    if ((detail->flags & SLOTSHARE_DETAIL_PACE) != 0) {
+        (void)snprintf(out, size, "%s", limit->source);
+    } else if (timed && limit->in_use > 0 && limit->in_use >= limit->share) {
+        (void)snprintf(out, size, "%s%d of %d used on this host within %u s: the next can begin %s",
+                       limit->observed ? "only observed (enforce = no), so nothing is refused: "
+                                       : "",
+                       limit->in_use, limit->share, limit->seconds,
+                       text_time_from_now((int64_t)limit->retry_ms).text);
+    } else if (timed && !limit->observed && (detail->flags & SLOTSHARE_DETAIL_NOT_STORED) == 0) {
+        (void)snprintf(out, size,
+                       "this host does not know what it sent before its last start: the "
+                       "next can begin %s",
+                       text_time_from_now((int64_t)limit->retry_ms).text);
+    } else if (found->brief && found->why.clustered && !found->why.session && limit->seconds == 0 &&
+               limit->limit > 0 && !limit_is_per_node(limit)) {
+        (void)snprintf(
+            out, size, "this host cannot reach the cluster, so it sends with %d connection%s%s",
+            limit->reserve, limit->reserve == 1 ? "" : "s",
+            limit->share < limit->reserve ? ", as soon as the others have surely stopped" : "");
+    } else {
+        (void)snprintf(out, size, "%s", found->why.reason);
+    }
+}
+
+const char *verb_for_rate_limit_usage(const struct found *found,
+                                      const struct slotshare_limit *limit) {
+    return field_number(explain_quota_breakdown_of(found, limit), "assumed") > 0 ? "counted"
+                                                                                 : "used";
+}
+
+static void write_slots_kept_for_down_nodes(FILE *line, const struct found *found,
+                                            const struct slotshare_limit *limit) {
+    char kept[PROBLEM_PART_MAX];
+    problem_write_slots_of_down_nodes(found->snapshot.status_file,
+                                      limit->limit - limit->cluster_in_use, limit->reserve,
+                                      limit->seconds, kept, sizeof kept);
+    fputs(limit_is_per_node(limit) ? "" : kept, line);
+}
+
+void write_why_mail_waits(FILE *line, const struct found *found) {
+    const struct slotshare_limit *limit = explain_decisive_limit(found);
+    const struct slotshare_counter_stat *stat =
+        found->snapshot.counters > 0 ? &found->snapshot.counter[0].stat : NULL;
+    const bool drained = found->snapshot.segment.stat.drained != 0;
+    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
+    bool first = limit->limit > 0 && (detail->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0;
+    const json_t *posted =
+        status_file_find_problem(found->snapshot.status_file, PROBLEM_WAITS, limit->counter);
+    const bool waits = limit->waiting > 0 || posted != NULL || found->backlog.messages > 0 ||
+                       (stat != NULL && found->snapshot.counter[0].held_since != 0);
+    fputs(found->brief && !waits ? "new mail would WAIT" : "mail WAITS", line);
+    if (stat != NULL && stat->longest_wait_ms >= 0 && !found->brief) {
+        fprintf(line, " for %s", text_duration_ms(stat->longest_wait_ms).text);
+    }
+    if (drained) {
+        fprintf(line, ": this host is drained, and gets no new slots");
+    } else if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
+        char closed[DESCRIBE_CAUSE_TEXT];
+        describe_why_limit_differs(detail, NULL, closed);
+        fprintf(line, ": %s is %s", display_name_of_limit(found, limit), closed);
+        return;
+    } else if (limit->limit == 0) {
+        fprintf(line, ": %s is closed: its limit is 0", display_name_of_limit(found, limit));
+    } else if (limit->seconds == 0 && limit->limit > 0 && limit->cluster_in_use >= limit->limit) {
+        fprintf(line, ": %s is full: %d of %d in use", display_name_of_limit(found, limit),
+                limit->cluster_in_use, limit->limit);
+        write_slot_holders(line, found);
+    } else if (limit->seconds != 0 && limit->in_use > 0 && limit->in_use >= limit->share) {
+        fprintf(line, ": %s is used up%s: %d of %d %s within %s",
+                display_name_of_limit(found, limit),
+                limit->cluster_in_use < limit->limit ? " here" : "", limit->cluster_in_use,
+                limit->limit, verb_for_rate_limit_usage(found, limit),
+                text_duration_seconds(limit->seconds).text);
+        write_slot_holders(line, found);
+        write_slots_kept_for_down_nodes(line, found, limit);
+        if (limit->retry_ms < INT64_MAX / 2) {
+            problem_write_when_rate_admits(line, (int64_t)limit->retry_ms,
+                                           limit->limit - limit->cluster_in_use);
+        }
+    } else if (limit->seconds != 0 && limit->retry_ms == UINT64_MAX && limit->share == 0 &&
+               posted != NULL) {
+        /* Only the nodes that have sent the mail know when it leaves the window. */
+        fprintf(line, ": %s is exhausted here: %s", display_name_of_limit(found, limit),
+                field_text(posted, "cost"));
+    } else {
+        char reason[PROBLEM_PART_MAX];
+        explain_format_reason(found, reason, sizeof reason);
+        fprintf(line, ": %s: %s", display_name_of_limit(found, limit), reason);
+        write_slot_holders(line, found);
+        write_slots_kept_for_down_nodes(line, found, limit);
+        first = false; /* the reason has it */
+    }
+    fputs(first ? "\nthis binding goes first" : "", line);
+    const json_t *override = drained ? NULL : write_override_clause(line, found, limit);
+    quota_write_breakdown(line, explain_quota_breakdown_of(found, limit));
+    if (!drained) {
+        quota_write_command_suggestion(line, explain_quota_breakdown_of(found, limit), '\t');
+    }
+    write_suggested_command(line, found, limit, override);
+}

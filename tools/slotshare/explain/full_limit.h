@@ -1,0 +1,12 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** slotshare explain: say why the decisive limit refuses mail, and who holds its slots. */
+#include "tools/slotshare/explain/explain.h"
+
+void write_slot_holders(FILE *line, const struct found *found);
+
+/** Return the verb for the usage of a rate limit. */
+const char *verb_for_rate_limit_usage(const struct found *found,
+                                      const struct slotshare_limit *limit);
+
+void write_why_mail_waits(FILE *line, const struct found *found);
