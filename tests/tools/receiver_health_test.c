@@ -73,7 +73,6 @@ static void attempt(const char *domain, int count, enum mail_outcome outcome, co
                                                        .is_filter = usual.is_filter,
                                                        .is_of_worker = usual.is_of_worker,
                                                        .is_bounce = usual.is_bounce,
-                                                       .suspends = usual.suspends,
                                                        .message = message},
                              now_s);
     }
@@ -130,10 +129,10 @@ static void an_outage_ends_with_a_reply_from_outside(void **state) {
     assert_int_equal(alarms(), 0);
 }
 
-static void five_different_messages_must_fail_under_a_limit(void **state) {
+static void four_different_messages_must_fail_under_a_limit(void **state) {
     (void)state;
-    attempt("large", 4, MAIL_REJECTED, "554 5.7.1 no");
-    attempt("large", 4, MAIL_REJECTED, "554 5.7.1 no");
+    attempt("large", 3, MAIL_REJECTED, "554 5.7.1 no");
+    attempt("large", 3, MAIL_REJECTED, "554 5.7.1 no");
     assert_int_equal(alarms(), 0);
     attempt("hosted", 1, MAIL_REJECTED, "554 5.7.1 no");
     assert_int_equal(alarms(), 1);
@@ -180,7 +179,7 @@ static void a_session_without_a_reply_is_a_failure(void **state) {
 static void ten_messages_an_hour_show_a_wrong_password(void **state) {
     (void)state;
     usual.is_relay = true;
-    for (int queued = 1; queued <= 5; queued++) {
+    for (int queued = 1; queued <= 4; queued++) {
         now_s += 360;
         assert_int_equal(alarms(), 0);
         attempt("relay", queued, MAIL_DEFERRED, "535 5.7.8 no");
@@ -188,13 +187,16 @@ static void ten_messages_an_hour_show_a_wrong_password(void **state) {
     assert_int_equal(alarms(), 1);
 }
 
-static void four_sessions_suffice_if_the_server_then_stops_trying(void **state) {
+static void three_attempts_show_that_the_relay_is_down(void **state) {
     (void)state;
-    usual.suspends = true;
-    attempt("large", 3, MAIL_UNREACHABLE, NULL);
-    assert_int_equal(alarms(), 0);
-    attempt("large", 4, MAIL_UNREACHABLE, NULL);
+    usual.is_relay = true;
+    for (int i = 0; i < 3; i++) {
+        assert_int_equal(alarms(), 0);
+        attempt("relay", 1, MAIL_UNREACHABLE, NULL);
+    }
     assert_int_equal(alarms(), 1);
+    receiver_health_forget_relay();
+    assert_int_equal(alarms(), 0);
 }
 
 static void an_unknown_sender_is_no_reply_about_a_mailbox(void **state) {
@@ -245,7 +247,7 @@ static void a_domain_without_a_limit_needs_a_hundred_messages(void **state) {
 static void accepted_bounces_do_not_hide_a_blocklist(void **state) {
     (void)state;
     now_s += 120;
-    for (char domain[] = "a"; domain[0] < 'a' + 5; domain[0]++) {
+    for (char domain[] = "a"; domain[0] < 'a' + 4; domain[0]++) {
         assert_int_equal(alarms(), 0);
         usual.is_bounce = false;
         attempt(domain, 1, MAIL_REJECTED, "554 5.7.1 blocked");
@@ -307,9 +309,9 @@ static void a_relay_whose_probe_bounces_is_failing_and_not_stuck(void **state) {
     const char *reply = "550 5.4.5 Daily user sending limit exceeded.";
     struct slotshare_connection to = {NULL, "quota", "quota"};
     usual.is_relay = true;
-    for (int bounced = 1; bounced <= 2; bounced++) {
+    for (int bounced = 1, pause_s = 15; bounced <= 4; bounced++, pause_s *= 4) {
         slotshare_slot slot;
-        now_s += 61;
+        now_s += pause_s + 1;
         assert_int_equal(alarms(), 0);
         assert_int_equal(slotshare_acquire_for(handle, &to, 1, &slot, 0, -1), SLOTSHARE_OK);
         assert_true(slotshare_report(handle, slot, reply) >= 0);
@@ -328,13 +330,13 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup(dead_domains_are_no_outage, next_day),
         cmocka_unit_test_setup(an_outage_ends_with_a_reply_from_outside, next_day),
-        cmocka_unit_test_setup(five_different_messages_must_fail_under_a_limit, next_day),
+        cmocka_unit_test_setup(four_different_messages_must_fail_under_a_limit, next_day),
         cmocka_unit_test_setup(an_accepted_message_ends_the_alarm, next_day),
         cmocka_unit_test_setup(nothing_must_be_accepted_for_two_minutes, next_day),
         cmocka_unit_test_setup(deferrals_must_last_fifteen_minutes, next_day),
         cmocka_unit_test_setup(a_session_without_a_reply_is_a_failure, next_day),
         cmocka_unit_test_setup(ten_messages_an_hour_show_a_wrong_password, next_day),
-        cmocka_unit_test_setup(four_sessions_suffice_if_the_server_then_stops_trying, next_day),
+        cmocka_unit_test_setup(three_attempts_show_that_the_relay_is_down, next_day),
         cmocka_unit_test_setup(an_unknown_sender_is_no_reply_about_a_mailbox, next_day),
         cmocka_unit_test_setup(a_parked_domain_is_no_content_filter, next_day),
         cmocka_unit_test_setup(a_route_that_works_hides_no_other, next_day),

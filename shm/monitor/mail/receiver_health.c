@@ -6,17 +6,15 @@
 
 #include "base/macros.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/mail/cut_off.h"
 #include "shm/monitor/mail/limits.h"
 #include "shm/util/cache.h"
 
 enum {
-    FAILURES = 5,
-    FAILURES_BEFORE_PAUSE = 2,
+    FAILURES = 4, /* after so many failed sessions, Postfix defers further mail untried */
     FAILURES_OF_DOMAIN = 100,
     PATIENCE_S = 120,
     GREYLISTING_S = 900,
-    SILENCE_S = 20,
-    FORGET_S = 7200, /* longer than Postfix's longest pause between two attempts */
 };
 
 /* The failures since a receiver has last accepted mail. All 0: there is none. */
@@ -33,7 +31,6 @@ struct run {
 
 struct receiver {
     struct cached cached;
-    enum { DOMAIN_NEW, DOMAIN_REPLIED, DOMAIN_FAILED } state;
     int64_t patient_until;
     struct run run;
 };
@@ -41,54 +38,8 @@ struct receiver {
 /* Domains have their own table, so that a campaign's many small ones displace no limit. */
 static struct receiver relay, filter, named_limits[256], other_domains, domains[512];
 
-/* The failures since the last reply of any receiver. */
-static struct silence {
-    int64_t replied_at; /* 0: there was none yet */
-    int64_t first_at, last_at;
-    int64_t lost;    /* domains that had replied before */
-    int64_t unknown; /* other domains, of new mail */
-} silence;
-
 static const char *text_or(const char *text, const char *other) {
     return text != NULL && *text != '\0' ? text : other;
-}
-
-/* ---- this host is cut off ---- */
-
-static bool has_enough_failures(void) {
-    const int64_t needed = silence.replied_at != 0 ? 5 : 3;
-    return silence.lost >= 2 || silence.lost + silence.unknown >= needed ||
-           (relay.run.shown.is_unreachable && relay.run.firm >= 3 &&
-            relay.run.began_at >= silence.replied_at);
-}
-
-static void note_contact(struct receiver *domain, const struct delivery_result *result,
-                         int64_t now_s) {
-    enum { FIRST_ATTEMPT_S = 290 }; /* mail servers retry after five minutes, or later */
-    if (result->outcome == MAIL_ACCEPTED || *result->reply != '\0') {
-        silence = (struct silence){.replied_at = now_s};
-        domain->state = DOMAIN_REPLIED;
-    }
-    if (result->outcome != MAIL_UNREACHABLE) {
-        return;
-    }
-
-    if (now_s - silence.last_at > FORGET_S) {
-        silence = (struct silence){.replied_at = silence.replied_at, .first_at = now_s};
-    }
-    if (!has_enough_failures()) {
-        silence.first_at = now_s;
-    }
-    silence.last_at = now_s;
-
-    const bool is_new_mail = result->age_s < MIN(FIRST_ATTEMPT_S, now_s - silence.replied_at);
-    if (domain->state == DOMAIN_REPLIED) {
-        silence.lost++;
-        domain->state = DOMAIN_FAILED;
-    } else if (domain->state == DOMAIN_NEW && is_new_mail) {
-        silence.unknown++;
-        domain->state = DOMAIN_FAILED;
-    }
 }
 
 /* ---- the rule ---- */
@@ -115,10 +66,9 @@ static void note_at(struct receiver *receiver, const char *name, size_t needed,
         return;
     }
 
-    if (run->count == 0 || now_s - run->last_at > FORGET_S) {
+    if (run->count == 0 || now_s - run->last_at > FAILURE_LIFETIME_S) {
         *run = (struct run){.began_at = now_s, .needed = needed};
     }
-    run->needed = MIN(run->needed, needed - result->suspends);
     run->last_at = now_s;
     run->firm += *result->reply != '4';
     count_once(run, result->message);
@@ -132,30 +82,14 @@ static void note_at(struct receiver *receiver, const char *name, size_t needed,
     (void)snprintf(run->host, sizeof run->host, "%s", text_or(result->to.host, ""));
 }
 
-/* Once a probe has bounced, too, a pace pauses so long that five failures would take an hour. */
-static size_t failures_needed(slotshare *handle, const struct delivery_result *result) {
-    enum { FIRST_PAUSE_MS = 90000 }; /* with a margin */
-    struct slotshare_connection to = result->to;
-    struct slotshare_explanation why;
-    struct limits_view limits;
-    if (handle == NULL || *result->reply != '5' ||
-        limits_read(handle, &to, 1, &why, &limits) != SLOTSHARE_OK) {
-        return FAILURES;
-    }
-
-    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
-        if (bound_is_pace(bound) && bound->retry_ms > FIRST_PAUSE_MS) {
-            return FAILURES_BEFORE_PAUSE;
-        }
-    }
-    return FAILURES;
-}
-
 static bool is_failing(const struct receiver *receiver, int64_t now_s) {
     const struct run *run = &receiver->run;
-    return run->count > 0 && run->count >= run->needed && now_s >= receiver->patient_until &&
-           (run->firm >= run->needed || now_s - run->began_at >= GREYLISTING_S) &&
-           now_s - run->last_at <= FORGET_S;
+    if (run->count == 0 || now_s - run->last_at > FAILURE_LIFETIME_S) {
+        return false;
+    }
+
+    const bool may_greylist = run->firm < run->needed && now_s - run->began_at < GREYLISTING_S;
+    return run->count >= run->needed && now_s >= receiver->patient_until && !may_greylist;
 }
 
 /* ---- who the receiver is ---- */
@@ -202,8 +136,8 @@ static bool note_at_named_limits(slotshare *handle, const struct delivery_result
 
         char name[SLOTSHARE_COUNTER_MAX + 1];
         mail_row_name(limit->counter, name);
-        note_at(find_or_add(named_limits, ARRAY_SIZE(named_limits), name, now_s), name,
-                failures_needed(handle, result), result, now_s);
+        note_at(find_or_add(named_limits, ARRAY_SIZE(named_limits), name, now_s), name, FAILURES,
+                result, now_s);
         is_named = true;
     }
     return is_named;
@@ -230,20 +164,20 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
         return;
     }
 
-    struct receiver *domain = find_or_add(domains, ARRAY_SIZE(domains), name, now_s);
-    note_contact(domain, &attempt, now_s);
+    cut_off_note(name, &attempt, now_s);
     if (attempt.is_bounce || (!is_accepted && mail_reply_refuses_mailbox(attempt.reply))) {
         return;
     }
 
     if (attempt.is_relay) {
-        note_at(&relay, host, failures_needed(handle, &attempt), &attempt, now_s);
+        note_at(&relay, host, FAILURES, &attempt, now_s);
         return;
     }
 
     const bool is_named = note_at_named_limits(handle, &attempt, now_s);
     if (is_accepted || (!is_named && *attempt.reply != '\0')) {
-        note_at(domain, name, FAILURES_OF_DOMAIN, &attempt, now_s);
+        note_at(find_or_add(domains, ARRAY_SIZE(domains), name, now_s), name, FAILURES_OF_DOMAIN,
+                &attempt, now_s);
     }
     if (!is_named && (is_accepted || *attempt.reply == '5')) {
         attempt.message = name;
@@ -253,6 +187,7 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
 
 void receiver_health_forget_relay(void) {
     relay.run = (struct run){0};
+    cut_off_forget_relay();
 }
 
 void receiver_health_forget_filter(void) {
@@ -298,11 +233,7 @@ static void add_failing(slotshare *handle, struct mail_report *report, struct re
 }
 
 void receiver_health_report(slotshare *handle, struct mail_report *report, int64_t now_s) {
-    const int64_t silent_s = now_s - silence.first_at;
-    if (has_enough_failures() && silent_s >= SILENCE_S && now_s - silence.last_at <= FORGET_S) {
-        report->unreachable_s = silent_s;
-    }
-
+    report->unreachable_s = cut_off_seconds(now_s);
     report->is_judged = true;
     add_failing(handle, report, &relay, 1, now_s);
     add_failing(handle, report, &filter, 1, now_s);

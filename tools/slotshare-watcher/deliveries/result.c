@@ -15,15 +15,14 @@
 static void note_health(const struct job *job, enum mail_outcome outcome) {
     const struct route *route = &job->result.route;
     const bool knows_sender = job->due_at != 0;
-    const struct delivery_result result = {
-        .outcome = outcome,
-        .reply = job->result.reply,
-        .to = route_connection_names(route),
-        .message = job->queue_id,
-        .age_s = time(NULL) - job->born_at,
-        .is_relay = next_hop_is_relayhost(route->domain) || next_hop_is_relayhost(route->host),
-        .suspends = job->result.progress < PROGRESS_MAIL_REJECTED,
-        .is_bounce = knows_sender && job->sender[0] == '\0'};
+    const struct delivery_result result = {.outcome = outcome,
+                                           .reply = job->result.reply,
+                                           .to = route_connection_names(route),
+                                           .message = job->queue_id,
+                                           .age_s = time(NULL) - job->born_at,
+                                           .is_relay = next_hop_is_relayhost(route->domain) ||
+                                                       next_hop_is_relayhost(route->host),
+                                           .is_bounce = knows_sender && job->sender[0] == '\0'};
     receiver_health_note(segment.handle, &result, now / 1000);
 }
 
@@ -46,8 +45,7 @@ static void record_at_filter(const struct job *job, enum outcome outcome) {
     const struct delivery_result result = {.outcome = outcome == OUTCOME_SERVED ? MAIL_ACCEPTED
                                                                                 : MAIL_DEFERRED,
                                            .message = job->queue_id,
-                                           .is_filter = true,
-                                           .suspends = true};
+                                           .is_filter = true};
     if (outcome == OUTCOME_SERVED || outcome == OUTCOME_FAILED) {
         receiver_health_note(segment.handle, &result, now / 1000);
     }
