@@ -99,15 +99,14 @@ static json_t *silent_members_json(const struct daemon *daemon) {
 
 /* Members drop a message that is too large, and would then think that this node is down. */
 static void update_own_mail(struct daemon *daemon, struct member *self) {
-    json_t *reports = sampler_take_mail_reports(daemon->sampler);
-    if (reports == NULL) {
+    if (!sampler_take_mail_reports(daemon->sampler, &self->mail)) {
         return;
     }
 
+    json_t *reports = mail_reports_encode(&self->mail);
     char *text = json_dumps(reports, JSON_COMPACT);
     free(daemon->status.own_mail);
     if (text != NULL && strlen(text) <= MAIL_BYTES_MAX) {
-        mail_reports_decode(&self->mail, reports);
         self->mail.digest = (uint32_t)limits_hash_name(text);
         daemon->status.own_mail = text;
     } else {

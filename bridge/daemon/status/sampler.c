@@ -27,7 +27,8 @@ struct sampler {
     unsigned stopped, stopped_before; /* mail servers, at the last two looks */
     pthread_mutex_t lock;             /* guards what follows. What is above belongs to the thread */
     struct problem_list latest, cluster;
-    json_t *mail; /* the reports of the holders, until the main loop takes them */
+    struct mail_reports mail; /* of the holders, until the main loop takes them */
+    bool has_new_mail;
 };
 
 static void add_to_history(const struct slotshare_counter_stat *stat, void *history) {
@@ -87,8 +88,8 @@ static void take_sample(void *arg) {
     (void)pthread_mutex_lock(&sampler->lock);
     problem_list_copy(&sampler->latest, &sampler->found);
     if (snapshot->reports.digest != digest && snapshot->segment.stat.clustered) {
-        json_decref(sampler->mail);
-        sampler->mail = mail_reports_encode(&snapshot->reports);
+        mail_reports_copy(&sampler->mail, &snapshot->reports);
+        sampler->has_new_mail = true;
     }
     (void)pthread_mutex_unlock(&sampler->lock);
     if (due) {
@@ -120,15 +121,21 @@ void sampler_get_problems(struct sampler *sampler, struct problem_list *out) {
     }
 }
 
-json_t *sampler_take_mail_reports(struct sampler *sampler) {
+bool sampler_take_mail_reports(struct sampler *sampler, struct mail_reports *out) {
     if (sampler == NULL) {
-        return NULL;
+        return false;
     }
+
     (void)pthread_mutex_lock(&sampler->lock);
-    json_t *mail = sampler->mail;
-    sampler->mail = NULL;
+    const bool is_new = sampler->has_new_mail;
+    if (is_new) {
+        mail_reports_clear(out);
+        *out = sampler->mail;
+        sampler->mail = (struct mail_reports){0};
+        sampler->has_new_mail = false;
+    }
     (void)pthread_mutex_unlock(&sampler->lock);
-    return mail;
+    return is_new;
 }
 
 void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems) {

@@ -9,6 +9,7 @@
 #include "shm/monitor/health/list.h"
 
 struct bypass_detector;
+struct mail_reports;
 struct sampler;
 struct web;
 struct history;
@@ -28,9 +29,9 @@ struct sampler *sampler_start(const struct sampler_options *options);
  * nothing */
 void sampler_get_problems(struct sampler *sampler, struct problem_list *out);
 
-/** Take over the holders' reports, as from mail_reports_encode().
- * @return NULL: they have not changed since the last call, or sampler is NULL */
-json_t *sampler_take_mail_reports(struct sampler *sampler);
+/** Replace reports by those of this host's holders.
+ * @return false: those have not changed since the last call, or sampler is NULL */
+bool sampler_take_mail_reports(struct sampler *sampler, struct mail_reports *out);
 
 /** Tell the history for which limits mail waits on any node. sampler: NULL: do nothing */
 void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems);

@@ -66,6 +66,24 @@ const struct mail_row *mail_report_find_row(const struct mail_report *report, co
     return array_find(report->row, report->rows, sizeof *report->row, name);
 }
 
+struct mail_report *mail_report_copy(const struct mail_report *report) {
+    struct mail_report *copy = malloc(sizeof *copy);
+    if (copy == NULL) {
+        return NULL;
+    }
+
+    *copy = *report;
+    for (size_t i = 0; i < copy->rows; i++) {
+        struct mail_row *row = &copy->row[i];
+        row->rate = NULL;
+        row->rates = 0;
+        for (size_t k = 0; k < report->row[i].rates && mail_row_add_rate(row) != NULL; k++) {
+            row->rate[k] = report->row[i].rate[k];
+        }
+    }
+    return copy;
+}
+
 void mail_report_free(struct mail_report *report) {
     for (size_t i = 0; report != NULL && i < report->rows; i++) {
         free(report->row[i].rate);

@@ -141,4 +141,7 @@ json_t *mail_report_encode(const struct mail_report *report);
 /** Decode an object that is not trusted. @return NULL: it is none of this format, or no memory */
 struct mail_report *mail_report_decode(const json_t *object);
 
+/** @return NULL: no memory */
+struct mail_report *mail_report_copy(const struct mail_report *report);
+
 void mail_report_free(struct mail_report *report);

@@ -180,6 +180,16 @@ void mail_reports_decode(struct mail_reports *reports, const json_t *array) {
     }
 }
 
+void mail_reports_copy(struct mail_reports *reports, const struct mail_reports *from) {
+    mail_reports_clear(reports);
+    for (size_t i = 0; i < from->count; i++) {
+        struct mail_report *report = mail_report_copy(from->report[i]);
+        if (report != NULL) {
+            reports->report[reports->count++] = report;
+        }
+    }
+}
+
 void mail_reports_clear(struct mail_reports *reports) {
     for (size_t i = 0; i < MAIL_REPORTS_MAX; i++) {
         mail_report_free(reports->report[i]);

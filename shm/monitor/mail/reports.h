@@ -32,6 +32,9 @@ json_t *mail_reports_encode(const struct mail_reports *reports);
 /** Replace the reports by those of an array that is not trusted. */
 void mail_reports_decode(struct mail_reports *reports, const json_t *array);
 
+/** Replace the reports by copies of others. */
+void mail_reports_copy(struct mail_reports *reports, const struct mail_reports *from);
+
 void mail_reports_clear(struct mail_reports *reports);
 
 /** Return whether the reports have the host's whole queue, and nothing in it for a counter. */
