@@ -40,7 +40,7 @@ struct sleepers {
 /* @return an array for all counters; free it with free(). NULL: out of memory */
 static struct sleepers *count_waiters_per_counter(const struct segment *segment,
                                                   uint32_t counters) {
-    struct sleepers *all = calloc(counters, sizeof *all);
+    struct sleepers *all = calloc(counters + 1, sizeof *all);
     for (uint32_t i = 1; all != NULL && i < owner_count(segment); i++) {
         const uint32_t waiting = READ(segment->owners[i].waiting);
         if (waiting != NONE && waiting <= counters) {
@@ -168,12 +168,29 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     return true;
 }
 
+/* Entries are claimed at a cursor, so those ahead of it are free until it has wrapped around. That
+ * is most of the table on most hosts, and each of them would cost a cache miss. */
+static uint32_t count_entries_to_scan(const struct segment *segment) {
+    const uint32_t used = readonly_counters_used(segment);
+    const uint32_t cursor = READ(segment->header->cursor);
+    const uint32_t count = counter_count(segment);
+    if (cursor >= count) {
+        return count;
+    }
+
+    uint32_t found = 0; /* too few: the cursor has overflowed */
+    for (uint32_t i = 0; i < cursor; i++) {
+        found += entry_state_kind(READ(segment->counters[i].use)) != ENTRY_FREE;
+    }
+    return found >= used ? cursor : count;
+}
+
 int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, void *arg) {
     if (handle == NULL || visit == NULL) {
         return SLOTSHARE_EINVAL;
     }
     const struct segment *segment = &handle->segment;
-    const uint32_t count = counter_count(segment);
+    const uint32_t count = count_entries_to_scan(segment);
     struct readonly_view view;
     struct sleepers *sleepers = count_waiters_per_counter(segment, count);
     if (sleepers == NULL) {
