@@ -15,6 +15,7 @@ from test_senders import EACH, SendersCase
 from holder_report import reporting  # found through support
 
 FAR = '[limit "far"]\ndomains = far.example\nconnections = 2\n'
+RELAYED = 'mail WAITS: .*"relay".*probably sends it through relay.example'
 
 
 class Mail(SendersCase):
@@ -90,10 +91,23 @@ class Waiting(Case):
     def test_a_binding_needs_no_counter_on_this_host(self):
         self.check_transport('[binding "slow"]', "binding:slow")
 
-    def test_waiting_mail_reveals_the_relay_despite_a_transport_map(self):
-        far, near = self.answers('[limit "relay"]\nhosts = relay.example\nconnections = 0\n', "limit:relay", "[relay.example]\nhash:/map")
-        self.assertRegex(far, 'mail WAITS: .*"relay".*probably sends it through relay.example')
-        self.assertRegex(near, "no limit applies.* is unknown")
+    def behind_relay(self, row, key="none", transport=""):
+        os.chmod(self.write("postmap", f"#!/bin/sh\n[ \"$2\" = '{key}' ] && echo '{transport}'\n"), 0o755)
+        return self.answers(FAR + '[limit "relay"]\nhosts = relay.example\nconnections = 0\n', row, "[relay.example]\nhash:/map")
+
+    def test_only_domains_of_the_transport_map_bypass_the_relay(self):
+        far, near = self.behind_relay("limit:other", "near.example", "smtp:")
+        self.assertRegex(far, RELAYED)
+        self.assertEqual(near, "near.example: no limit applies")
+
+    def test_a_transport_map_covers_subdomains(self):
+        self.assertNotIn("relay", self.behind_relay("limit:relay", ".example", "smtp:[inner.example]")[0])
+
+    def test_a_transport_map_can_name_the_relay(self):
+        self.assertRegex(self.behind_relay("limit:relay", "*", "slow:[relay.example]:587")[0], RELAYED)
+
+    def test_mail_under_the_limit_of_a_domain_has_bypassed_the_relay(self):
+        self.assertRegex(self.behind_relay("limit:far")[0], '"far".*through relay.example has other limits')
 
 
 class Unused(Case):

@@ -151,10 +151,15 @@ void write_whom_pace_holds(FILE *out, const json_t *pace) {
                                            {"binding", ", binding"},
                                            {"address", ", address"}};
     const long long streams = field_number(pace, "streams");
+    if (streams == 0) {
+        fputs("that holds no mail on this host, until the receiver refuses some here", out);
+        return;
+    }
+
     fprintf(out, "that holds only refused senders and domains: %lld stream%s on this host", streams,
             streams == 1 ? "" : "s");
 
-    for (size_t i = 0; streams > 0 && i < sizeof parts / sizeof *parts; i++) {
+    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++) {
         const char *name = field_text(json_object_get(pace, "last_refused"), parts[i][0]);
         if (*name != '\0') {
             fprintf(out, "%s %s", parts[i][1], name);

@@ -7,6 +7,8 @@
 #include "conf/base/name.h"
 #include "tools/slotshare/subprocess.h"
 
+enum { LINE_BYTES = 1024 };
+
 /* line: "name", "name:port", "[name]" or "[name]:port", or a list of these */
 static void parse_relayhost(char *line, struct relay *out) {
     out->is_host = line[0] == '[';
@@ -18,7 +20,7 @@ static void parse_relayhost(char *line, struct relay *out) {
 }
 
 bool query_postfix_relayhost(struct relay *out) {
-    char line[1024];
+    char line[LINE_BYTES];
     *out = (struct relay){.is_certain = false};
 
     pid_t child;
@@ -39,4 +41,57 @@ bool query_postfix_relayhost(struct relay *out) {
     }
     (void)subprocess_close(values, child);
     return out->name[0] != '\0';
+}
+
+/* @return false: the program has failed, or printed nothing */
+static bool read_first_line(const char *const *arguments, char line[LINE_BYTES]) {
+    pid_t child;
+    FILE *output = subprocess_open(arguments, &child);
+    if (output == NULL) {
+        return false;
+    }
+
+    if (fgets(line, LINE_BYTES, output) == NULL) {
+        line[0] = '\0';
+    }
+    line[strcspn(line, "\n")] = '\0';
+    return subprocess_close(output, child) && line[0] != '\0';
+}
+
+static bool look_up(const char *map, const char *key, char value[LINE_BYTES]) {
+    return read_first_line((const char *const[]){"postmap", "-q", key, map, NULL}, value);
+}
+
+/* The keys are those of transport(5), in its order. */
+static bool find_transport(const char *domain, char value[LINE_BYTES]) {
+    char map[2 * LINE_BYTES], address[LINE_BYTES];
+    if (!read_first_line((const char *const[]){"postconf", "-xh", "transport_maps", NULL}, value)) {
+        return false;
+    }
+    (void)snprintf(map, sizeof map, "unionmap:{%s}", value);
+    (void)snprintf(address, sizeof address, "any@%s", domain);
+
+    if (look_up(map, address, value)) {
+        return true;
+    }
+    for (const char *key = domain; key != NULL && *key != '\0'; key = strchr(key + 1, '.')) {
+        if (look_up(map, key, value)) {
+            return true;
+        }
+    }
+    return look_up(map, "*", value);
+}
+
+bool relay_is_bypassed(const struct relay *relay, const char *domain) {
+    char transport[LINE_BYTES];
+    if (relay->is_certain || !find_transport(domain, transport)) {
+        return false;
+    }
+
+    struct relay hop = {.name = ""};
+    char *colon = strchr(transport, ':');
+    if (colon != NULL) {
+        parse_relayhost(colon + 1, &hop);
+    }
+    return strcmp(transport, ":") != 0 && strcmp(hop.name, relay->name) != 0;
 }

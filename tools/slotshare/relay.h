@@ -13,3 +13,6 @@ struct relay {
 
 /** @return false: there is no Postfix, or it has no relay */
 bool query_postfix_relayhost(struct relay *out);
+
+/** Return whether transport_maps leads a domain past the relay; false also if it cannot be read. */
+bool relay_is_bypassed(const struct relay *relay, const char *domain);

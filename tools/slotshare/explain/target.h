@@ -20,7 +20,7 @@ struct target {
     size_t full;        /**< MX hosts to which this binding gets no slot now */
     int status;         /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
     struct relay relay; /**< Postfix's relay */
-    bool is_relayed; /**< the connection is to the relay, certainly or as the waiting mail shows */
+    bool is_relayed;    /**< the connection is to the relay, certainly or probably */
     struct {
         char row[SLOTSHARE_COUNTER_MAX + 1]; /**< has a binding's queued mail; "": none */
         int64_t queued;                      /**< 0: that mail seems to be for other receivers */

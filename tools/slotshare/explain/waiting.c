@@ -116,15 +116,12 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
 
 bool waiting_takes_relay(const struct limits *limits, const json_t *table,
                          const struct target *target) {
-    struct backlog queue = {0};
     const char *relay = target->relay.name;
     json_t *plain = rows_of_target(limits, table, "", target);
     json_t *relayed = rows_of(limits, table, (struct slotshare_connection){"", relay, relay});
-    if (longest_queue(relayed, plain) != NULL && longest_queue(plain, relayed) == NULL) {
-        backlog_read(target->domain, &queue);
-    }
+    const bool has_direct_mail = longest_queue(plain, relayed) != NULL;
 
     json_decref(relayed);
     json_decref(plain);
-    return queue.messages > 0;
+    return !has_direct_mail;
 }

@@ -19,7 +19,6 @@
 void waiting_choose_bindings(const struct limits *limits, const json_t *table,
                              const struct conf *conf, json_t *bindings, struct target *target);
 
-/** Return whether the target's mail shows that it takes the relay, although a map could route it.
- */
+/** Return whether the target's mail seems to take the relay: none is under its own limits. */
 bool waiting_takes_relay(const struct limits *limits, const json_t *table,
                          const struct target *target);
