@@ -8,10 +8,22 @@
 #include "conf/backoff/policy.h"
 #include "conf/base/hash.h"
 #include "conf/base/name.h"
+#include "conf/base/sender.h"
 #include "shm/api/handle.h"
 #include "shm/segment/atomic_copy.h"
 
-enum { FORGET_MS = 24 * 60 * 60 * 1000 };
+enum {
+    FORGET_MS = 24 * 60 * 60 * 1000,
+    SOURCE_BYTE = CONF_REPLY_MAX, /* of a row's reply: hash_source(). The text ends before it */
+};
+
+/* A receiver can block one address of this host, and accept the others. */
+static char hash_source(const struct slotshare_connection *connection) {
+    const struct identity from =
+        identity_split(connection->binding != NULL ? connection->binding : "");
+    return (char)(3 * hash_name(from.binding, strlen(from.binding)) +
+                  hash_name(from.address, strlen(from.address)));
+}
 
 void record_blocking_receiver(const struct segment *segment,
                               const struct slotshare_connection *connection, const char *reply) {
@@ -43,9 +55,46 @@ void record_blocking_receiver(const struct segment *segment,
         back_off_sanitize_reply(rest, reply + strlen(row.reply));
     }
     (void)snprintf(row.name + used, sizeof row.name - used, "%s", rest);
+    row.reply[SOURCE_BYTE] = hash_source(connection);
     row.last = now;
     row.replies++;
     atomic_copy_store(place->word, &row, sizeof row);
+}
+
+/* Refused mail tries every MX host, and accepted mail only one. So mx1.example.net speaks for all
+ * hosts under example.net. */
+static bool speaks_for(const char *name, const char *other) {
+    const char *parent = strchr(name, '.');
+    if (parent == NULL || strchr(parent + 1, '.') == NULL) {
+        return strcmp(name, other) == 0;
+    }
+
+    const char *found = strstr(other, parent);
+    return found != NULL && strcmp(found, parent) == 0;
+}
+
+int forget_blocking_receiver(const struct segment *segment,
+                             const struct slotshare_connection *connection) {
+    if (connection == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (segment->read_only) {
+        return SLOTSHARE_EREADONLY;
+    }
+
+    char name[NAME_RECEIVER_SIZE];
+    name_of_receiver(connection->host, connection->domain, name);
+    struct blocked_words *rows = segment_blocking_receivers(segment);
+    for (int i = 0; i < BLOCKED; i++) {
+        struct blocked row;
+        atomic_copy_load(&row, rows[i].word, sizeof row);
+        row.name[sizeof row.name - 1] = '\0';
+        if (row.key != 0 && speaks_for(name, row.name) &&
+            row.reply[SOURCE_BYTE] == hash_source(connection)) {
+            atomic_copy_store(rows[i].word, &(struct blocked){0}, sizeof row);
+        }
+    }
+    return SLOTSHARE_REPLY_OTHER;
 }
 
 int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, void *arg) {

@@ -11,3 +11,8 @@
  * receivers. */
 void record_blocking_receiver(const struct segment *segment,
                               const struct slotshare_connection *connection, const char *reply);
+
+/** Remove a receiver that has accepted mail from the binding and address that it blocked last.
+ * @return as slotshare_report_for() */
+int forget_blocking_receiver(const struct segment *segment,
+                             const struct slotshare_connection *connection);

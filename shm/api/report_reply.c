@@ -374,11 +374,15 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
 int slotshare_report_for(slotshare *handle, const slotshare_slot *slot,
                          const struct slotshare_connection *message, unsigned flags,
                          const char *reply) {
-    if (handle == NULL || (flags & ~(unsigned)SLOTSHARE_REPORT_RELAY) != 0) {
+    if (handle == NULL ||
+        (flags & ~(unsigned)(SLOTSHARE_REPORT_RELAY | SLOTSHARE_REPORT_ACCEPTED)) != 0) {
         return SLOTSHARE_EINVAL;
     }
     if (slot != NULL && !slot_is_held(&handle->segment, *slot)) {
         return SLOTSHARE_ESTALE;
+    }
+    if ((flags & SLOTSHARE_REPORT_ACCEPTED) != 0) {
+        return forget_blocking_receiver(&handle->segment, message);
     }
 
     struct report note = {0};

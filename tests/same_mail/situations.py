@@ -66,12 +66,13 @@ def to_all_good():
 
 
 def refused(t, name, count, reply):
-    receiver(t, name, reply)
+    host = receiver(t, name, reply)
     t.send(to(f"{name}.example", count))
     t.wait("all is refused", lambda: len({each for each, _ in list(t.ledger.refusals) if f"@{name}." in each}) == count)
     t.shows("deferred_ratio" if reply[0] == "4" else "rejected_ratio", f"domain:{name}.example", 1)
     t.shows("sent_per_minute", f"domain:{name}.example", 0)
     t.stays_quiet(3)
+    return host
 
 
 @story(is_long=True)
@@ -129,7 +130,15 @@ def mail_flows(t):
 
 @row(exim=True)
 def small_receiver_blocks(t):
-    refused(t, "small", 2, BLOCKED)
+    t.small = refused(t, "small", 2, BLOCKED)
+
+
+@row(exim=True)
+def small_receiver_lifts_its_block(t):
+    t.wait("the block is noted", lambda: "blocks this host" in t.type("slotshare status || true"))
+    t.small.refuse = None
+    deliver(t, to("small.example", 1))
+    t.wait("the note has ended", lambda: "blocks this host" not in t.type("slotshare status || true"))
 
 
 @row(exim=True)

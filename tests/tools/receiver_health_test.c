@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include <cmocka.h>
+#include <slotshare/stat.h>
 
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/monitor/mail/rows.h"
@@ -326,8 +327,50 @@ static void a_relay_whose_probe_bounces_is_failing_and_not_stuck(void **state) {
     assert_true(limits_explain_wait(&limits));
 }
 
+static void block(const char *binding, const char *host) {
+    const struct slotshare_connection to = {binding, "far", host};
+    assert_true(slotshare_report_closed(handle, &to, "554 5.7.1 Your IP is on our block list") >=
+                0);
+}
+
+static int count_block(const struct slotshare_blocked_stat *blocked, void *count) {
+    (void)blocked;
+    ++*(int *)count;
+    return 0;
+}
+
+static int blocks_after_acceptance(const char *binding, const char *host) {
+    const struct delivery_result result = {.outcome = MAIL_ACCEPTED, .to = {binding, "far", host}};
+    receiver_health_note(handle, &result, now_s);
+
+    int count = 0;
+    assert_int_equal(slotshare_stat_blocked(handle, count_block, &count), SLOTSHARE_OK);
+    return count;
+}
+
+static void accepted_mail_ends_the_block_of_all_mx_hosts_of_its_receiver(void **state) {
+    (void)state;
+    block(NULL, "in.l.far.example");
+    block(NULL, "alt1.in.l.far.example");
+    assert_int_equal(blocks_after_acceptance(NULL, "near.example"), 2);
+    assert_int_equal(blocks_after_acceptance(NULL, "in.hosted.far.example"), 2);
+    assert_int_equal(blocks_after_acceptance(NULL, "in.l.far.example"), 0);
+}
+
+static void only_mail_of_the_blocked_binding_ends_a_block(void **state) {
+    (void)state;
+    char of_anna[SLOTSHARE_BINDING_MAX + 1];
+    assert_int_equal(slotshare_with_sender(of_anna, "listed", "anna"), SLOTSHARE_OK);
+    block("listed", "far.example");
+    assert_int_equal(blocks_after_acceptance("clean", "far.example"), 1);
+    assert_int_equal(blocks_after_acceptance(of_anna, "far.example"), 0);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup(accepted_mail_ends_the_block_of_all_mx_hosts_of_its_receiver,
+                               next_day),
+        cmocka_unit_test_setup(only_mail_of_the_blocked_binding_ends_a_block, next_day),
         cmocka_unit_test_setup(dead_domains_are_no_outage, next_day),
         cmocka_unit_test_setup(an_outage_ends_with_a_reply_from_outside, next_day),
         cmocka_unit_test_setup(four_different_messages_must_fail_under_a_limit, next_day),

@@ -4,7 +4,6 @@
 import os
 import re
 import shlex
-import sys
 import time
 import unittest
 
@@ -37,15 +36,6 @@ class Mail(SendersCase):
                 ([0, 0, 5, 5], 0, "mail is NOT ACCEPTED.*50% were rejected, 50% could not connect")):
             outcomes = {"recent": recent, "total": recent, "accepted_at": accepted_at, "reply": "451 no", "reply_at": now}
             self.assertRegex(self.answer({"name": "limit:far", "queued": 1, "outcomes": outcomes}), f"^far.example: {answer}")
-
-    def test_accepted_mail_ends_a_block(self):
-        self.begin(FAR)
-        self.use_python()
-        self.call(sys.executable, "-c", "import slotshare; slotshare.Segment().acquire(domain='far.example').report("
-                                        "'554 5.7.1 Client host [192.0.2.7] blocked using zen.spamhaus.org')")
-        for accepted_at, answer in (1, "mail is REFUSED"), (int(time.time()) + 5, "mail flows"):
-            outcomes = {"recent": [9, 0, 1, 0], "total": [9, 0, 1, 0], "accepted_at": accepted_at}
-            self.assertIn(answer, self.answer({"name": "limit:far", "queued": 1, "outcomes": outcomes}))
 
     def test_only_a_sender_with_mail_for_the_domain_is_blamed(self):
         self.begin(FAR + EACH)

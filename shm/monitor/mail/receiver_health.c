@@ -159,6 +159,10 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
         note_at(&filter, "the content filter", FAILURES, &attempt, now_s);
         return;
     }
+    if (is_accepted && handle != NULL) {
+        (void)slotshare_report_for(handle, NULL, &attempt.to, SLOTSHARE_REPORT_ACCEPTED, "");
+    }
+
     /* That is a parked domain, or a program that replies whatever becomes of the mail. */
     if (*name == '\0' || (is_this_host(host) && !attempt.is_relay && !attempt.is_of_worker)) {
         return;

@@ -15,7 +15,8 @@
 #include "shm/monitor/mail/delivery_result.h"
 #include "shm/monitor/mail/report.h"
 
-/** @param handle  NULL: no limits are known */
+/** Accepted mail also ends the receiver's entry in slotshare_stat_blocked().
+ * @param handle  NULL: no limits are known */
 void receiver_health_note(slotshare *handle, const struct delivery_result *result, int64_t now_s);
 
 /** End the run of a receiver that the operator has replaced or removed. */
