@@ -19,7 +19,8 @@ if(NOT SLOTSHARE_SANITIZE)
         set_target_properties(${name}_mutants PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
         slotshare_mutant_programs(${name}_mutants)
     endforeach()
-    add_test(NAME senders_mutants COMMAND ${slotshare_python} -B ${CMAKE_CURRENT_SOURCE_DIR}/mutants.py
+    add_test(NAME senders_mutants COMMAND ${slotshare_python} -B ${PROJECT_SOURCE_DIR}/tests/catch_mutants.py
+                                          ${CMAKE_CURRENT_SOURCE_DIR}/mutants.diff
                                           $<TARGET_FILE:headers_mutants> $<TARGET_FILE:charges_mutants>)
     slotshare_label(mutants senders_mutants)
 endif()
