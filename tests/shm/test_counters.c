@@ -200,6 +200,14 @@ PLACE_TEST(a_half_full_table_refuses_no_name,
     }
 }
 
+PLACE_TEST(counters_stay_listed_when_the_cursor_overflows, "[node]\nname = a\ncounters = 64\n") {
+    slotshare *handle = place_open(place);
+    slotshare_slot slot;
+    atomic_store(&handle->segment.header->cursor, UINT32_MAX);
+    assert_int_equal(take_domain(handle, "last.example", &slot), SLOTSHARE_OK);
+    assert_int_equal(stat_of(handle, "domain:last.example").in_use, 1);
+}
+
 /* ---- many names in one chain ----------------------------------------------------------------- */
 
 enum { FLOOD = 200, CHAIN_MAX = 12 };
