@@ -69,6 +69,17 @@ class SingleHost(Stating):
             wait_for(sender, lambda sender=sender: sends_as(node, sender, 200))
         self.is_refused(node, 1)
 
+    def test_one_command_drops_what_a_crash_has_cost_all_senders(self):
+        node = self.host(EACH)
+        wait_for("mail", lambda: sends_as(node, "first", 1))
+        boot(node)
+        wait_for("mail after the boot", lambda: sends_as(node, "anna", 1))
+        self.assertFalse(sends_as(node, "anna", 199))
+        self.assertEqual(node.ask("quota", "set-used", "limit:each", "0")[0], 0)
+        wait_for("the rest of a known sender", lambda: sends_as(node, "anna", 199))
+        wait_for("a new sender", lambda: sends_as(node, "bob", 1))
+        wait_for("its rest", lambda: sends_as(node, "bob", 199))
+
     def test_a_damaged_file_holds_mail_until_the_usage_is_stated(self):
         node = self.host(QUOTA + OTHER_QUOTA)
         self.sends(node, 500)
@@ -134,7 +145,7 @@ class Members(Stating):
             wait_for("the rest of a known sender", lambda: sends_as(first, "anna", 140))
             wait_for("all of a new one", lambda: sends_as(first, "bob", 200))
             self.assertFalse(sends_as(lost, "anna", 1))
-            self.assertNotIn("quota-assumed", problems(lost))
+            wait_for("status", lambda: "quota-assumed" not in problems(lost))
 
     def test_the_number_replaces_what_the_members_count(self):
         with Cluster(QUOTA) as cluster:

@@ -203,6 +203,7 @@ static bool drop_assumed_usage_of_limit(struct daemon *daemon, const struct rule
     memcpy(stated->counter, whole->counter, sizeof stated->counter);
     stated->statement = (struct statement){.stage = STATEMENT_STORING, .id = id};
     stated->awaited = 0;
+    checkpoint_count_assumed_usage(daemon);
     control_record_stated_usage(&checkpoint->assumed, name_hash_text(whole->counter),
                                 (int64_t)control_now());
     control_set_assumed_usage(daemon->control, &checkpoint->assumed);

@@ -82,11 +82,12 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
     struct control_counter most = {.in_use = 0};
     char example[SLOTSHARE_COUNTER_MAX + 64] = "";
     char cost[PROBLEM_PART_MAX + sizeof example];
-    const struct problem_facts facts = {.kind = "quota-assumed",
-                                        .about = texts[cause].about,
-                                        .level = lost ? PROBLEM_WARNING : PROBLEM_NOTE,
-                                        .cost = cost,
-                                        .advice = lost ? state_or_drop_the_usage : state_the_usage};
+    const struct problem_facts facts = {
+        .kind = "quota-assumed",
+        .about = texts[cause].about,
+        .level = lost ? PROBLEM_WARNING : PROBLEM_NOTE,
+        .cost = cost,
+        .advice = cause == CONTROL_CAUSE_INHERITED ? state_the_usage : state_or_drop_the_usage};
     uint64_t left_ms = daemon_ms_until(daemon, end > 0 ? (uint64_t)end : 0);
     if (control_find_longest_assumed_usage(daemon->control, cause, &most)) {
         (void)snprintf(example, sizeof example, ", such as %d of the %d that it counts of %s",
