@@ -8,6 +8,7 @@ from bridges import Cluster, wait_for
 
 HOST = "mx.example.com"
 LATER = 75
+LIMITS = Cluster.LIMITS + '[limit "each"]\ncount_per = sender\nmessage_rate = 90/1s\n'
 
 
 def sends(node, domain):
@@ -16,7 +17,7 @@ def sends(node, domain):
 
 class Outage(unittest.TestCase):
     def setUp(self):
-        self.cluster = self.enterContext(Cluster(session="6"))
+        self.cluster = self.enterContext(Cluster(LIMITS, session="6"))
         self.first, self.second, self.last = self.cluster.nodes
         wait_for("sessions", lambda: all(node.has_session() for node in self.cluster.nodes))
 
@@ -38,6 +39,12 @@ class Outage(unittest.TestCase):
         self.assertFalse(sends(self.first, "paused.example"))
         wait_for("other mail there", lambda: sends(self.first, "cleared.example"))
 
+    def test_a_stop_of_a_sender_says_that_it_holds_only_here(self):
+        self.last.kill()
+        for node in self.first, self.last:
+            status, _, errors = node.ask("override", "set", "0", "--sender", node.name, "--for", "1h")
+            self.assertEqual((status, "this host only" in errors), (0, node is self.last))
+
     def test_a_drain_needs_no_bridge(self):
         self.last.kill(signal.SIGTERM)
         self.assertEqual(self.last.ask("drain")[0], LATER)
@@ -48,7 +55,7 @@ class Outage(unittest.TestCase):
     def test_the_file_of_a_returning_host_is_not_to_be_spread(self):
         self.last.kill()
         for node in self.first, self.second:
-            node.reload(self.cluster.config_of(node, Cluster.LIMITS.replace("12", "24")))
+            node.reload(self.cluster.config_of(node, LIMITS.replace("12", "24")))
         self.last.start()
         for node in self.cluster.nodes:
             wait_for("the advice", lambda node=node: [
