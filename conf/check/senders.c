@@ -3,6 +3,7 @@
 
 #include <pwd.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 
@@ -29,6 +30,18 @@ bool sender_names_user(const char *sender) {
     return *name == '\0' || name[strspn(name, "0123456789")] != '\0';
 }
 
+bool sender_is_unused_number(const char *sender) {
+    if (!has_prefix(sender, USER_PREFIX) || sender_names_user(sender)) {
+        return false;
+    }
+
+    char strings[4096];
+    struct passwd entry, *found = NULL;
+    const uid_t user = (uid_t)strtoul(sender + strlen(USER_PREFIX), NULL, 10);
+    (void)getpwuid_r(user, &entry, strings, sizeof strings, &found);
+    return found == NULL;
+}
+
 const char *sender_resolve_user(const char *sender, char room[SLOTSHARE_SENDER_MAX + 1]) {
     if (!sender_names_user(sender)) {
         return sender;
@@ -45,9 +58,8 @@ const char *sender_find_mistake(const char *sender) {
     if (has_prefix(sender, USER_PREFIX)) {
         return sender_resolve_user(sender, room) == NULL
                    ? "matches no mail: this host has no such user. Correct the name, or write "
-                     "uid:NUMBER. If you have deleted the user, its queued mail can leave, even if "
-                     "you had stopped it: delete that mail with --sender "
-                     "uid:NUMBER"
+                     "uid:NUMBER. If you have deleted the user, its queued mail can leave after "
+                     "a boot, or once no limit names it: delete that mail with --sender uid:NUMBER"
                    : NULL;
     }
     if (has_prefix(sender, SENDER_PREFIX)) {

@@ -11,6 +11,9 @@ long sender_find_user(const char *name);
 /** Has a sender the form uid:NAME, and not uid:NUMBER? */
 bool sender_names_user(const char *sender);
 
+/** Is this uid:NUMBER, and has no user of this host that number? */
+bool sender_is_unused_number(const char *sender);
+
 /** Convert uid:NAME to uid:NUMBER, which is how mail servers name a local user.
  * @return `room`, or `sender` if that has another form; NULL: this host has no such user */
 const char *sender_resolve_user(const char *sender, char room[SLOTSHARE_SENDER_MAX + 1]);

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "conf/check/truncation.h"
+#include "conf/parse/deleted_users.h"
 #include "conf/ruleset/ruleset.h"
 #include "conf/ruleset/source_address.h"
 #include "conf/time/wall_clock.h"
@@ -31,12 +32,12 @@
 
 int reload_compile_rules(const struct segment *segment, const struct conf *conf, void **rules,
                          size_t *size, const struct error_text *error) {
-    if (ruleset_compile(conf, rules, size) != 0) {
+    const struct ruleset in_force = segment_rules(segment, NULL);
+    if (ruleset_compile_with_deleted_users(conf, &in_force, rules, size) != 0) {
         error_set(error, "%s: no memory to compile the limits", conf->file);
         errno = ENOMEM;
         return SLOTSHARE_ESYSTEM;
     }
-    const struct ruleset in_force = segment_rules(segment, NULL);
     source_address_keep_defaults(*rules, *size, &in_force);
     const uint32_t room = segment->rules_bytes - THROTTLES_BYTES;
     if (*size > room) {
@@ -544,6 +545,7 @@ static int replace_config(struct change *change) {
         return SLOTSHARE_ECONFIG;
     }
     if (change->difference->text != NULL) {
+        (void)conf_keep_deleted_users(file, now); /* as the new rules will, so they are no change */
         change->differences = conf_describe_differences(now, file, change->difference->text,
                                                         change->difference->size);
     }

@@ -3,6 +3,7 @@
 """Limits for senders, as the commands show and change them on a single host."""
 import json
 import os
+import pathlib
 import shutil
 import socket
 import subprocess
@@ -132,6 +133,26 @@ class Commands(SendersCase):
         self.assertIn("mallory@shop.example", self.override("list")[1])
         self.assertEqual(self.override("clear", "--sender", "mallory@shop.example")[0], 0)
         eventually("the sender can send again", lambda: self.send("mallory@shop.example") == 0)
+
+    def test_a_deleted_user_stays_stopped_while_its_limit_names_it(self):
+        """The first file has both spellings, as the rules had while the account existed."""
+        def reload(old, new):
+            self.config(pathlib.Path(self.file).read_text(encoding="utf-8").replace(old, new))
+            self.assertEqual(self.call(SLOTSHARE, "reload", "--config", self.file)[0], 0)
+
+        self.begin('[limit "web"]\nsenders = uid:deleted-user uid:3999999 uid:0\nmessage_rate = 9/1h\n')
+        self.assertEqual(self.override("set", "0", "--limit", "web", "--rate", "messages", "--for", "1d")[0], 0)
+        for _ in range(2):
+            reload(" uid:3999999 uid:0", "")
+            self.assertEqual([self.send("uid:3999999", "--wait", "1"), self.send("uid:0")], [FULL, 0])
+        self.assertNotIn("not loaded", self.call(SLOTSHARE, "status")[1])
+        reload("uid:deleted-user", "uid:root")
+        self.assertEqual(self.send("uid:3999999"), 0)
+
+    def test_a_stop_says_if_a_boot_ends_it(self):
+        self.begin(EACH + ACME)
+        for sender, is_lost in ("bob", False), ("*@acme.example", True):
+            self.assertEqual("a boot" in self.override("set", "0", "--sender", sender, "--for", "1d")[1], is_lost)
 
     def test_a_domain_of_senders_is_stopped(self):
         self.begin(EACH + DOMAINS)
