@@ -10,7 +10,7 @@ enum { WARNING_MS = 60 * 60 * 1000 };
 
 static const char *const remedies[LOSSES] = {
     [LOSS_UNNAMED] = "does not name it. Where users log in, run 'postconf -e "
-                     "smtpd_sasl_authenticated_header=yes' and reload; receivers see that header",
+                     "smtpd_sasl_authenticated_header=yes'; receivers see that header",
     [LOSS_UNREADABLE] = "is missing or hidden. Let no header_checks remove it, set "
                         "smtpd_hide_client_session = no, and let filters neither wrap mail "
                         "(SpamAssassin: report_safe 0) nor take it on a UNIX socket",
@@ -32,7 +32,8 @@ void logins_check_job(const struct request *job) {
 
     problem_set(PROBLEM_LOGINS,
                 "mail loses its login or local user, and so passes their limits (within the last "
-                "hour: %s). Its Received header %s",
+                "hour: %s). Its Received header %s. 'postfix reload' ends this warning, until the "
+                "next such message",
                 job->queue_id, remedies[job->loss]);
     events_set_timer(&timer, WARNING_MS);
 }

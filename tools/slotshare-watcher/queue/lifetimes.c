@@ -12,6 +12,7 @@
 #include "shm/util/text.h"
 #include "tools/lib/service/children.h"
 #include "tools/lib/service/events.h"
+#include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 
@@ -42,7 +43,12 @@ void lifetimes_detect_qmgr_restart(pid_t master) {
         return;
     }
     next = now + EVERY_MS;
-    if (manager.pid == 0 || (kill(manager.pid, 0) != 0 && errno == ESRCH)) {
+
+    const bool has_ended = manager.pid != 0 && kill(manager.pid, 0) != 0 && errno == ESRCH;
+    if (has_ended) { /* the reload may have brought the remedy, which the next message shows */
+        problem_clear(PROBLEM_LOGINS);
+    }
+    if (manager.pid == 0 || has_ended) {
         /* A new one can have read a main.cf that the watcher is still to load. */
         manager = (struct queue_manager){settings_have_changed() ? 0 : find_queue_manager(master),
                                          settings->lifetime_s, settings->notice_lifetime_s};
