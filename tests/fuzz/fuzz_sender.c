@@ -16,7 +16,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     must(ftruncate(file, 0) == 0 && pwrite(file, data, size, 0) == (ssize_t)size, "no file");
 
     char normal[SLOTSHARE_SENDER_MAX + 1];
-    const struct own_hops own = {geteuid(), "port:10025+uid:120+192.0.2.0/25+2001:db8::/32"};
+    const struct own_hops own = {
+        geteuid(), "port:10025+uid:120+192.0.2.0/25+2001:db8::/32", {1, 5}};
     const struct postfix_sender sender = postfix_find_sender(file, "active/1", &own);
     sender_normalize(sender.name, normal);
     must(strcmp(sender.name, normal) == 0, "a sender would break the route tag");

@@ -174,6 +174,42 @@ def header_removed_later(t):
     t.finish()
 
 
+def remove_header_for_a_time(t, **settings):
+    """The filter passes on no queue ID. Only the table changes, and `on` is not run again."""
+    def set_rules(rules, is_named):
+        server.host.write("/etc/postfix/privacy", rules)
+        server.run("postfix", "reload")
+        t.until("check knows", lambda: ("privacy" in server.run("slotshare", "postfix", "check", check=False)) == is_named)
+
+    start_behind_amavis(t, **settings)
+    server, harmless = t.servers[0], "# /^Received:/ IGNORE\n/^X-Received:/ IGNORE\n/^Received-SPF:/ IGNORE\n"
+    if t.with_slotshare:
+        server.host.write("/etc/postfix/privacy", harmless)
+        server.run("postconf", "-e", "header_checks=regexp:/etc/postfix/privacy")
+        set_rules(harmless + "/^Received: from client.example/\n  IGNORE\n", True)
+        t.until_arrived(send_uncompared(t, [("eve@shop.example", "v@one.example")], login="eve", headers=CLAIM), "it has left")
+        until_lost_login_is_told(t, "header_checks")
+
+        set_rules(harmless, False)
+        t.until("the warning has ended", lambda: time.sleep(1) or "login" not in server.run("slotshare", "status", check=False))
+    t.send([(SENDER, "w@one.example")], login="carol")
+    t.finish()
+    t.require(not t.with_slotshare or "carol" in counted_senders(t), "logins do not count again")
+
+
+@site(*HOSTING)
+def header_removed_before_a_pipe(t):
+    """Behind spamc, the author's header never takes the place of a removed one, and logins count again after the remedy."""
+    remove_header_for_a_time(t, **SPAMC)
+
+
+@site(*HOSTING)
+def header_removed_behind_a_proxy(t):
+    """The same with amavis as a proxy filter."""
+    remove_header_for_a_time(t, content_filter="", smtpd_proxy_filter="127.0.0.1:10024",
+                             services=[line.partition(" -o receive_override")[0] for line in SERVICES])
+
+
 @site(*HOSTING)
 def hidden_session(t):
     """amavis is a proxy filter. From Postfix 3.10 on, the operator then hides the session, and with it the login."""

@@ -13,7 +13,8 @@
 
 #include "tools/lib/postfix/sender.h"
 
-/* Each line is a record, and begins with its type. The file has the queue ID NEW. */
+/* Each line is a record, and begins with its type. The file has the queue ID NEW. A rule has
+ * removed headers between the times 100 and 200. */
 #define FROM "Sany@shop.example\n"
 #define ENVELOPE "from:any@shop.example"
 #define CLIENT(address, port, id)                                                                  \
@@ -35,7 +36,7 @@ static void expect(const char *name, enum loss loss, const char *records) {
         assert_true(dprintf(file, "%c%c%.*s", *at, length, length, at + 1) > 0);
     }
 
-    const struct own_hops own = {geteuid(), "port:10025+uid:70120+192.0.2.7/32"};
+    const struct own_hops own = {geteuid(), "port:10025+uid:70120+192.0.2.7/32", {100, 200}};
     const struct postfix_sender sender = postfix_find_sender(file, "active/NEW", &own);
     (void)close(file);
     assert_string_equal(sender.name, name);
@@ -71,6 +72,25 @@ static void a_login_cannot_replace_a_header_that_was_removed_before_the_filter(v
     (void)state;
     expect(ENVELOPE, LOSS_UNREADABLE, FROM FILTERED("OLD") FORGED);
     expect("", LOSS_UNREADABLE, "S\n" FILTERED("OLD"));
+}
+
+static void under_a_rule_no_header_behind_a_pipe_or_proxy_is_believed(void **state) {
+    (void)state;
+    expect(ENVELOPE, LOSS_UNREADABLE, "T150\n" FROM "M\n" PICKUP("70120", "NEW") FORGED);
+    expect(ENVELOPE, LOSS_UNREADABLE, "T150\n" FROM FILTERED("NEW") FORGED);
+    expect(ENVELOPE, LOSS_UNREADABLE, "T150\n" FROM FILTERED("NEW") PICKUP("70002", "GUESS"));
+}
+
+static void under_a_rule_a_queue_id_still_proves_a_header(void **state) {
+    (void)state;
+    expect("bob", LOSS_NONE, "T150\n" FROM FILTERED("OLD") LOGIN("bob", "OLD"));
+    expect("uid:70001", LOSS_NONE, "T150\n" FROM "M\n" PICKUP("70001", "NEW"));
+}
+
+static void mail_from_before_or_after_a_rule_keeps_its_login(void **state) {
+    (void)state;
+    expect("bob", LOSS_NONE, "T99\n" FROM FILTERED("NEW") LOGIN("bob", "OLD"));
+    expect("bob", LOSS_NONE, "T201\n" FROM FILTERED("NEW") LOGIN("bob", "OLD"));
 }
 
 static void a_hidden_session_is_no_own_hop(void **state) {
@@ -111,6 +131,9 @@ int main(void) {
         cmocka_unit_test(a_client_cannot_replace_its_removed_header),
         cmocka_unit_test(a_local_user_cannot_replace_its_removed_header),
         cmocka_unit_test(a_login_cannot_replace_a_header_that_was_removed_before_the_filter),
+        cmocka_unit_test(under_a_rule_no_header_behind_a_pipe_or_proxy_is_believed),
+        cmocka_unit_test(under_a_rule_a_queue_id_still_proves_a_header),
+        cmocka_unit_test(mail_from_before_or_after_a_rule_keeps_its_login),
         cmocka_unit_test(a_hidden_session_is_no_own_hop),
         cmocka_unit_test(a_wrapped_message_has_lost_its_login),
         cmocka_unit_test(a_header_without_the_name_has_lost_its_login),

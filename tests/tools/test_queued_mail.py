@@ -190,14 +190,13 @@ class Advice(Case):
         self.assertEqual(complete.filter_advice("port:10025"), "")
         self.assertIn("sudo slotshare postfix on", complete.filter_advice(""))
 
-    def test_no_header_is_believed_if_the_real_one_can_be_removed(self):
-        for name in "header_checks", "smtp_header_checks":
-            setup = self.postfix(content_filter="scan", **{name: f"regexp:{self.path('checks')}"})
-            self.write("checks", "# /^Received:/ IGNORE\n/^X-Received:/ IGNORE\n")
-            self.assertEqual(setup.trust(), "port:10025")
-            self.write("checks", "/^Received:.*with ESMTPSA/\n  IGNORE\n")
-            self.assertEqual(setup.trust(), "")
-            self.assertIn("changes Received headers", setup.filter_advice(""))
+    def test_a_table_that_removes_the_header_is_named_until_its_rule_is_gone(self):
+        os.mkdir(self.path("slotshare"))
+        setup = self.postfix(content_filter="scan", queue_directory=self.path(""))
+        self.write("slotshare/header-rule", "1 100 0\n/etc/checks\n")
+        self.assertIn("/etc/checks changes Received headers", setup.filter_advice("port:10025"))
+        self.write("slotshare/header-rule", "1 100 200\n\n")
+        self.assertEqual(setup.filter_advice("port:10025"), "")
 
     def test_clients_without_a_login(self):
         setup = self.postfix("wait=1", mynetworks="127.0.0.0/8 10.0.0.0/8", smtpd_relay_restrictions="permit_mynetworks, reject")

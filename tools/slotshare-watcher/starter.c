@@ -8,7 +8,8 @@
  * without root's rights. When that one retires or dies, the starter runs its own program again,
  * which may be a newer one. It stays in the process group of master(8), and so ends with it.
  *
- * As root, it reads only Postfix's configuration and the environment that master(8) has given it.
+ * As root, it reads only Postfix's configuration, the environment that master(8) has given it, and
+ * the two times in its own note about header_checks.
  */
 #include <errno.h>
 #include <grp.h>
@@ -29,6 +30,7 @@
 #include "tools/slotshare-watcher/base/child.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/header_checks.h"
 #include "tools/slotshare-watcher/presence.h"
 #include "tools/slotshare-watcher/watcher.h"
 
@@ -153,7 +155,7 @@ static void warn_before_restart(void) {
 }
 
 /* @return false: Postfix has ended first */
-static bool wait_for_watcher_to_exit(int line, pid_t master) {
+static bool wait_for_watcher_to_exit(int line, pid_t master, int lock) {
     struct pollfd closed = {.fd = line, .events = POLLIN};
     const int64_t earliest = clock_ms() + PAUSE_MS; /* in case each watcher fails at once */
     while (closed.revents == 0) {
@@ -162,6 +164,7 @@ static bool wait_for_watcher_to_exit(int line, pid_t master) {
             return false;
         }
         (void)settings_update();
+        header_checks_update(lock);
     }
     const int64_t left = earliest - clock_ms();
     (void)poll(NULL, 0, left > 0 ? (int)left : 0);
@@ -202,6 +205,7 @@ int starter_run(char *program, int inherited) {
                                " in the queue directory for the user " USER);
     }
     (void)unlinkat(lock, basename(WATCHER_OFF), 0); /* a template has turned slotshare on again */
+    header_checks_update(lock);
     const int listener = server_listen(); /* a watcher that spawn(8) has started retires now */
     if (listener < 0 || pipe2(line, O_CLOEXEC) != 0) {
         return log_fatal_error("cannot listen on " WATCHER_SOCKET " in the queue directory");
@@ -221,7 +225,7 @@ int starter_run(char *program, int inherited) {
     (void)close(line[1]);
     (void)prctl(PR_SET_NAME, "slotshare-start");
     (void)signal(SIGTERM, on_stop_signal);
-    if (wait_for_watcher_to_exit(line[0], master)) {
+    if (wait_for_watcher_to_exit(line[0], master, lock)) {
         return reexec_starter(program, lock);
     }
     (void)close(lock); /* for the next Postfix */

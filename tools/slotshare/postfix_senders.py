@@ -124,17 +124,9 @@ class Setup:
         return sorted({*filter(None, users), *(f"port:{port}" for port in ports)})
 
     def header_remover(self) -> str:
-        """Return a table that can remove Postfix's Received header before a filter. A forged one would take its place."""
-        tables = [value for name, value in self.parameters.items() if name.rpartition("/")[2] == "header_checks"]
-        for service in (f"{transport.partition(':')[0]}/unix" for transport in self.filters()):
-            if service in self.commands:
-                tables.append(self.value(f"{self.commands[service][0]}_header_checks", service))
-
-        for table in re.findall(r"(?:regexp|pcre):(/[^\s,]+|\{.*\})", " ".join(tables)):
-            with contextlib.suppress(PermissionError):
-                rules = re.sub(r"\n[ \t]+", " ", mailserver.read(table)) if table.startswith("/") else table
-                if re.search(r"(?im)^[^#\n]*(?<!-)(Received(?!-)|Authenticated|ESMTP).*\s(IGNORE|STRIP|REPLACE)\b", rules):
-                    return str(table)
+        """Return the table in the note of tools/lib/postfix/header_rule.h; empty: there is none, or only root can tell."""
+        with contextlib.suppress(PermissionError):
+            return mailserver.read(f"{self.value_or_default('queue_directory')}/slotshare/header-rule").partition("\n")[2].strip()
         return ""
 
     def has_srs(self) -> bool:
@@ -144,8 +136,7 @@ class Setup:
 
     def trust(self) -> str:
         """Return the value of VARIABLE."""
-        found = [] if self.header_remover() else self.filter_hops()
-        return "+".join(dict.fromkeys(filter(None, (*map(parse_hop, self.given), *found, OWN_SRS * self.has_srs()))))
+        return "+".join(dict.fromkeys(filter(None, (*map(parse_hop, self.given), *self.filter_hops(), OWN_SRS * self.has_srs()))))
 
     # ---- advice ----
 
@@ -153,10 +144,10 @@ class Setup:
         return f"slotshare postfix on --set {shlex.quote(','.join([*self.settings, f'trust={hops}']))}"
 
     def remover_advice(self) -> str:
-        if not set(self.filter_hops()) - set(self.trust().split("+")):
+        if not self.filter_hops() or not (table := self.header_remover()):
             return ""
-        return (f"{LOST}, because {self.header_remover()} changes Received headers. Apply such rules only to mail that leaves, with "
-                "'-o smtp_header_checks=TABLE' for the service smtp. Then run 'slotshare postfix on'")
+        return (f"{LOST}, because {table} changes Received headers. Apply such rules only to mail that leaves, with "
+                "'-o smtp_header_checks=TABLE' for the service smtp. Then reload Postfix")
 
     def filter_advice(self, trust_in_force: str) -> str:
         """Return why a filter is not trusted. What a trusted one does to logins, only the watcher sees."""

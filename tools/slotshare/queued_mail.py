@@ -39,13 +39,14 @@ class Queue(Protocol):
         """Return the mail server's last words."""
 
 
-def feed(command: Sequence[str], data: bytes) -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run(command, input=data, capture_output=True, check=False, env={**os.environ, "PATH": mailserver.search_path()})
+def feed(command: Sequence[str], data: bytes, directory: str | None = None) -> subprocess.CompletedProcess[bytes]:
+    return subprocess.run(command, input=data, capture_output=True, check=False, cwd=directory,
+                          env={**os.environ, "PATH": mailserver.search_path()})
 
 
-def select(items: Iterable[bytes], *operands: str) -> dict[int, str]:
+def select(items: Iterable[bytes], *operands: str, directory: str | None = None) -> dict[int, str]:
     """See sender_select.h."""
-    done = feed([f"{mailserver.BIN}/slotshare", "__select", *operands], b"".join(item + b"\0" for item in items))
+    done = feed([f"{mailserver.BIN}/slotshare", "__select", *operands], b"".join(item + b"\0" for item in items), directory)
     if done.returncode != 0:
         raise Failure(USAGE if done.returncode == USAGE else UNAVAILABLE, done.stderr.decode(errors="replace").strip())
 
@@ -69,7 +70,8 @@ class PostfixQueue:
         for _ in range(PASSES):
             paths = [path for queue in POSTFIX_QUEUES for path in files_below(os.path.join(self.directory, queue))
                      if os.path.basename(path) not in read]
-            numbers = select(map(os.fsencode, paths), sender, str(pwd.getpwnam(self.owner).pw_uid), self.trust)
+            numbers = select(map(os.fsencode, paths), sender, str(pwd.getpwnam(self.owner).pw_uid), self.trust,
+                             directory=self.directory)
             found.update({os.path.basename(paths[number]): origin for number, origin in numbers.items()})
             read.update(os.path.basename(path) for path in paths if os.path.exists(path))
         return found

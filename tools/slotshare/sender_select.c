@@ -51,7 +51,7 @@ int select_by_sender(int argc, char **argv) {
 
     struct own_hops own = {0};
     if (argc > 1) {
-        own = (struct own_hops){(uid_t)strtoul(argv[1], NULL, 10), argv[2]};
+        own = (struct own_hops){(uid_t)strtoul(argv[1], NULL, 10), argv[2], header_rule_read()};
     }
 
     int status = EX_OK;

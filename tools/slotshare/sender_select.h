@@ -5,7 +5,9 @@
  * private to the commands that are scripts (queued_mail.py).
  *
  * Each item of standard input ends with a NUL, and is the sender of a message as the mail server
- * spells it. With the fields of struct own_hops, it is the path of a queue file of Postfix instead.
+ * spells it. With the fields of struct own_hops, it is the path of a queue file of Postfix instead,
+ * and the working directory must be Postfix's queue directory.
+ *
  * Each item that matches gets a line with three fields between tabs: its number, from 0, and the
  * host and the address of struct postfix_sender.
  *

@@ -1,6 +1,7 @@
 # The shim for Postfix's smtp(8). It does not use libslotshare: slotshare-watcher holds the slots.
 file(GLOB sources CONFIGURE_DEPENDS *.c)
-add_library(slotshare_postfix MODULE ${sources} ${PROJECT_SOURCE_DIR}/tools/lib/dns_cache.c ${PROJECT_SOURCE_DIR}/tools/lib/postfix/sender.c)
+add_library(slotshare_postfix MODULE ${sources} ${PROJECT_SOURCE_DIR}/tools/lib/dns_cache.c ${PROJECT_SOURCE_DIR}/tools/lib/postfix/sender.c
+            ${PROJECT_SOURCE_DIR}/tools/lib/postfix/header_rule.c)
 target_link_libraries(slotshare_postfix PRIVATE slotshare_options resolv ${CMAKE_DL_LIBS})
 target_include_directories(slotshare_postfix PRIVATE
                            $<TARGET_PROPERTY:slotshare::slotshare,INTERFACE_INCLUDE_DIRECTORIES>)

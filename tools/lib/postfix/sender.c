@@ -21,6 +21,7 @@ static const char *after_prefix(const char *text, const char *prefix) {
 
 enum {
     RECORD_SIZES = 'C',
+    RECORD_TIME = 'T',
     RECORD_SENDER = 'S',
     RECORD_ATTRIBUTE = 'A',
     RECORD_RECIPIENT = 'R',
@@ -151,6 +152,7 @@ struct envelope {
     bool has_client; /* the message has come over the network */
     bool is_from_loopback;
     long port; /* the port on which it has come */
+    time_t arrived_at;
 };
 
 /* Find DOMAIN=USER in SRS0=HASH=TIME=DOMAIN=USER, or in SRS1=HASH=HOST==HASH=TIME=DOMAIN=USER.
@@ -225,6 +227,8 @@ static void read_envelope(struct reader *in, struct envelope *out) {
             char *second = NULL;
             (void)strtol(in->text, &second, 10);
             message = strtol(second, NULL, 10) & INT32_MAX;
+        } else if (in->type == RECORD_TIME) {
+            out->arrived_at = (time_t)strtoll(in->text, NULL, 10);
         } else if (in->type == RECORD_SENDER) {
             memcpy(out->from, in->text, sizeof out->from);
             out->has_from = true;
@@ -340,8 +344,9 @@ struct trail {
     struct hop top, entry;          /* the first header, and the first that shows no own hop */
     char address[INET6_ADDRSTRLEN]; /* as in struct postfix_sender */
     bool has_passed_hop;
-    bool lacks_earlier_id; /* no header up to the entry has that of the envelope */
-    bool is_notice;        /* Postfix or a filter has made the message, so it has no entry */
+    bool has_passed_filter; /* one of those hops was trusted by its port or its user */
+    bool lacks_earlier_id;  /* no header up to the entry has that of the envelope */
+    bool is_notice;         /* Postfix or a filter has made the message, so it has no entry */
 };
 
 static bool is_from_filter_port(const struct envelope *envelope, const struct own_hops *own) {
@@ -374,6 +379,7 @@ static struct trail follow_own_hops(struct reader *in, const struct own_hops *ow
     bool follows_internal = false;
     struct trail trail = {.top = read_top_hop(in, own, envelope),
                           .has_passed_hop = expects_filter,
+                          .has_passed_filter = expects_filter,
                           .lacks_earlier_id = envelope->earlier_id[0] != '\0'};
 
     for (struct hop hop = trail.top;; hop = read_hop(in)) {
@@ -387,6 +393,7 @@ static struct trail follow_own_hops(struct reader *in, const struct own_hops *ow
         } else if ((hop.kind == HOP_USER && lists_number(own->trust, "uid:", hop.user)) ||
                    (is_client && lists_address(own->trust, hop.address)) ||
                    (is_loopback && may_be_filter)) {
+            trail.has_passed_filter |= hop.kind == HOP_USER || (is_loopback && expects_filter);
             expects_filter = false;
             trail.has_passed_hop = true;
         } else {
@@ -431,6 +438,19 @@ static enum loss find_loss(const struct trail *trail, const struct envelope *env
     return trail->entry.kind == HOP_CLIENT ? LOSS_NONE : LOSS_UNREADABLE;
 }
 
+static bool entry_can_be_forged(const struct trail *trail, const struct envelope *envelope,
+                                const struct header_rule *rule) {
+    const bool is_proven =
+        envelope->earlier_id[0] != '\0' && strcmp(trail->entry.id, envelope->earlier_id) == 0;
+    if (!trail->has_passed_filter || trail->is_notice || is_proven) {
+        return false;
+    }
+
+    const bool is_earlier = rule->since == 0 || envelope->arrived_at < rule->since;
+    const bool is_later = rule->until != 0 && envelope->arrived_at > rule->until;
+    return !is_earlier && !is_later;
+}
+
 struct postfix_sender postfix_find_sender(int queue_file, const char *path,
                                           const struct own_hops *own) {
     const char *slash = strrchr(path, '/');
@@ -445,6 +465,9 @@ struct postfix_sender postfix_find_sender(int queue_file, const char *path,
 
     const struct trail trail = follow_own_hops(&in, own, &envelope);
     sender.loss = find_loss(&trail, &envelope);
+    if (entry_can_be_forged(&trail, &envelope, &own->rule)) {
+        sender.loss = LOSS_UNREADABLE;
+    }
     memcpy(sender.address, trail.address, sizeof sender.address);
 
     const bool is_believed = needs_header(&trail, &envelope) && sender.loss == LOSS_NONE;

@@ -10,13 +10,15 @@
  *
  * If header_checks removes a real header, one of the author takes its place. The author does not
  * know the queue IDs, so the top header must have that of the file. If a hop has passed on an
- * earlier one with XFORWARD, the headers must lead to that one, too.
+ * earlier one with XFORWARD, the headers must lead to that one, too. Where a filter passes on none,
+ * no header behind it is believed while such a rule exists (header_rule.h).
  */
 #include <netinet/in.h>
 #include <sys/types.h>
 
 #include <slotshare/slotshare.h>
 
+#include "tools/lib/postfix/header_rule.h"
 #include "tools/lib/postfix/protocol.h"
 
 /** The variable in which `slotshare postfix on` passes own_hops.trust to Postfix's daemons. */
@@ -28,6 +30,7 @@ struct own_hops {
      * sendmail, and port:NUMBER on which a filter returns mail over loopback. The word srs:1
      * says that this Postfix makes SRS addresses. NULL: none. */
     const char *trust;
+    struct header_rule rule;
 };
 
 struct postfix_sender {

@@ -303,18 +303,18 @@ bool settings_are_stale(void) {
            age <= SETTLED_S + 2;
 }
 
-static time_t time_of_last_change(void) {
+time_t settings_last_change(void) {
     const time_t main_cf = stat_config_file("main.cf").st_ctime;
     const time_t master_cf = stat_config_file("master.cf").st_ctime;
     return main_cf > master_cf ? main_cf : master_cf;
 }
 
 bool settings_have_changed(void) {
-    return time_of_last_change() >= loaded_at;
+    return settings_last_change() >= loaded_at;
 }
 
 bool settings_update(void) {
-    const time_t changed = time_of_last_change();
+    const time_t changed = settings_last_change();
     bool has_moved = false;
     if (changed >= loaded_at && changed + SETTLED_S <= time(NULL)) {
         (void)load_settings(&has_moved);

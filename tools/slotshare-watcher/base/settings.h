@@ -4,6 +4,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <time.h>
 
 #include "tools/lib/safe_call.h"
 #include "tools/slotshare-watcher/base/request.h"
@@ -61,6 +62,9 @@ bool settings_load(void);
 
 /** Load them again if the files have changed. @return true: they name another segment now */
 bool settings_update(void);
+
+/** Return when main.cf or master.cf was last changed. */
+time_t settings_last_change(void);
 
 /** May the files have changed since they were loaded? */
 bool settings_have_changed(void);
