@@ -19,13 +19,13 @@ endfunction()
 
 watcher_day_program(watcher_day)
 add_test(NAME watcher_day COMMAND watcher_day 1 8)
-add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000004)
+add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000005)
 set_tests_properties(watcher_day watcher_bystanders PROPERTIES TIMEOUT 1200)
 slotshare_label(quick watcher_day watcher_bystanders)
 
 # The copies take the place of their originals in slotshare_watcher_parts.
 if(NOT SLOTSHARE_SANITIZE)
-    set(files base/connection.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c queue/census.c)
+    set(files base/connection.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c queue/census.c queue/probes.c)
     set(script ${CMAKE_CURRENT_SOURCE_DIR}/mutants.py)
     list(TRANSFORM files PREPEND ${PROJECT_SOURCE_DIR}/tools/slotshare-watcher/ OUTPUT_VARIABLE originals)
     list(TRANSFORM files PREPEND ${CMAKE_CURRENT_BINARY_DIR}/mutants/ OUTPUT_VARIABLE copies)

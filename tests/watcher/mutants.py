@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 
 WATCHER = Path(__file__).resolve().parents[2] / "tools/slotshare-watcher"
-SEEDS = [1, 2, 3, *range(1000001, 1000004), *range(4, 301)]  # with days on which a part of the mail is refused
+SEEDS = [1, 2, 3, *range(1000001, 1000006), *range(4, 301)]  # with days on which a part of the mail is refused
 CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|booking_cancel|booking_keep_quotas|slotshare_queue_cancel)\("
             r"|slotshare_release\(segment.handle, \w+->slot")
 # A call, what is put before it, and how the day must fail without it.
@@ -21,6 +21,8 @@ KINDS = [
     (rf"(\(void\))?({CLEAN_UP})", "if (!{}) ", ""),
     (r"backlog_saves_capacity_of\(", "!{} && ", "starved"),
     (r"next_hop_is_failing\(", "!{} && ", "mx.dead.example is called stuck"),
+    (r"probes_note_refusal\(", "if (!{}) ", "waits behind new mail"),
+    (r"(?<=\|\| )route->is_paused;", "!{} && ", "waits behind refused mail"),
 ]
 
 

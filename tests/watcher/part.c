@@ -8,12 +8,15 @@ enum {
     CAMPAIGN = 75,
     LATER_AT_MS = 100000,
     LATER_WAITS_MS = 150000, /* at most: a pause, and a gap for each message */
+    STEADY_MS = 10000,
+    RETRY_WAITS_MS = 300000, /* at most: Postfix's back-off, two pauses, and other retries */
     BYSTANDER_MS = 25000     /* the burst takes less at the limit of connections */
 };
 
-static enum { BY_NOTHING, BY_DOMAIN, BY_SENDER, BY_MESSAGE, BY_AGE } kind;
+static enum { BY_NOTHING, BY_DOMAIN, BY_SENDER, BY_MESSAGE, BY_AGE, BY_NOVELTY } kind;
 static int64_t refuses_until;
 static bool was_refused[SENDERS][DOMAINS];
+static int64_t refused_at[MESSAGES_MAX]; /* 0: never */
 
 /* One stream has a refused campaign, and later mail that is welcome. */
 static void plan_mail_behind_campaign(void) {
@@ -26,9 +29,20 @@ static void plan_mail_behind_campaign(void) {
     }
 }
 
+/* One stream is greylisted, and has new mail for each probe. */
+static void plan_steady_mail(void) {
+    refuses_until = INT64_MAX;
+    for (int i = BURST; i < plan.messages; i++) {
+        struct message *message = &plan.message[i];
+        message->sender = 0;
+        message->domain = DOMAIN_A;
+        message->born_at = message->due_at = (int64_t)(i - BURST) * STEADY_MS;
+    }
+}
+
 /* Nothing but a limit of connections delays the mail. The burst is in each kind of part. */
 void part_choose(unsigned seed) {
-    kind = seed % 4 == 0 ? BY_AGE : BY_DOMAIN + seed % 3;
+    kind = BY_DOMAIN + (seed - PART_FIRST_SEED) % BY_NOVELTY;
     refuses_until = chance(50) ? pick(10000, 90000) : TRICKLE * TRICKLE_MS + 2 * BYSTANDER_MS;
     plan.host[HOST_BIG] = (struct allowance){.most[CONNECTIONS] = pick(3, 5)};
     plan.sender = (struct allowance){0};
@@ -47,6 +61,8 @@ void part_choose(unsigned seed) {
     }
     if (kind == BY_AGE) {
         plan_mail_behind_campaign();
+    } else if (kind == BY_NOVELTY) {
+        plan_steady_mail();
     }
 }
 
@@ -60,6 +76,8 @@ static bool is_in_part(const struct message *message) {
         return message->number < BURST || message->number % 40 == 0;
     case BY_AGE:
         return message->number < CAMPAIGN;
+    case BY_NOVELTY:
+        return refused_at[message->number] == 0;
     default:
         return false;
     }
@@ -71,6 +89,7 @@ bool part_refuses(const struct message *message) {
     }
 
     was_refused[message->sender][message->domain] = true;
+    refused_at[message->number] = day_ms;
     return true;
 }
 
@@ -80,6 +99,10 @@ void part_check_bystanders(void) {
         if (kind == BY_AGE && !is_in_part(message) && message->place != GONE &&
             day_ms >= refuses_until) {
             fail("starved: M%d waits behind refused mail of its stream", message->number);
+        }
+        if (kind == BY_NOVELTY && !is_in_part(message) && message->place != GONE &&
+            day_ms - refused_at[i] > RETRY_WAITS_MS) {
+            fail("starved: the retry of M%d waits behind new mail of its stream", message->number);
         }
         if (was_refused[message->sender][message->domain]) {
             message->had_mishap = true; /* other streams and probes may overtake it */

@@ -326,6 +326,10 @@ static void report_reply(const struct job *job, const struct connection *connect
                                connection->route.host, 1);
     const struct slotshare_connection names = route_connection_names(&own);
     (void)slotshare_report_for(segment.handle, &connection->slot, &names, 0, reply);
+
+    if (reply[0] == '4' && !job->was_put_off) {
+        probes_note_refusal(&own, recent_facts_contain(RECENT_DEFERRED, job->queue_id));
+    }
 }
 
 static void on_reply(struct job *job, struct connection *connection, const char *reply) {
@@ -336,6 +340,7 @@ static void on_reply(struct job *job, struct connection *connection, const char 
         return;
     }
 
+    report_reply(job, connection, reply);
     if (job->counted == 0) { /* it refuses the session */
         recent_facts_set(RECENT_DEAD, connection->host, true);
     } else if (reply[0] == '4') {
@@ -344,7 +349,6 @@ static void on_reply(struct job *job, struct connection *connection, const char 
         recent_facts_set(RECENT_PUT_OFF, connection->host, true);
     }
     result_note_refusal(job, &connection->route, reply);
-    report_reply(job, connection, reply);
 }
 
 /* Postfix makes a delivery for each next hop of a retried message, and only one is expected. */

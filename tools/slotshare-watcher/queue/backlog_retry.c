@@ -11,6 +11,7 @@
 #include "tools/slotshare-watcher/queue/backlog.h"
 #include "tools/slotshare-watcher/queue/flush.h"
 #include "tools/slotshare-watcher/queue/listing.h"
+#include "tools/slotshare-watcher/queue/probes.h"
 
 enum {
     ARRIVAL_MS = 5000, /* a retry that has not reached smtp(8) by then is no longer expected */
@@ -348,11 +349,9 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
         read_route(place, &route);
         ++*snapshots;
 
-        /* After an accepted probe, the oldest mail could pause the stream again. */
-        destination->has_paused =
-            route.is_paused || (destination->has_paused && route_find_pace(&route) != NULL);
-        if (destination->has_paused && lanes_latest_unrefused(destination) != place) {
-            place = lanes_latest_unrefused(destination);
+        const struct place *chosen = probes_choose(destination, &route);
+        if (chosen != place) {
+            place = chosen;
             read_route(place, &route);
         }
         if (find_retry(place->message->keyed.key) != NULL) {

@@ -147,31 +147,37 @@ void lanes_update(struct destination *destination) {
     }
 }
 
-static void add_unrefused(struct place *place) {
+static void add_to_kind(struct place *place) {
     const struct age age = place->node.age;
-    place->in_unrefused.age = (struct age){~age.arrival, ~age.serial}; /* reverses the order */
-    heap_insert(&place->destination->unrefused, &place->in_unrefused);
+    if (place->is_unrefused) {
+        place->in_kind.age = (struct age){~age.arrival, ~age.serial}; /* reverses the order */
+        heap_insert(&place->destination->unrefused, &place->in_kind);
+    } else {
+        place->in_kind.age = age;
+        heap_insert(&place->destination->refused, &place->in_kind);
+    }
 }
 
-const struct place *lanes_latest_unrefused(const struct destination *destination) {
-    if (destination->unrefused == NULL) {
-        return (const struct place *)destination->places;
+const struct place *lanes_oldest(const struct destination *destination) {
+    return (const struct place *)destination->places;
+}
+
+const struct place *lanes_first_of_kind(const struct destination *destination, bool is_refused) {
+    struct heap_node *first = destination->unrefused;
+    if (first == NULL || (is_refused && destination->refused != NULL)) {
+        first = destination->refused;
     }
-    return (void *)((char *)destination->unrefused - offsetof(struct place, in_unrefused));
+    return (void *)((char *)first - offsetof(struct place, in_kind));
 }
 
 void lanes_add(struct place *place) {
-    if (place->is_unrefused) {
-        add_unrefused(place);
-    }
+    add_to_kind(place);
     heap_insert(&place->destination->places, &place->node);
     lanes_update(place->destination);
 }
 
 void lanes_remove(struct place *place) {
-    if (place->is_unrefused) {
-        heap_remove(&place->in_unrefused);
-    }
+    heap_remove(&place->in_kind);
     heap_remove(&place->node);
     lanes_update(place->destination);
 }
