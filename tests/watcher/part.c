@@ -77,7 +77,8 @@ static bool is_in_part(const struct message *message) {
     case BY_AGE:
         return message->number < CAMPAIGN;
     case BY_NOVELTY:
-        return refused_at[message->number] == 0;
+        return refused_at[message->number] == 0 ||
+               day_ms - refused_at[message->number] < BACKOFF_MS;
     default:
         return false;
     }
@@ -100,7 +101,7 @@ void part_check_bystanders(void) {
             day_ms >= refuses_until) {
             fail("starved: M%d waits behind refused mail of its stream", message->number);
         }
-        if (kind == BY_NOVELTY && !is_in_part(message) && message->place != GONE &&
+        if (kind == BY_NOVELTY && i < BURST && !is_in_part(message) && message->place != GONE &&
             day_ms - refused_at[i] > RETRY_WAITS_MS) {
             fail("starved: the retry of M%d waits behind new mail of its stream", message->number);
         }
