@@ -108,6 +108,7 @@ class Receiver:
     closes_s: float = 0  # close so much later than the client, and count the session until then
     accepts: int = 0  # greet with 421 while so many sessions are open
     per_session: int = 0  # answer 421 after so many messages
+    per_message: int = 0  # answer 452 after so many recipients
     size: int = 0  # announce this as the size of the largest message
     strict: bool = True  # refuse commands that are unknown or out of order
     hangs: bool = False  # never answer RCPT, and reset the connection when the client leaves
@@ -301,6 +302,8 @@ class Dialogue:
         self.receiver.ledger.take_census()
         if self.receiver.hangs:
             return ""
+        if 0 < self.receiver.per_message <= len(self.recipients):
+            return "452 4.5.3 too many recipients"
         if reply := self.receiver.refuse and self.receiver.refuse(recipient):
             self.receiver.ledger.refusals.append((recipient, reply))
             return reply

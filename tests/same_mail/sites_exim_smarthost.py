@@ -60,7 +60,7 @@ def smarthost_after_waiting(t):
 
 @site(*EXIM)
 def smarthost_with_a_closed_domain(t):
-    """A domain is closed while its message waits. The other domains leave without it."""
+    """A domain is closed while its message waits. The other domains leave without it, in one message."""
     relay = t.limit(host=RELAY, connections=2, closed=True)
     start(t)
     sent = t.send([spread(4, 4), (SENDER, spread(4, 4)[1][::-1])])
@@ -70,7 +70,7 @@ def smarthost_with_a_closed_domain(t):
     t.until("the other domains have their mail", lambda: t.missing(sent) <= 2)
     t.require(not t.with_slotshare or t.missing(sent) == 2, "the closed domain has got mail")
     t.open(domain)
-    t.finish()
+    finish_with(t, 4 if t.with_slotshare else 2)
 
 
 @site(*EXIM)
@@ -89,3 +89,12 @@ def smarthost_with_a_rate_of_messages(t):
     start(t)
     t.send([spread(5, 5)] * 10)
     finish_with(t, 10)
+
+
+@site(*EXIM)
+def smarthost_takes_few_recipients(t):
+    """The further messages after "452 too many recipients" obey a limit of messages, for one domain as for several."""
+    t.limit(host=RELAY, messages=(3, 8))
+    start(t, per_message=2)
+    t.send([spread(8, 8), spread(8, 1)])
+    finish_with(t, 8)

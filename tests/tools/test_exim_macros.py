@@ -32,7 +32,7 @@ class MacrosTest(unittest.TestCase):
     def test_each_private_name_is_defined(self):
         """Exim would take any other for text. The switches that `on` defines stand only after .ifdef."""
         main = read("slotshare.main")
-        used = set(re.findall(r"(?<!\.ifdef )Slotshare_[a-z_]+", main + read("*.transport") + read("*.retry")))
+        used = set(re.findall(r"Slotshare_[a-z_]+", re.sub(r"\.ifdef .*", "", main + read("*.transport") + read("*.retry"))))
         self.assertEqual(used - defined(main), set())
 
     def test_the_earlier_names_keep_their_own_settings(self):

@@ -68,7 +68,7 @@ class EximTest(Case):
         self.turn_on(path)
         self.assertEqual(
             self.effective(path),
-            "domainlist local_domains = @ SLOTSHARE_MORE_RUNNERS='yes' Slotshare_largest='100' +slotshare.main "
+            "domainlist local_domains = @ SLOTSHARE_MORE_RUNNERS='yes' Slotshare_largest='100' Slotshare_each_mail='yes' +slotshare.main "
             "begin routers out: driver = dnslookup transport = plain "
             "begin transports plain: driver = smtp +slotshare.transport message_size_limit = Slotshare_reserve "
             ".ifdef SMARTHOST relay: driver=smtp +slotshare.transport message_size_limit = Slotshare_reserve "
@@ -84,6 +84,16 @@ class EximTest(Case):
     def test_domains_stay_apart_if_a_transport_says_so(self) -> None:
         for line in "multi_domain", "no_multi_domain", "multi_domain = false", "multi_domain = ${if def:host}":
             self.assertEqual(bool(self.command.exim_batches.grouping([line])), line == "multi_domain")
+
+    def test_an_own_authenticated_sender_stays(self) -> None:
+        path = self.write("exim.conf", CONFIGURATION.replace("  multi_domain", "  authenticated_sender = me"))
+        self.turn_on(path)
+        self.assertIn("authenticated_sender = me", self.effective(path))
+        self.assertNotIn("Slotshare_each_mail", self.effective(path))
+
+    def test_domains_stay_apart_if_an_option_is_in_use(self) -> None:
+        for line in "authenticated_sender = me", "remote_sort_domains = one.example":
+            self.assertEqual(self.command.exim_batches.grouping([line]), [])
 
     def test_domains_stay_apart_if_some_mail_goes_to_mx_hosts(self) -> None:
         relay = {"driver": "manualroute", "domains": "! +local_domains", "route_list": "* relay.example"}

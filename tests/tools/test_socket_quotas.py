@@ -80,48 +80,46 @@ class SmarthostTest(ServiceCase):
         self.delivery = multiprocessing.get_context("fork").Pool(1)  # it must be younger than the service
         self.addCleanup(self.delivery.terminate)
 
-    def ask(self, event, host, more="", message="m"):
-        words = f"message={message} recipients=8 domain=d0.example host={host} address=192.0.2.1 port=25 wait=30"
+    def ask(self, event, host, more=""):
+        words = f"message=m sender=a recipients=8 domain=d0.example host={host} address=192.0.2.1 port=25 wait=30"
         return self.delivery.apply(request, (self.socket, f"exim {words} event={event} {more}"))
 
-    def route_to_eight_domains(self, host, message="m"):
-        for number in range(8):
-            self.ask("address", "", f"groups domain=d{number}.example", message)
-        return self.ask("routed", host, "groups outcomes", message)
+    def sort_eight_domains(self):
+        return [self.ask("sort", "", f"domain=d{number}.example") for number in range(8)]
 
-    def fill_batch(self, host, message="m"):
-        return [self.ask("group", host, "domain=", message) for _ in range(8)].count("true")
+    def route_to_eight_domains(self, host):
+        self.sort_eight_domains()
+        return self.ask("routed", host, "outcomes")
+
+    def fill_batch(self, host):
+        return [self.ask("group", host, "domain=") for _ in range(8)].count("true")
 
     def test_a_domain_that_is_paused_during_the_wait_shares_no_batch(self):
         self.assertRegex(self.route_to_eight_domains("two.example"), "^ok")
         self.assertEqual(self.call(SLOTSHARE, "override", "set", "--domain", "d3.example", "0", "--for", "1h")[0], 0)
         self.assertEqual(self.ask("group", "two.example"), "apart")
+        self.assertRegex(self.ask("routed", "two.example", "outcomes domain=d1.example"), "^no mail waits")
 
     def test_a_message_above_a_limit_is_divided_by_size(self):
         self.assertRegex(self.route_to_eight_domains("small.example"), "^ok")
         self.assertEqual(self.fill_batch("small.example"), 3)
 
-    def relay_replies(self, *replies):
+    def test_only_a_domain_with_a_limit_leaves_apart(self):
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "--domain", "d3.example", "1", "--for", "1h")[0], 0)
+        self.assertEqual(self.sort_eight_domains(), ["member"] * 3 + ["apart"] + ["member"] * 4)
+        self.assertRegex(self.ask("routed", "two.example", "outcomes domain=d3.example"), "^ok")
+        self.assertEqual(self.ask("group", "two.example", "domain=d3.example"), "apart")
+        self.assertRegex(self.ask("routed", "two.example", "outcomes"), "^ok")
+        self.assertEqual(self.fill_batch("two.example"), 7)
+
+    def test_further_messages_use_the_whole_quota_and_no_more(self):
         self.assertRegex(self.route_to_eight_domains("smart.example"), "^ok")
-        self.assertEqual(self.fill_batch("smart.example"), 8)
-        for event in "host", "tcp:connect", "smtp:connect":
+        for event in "host", "tcp:connect port=465":
             self.assertRegex(self.ask(event, "smart.example"), "^ok")
-        for reply in replies:
-            self.assertEqual(self.ask("msg:rcpt:host:defer", "smart.example", f"data=after RCPT TO:<u@d.example>: {reply}"), "ok")
-
-    def test_the_further_messages_after_too_many_recipients_are_counted(self):
-        self.relay_replies(*["452 4.5.3 Too many recipients"] * 2)
-        self.assertRegex(self.route_to_eight_domains("smart.example", "next"), "^no mail waits for")
-
-    def test_batches_are_halved_after_too_many_recipients(self):
-        self.relay_replies("452 4.5.3 Too many recipients")
-        self.assertRegex(self.route_to_eight_domains("smart.example", "next"), "^ok")
-        self.assertEqual(self.fill_batch("smart.example", "next"), 4)
-
-    def test_a_full_mailbox_counts_no_further_message(self):
-        self.relay_replies(*["452 4.2.2 Mailbox full"] * 2)
-        self.assertRegex(self.route_to_eight_domains("smart.example", "next"), "^ok")
-        self.assertEqual(self.fill_batch("smart.example", "next"), 8)
+        for _ in range(2):
+            eventually("it may leave", lambda: self.ask("further", "smart.example") == "ok")
+        self.assertRegex(self.ask("further", "smart.example"), "^no mail waits for")
+        self.assertEqual((self.in_use("host:smart.example,messages"), self.used()), (3, 8))
 
 
 class StagesTest(ServiceCase):
@@ -193,10 +191,20 @@ class EximClusterTest(EximCase):
         cluster = cluster_section({"one": f"tcp://127.0.0.1:{free_ports(1)[0]}"})
         return f'name = one\n{cluster}{LIMITS}[host "mx.example"]\nrecipient_rate = 100/1d\n'
 
-    def test_a_retry_counts_again_in_the_quota_of_a_receiver(self):
+    def test_a_retry_counts_again_only_in_the_quota_of_a_receiver(self):
         for _ in range(2):
             eventually("it has a slot", lambda: self.deliver(30)[-1].startswith("ok"))
-        self.assertEqual(self.in_use("host:mx.example,recipients"), 60)
+        self.assertEqual((self.in_use("host:mx.example,recipients"), self.used()), (60, 30))
+
+
+class EximRelayTest(EximCase):
+    def limits(self):
+        return LIMITS + '[host "mx.example"]\nmessage_rate = 100/1d\n'
+
+    def test_the_rest_of_a_message_costs_the_relay_one_more_and_the_sender_nothing(self):
+        for left in 30, 20, 20:
+            self.assertRegex(self.deliver(left)[-1], "^ok")
+        self.assertEqual((self.in_use("host:mx.example,messages"), self.used()), (2, 30))
 
 
 class EximTest(EximCase):
@@ -229,7 +237,7 @@ class EximTest(EximCase):
 
 
 EVENTS = ("address routed routed host tcp:connect tcp:connect smtp:connect smtp:ehlo tcp:close msg:delivery msg:host:defer msg:defer "
-          "msg:rcpt:host:defer msg:fail:delivery").split()
+          "msg:rcpt:host:defer msg:fail:delivery sort group further").split()
 HOSTS = "two.example", "two.example", "relay.example", "shut.example", "free.example"
 
 

@@ -9,6 +9,7 @@ from mailserver import call
 
 MACRO = "Slotshare_largest"
 DEFAULT = 100  # of max_rcpt
+OPTIONAL = "authenticated_sender", "remote_sort_domains"  # our parts set these only if a macro says that they are free
 
 
 def definition(statements: Iterable[str]) -> str:
@@ -33,16 +34,22 @@ def relays_all_mail(routers: dict[str, dict[str, str]]) -> bool:
     return True
 
 
+def mentions(statements: list[str], option: str) -> bool:
+    """A macro can set an option, too."""
+    return any(re.search(rf"(?<![$\w]){option}\s*=", text) for text in statements)
+
+
+def counting(statements: list[str]) -> list[str]:
+    """Return the macro that counts each message of a connection, unless its option is in use."""
+    return [] if mentions(statements, "authenticated_sender") else ["Slotshare_each_mail='yes'"]
+
+
 def grouping(statements: list[str]) -> list[str]:
-    """Return the macros that let domains share a message, unless some transport keeps them apart."""
+    """Return the macro that lets domains share a message, unless some transport keeps them apart, or its options are in use."""
     own = [text for text in statements if re.match(r"(hide\s+)?(not?_)?multi_domain\b", text)]
     if not all(re.fullmatch(r"multi_domain(\s*=\s*(true|yes))?", text) for text in own):
         return []
-
-    macros = ["Slotshare_grouped='yes'"]
-    if any(re.match(r"domainlist\s+local_domains\s*=", text) for text in statements):
-        macros.append("Slotshare_own_domains='yes'")
-    return macros
+    return [] if any(mentions(statements, option) for option in OPTIONAL) else ["Slotshare_grouped='yes'"]
 
 
 def splitting_advice(config: str, is_grouped: bool) -> list[str]:
@@ -56,8 +63,7 @@ def splitting_advice(config: str, is_grouped: bool) -> list[str]:
     if not sections:
         return []
     others = f" and {len(sections) - 1} more" if len(sections) > 1 else ""
-    return [f"if a recipient is under {sections[0]}{others}, the smarthost gets a separate message for each domain. If it counts "
-            "messages, allow for these"]
+    return [f"the smarthost gets a separate message for each domain under {sections[0]}{others}. If it counts messages, allow for these"]
 
 
 def problems(transports: dict[str, dict[str, str]]) -> list[str]:

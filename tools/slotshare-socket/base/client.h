@@ -33,8 +33,9 @@ struct cost {
     unsigned recipients;
     enum {
         QUOTAS_WITH_ATTEMPT,
-        QUOTAS_PAID,       /**< they have counted these recipients already */
-        QUOTAS_BEFORE_DATA /**< the client will count the accepted recipients */
+        QUOTAS_PAID,           /**< they have counted these recipients already */
+        QUOTAS_OF_SENDER_PAID, /**< only those of the sender have */
+        QUOTAS_BEFORE_DATA     /**< the client will count the accepted recipients */
     } quotas;
 };
 

@@ -26,6 +26,16 @@ void account_begin_delivery(struct account *account, pid_t parent, unsigned rout
         (struct volume){gone == 0 ? last.credit.paid.batches : 0, account->carried};
 }
 
+static bool sender_has_quota_of_messages(const struct limits_view *limits) {
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (bound_counts_accepted(at) && bound_is_by_sender(at) &&
+            at->unit == SLOTSHARE_UNIT_MESSAGES) {
+            return true;
+        }
+    }
+    return false;
+}
+
 struct cost account_price(const struct account *account, const struct limits_view *limits,
                           unsigned most, struct volume ahead) {
     const unsigned batches = account->begun.batches + ahead.batches;
@@ -41,10 +51,17 @@ struct cost account_price(const struct account *account, const struct limits_vie
         cost.recipients = MIN(most, account->recipients - before);
     }
 
+    if (batches >= account->recipients) {
+        return cost;
+    }
+
     const struct volume needed = {batches + 1, MIN(before + cost.recipients, account->recipients)};
-    if (batches < account->recipients &&
-        credit_covers(&account->credit, limits, needed, service_clock())) {
+    const struct volume only_recipients = {.recipients = needed.recipients};
+    if (credit_covers(&account->credit, limits, needed, service_clock())) {
         cost.quotas = QUOTAS_PAID;
+    } else if (!sender_has_quota_of_messages(limits) &&
+               credit_covers(&account->credit, limits, only_recipients, service_clock())) {
+        cost.quotas = QUOTAS_OF_SENDER_PAID;
     }
     return cost;
 }
@@ -56,6 +73,10 @@ void account_note_counted(struct account *account, const struct limits_view *lim
     }
     account->begun.recipients += cost.recipients;
     if (cost.quotas == QUOTAS_PAID) {
+        return;
+    }
+    if (cost.quotas == QUOTAS_OF_SENDER_PAID) {
+        account->credit.paid.batches += account->credit.paid.batches < account->begun.batches;
         return;
     }
 

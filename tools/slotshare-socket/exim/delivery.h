@@ -22,8 +22,6 @@ struct facts {
     int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
     int64_t is_single;    /**< the connection has one recipient */
     int64_t is_callout;
-    int64_t has_groups;   /**< the configuration lets several domains share a batch (grouping.h) */
-    int64_t is_local;     /**< the domain is among local_domains */
     int64_t has_outcomes; /**< the configuration reports delivered recipients, as since 0.5.0 */
     /** Keep mail queued, instead of delivering it, on a host where slotshare is not configured
      * (Exim macro SLOTSHARE_ELSE_HOLD). */
@@ -160,6 +158,7 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
                                    const struct facts *facts, struct process *process);
 void exim_answer_smtp_greeting_event(struct service *service, struct client *client,
                                      const struct facts *facts, struct transport *transport);
+void exim_answer_further_message(struct service *service, struct client *client);
 void exim_handle_tcp_close_event(struct service *service, struct process *process);
 
 /* ---- retry_rule.c ---- */

@@ -37,8 +37,6 @@ static const struct key_value_row rows[] = {
     {"single", KEY_VALUE_FLAG, AT(is_single), 0, 0, 1},
     {"callout", KEY_VALUE_FLAG, AT(is_callout), 0, 0, 1},
     {"outcomes", KEY_VALUE_FLAG, AT(has_outcomes), 0, 0, 1},
-    {"groups", KEY_VALUE_FLAG, AT(has_groups), 0, 0, 1},
-    {"local", KEY_VALUE_FLAG, AT(is_local), 0, 0, 1},
     {"else_hold", KEY_VALUE_FLAG, AT(else_hold), 0, 0, 1},
     /* SLOTSHARE_SETTINGS */
     {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, 1000},
@@ -176,11 +174,7 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
         report_replies_of_earlier_hosts(service, &client->request, part->greetings);
     }
     part->greetings = 0;
-    if (strcmp(facts->event, "msg:rcpt:host:defer") == 0) {
-        grouping_answer_deferred_recipient(service, client);
-    } else {
-        answer_smtp_reply_report(service, client);
-    }
+    answer_smtp_reply_report(service, client);
 }
 
 static void answer_delivered_recipient(struct service *service, struct client *client) {
@@ -233,8 +227,12 @@ void exim_answer(struct service *service, struct client *client, char *words) {
     service->names_messages = true;
     service->server = "Exim";
     if (strcmp(facts.event, "address") == 0) {
-        grouping_note_address(client, &facts);
+        grouping_hold_with_leader(&client->request);
         exim_answer_before_routing(service, client, &facts);
+        return;
+    }
+    if (strcmp(facts.event, "sort") == 0) {
+        grouping_answer_sort(service, client);
         return;
     }
 
@@ -248,6 +246,8 @@ void exim_answer(struct service *service, struct client *client, char *words) {
                               "that SLOTSHARE_SETTINGS has\n");
     } else if (strcmp(facts.event, "group") == 0) {
         grouping_answer(service, client, &facts);
+    } else if (strcmp(facts.event, "further") == 0) {
+        exim_answer_further_message(service, client);
     } else if (strcmp(facts.event, "check") == 0) {
         answer_settings_check(service, client, wrong);
     } else if (strcmp(facts.event, "msg:delivery") == 0) {

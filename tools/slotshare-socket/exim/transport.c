@@ -5,10 +5,12 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "tools/lib/service/late_mail.h"
 #include "tools/slotshare-socket/base/backlog.h"
 #include "tools/slotshare-socket/exim/attempt.h"
 #include "tools/slotshare-socket/exim/delivery.h"
 #include "tools/slotshare-socket/exim/grouping.h"
+#include "tools/slotshare-socket/line/counting.h"
 
 enum { WAIT_MS = 60000, GREETED_MS = 5000, RENEWED_MS = 10000, ADDRESSES = 4096 };
 
@@ -256,4 +258,59 @@ void exim_handle_tcp_close_event(struct service *service, struct process *proces
     process->exim->transport.step = TRANSPORT_CHOOSING;
     process->exim->transport.pipelines = false;
     end_leases(service, process);
+}
+
+/* ---- a further message in a connection ---- */
+
+/* Its recipients are counted, but the library counts no message without one. So leave out the
+ * sender, or all limits, if they count no messages. @return as slotshare_count() */
+static int count_further_message(struct service *service, struct slotshare_connection to,
+                                 const struct limits_view *limits) {
+    if (!limits_any_enforced_with_unit(limits, SLOTSHARE_UNIT_MESSAGES)) {
+        return SLOTSHARE_OK;
+    }
+    if (late_mail_leaves_no_room(limits, 1, service_clock(), 0)) {
+        return SLOTSHARE_FULL;
+    }
+
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (at->unit == SLOTSHARE_UNIT_MESSAGES && bound_is_by_sender(at)) {
+            return slotshare_count(service->segment.handle, &to, 1, SLOTSHARE_COUNT_MESSAGE, NULL);
+        }
+    }
+    return count_without_sender(service, to, 1, 0, NULL);
+}
+
+/* A refusal here is no failure of the host: Exim writes no retry record, and tries no backup. */
+static void wait_for_further_message(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    struct slotshare_connection to = names_for_limits(service, request);
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    int result = explain_connection(service, &to, 1, &why, &limits);
+    if (result == SLOTSHARE_OK) {
+        result = count_further_message(service, to, &limits);
+    }
+    if (result == SLOTSHARE_OK) {
+        client_append(client, "ok\n");
+        return;
+    }
+
+    const bool may_wait =
+        result == SLOTSHARE_FULL && limits_find_futile(&limits, GREETED_MS) == NULL;
+    if (may_wait && schedule_request_retry(service, client, wait_for_further_message)) {
+        return;
+    }
+    if (result_defers_mail(request, result)) {
+        part_postpone_for_lack_of_slot(request);
+    }
+    answer_no_slot(service, client, result);
+}
+
+/* authenticated_sender, before each MAIL FROM but the first. After a 452 to some recipients, Exim
+ * offers them again in the same connection (smtp.c:1359). */
+void exim_answer_further_message(struct service *service, struct client *client) {
+    client->request.recipients = 1;
+    client->deadline = service_clock() + GREETED_MS;
+    wait_for_further_message(service, client);
 }

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare-socket/line/counting.h"
 
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <slotshare/stat.h>
 
@@ -9,11 +11,12 @@
 #include "tools/lib/service/credit.h"
 #include "tools/lib/service/late_mail.h"
 
-static void drop_quotas(struct limits_view *limits) {
+static void drop_paid_quotas(struct limits_view *limits, struct cost cost) {
     unsigned kept = 0;
     limits->can_count_later = true;
     for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (!bound_counts_accepted(at)) {
+        if (!bound_counts_accepted(at) ||
+            (cost.quotas == QUOTAS_OF_SENDER_PAID && !bound_is_by_sender(at))) {
             limits->can_count_later &=
                 !bound_counts_messages(at) || (at->admits && at->waiting == 0);
             limits->bound[kept++] = *at;
@@ -58,9 +61,21 @@ static bool has_quota_without_credit(struct service *service, const struct limit
     return false;
 }
 
+static bool has_quota_of_sender(const struct limits_view *limits) {
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (bound_counts_accepted(at) && bound_is_by_sender(at)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void set_cost_by_hook(struct service *service, struct client *client, struct lease *ahead) {
     client->cost = client->request.hooks->price(client, ahead);
     if (client->cost.quotas == QUOTAS_PAID && has_quota_without_credit(service, &client->limits)) {
+        client->cost.quotas = QUOTAS_OF_SENDER_PAID;
+    }
+    if (client->cost.quotas == QUOTAS_OF_SENDER_PAID && !has_quota_of_sender(&client->limits)) {
         client->cost.quotas = QUOTAS_WITH_ATTEMPT;
     }
 }
@@ -78,8 +93,8 @@ static void set_cost_of_attempt(struct service *service, struct client *client,
         struct slotshare_explanation why;
         (void)explain_connection(service, &to, client->cost.recipients, &why, &client->limits);
     }
-    if (client->cost.quotas == QUOTAS_PAID) {
-        drop_quotas(&client->limits);
+    if (client->cost.quotas == QUOTAS_PAID || client->cost.quotas == QUOTAS_OF_SENDER_PAID) {
+        drop_paid_quotas(&client->limits, client->cost);
     }
 }
 
@@ -126,6 +141,26 @@ void note_message_counted(const struct client *client) {
     }
 }
 
+static int count_stage(slotshare *handle, struct slotshare_connection to, unsigned recipients,
+                       int64_t stage, uint64_t *retry_ms) {
+    const enum slotshare_counting what = (enum slotshare_counting)(SLOTSHARE_COUNT_MESSAGE | stage);
+    int result;
+    do {
+        result = slotshare_count(handle, &to, recipients, what, retry_ms);
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    return result;
+}
+
+int count_without_sender(struct service *service, struct slotshare_connection to,
+                         unsigned recipients, int64_t stage, uint64_t *retry_ms) {
+    char binding[SLOTSHARE_BINDING_MAX + 1]; /* with its address */
+    const char *identity = empty_if_null(to.binding);
+    (void)snprintf(binding, sizeof binding, "%.*s", (int)strcspn(identity, ","), identity);
+
+    to.binding = binding;
+    return count_stage(service->segment.handle, to, recipients, stage, retry_ms);
+}
+
 int count_message_of_lease(struct service *service, const struct client *client,
                            struct lease *lease, uint64_t *retry_ms) {
     slotshare *handle = service->segment.handle;
@@ -144,10 +179,22 @@ int count_message_of_lease(struct service *service, const struct client *client,
         to.binding = sender_word_join(line_lease_of(lease)->binding, request->sender, identity);
     }
 
-    const enum slotshare_counting what = (enum slotshare_counting)(SLOTSHARE_COUNT_MESSAGE | stage);
-    int result;
-    do {
-        result = slotshare_count(handle, &to, recipients, what, retry_ms);
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    if (client->cost.quotas != QUOTAS_OF_SENDER_PAID) {
+        return count_stage(handle, to, recipients, stage, retry_ms);
+    }
+
+    if (!line_lease_of(lease)->exim.is_attempt_counted) {
+        const int result = count_stage(handle, to, recipients, stage, retry_ms);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+        line_lease_of(lease)->exim.is_attempt_counted = true;
+    }
+
+    const int result =
+        count_without_sender(service, to, recipients, SLOTSHARE_COUNT_ACCEPTED, retry_ms);
+    if (limits_find_futile(&client->limits, 0) == NULL) {
+        *retry_ms = UINT64_MAX; /* a larger share can come sooner */
+    }
     return result;
 }

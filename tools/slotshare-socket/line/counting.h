@@ -16,5 +16,11 @@ void set_cost_by_hook(struct service *service, struct client *client, struct lea
 int count_message_of_lease(struct service *service, const struct client *client,
                            struct lease *lease, uint64_t *retry_ms);
 
+/** Count a message in the limits that do not depend on its sender.
+ * @param stage  a flag of enum slotshare_counting; 0: both stages
+ * @return as slotshare_count() */
+int count_without_sender(struct service *service, struct slotshare_connection to,
+                         unsigned recipients, int64_t stage, uint64_t *retry_ms);
+
 /** Tell the request's hooks that client->cost is counted. */
 void note_message_counted(const struct client *client);

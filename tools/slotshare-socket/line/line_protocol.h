@@ -12,11 +12,12 @@ struct line_lease {
     char identity[SLOTSHARE_BINDING_MAX + 1];      /**< the binding with its sender */
     char last_identity[SLOTSHARE_BINDING_MAX + 1]; /**< of its last message; "": `identity` */
     struct {
-        uint64_t part;        /**< key of its mail (struct part) */
-        bool is_unclaimed;    /**< it is reserved for a transport that has yet to come */
-        uint64_t limits;      /**< hash_limits_of_request() when it began */
-        uint64_t message_key; /**< as in struct limits_view */
-        int64_t recipients;   /**< the number of recipients of its message */
+        uint64_t part;           /**< key of its mail (struct part) */
+        bool is_unclaimed;       /**< it is reserved for a transport that has yet to come */
+        bool is_attempt_counted; /**< with QUOTAS_OF_SENDER_PAID, only quotas are still to count */
+        uint64_t limits;         /**< hash_limits_of_request() when it began */
+        uint64_t message_key;    /**< as in struct limits_view */
+        int64_t recipients;      /**< the number of recipients of its message */
     } exim;
 };
 
