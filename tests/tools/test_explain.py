@@ -439,6 +439,12 @@ class Named(Case):
                 os.chmod(self.write("postconf", f"#!/bin/sh\necho '{values}'\n"), 0o755)
                 self.assertRegex(self.ask("gmail.com"), f"^gmail.com: {answer}")
 
+    def test_mail_has_the_limits_of_exims_smarthost(self):
+        self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+        os.chmod(self.write("exim4", "#!/bin/sh\necho 'route_list = * closed.example::587 byname'\n"), 0o755)
+        with reporting(self.path("slotshare"), server="Exim"):
+            self.assertRegex(self.ask("gmail.com"), "^gmail.com: mail WAITS: .*; Exim probably sends it through closed.example$")
+
     def test_a_binding_is_found(self):
         """Which identity sends is seldom known: the one that waits is found."""
         self.assertIn("no limit applies", self.ask("gmail.com"))

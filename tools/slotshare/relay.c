@@ -43,6 +43,26 @@ bool query_postfix_relayhost(struct relay *out) {
     return out->name[0] != '\0';
 }
 
+bool query_exim_smarthost(struct relay *out) {
+    static const char route[] = "route_list = * ";
+    char line[LINE_BYTES];
+    *out = (struct relay){.is_of_exim = true};
+
+    pid_t child;
+    FILE *options =
+        subprocess_open((const char *const[]){"exim4", "-bP", "router", "smarthost", NULL}, &child);
+    if (options == NULL) {
+        return false;
+    }
+    while (fgets(line, sizeof line, options) != NULL) {
+        if (strncmp(line, route, strlen(route)) == 0) {
+            parse_relayhost(line + strlen(route), out);
+        }
+    }
+    (void)subprocess_close(options, child);
+    return out->name[0] != '\0';
+}
+
 /* @return false: the program has failed, or printed nothing */
 static bool read_first_line(const char *const *arguments, char line[LINE_BYTES]) {
     pid_t child;

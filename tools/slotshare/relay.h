@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Find the relay through which Postfix sends its mail, because limits count the next hop. */
+/** Find the relay through which a server sends its mail, because limits count the next hop. */
 #include <stdbool.h>
 
 #include <slotshare/slotshare.h>
@@ -9,10 +9,14 @@ struct relay {
     char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< the name of the relay; "": there is none */
     bool is_host;                        /**< it is in brackets, so it has no MX hosts */
     bool is_certain;                     /**< no table can choose another route */
+    bool is_of_exim;                     /**< its mail keeps the domain of the recipient */
 };
 
 /** @return false: there is no Postfix, or it has no relay */
 bool query_postfix_relayhost(struct relay *out);
+
+/** @return false: there is no Exim with Debian's router for a smarthost */
+bool query_exim_smarthost(struct relay *out);
 
 /** Return whether transport_maps leads a domain past the relay; false also if it cannot be read. */
 bool relay_is_bypassed(const struct relay *relay, const char *domain);

@@ -19,7 +19,7 @@ struct target {
     struct mx_list mx;  /**< the domain's MX hosts; if there are none, see `status` */
     size_t full;        /**< MX hosts to which this binding gets no slot now */
     int status;         /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
-    struct relay relay; /**< Postfix's relay */
+    struct relay relay; /**< the mail server's relay */
     bool is_relayed;    /**< the connection is to the relay, certainly or probably */
     struct {
         char row[SLOTSHARE_COUNTER_MAX + 1]; /**< has a binding's queued mail; "": none */
