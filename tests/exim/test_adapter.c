@@ -71,10 +71,22 @@ static void set(const char *words) {
                    folder, words);
 }
 
-static int fresh(void **state) {
-    (void)state;
+/* The locks of a process can outlast waitpid(), as while ps reads its memory. Until they end, no
+ * new segment is created. */
+static void remove_segment(void) {
+    const int fd = open(path("slotshare.lock"), O_RDWR | O_CLOEXEC);
+    if (fd >= 0) {
+        assert_int_equal(fcntl(fd, F_SETLKW, &(struct flock){.l_type = F_WRLCK}), 0);
+        (void)close(fd);
+    }
+
     (void)unlink(path("slotshare.seg"));
     (void)unlink(path("slotshare.lock"));
+}
+
+static int fresh(void **state) {
+    (void)state;
+    remove_segment();
     (void)unlink(path("mark"));
     *logged = 0;
     set("waiters=0 missing=deliver");
@@ -86,11 +98,14 @@ static bool in_child(void (*work)(void)) {
     int status = 0;
     pid_t pid = fork();
     if (pid == 0) {
-        alarm(60);
+        alarm(180);
         work();
         _exit(0);
     }
     assert_int_equal(waitpid(pid, &status, 0), pid);
+    if (WIFSIGNALED(status)) {
+        print_error("the process was ended by signal %d\n", WTERMSIG(status));
+    }
     return WIFEXITED(status) && WEXITSTATUS(status) == 0;
 }
 
@@ -760,8 +775,7 @@ static void work_on_damaged(void) {
 static void test_damage(void **state) {
     (void)state;
     for (unsigned i = 1; i <= 60; i++) {
-        (void)unlink(path("slotshare.seg"));
-        (void)unlink(path("slotshare.lock"));
+        remove_segment();
         seed = i * 7919;
         set("waiters=0 wait=0.001");
         if (!in_child(work_on_damaged)) {
