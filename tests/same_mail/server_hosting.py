@@ -50,7 +50,7 @@ protocol lmtp {{
 }}
 """ + "".join(f"service {service} {{\n  unix_listener /var/spool/postfix/private/{name} {{\n    user = postfix\n  }}\n}}\n"
               for service, name in (("auth", "auth"), ("lmtp", "dovecot-lmtp")))
-AMAVIS = ("$smtp_connection_cache_enable = 0; "  # a restart of Postfix would break that connection
+AMAVIS = ("$smtp_connection_cache_enable = $smtp_connection_cache_on_demand = 0; "  # a restart of Postfix would break that connection
           "$myhostname = 'mta.sender.example'; $inet_socket_bind = '127.0.0.1'; $enable_db = 0; @bypass_header_checks_maps = (1); 1;\n")
 
 
