@@ -98,3 +98,4 @@ def smarthost_takes_few_recipients(t):
     start(t, per_message=2)
     t.send([spread(8, 8), spread(8, 1)])
     finish_with(t, 8)
+    t.require(len(t.ledger.sessions) <= 30, "Exim connects again and again while it waits")

@@ -121,6 +121,15 @@ class SmarthostTest(ServiceCase):
         self.assertRegex(self.ask("further", "smart.example"), "^no mail waits for")
         self.assertEqual((self.in_use("host:smart.example,messages"), self.used()), (3, 8))
 
+    def test_the_next_host_counts_a_message_only_if_the_last_one_has_taken_some(self):
+        self.assertRegex(self.route_to_eight_domains("smart.example"), "^ok")
+        for event in "host", "tcp:connect port=465":
+            self.ask(event, "smart.example")
+        for deferred, messages in (8, 1), (2, 2), (2, 2):
+            for event in *["msg:rcpt:host:defer data=RCPT: 450 busy"] * deferred, "tcp:close", "tcp:connect", "further moved":
+                self.assertRegex(self.ask(event, "smart.example"), "^ok")
+            self.assertEqual(self.in_use("host:smart.example,messages"), messages)
+
 
 class StagesTest(ServiceCase):
     def test_a_block_is_a_warning_for_a_client_that_tells_no_outcomes(self):

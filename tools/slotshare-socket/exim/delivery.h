@@ -22,6 +22,7 @@ struct facts {
     int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
     int64_t is_single;    /**< the connection has one recipient */
     int64_t is_callout;
+    int64_t has_moved;    /**< its last MAIL FROM went to another host */
     int64_t has_outcomes; /**< the configuration reports delivered recipients, as since 0.5.0 */
     /** Keep mail queued, instead of delivering it, on a host where slotshare is not configured
      * (Exim macro SLOTSHARE_ELSE_HOLD). */
@@ -84,6 +85,12 @@ struct exim_process {
         uint64_t address; /**< hash of the last host address that Exim has considered; 0: none */
         bool pipelines;   /**< it sends commands before the greeting (hosts_pipe_connect) */
         char counted[sizeof "0123456789abcdef"]; /**< key of the limits that have its message */
+        /** Its recipients, because no event tells that a host has accepted some. */
+        struct envelope {
+            int64_t left;     /**< at most so many were undelivered at the last MAIL FROM */
+            int64_t deferred; /**< those of them that this host has deferred */
+            int64_t with_452; /**< those of the latter that it can be offered again */
+        } envelope;
     } transport;
 };
 
@@ -158,7 +165,8 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
                                    const struct facts *facts, struct process *process);
 void exim_answer_smtp_greeting_event(struct service *service, struct client *client,
                                      const struct facts *facts, struct transport *transport);
-void exim_answer_further_message(struct service *service, struct client *client);
+void exim_answer_further_message(struct service *service, struct client *client,
+                                 const struct facts *facts, struct transport *transport);
 void exim_handle_tcp_close_event(struct service *service, struct process *process);
 
 /* ---- retry_rule.c ---- */

@@ -36,6 +36,7 @@ static const struct key_value_row rows[] = {
     {"refused", KEY_VALUE_FLAG, AT(is_refused), 0, 0, 1},
     {"single", KEY_VALUE_FLAG, AT(is_single), 0, 0, 1},
     {"callout", KEY_VALUE_FLAG, AT(is_callout), 0, 0, 1},
+    {"moved", KEY_VALUE_FLAG, AT(has_moved), 0, 0, 1},
     {"outcomes", KEY_VALUE_FLAG, AT(has_outcomes), 0, 0, 1},
     {"else_hold", KEY_VALUE_FLAG, AT(else_hold), 0, 0, 1},
     /* SLOTSHARE_SETTINGS */
@@ -157,7 +158,7 @@ static void report_replies_of_earlier_hosts(struct service *service, const struc
 /* The events about a failure. A refusal has such events, too. */
 static void report_smtp_failure_event(struct service *service, struct client *client,
                                       const struct facts *facts) {
-    const struct exim_process *process = exim_find_process(service, client->pid);
+    struct exim_process *process = exim_find_process(service, client->pid);
     const bool was_refused =
         facts->is_refused || (process != NULL && process->transport.verdict >= HOST_RENEWED);
     if (strcmp(facts->event, "msg:host:defer") == 0 && !was_refused) {
@@ -167,6 +168,11 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
     }
     if (!was_refused) {
         attempt_note_failure(service, client, facts->event);
+    }
+    if (process != NULL && strcmp(facts->event, "msg:rcpt:host:defer") == 0) {
+        struct envelope *envelope = &process->transport.envelope;
+        envelope->deferred++;
+        envelope->with_452 += strncmp(empty_if_null(client->request.reply), "452", 3) == 0;
     }
 
     struct part *part = part_of(&client->request);
@@ -209,6 +215,8 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
         exim_answer_before_trying_host(service, client, facts, process);
     } else if (strcmp(facts->event, "tcp:connect") == 0) {
         exim_answer_tcp_connect_event(service, client, facts, process);
+    } else if (strcmp(facts->event, "further") == 0) {
+        exim_answer_further_message(service, client, facts, &process->exim->transport);
     } else if (strcmp(facts->event, "tcp:close") == 0) {
         exim_handle_tcp_close_event(service, process);
         client_append(client, "ok\n");
@@ -246,8 +254,6 @@ void exim_answer(struct service *service, struct client *client, char *words) {
                               "that SLOTSHARE_SETTINGS has\n");
     } else if (strcmp(facts.event, "group") == 0) {
         grouping_answer(service, client, &facts);
-    } else if (strcmp(facts.event, "further") == 0) {
-        exim_answer_further_message(service, client);
     } else if (strcmp(facts.event, "check") == 0) {
         answer_settings_check(service, client, wrong);
     } else if (strcmp(facts.event, "msg:delivery") == 0) {

@@ -3,6 +3,7 @@
  * it has been refused a host, it is refused all further ones, so that mail stays off a backup. */
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "tools/lib/service/late_mail.h"
@@ -205,6 +206,9 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
     notes->cached.used_at = notes->has_alias ? service_clock() : 0;
     transport->verdict = HOST_ALLOWED;
     transport->step = TRANSPORT_CONNECTING;
+    if (transport->envelope.left == 0) {
+        transport->envelope.left = request->recipients;
+    }
     attempt_note_host(service, client, facts);
 
     if (lease_matches_connection(service, lease, request)) {
@@ -260,7 +264,7 @@ void exim_handle_tcp_close_event(struct service *service, struct process *proces
     end_leases(service, process);
 }
 
-/* ---- a further message in a connection ---- */
+/* ---- a further message of a batch ---- */
 
 /* Its recipients are counted, but the library counts no message without one. So leave out the
  * sender, or all limits, if they count no messages. @return as slotshare_count() */
@@ -307,9 +311,30 @@ static void wait_for_further_message(struct service *service, struct client *cli
     answer_no_slot(service, client, result);
 }
 
+/* A connection counts a message itself only if it has other limits than the last one. */
+static bool has_limits_of_last_connection(struct service *service, const struct request *request,
+                                          const struct transport *transport) {
+    struct slotshare_explanation why;
+    struct limits_view limits = {0};
+    (void)read_limits_of_request(service, request, &why, &limits);
+    return limits.message_key == strtoull(transport->counted, NULL, 16);
+}
+
 /* authenticated_sender, before each MAIL FROM but the first. After a 452 to some recipients, Exim
- * offers them again in the same connection (smtp.c:1359). */
-void exim_answer_further_message(struct service *service, struct client *client) {
+ * offers them to that host again (smtp.c:1359). It offers all deferred ones to the next host, which
+ * is a further message only if the last one has taken others. */
+void exim_answer_further_message(struct service *service, struct client *client,
+                                 const struct facts *facts, struct transport *transport) {
+    const struct envelope last = transport->envelope;
+    const bool is_split = last.deferred > 0 && last.deferred < last.left;
+    transport->envelope = (struct envelope){.left = is_split ? last.deferred : last.left};
+    if (!facts->has_moved) {
+        transport->envelope.deferred = last.deferred - last.with_452;
+    } else if (!is_split || !has_limits_of_last_connection(service, &client->request, transport)) {
+        client_append(client, "ok\n");
+        return;
+    }
+
     client->request.recipients = 1;
     client->deadline = service_clock() + GREETED_MS;
     wait_for_further_message(service, client);
