@@ -11,6 +11,7 @@
 
 #include <cmocka.h>
 
+#include "tools/lib/postfix/checks_text.h"
 #include "tools/lib/postfix/sender.h"
 
 /* Each line is a record, and begins with its type. The file has the queue ID NEW. A rule has
@@ -74,6 +75,13 @@ static void a_login_cannot_replace_a_header_that_was_removed_before_the_filter(v
     expect("", LOSS_UNREADABLE, "S\n" FILTERED("OLD"));
 }
 
+static void only_a_rule_that_changes_received_headers_counts(void **state) {
+    (void)state;
+    assert_true(checks_change_header("/^Received:.*with ESMTPSA/\n  IGNORE\n"));
+    assert_false(checks_change_header("# /^Received:/ IGNORE\n/^X-Received:/ IGNORE\n"));
+    assert_false(checks_change_header("/^Received:.*spam/ REJECT\n/^User-Agent:/ IGNORE\n"));
+}
+
 static void under_a_rule_no_header_behind_a_pipe_or_proxy_is_believed(void **state) {
     (void)state;
     expect(ENVELOPE, LOSS_UNREADABLE, "T150\n" FROM "M\n" PICKUP("70120", "NEW") FORGED);
@@ -131,6 +139,7 @@ int main(void) {
         cmocka_unit_test(a_client_cannot_replace_its_removed_header),
         cmocka_unit_test(a_local_user_cannot_replace_its_removed_header),
         cmocka_unit_test(a_login_cannot_replace_a_header_that_was_removed_before_the_filter),
+        cmocka_unit_test(only_a_rule_that_changes_received_headers_counts),
         cmocka_unit_test(under_a_rule_no_header_behind_a_pipe_or_proxy_is_believed),
         cmocka_unit_test(under_a_rule_a_queue_id_still_proves_a_header),
         cmocka_unit_test(mail_from_before_or_after_a_rule_keeps_its_login),

@@ -3,7 +3,6 @@
 
 #include <fcntl.h>
 #include <limits.h>
-#include <regex.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -12,29 +11,13 @@
 #include <unistd.h>
 
 #include "base/macros.h"
+#include "tools/lib/postfix/checks_text.h"
 #include "tools/lib/postfix/header_rule.h"
 #include "tools/slotshare-watcher/base/child.h"
 #include "tools/slotshare-watcher/base/settings.h"
 #include "tools/slotshare-watcher/watcher.h"
 
-/* Find the next match in a line of *text, and move behind it.
- * @param out  gets the second group of the pattern */
-static bool next_match(const char **text, const char *pattern, char out[PATH_MAX]) {
-    regex_t compiled;
-    regmatch_t group[3];
-    if (regcomp(&compiled, pattern, REG_EXTENDED | REG_ICASE | REG_NEWLINE) != 0) {
-        return false;
-    }
-
-    const bool is_found = regexec(&compiled, *text, 3, group, 0) == 0;
-    regfree(&compiled);
-    if (is_found) {
-        (void)snprintf(out, PATH_MAX, "%.*s", (int)(group[2].rm_eo - group[2].rm_so),
-                       *text + group[2].rm_so);
-        *text += group[0].rm_eo;
-    }
-    return is_found;
-}
+enum { SINCE_EVER = 1 }; /* nobody has watched the tables before */
 
 /* ---- the tables ---- */
 
@@ -43,13 +26,13 @@ static void print_checks_of_transport(FILE *out, const char *parameters, const c
                                       const char *transport) {
     char pattern[3 * PATH_MAX], program[PATH_MAX], value[PATH_MAX];
     (void)snprintf(pattern, sizeof pattern, "^%s +unix( +[^ ]+){5} +([sl]mtp)", transport);
-    if (!next_match(&services, pattern, program)) {
+    if (!checks_next_match(&services, pattern, program)) {
         return;
     }
 
     (void)snprintf(pattern, sizeof pattern, "^(%s/unix/)?%s_header_checks =(.*)", transport,
                    program);
-    if (next_match(&parameters, pattern, value)) {
+    if (checks_next_match(&parameters, pattern, value)) {
         (void)fprintf(out, "%s\n", value);
     }
 }
@@ -78,11 +61,12 @@ static char *list_checks(void) {
 
     FILE *out = parameters != NULL && services != NULL ? open_memstream(&checks, &size) : NULL;
     if (out != NULL) {
-        for (const char *at = parameters; next_match(&at, "(^|/)header_checks =(.*)", value);) {
+        for (const char *at = parameters;
+             checks_next_match(&at, "(^|/)header_checks =(.*)", value);) {
             (void)fprintf(out, "%s\n", value);
         }
         for (const char *at = parameters;
-             next_match(&at, "(^|/)content_filter = ([[:alnum:]_.-]+)", value);) {
+             checks_next_match(&at, "(^|/)content_filter = ([[:alnum:]_.-]+)", value);) {
             print_checks_of_transport(out, parameters, services, value);
         }
         (void)fclose(out);
@@ -93,15 +77,10 @@ static char *list_checks(void) {
     return checks;
 }
 
-/* A table is a path, or rules in braces. */
-static bool next_table(const char **checks, char table[PATH_MAX]) {
-    return next_match(checks, "(regexp|pcre):(/[^[:space:],]+|[{].*[}])", table);
-}
-
 static time_t last_change_of_tables(const char *checks) {
     time_t last = 0;
     struct stat file;
-    for (char table[PATH_MAX]; checks != NULL && next_table(&checks, table);) {
+    for (char table[PATH_MAX]; checks != NULL && checks_next_table(&checks, table);) {
         if (stat(table, &file) == 0) {
             last = MAX(last, file.st_ctime);
         }
@@ -111,23 +90,15 @@ static time_t last_change_of_tables(const char *checks) {
 
 /* ---- their rules ---- */
 
-static bool rules_change_header(const char *rules) {
-    char rest[PATH_MAX];
-    return next_match(&rules,
-                      "^[^#]*[^#-](Received[^-]|Authenticated|ESMTP)"
-                      "((.|\n[[:blank:]])*)[[:space:]]+(IGNORE|STRIP|REPLACE)\\b",
-                      rest);
-}
-
 static bool table_changes_header(const char *table) {
     FILE *file = *table == '/' ? fopen(table, "re") : NULL;
     if (file == NULL) {
-        return rules_change_header(table);
+        return checks_change_header(table);
     }
 
     char *rules = NULL;
     size_t size = 0;
-    const bool changes = getdelim(&rules, &size, '\0', file) > 0 && rules_change_header(rules);
+    const bool changes = getdelim(&rules, &size, '\0', file) > 0 && checks_change_header(rules);
     free(rules);
     (void)fclose(file);
     return changes;
@@ -150,11 +121,11 @@ static void write_note(int directory, struct header_rule rule, const char *table
     (void)close(fd);
 }
 
-/* An operator who names the filter with trust= knows better than the pattern above. */
+/* An operator who names the filter with trust= knows better than a pattern. */
 static bool is_filter_named(void) {
     char hop[PATH_MAX];
     const char *given = settings->given;
-    return next_match(&given, "trust=([^,]*[+])?(uid:|port:|127[.]|[[]?::1)", hop);
+    return checks_next_match(&given, "trust=([^,]*[+])?(uid:|port:|127[.]|[[]?::1)", hop);
 }
 
 void header_checks_update(int directory) {
@@ -166,6 +137,7 @@ void header_checks_update(int directory) {
         return;
     }
 
+    const bool is_first = checks == NULL;
     checked_at = time(NULL);
     was_named = is_filter_named();
     free(checks);
@@ -175,17 +147,19 @@ void header_checks_update(int directory) {
     }
 
     const struct header_rule noted = header_rule_read();
-    const bool has_existed = noted.since != 0 && noted.until == 0;
+    time_t since = noted.since; /* mail of an earlier period can still be queued */
+    if (since == 0) {
+        since = is_first ? SINCE_EVER : MAX(changed_at, last_change_of_tables(checks));
+    }
+
     char table[PATH_MAX];
-    for (const char *at = checks; !was_named && next_table(&at, table);) {
+    for (const char *at = checks; !was_named && checks_next_table(&at, table);) {
         if (table_changes_header(table)) {
-            const time_t since = MAX(changed_at, last_change_of_tables(checks));
-            write_note(directory, has_existed ? noted : (struct header_rule){.since = since},
-                       table);
+            write_note(directory, (struct header_rule){.since = since}, table);
             return;
         }
     }
-    if (has_existed) {
+    if (noted.since != 0 && noted.until == 0) {
         write_note(directory, (struct header_rule){noted.since, checked_at}, "");
     }
 }

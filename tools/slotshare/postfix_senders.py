@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import json
+import os
 import pwd
 import re
 import shlex
@@ -125,8 +126,10 @@ class Setup:
 
     def header_remover(self) -> str:
         """Return the table in the note of tools/lib/postfix/header_rule.h; empty: there is none, or only root can tell."""
-        with contextlib.suppress(PermissionError):
-            return mailserver.read(f"{self.value_or_default('queue_directory')}/slotshare/header-rule").partition("\n")[2].strip()
+        path = f"{self.value_or_default('queue_directory')}/slotshare/header-rule"  # in a directory of another user
+        with contextlib.suppress(OSError), os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as note:
+            table = os.pread(note.fileno(), 4096, 0).decode(errors="replace").partition("\n")[2]
+            return "".join(filter(str.isprintable, table))
         return ""
 
     def has_srs(self) -> bool:

@@ -20,7 +20,7 @@ bool segment_is_absent(void);
 /** Is this host a member of a cluster? The answer can be a second old. */
 bool segment_is_of_cluster(void);
 
-/** Does a limit or `first` in force depend on the sender? */
+/** Does a limit, `first` or a pace depend on the sender? */
 bool segment_limits_depend_on_sender(void);
 
 /** The same without paces. */

@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lib/postfix/checks_text.h"
+
+#include <regex.h>
+#include <stdio.h>
+
+bool checks_next_match(const char **text, const char *pattern, char out[PATH_MAX]) {
+    regex_t compiled;
+    regmatch_t group[3];
+    if (regcomp(&compiled, pattern, REG_EXTENDED | REG_ICASE | REG_NEWLINE) != 0) {
+        return false;
+    }
+
+    const bool is_found = regexec(&compiled, *text, 3, group, 0) == 0;
+    regfree(&compiled);
+    if (is_found) {
+        (void)snprintf(out, PATH_MAX, "%.*s", (int)(group[2].rm_eo - group[2].rm_so),
+                       *text + group[2].rm_so);
+        *text += group[0].rm_eo;
+    }
+    return is_found;
+}
+
+bool checks_next_table(const char **checks, char table[PATH_MAX]) {
+    return checks_next_match(checks, "(regexp|pcre):(/[^[:space:],]+|[{].*[}])", table);
+}
+
+bool checks_change_header(const char *rules) {
+    char rest[PATH_MAX];
+    return checks_next_match(&rules,
+                             "^[^#]*[^#-](Received[^-]|Authenticated|ESMTP)"
+                             "((.|\n[[:blank:]])*)[[:space:]]+(IGNORE|STRIP|REPLACE)\\b",
+                             rest);
+}
