@@ -198,7 +198,7 @@ def mail_waits_for_a_pace(t):
     t.finish()
 
 
-def refuse_one_part(t, other_sender, other_domain, **settings):
+def refuse_one_part(t, other_sender, other_domain, recipients=1, **settings):
     """Defer a batch until its stream pauses, and then until other mail for the same MX host has arrived."""
     def listed():
         return json.loads(t.servers[0].host.run("slotshare", "override", "list", "--json")).get("paces", [])
@@ -210,7 +210,7 @@ def refuse_one_part(t, other_sender, other_domain, **settings):
     t.receiver("mx.one.example", "one.example", "two.example", message_s=0, refuse=refuse)
     t.limit(host="mx.one.example", connections=2)
     t.start(quick_retries=True, **settings)
-    t.send([(SENDER, recipient) for recipient in people(20, name="bad")])
+    t.send([(SENDER, people(recipients, name=f"bad{n}-")) for n in range(20)])
     if t.with_slotshare:
         t.until("the stream pauses", lambda: time.sleep(1) or any(pace["paused_until"] for pace in listed()),
                 lambda: len(t.ledger.refusals))
@@ -232,7 +232,20 @@ def refused_tenant(t):
 @site(*POSTFIX, *EXIM, *HARAKA)
 def refused_sender(t):
     """A receiver defers one sender. Mail of another one does not wait."""
-    refuse_one_part(t, "other@sender.example", "one.example")
+    refuse_one_part(t, "other@sender.example", "one.example", recipients=2)
+
+
+@site(*POSTFIX, *HARAKA)
+def refused_recipient(t):
+    """A receiver defers one recipient of each message as too fast, and accepts the other. That begins no pace."""
+    once = defers(1, "451 4.7.1 Rate limit exceeded")
+    t.receiver("mx.one.example", "one.example", message_s=0, refuse=lambda name: once(name) if name.startswith("bad") else None)
+    t.limit(host="mx.one.example", connections=2)
+    t.start(quick_retries=True)
+    t.send([(SENDER, [f"bad{n}@one.example", f"good{n}@one.example"]) for n in range(20)])
+    t.finish(flush=True)
+    if t.with_slotshare:
+        t.require("slowed" not in t.servers[0].host.run("slotshare", "override", "list"), "accepted mail is slowed")
 
 
 @site(*EXIM, *HARAKA)

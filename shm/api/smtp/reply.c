@@ -8,6 +8,23 @@
 
 enum { CODE_DIGITS = 3 };
 
+/* ---- the back-off ---- */
+
+static void report_refusal(const slotshare_smtp *smtp, const char *reply) {
+    const struct smtp_session *session = &smtp->session;
+    if (session->handle != NULL) {
+        const struct slotshare_connection names = envelope_names(&smtp->mail);
+        const bool is_relay = (smtp->mail.flags & SLOTSHARE_MAIL_RELAY) != 0;
+        (void)slotshare_report_for(session->handle, &session->slot, &names,
+                                   is_relay ? SLOTSHARE_REPORT_RELAY : 0, reply);
+    }
+}
+
+/* Such a reply is only reported if no content follows, or a pace would hold accepted mail. */
+static bool may_defer_only_some(const slotshare_smtp *smtp, const char *reply) {
+    return reply[0] == '4' && smtp->session.stage == SMTP_ENVELOPE && smtp->mail.recipients > 1;
+}
+
 /* ---- outcomes ---- */
 
 static void record_outcome(slotshare_smtp *smtp, enum outcome_kind kind, const char *reply) {
@@ -26,6 +43,10 @@ static void record_outcome(slotshare_smtp *smtp, enum outcome_kind kind, const c
 
 void smtp_record_failure(slotshare_smtp *smtp) {
     const char *refusal = smtp->session.refusal;
+    if (may_defer_only_some(smtp, refusal)) {
+        report_refusal(smtp, refusal);
+    }
+
     if (smtp->session.stage == SMTP_DIALING) {
         record_outcome(smtp, OUTCOME_UNREACHABLE, "");
     } else if (refusal[0] == '5') {
@@ -43,11 +64,8 @@ static bool is_refusal(int code) {
 
 static void note_refusal(slotshare_smtp *smtp) {
     struct smtp_session *session = &smtp->session;
-    if (session->handle != NULL) {
-        const struct slotshare_connection names = envelope_names(&smtp->mail);
-        const bool is_relay = (smtp->mail.flags & SLOTSHARE_MAIL_RELAY) != 0;
-        (void)slotshare_report_for(session->handle, &session->slot, &names,
-                                   is_relay ? SLOTSHARE_REPORT_RELAY : 0, session->lines);
+    if (!may_defer_only_some(smtp, session->lines)) {
+        report_refusal(smtp, session->lines);
     }
 
     /* The first refusal causes the others, but one deferred recipient keeps the message alive. */

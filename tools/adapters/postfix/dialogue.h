@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-enum { REPLY_BYTES = 512 };
+#include "tools/lib/postfix/protocol.h"
 
 /** Initially zero. */
 struct dialogue {

@@ -57,6 +57,7 @@
 enum {
     PROTOCOL_VERSION = 1,
     PACKET_BYTES = 8192,
+    REPLY_BYTES = 512,
     MX_HOSTS_MAX = 16, /**< of a turn; the most preferred ones come first */
     WAIT_MAX_S = 3600  /**< the watcher answers within this time, whatever `wait` says */
 };
