@@ -78,6 +78,8 @@ static void a_login_cannot_replace_a_header_that_was_removed_before_the_filter(v
 static void only_a_rule_that_changes_received_headers_counts(void **state) {
     (void)state;
     assert_true(checks_change_header("/^Received:.*with ESMTPSA/\n  IGNORE\n"));
+    assert_true(checks_change_header("if /^Received:/\n/a/ WARN\n/b/ IGNORE\nendif\n"));
+    assert_false(checks_change_header("if /^Received:/\n/a/ REJECT\nendif\n/^X-B:/ IGNORE\n"));
     assert_false(checks_change_header("# /^Received:/ IGNORE\n/^X-Received:/ IGNORE\n"));
     assert_false(checks_change_header("/^Received:.*spam/ REJECT\n/^User-Agent:/ IGNORE\n"));
 }

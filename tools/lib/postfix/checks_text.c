@@ -25,10 +25,13 @@ bool checks_next_table(const char **checks, char table[PATH_MAX]) {
     return checks_next_match(checks, "(regexp|pcre):(/[^[:space:],]+|[{].*[}])", table);
 }
 
+#define HEADER "[^#-](Received[^-]|Authenticated|ESMTP)"
+#define CHANGE "[[:space:]]+(IGNORE|STRIP|REPLACE)\\b"
+
 bool checks_change_header(const char *rules) {
+    static const char in_one_rule[] = "^[^#]*" HEADER "((.|\n[[:blank:]])*)" CHANGE;
+    static const char before_endif[] = "^if [^#]*" HEADER "((.|\n+[^e])*)" CHANGE;
     char rest[PATH_MAX];
-    return checks_next_match(&rules,
-                             "^[^#]*[^#-](Received[^-]|Authenticated|ESMTP)"
-                             "((.|\n[[:blank:]])*)[[:space:]]+(IGNORE|STRIP|REPLACE)\\b",
-                             rest);
+    return checks_next_match(&rules, in_one_rule, rest) ||
+           checks_next_match(&rules, before_endif, rest);
 }
