@@ -99,3 +99,5 @@ def smarthost_takes_few_recipients(t):
     t.send([spread(8, 8), spread(8, 1)])
     finish_with(t, 8)
     t.require(len(t.ledger.sessions) <= 30, "Exim connects again and again while it waits")
+    if t.with_slotshare:
+        t.require("can exceed" not in t.servers[0].host.run("sh", "-c", "slotshare exim check 2>&1", check=False), "check doubts that")

@@ -91,6 +91,11 @@ class EximTest(Case):
         self.assertIn("authenticated_sender = me", self.effective(path))
         self.assertNotIn("Slotshare_each_mail", self.effective(path))
 
+    def test_a_transport_that_counts_no_further_messages_is_named(self) -> None:
+        transports = {name: {"event_action": "${readsocket", "authenticated_sender": value}
+                      for name, value in (("new", "event=further"), ("old", ""))}
+        self.assertRegex(*self.command.exim_batches.counting_advice(transports), "^the transport old can exceed")
+
     def test_domains_stay_apart_if_an_option_is_in_use(self) -> None:
         for line in "authenticated_sender = me", "remote_sort_domains = one.example":
             self.assertEqual(self.command.exim_batches.grouping([line]), [])

@@ -66,6 +66,14 @@ def splitting_advice(config: str, is_grouped: bool) -> list[str]:
     return [f"the smarthost gets a separate message for each domain under {sections[0]}{others}. If it counts messages, allow for these"]
 
 
+def counting_advice(transports: dict[str, dict[str, str]]) -> list[str]:
+    """Name a transport that asks the service, but not before each message."""
+    return [f"the transport {name} can exceed a message_rate if a receiver takes only some recipients at once: run 'slotshare exim on' "
+            "after an upgrade, or see authenticated_sender in docs/reference/adapters.md"
+            for name, options in transports.items()
+            if "readsocket" in options["event_action"] and "event=further" not in options.get("authenticated_sender", "")][:1]
+
+
 def problems(transports: dict[str, dict[str, str]]) -> list[str]:
     """Compare max_rcpt with the macro, which Exim shows within event_action unless the operator's macros replace it."""
     return [f"max_rcpt of the transport {name} has changed, so limits count too few recipients: run 'slotshare exim on'"
