@@ -207,7 +207,7 @@ def refuse_one_part(t, other_sender, other_domain, recipients=1, **settings):
         return "451 4.7.500 Server busy. Please try again later" if is_refusing and recipient.startswith("bad") else None
 
     is_refusing = t.with_slotshare
-    t.receiver("mx.one.example", "one.example", "two.example", message_s=0, refuse=refuse)
+    t.uncompared.append(t.receiver("mx.one.example", "one.example", "two.example", message_s=0, refuse=refuse))
     t.limit(host="mx.one.example", connections=2)
     t.start(quick_retries=True, **settings)
     t.send([(SENDER, people(recipients, name=f"bad{n}-")) for n in range(20)])
