@@ -54,6 +54,9 @@ static void warn_of_relay(const struct conf *conf, const struct relay *relay, co
         }
     }
 
+    if (!relay->is_host) {
+        fputs("  Limits of the relay's own MX hosts do apply.\n", stderr);
+    }
     fputs("  To limit the relay, add this to slotshare.ini, with the numbers that it allows:\n"
           "    [limit \"relay\"]\n",
           stderr);
