@@ -133,7 +133,9 @@ static int add_members(struct daemon *daemon, const struct conf *conf, char *err
                        size_t error_size) {
     int result = 0;
     for (uint32_t i = 0; conf != NULL && i < conf->members; i++) {
-        result = add_member(daemon, &conf->member[i], error, error_size) == 0 ? result : -1;
+        if (add_member(daemon, &conf->member[i], error, error_size) != 0) {
+            result = -1;
+        }
     }
     return result;
 }

@@ -97,8 +97,9 @@ void exim_answer_retry_rule_query(struct service *service) {
     const struct exim_process *process = is_known ? exim_find_process(service, peer.pid) : NULL;
     FILE *out = process != NULL ? fmemopen(text, sizeof text, "w") : NULL;
     if (out != NULL) {
-        length =
-            write_retry_rule_pattern(&process->parent, out) && fflush(out) == 0 ? ftell(out) : -1;
+        if (write_retry_rule_pattern(&process->parent, out) && fflush(out) == 0) {
+            length = ftell(out);
+        }
         (void)fclose(out);
     }
     const bool fits = length >= 0 && length < (long)sizeof text - 1;
