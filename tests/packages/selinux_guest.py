@@ -66,6 +66,11 @@ def quick_start_keeps_the_limit(receiver):
     assert most_connections(receiver) == LIMIT
 
 
+def starter_notes_a_header_rule():
+    run("echo '/^Received:/ IGNORE' >/etc/postfix/header_checks; postconf header_checks=regexp:/etc/postfix/header_checks")
+    wait_for("the starter's note", Path("/var/spool/postfix/slotshare/header-rule").exists)
+
+
 def new_watcher_retries_deferred_mail(receiver):
     """Without the service in master.cf, only the starter can replace the watcher."""
     run("postconf -MX slotshare-watcher/unix; postconf minimal_backoff_time=1h; systemctl restart postfix@-")
@@ -91,6 +96,7 @@ def main():
 
     try:
         quick_start_keeps_the_limit(receiver)
+        starter_notes_a_header_rule()
         new_watcher_retries_deferred_mail(receiver)
         run("slotshare status --check")
     finally:
