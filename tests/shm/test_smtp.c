@@ -329,10 +329,11 @@ SMTP_TEST(a_complaint_in_an_early_line_of_a_reply_slows_the_mail, ONE_CONNECTION
     assert_non_null(strstr(slotshare_smtp_why(a)->reason, "pace"));
 }
 
-SMTP_TEST(a_deferred_recipient_slows_the_mail_only_if_none_is_accepted, ONE_CONNECTION) {
+SMTP_TEST(a_refused_recipient_slows_the_mail_only_if_none_is_accepted, ONE_CONNECTION) {
     for (int i = 0; i < 20; i++) {
         begin(a, MAIL(2));
-        hear(a, "250 ok\r\n451 4.7.1 Rate limit exceeded\r\n250 ok\r\n");
+        hear(a, "250 ok\r\n250 ok\r\n");
+        hear(a, i == 0 ? "550 5.7.1 Rate limit exceeded" : "451 4.7.1 Rate limit exceeded");
         assert_goes(slotshare_smtp_data(a, 1));
         hear(a, "354 go on\r\n250 queued\r\n");
         slotshare_smtp_closed(a);

@@ -20,9 +20,9 @@ static void report_refusal(const slotshare_smtp *smtp, const char *reply) {
     }
 }
 
-/* Such a reply is only reported if no content follows, or a pace would hold accepted mail. */
-static bool may_defer_only_some(const slotshare_smtp *smtp, const char *reply) {
-    return reply[0] == '4' && smtp->session.stage == SMTP_ENVELOPE && smtp->mail.recipients > 1;
+/* Such a refusal is only reported if no content follows, or a pace would hold accepted mail. */
+static bool may_refuse_only_some(const slotshare_smtp *smtp) {
+    return smtp->session.stage == SMTP_ENVELOPE && smtp->mail.recipients > 1;
 }
 
 /* ---- outcomes ---- */
@@ -43,7 +43,7 @@ static void record_outcome(slotshare_smtp *smtp, enum outcome_kind kind, const c
 
 void smtp_record_failure(slotshare_smtp *smtp) {
     const char *refusal = smtp->session.refusal;
-    if (may_defer_only_some(smtp, refusal)) {
+    if (refusal[0] != '\0' && may_refuse_only_some(smtp)) {
         report_refusal(smtp, refusal);
     }
 
@@ -64,7 +64,7 @@ static bool is_refusal(int code) {
 
 static void note_refusal(slotshare_smtp *smtp) {
     struct smtp_session *session = &smtp->session;
-    if (!may_defer_only_some(smtp, session->lines)) {
+    if (!may_refuse_only_some(smtp)) {
         report_refusal(smtp, session->lines);
     }
 

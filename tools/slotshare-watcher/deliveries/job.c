@@ -328,26 +328,26 @@ static void report_reply(const struct job *job, const struct connection *connect
     (void)slotshare_report_for(segment.handle, &connection->slot, &names, 0, reply);
 }
 
-/* A pace must not hold mail that some of its recipients accept. So a deferral waits for the end of
+/* A pace must not hold mail that some of its recipients accept. So a refusal waits for the end of
  * its session if the delivery has several. */
-static void note_deferral(struct job *job, const struct connection *connection, const char *reply) {
-    if (!job->was_put_off) {
+static void note_refusal(struct job *job, const struct connection *connection, const char *reply) {
+    if (reply[0] == '4' && !job->was_put_off) {
         probes_note_refusal(next_hop_id(job->service, connection->last_domain), job->sender,
                             recent_facts_contain(RECENT_DEFERRED, job->queue_id));
     }
 
     if (job->counted == 0 || (job->recipients == 1 && job->result.progress != PROGRESS_ACCEPTED)) {
         report_reply(job, connection, reply);
-    } else if (job->deferral[0] == '\0') {
-        (void)snprintf(job->deferral, sizeof job->deferral, "%s", reply);
+    } else if (job->refusal[0] == '\0' || (job->refusal[0] == '5' && reply[0] == '4')) {
+        (void)snprintf(job->refusal, sizeof job->refusal, "%s", reply);
     }
 }
 
-static void report_deferral_of_session(struct job *job, const struct connection *connection) {
-    if (job->deferral[0] != '\0' && job->result.progress != PROGRESS_ACCEPTED) {
-        report_reply(job, connection, job->deferral);
+static void report_refusal_of_session(struct job *job, const struct connection *connection) {
+    if (job->refusal[0] != '\0' && job->result.progress != PROGRESS_ACCEPTED) {
+        report_reply(job, connection, job->refusal);
     }
-    job->deferral[0] = '\0';
+    job->refusal[0] = '\0';
 }
 
 static void on_reply(struct job *job, struct connection *connection, const char *reply) {
@@ -358,12 +358,7 @@ static void on_reply(struct job *job, struct connection *connection, const char 
         return;
     }
 
-    if (reply[0] == '4') {
-        note_deferral(job, connection, reply);
-    } else {
-        report_reply(job, connection, reply);
-    }
-
+    note_refusal(job, connection, reply);
     if (job->counted == 0) { /* it refuses the session */
         recent_facts_set(RECENT_DEAD, connection->host, true);
     } else if (reply[0] == '4') {
@@ -432,7 +427,7 @@ void job_handle_request(struct job *job, const struct request *request, int copy
     } else if (request->verb == VERB_LEFT && is_busy && request->ending == ENDING_FAILED) {
         on_connect_failed(job, connection);
     } else if (request->verb == VERB_LEFT && is_busy) {
-        report_deferral_of_session(job, connection);
+        report_refusal_of_session(job, connection);
         on_smtp_client_closed_connection(job, connection, request->ending, copy);
         return;
     }
