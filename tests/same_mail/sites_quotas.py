@@ -235,7 +235,7 @@ def refused_sender(t):
     refuse_one_part(t, "other@sender.example", "one.example", recipients=2)
 
 
-@site(*POSTFIX, *HARAKA)
+@site(*POSTFIX, *EXIM, *HARAKA)
 def refused_recipient(t):
     """A receiver defers one recipient of each message as too fast, and accepts the other. That begins no pace."""
     once = defers(1, "451 4.7.1 Rate limit exceeded")

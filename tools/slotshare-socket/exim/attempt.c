@@ -118,6 +118,11 @@ void attempt_note_failure(const struct service *service, const struct client *cl
     }
 }
 
+bool attempt_has_other_recipients(const struct service *service, const struct client *client) {
+    const struct attempt *attempt = find_attempt_of_transport(service, client);
+    return attempt != NULL && (attempt->undeferred > 1 || attempt->may_be_accepted);
+}
+
 bool attempt_note_delivery(struct service *service, const struct request *request) {
     struct parent *parent = find_parent_delivery_process(service, request);
     struct attempt *attempt = find_ended_attempt(service, request);

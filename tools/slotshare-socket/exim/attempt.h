@@ -27,3 +27,6 @@ bool attempt_note_delivery(struct service *service, const struct request *reques
 
 /** Record and free the remaining attempts of a parent. */
 void attempts_finish(struct service *service, struct parent *parent);
+
+/** Before a deferred recipient is noted: can a host accept others of this transport? */
+bool attempt_has_other_recipients(const struct service *service, const struct client *client);

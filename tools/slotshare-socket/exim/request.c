@@ -155,6 +155,16 @@ static void report_replies_of_earlier_hosts(struct service *service, const struc
     }
 }
 
+/* A pace must not hold mail that some of its recipients accept. msg:rcpt:defer only repeats. */
+static bool defers_only_some(const struct service *service, const struct client *client,
+                             const char *event) {
+    if (strcmp(event, "msg:rcpt:host:defer") != 0) {
+        return strcmp(event, "msg:rcpt:defer") == 0;
+    }
+    return strncmp(empty_if_null(client->request.reply), "45", 2) == 0 &&
+           attempt_has_other_recipients(service, client);
+}
+
 /* The events about a failure. A refusal has such events, too. */
 static void report_smtp_failure_event(struct service *service, struct client *client,
                                       const struct facts *facts) {
@@ -166,6 +176,8 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
         notes->has_failed = true;
         notes->cached.used_at = service_clock();
     }
+
+    const bool is_partial = defers_only_some(service, client, facts->event);
     if (!was_refused) {
         attempt_note_failure(service, client, facts->event);
     }
@@ -180,7 +192,12 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
         report_replies_of_earlier_hosts(service, &client->request, part->greetings);
     }
     part->greetings = 0;
-    answer_smtp_reply_report(service, client);
+
+    if (is_partial) {
+        client_append(client, "ok\n");
+    } else {
+        answer_smtp_reply_report(service, client);
+    }
 }
 
 static void answer_delivered_recipient(struct service *service, struct client *client) {
