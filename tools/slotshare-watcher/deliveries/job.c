@@ -228,6 +228,7 @@ struct job *job_begin(int client, const struct request *request) {
     memcpy(job->sender, request->sender, sizeof job->sender);
     job->due_at = request->due_at;
     job->recipients = clamp_recipient_count(request->recipients);
+    job->was_put_off_before = recent_facts_contain(RECENT_DEFERRED, job->queue_id);
     job->announced = request->recipients;
     job->deadline = now + settings->wait_ms;
     job->last_deadline = now + settings->longest_wait_ms;
@@ -326,16 +327,15 @@ static void report_reply(const struct job *job, const struct connection *connect
                                connection->route.host, 1);
     const struct slotshare_connection names = route_connection_names(&own);
     (void)slotshare_report_for(segment.handle, &connection->slot, &names, 0, reply);
+
+    if (reply[0] == '4') {
+        probes_note_refusal(&own, job->was_put_off_before);
+    }
 }
 
 /* A pace must not hold mail that some of its recipients accept. So a refusal waits for the end of
  * its session if the delivery has several. */
 static void note_refusal(struct job *job, const struct connection *connection, const char *reply) {
-    if (reply[0] == '4' && !job->was_put_off) {
-        probes_note_refusal(next_hop_id(job->service, connection->last_domain), job->sender,
-                            recent_facts_contain(RECENT_DEFERRED, job->queue_id));
-    }
-
     if (job->counted == 0 || (job->recipients == 1 && job->result.progress != PROGRESS_ACCEPTED)) {
         report_reply(job, connection, reply);
     } else if (job->refusal[0] == '\0' || (job->refusal[0] == '5' && reply[0] == '4')) {

@@ -13,8 +13,8 @@ static struct probing {
     bool prefers_refused;
 } rows[ROWS];
 
-static struct probing *find_or_add_row(uint64_t next_hop, const char *sender) {
-    const uint64_t key = table_key(next_hop, sender);
+static struct probing *find_or_add_row(const struct route *route) {
+    const uint64_t key = table_key(next_hop_id(route->service, route->domain), route->sender);
     struct probing *row = CACHE_PLACE(rows, key);
     if (row->cached.key != key) {
         *row = (struct probing){.cached.key = key};
@@ -24,8 +24,8 @@ static struct probing *find_or_add_row(uint64_t next_hop, const char *sender) {
     return row;
 }
 
-void probes_note_refusal(uint64_t next_hop, const char *sender, bool was_refused_before) {
-    struct probing *row = find_or_add_row(next_hop, sender);
+void probes_note_refusal(const struct route *route, bool was_refused_before) {
+    struct probing *row = find_or_add_row(route);
     row->has_paused = false;
     row->prefers_refused = !was_refused_before;
 }
@@ -36,8 +36,7 @@ const struct place *probes_choose(const struct destination *destination,
         return lanes_oldest(destination);
     }
 
-    struct probing *row =
-        find_or_add_row(next_hop_id(route->service, route->domain), route->sender);
+    struct probing *row = find_or_add_row(route);
     row->has_paused = row->has_paused || route->is_paused;
     if (!row->has_paused) {
         return lanes_oldest(destination);

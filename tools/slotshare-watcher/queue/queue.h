@@ -24,7 +24,7 @@ bool next_hop_is_failing(uint64_t id);
 /* ---- the order after a pause (probes.c) ---- */
 
 /** Note that the receiver has deferred a delivery. */
-void probes_note_refusal(uint64_t next_hop, const char *sender, bool was_refused_before);
+void probes_note_refusal(const struct route *route, bool was_refused_before);
 
 /* ---- the lifetimes of mail (lifetimes.c) ---- */
 
