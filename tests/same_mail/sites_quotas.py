@@ -248,6 +248,25 @@ def refused_recipient(t):
         t.require("slowed" not in t.servers[0].host.run("slotshare", "override", "list"), "accepted mail is slowed")
 
 
+@site(*POSTFIX, *EXIM, *HARAKA)
+def rejected_recipient(t):
+    """A receiver rejects recipients as too fast. That pauses a stream only if it accepts none of a message."""
+    def is_paused():
+        return "paused" in t.servers[0].host.run("slotshare", "override", "list")
+
+    t.options.nodes = 1
+    t.receiver("mx.one.example", "one.example", message_s=0, refuse=lambda name: "550 5.7.1 Rate limit exceeded" if "bad" in name else None)
+    t.limit(host="mx.one.example", connections=2)
+    t.start()
+    t.send([(SENDER, [f"{name}@one.example" for name in names]) for names in (("bad", "good"), ("good", "bad"))])
+    t.finish()
+    t.require(not t.with_slotshare or not is_paused(), "accepted mail is paused")
+
+    t.send([(SENDER, people(3, name="bad"))])
+    t.finish()
+    t.require(not t.with_slotshare or is_paused(), "rejected mail is not paused")
+
+
 @site(*EXIM, *HARAKA)
 def refused_binding(t):
     """A receiver defers one binding. The same sender's mail with another one does not wait."""

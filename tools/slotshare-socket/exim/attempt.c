@@ -118,9 +118,14 @@ void attempt_note_failure(const struct service *service, const struct client *cl
     }
 }
 
-bool attempt_has_other_recipients(const struct service *service, const struct client *client) {
-    const struct attempt *attempt = find_attempt_of_transport(service, client);
-    return attempt != NULL && (attempt->undeferred > 1 || attempt->may_be_accepted);
+bool attempt_has_other_recipients(const struct service *service, const struct client *client,
+                                  bool is_final) {
+    const struct attempt *attempt = is_final ? find_ended_attempt(service, &client->request)
+                                             : find_attempt_of_transport(service, client);
+    if (attempt == NULL) {
+        return is_final && part_of(&client->request)->account.delivered > 0;
+    }
+    return attempt->undeferred > 1 || attempt->may_be_accepted;
 }
 
 bool attempt_note_delivery(struct service *service, const struct request *request) {

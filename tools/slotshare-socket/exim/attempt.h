@@ -28,5 +28,7 @@ bool attempt_note_delivery(struct service *service, const struct request *reques
 /** Record and free the remaining attempts of a parent. */
 void attempts_finish(struct service *service, struct parent *parent);
 
-/** Before a deferred recipient is noted: can a host accept others of this transport? */
-bool attempt_has_other_recipients(const struct service *service, const struct client *client);
+/** Before a refused recipient is noted: can a host accept others of its batch, or has it done so?
+ * @param is_final  the parent reports a bounce */
+bool attempt_has_other_recipients(const struct service *service, const struct client *client,
+                                  bool is_final);

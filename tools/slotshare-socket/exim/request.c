@@ -156,13 +156,16 @@ static void report_replies_of_earlier_hosts(struct service *service, const struc
 }
 
 /* A pace must not hold mail that some of its recipients accept. msg:rcpt:defer only repeats. */
-static bool defers_only_some(const struct service *service, const struct client *client,
-                             const char *event) {
+static bool refuses_only_some(const struct service *service, const struct client *client,
+                              const char *event) {
+    if (strcmp(event, "msg:fail:delivery") == 0) {
+        return attempt_has_other_recipients(service, client, true);
+    }
     if (strcmp(event, "msg:rcpt:host:defer") != 0) {
         return strcmp(event, "msg:rcpt:defer") == 0;
     }
     return strncmp(empty_if_null(client->request.reply), "45", 2) == 0 &&
-           attempt_has_other_recipients(service, client);
+           attempt_has_other_recipients(service, client, false);
 }
 
 /* The events about a failure. A refusal has such events, too. */
@@ -177,7 +180,7 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
         notes->cached.used_at = service_clock();
     }
 
-    const bool is_partial = defers_only_some(service, client, facts->event);
+    const bool is_partial = refuses_only_some(service, client, facts->event);
     if (!was_refused) {
         attempt_note_failure(service, client, facts->event);
     }
