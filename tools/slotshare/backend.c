@@ -96,9 +96,8 @@ bool replace_file(const char *path, const char *text, const struct stat *like) {
     return done;
 }
 
-/* Read the statistics of a segment. @return false: there is none, or it cannot be read */
-static bool read_segment_stat(const char *name, const char *directory,
-                              struct slotshare_segment_stat *out) {
+bool read_segment_stat(const char *name, const char *directory,
+                       struct slotshare_segment_stat *out) {
     struct segment_reader source = {.name = name, .directory = directory};
     const int result = segment_reader_stat(&source, out);
     segment_reader_close(&source);

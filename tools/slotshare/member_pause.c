@@ -5,14 +5,10 @@
 
 /* @return NULL: this is no member, or its bridge runs */
 static slotshare *open_member_without_bridge(const struct ask *ask) {
-    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
     struct slotshare_segment_stat stat;
     slotshare *handle = NULL;
-    const int result = segment_reader_stat(&source, &stat);
-    segment_reader_close(&source);
-
-    if (result == SLOTSHARE_OK && stat.clustered && !stat.bridge_alive &&
-        open_segment(ask, false, &handle) == EX_OK) {
+    if (read_segment_stat(ask->name, ask->directory, &stat) && stat.clustered &&
+        !stat.bridge_alive && open_segment(ask, false, &handle) == EX_OK) {
         (void)slotshare_sign(handle, user_name(), ask->reason);
     }
     return handle;
