@@ -3,6 +3,7 @@
  * lanes (lanes.h). A retry takes a while to reach smtp(8), so those on their way count as if they
  * had used their limits already. */
 #include "base/macros.h"
+#include "shm/monitor/mail/rows.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/charge.h"
 #include "tools/slotshare-watcher/base/recent.h"
@@ -216,6 +217,18 @@ bool backlog_saves_capacity_of(const struct route *route) {
     return false;
 }
 
+int64_t backlog_wait_explained_at(const struct route *route) {
+    int64_t latest = 0;
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        const struct line *line =
+            lanes_find_line(route_wait_queue_id(route, &route->limits.bound[i]));
+        if (line != NULL) {
+            latest = MAX(latest, line->explained_at);
+        }
+    }
+    return latest;
+}
+
 enum pressure backlog_is_waiting_for_route(const struct route *route) {
     if (listing_pressure() == PRESSURE_NONE || segment_limits_depend_on_sender()) {
         return PRESSURE_NONE;
@@ -320,6 +333,9 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
     line->refused_at = now;
     if (bound == NULL) {
         return VISIT_FULL;
+    }
+    if (bound_explains_wait(bound)) {
+        line->explained_at = now;
     }
     if (obstacle.ahead.count > 0) {
         return VISIT_BUSY;

@@ -354,14 +354,18 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
     remember_class(&listed_routes, key, &route);
 
     struct mail_class *class = census_class_of(&route);
-    if (class != NULL && class->being_listed.messages == 0) {
+    if (class == NULL) {
+        return NULL;
+    }
+    if (class->being_listed.messages == 0) {
         learn_class_from_listed_message(&route);
     }
 
     /* A pace holds single streams, so the route of the class need not show it. */
-    if (class != NULL && limits_explain_wait(&route.limits)) {
+    if (limits_explain_wait(&route.limits)) {
         class->explained_at = now;
     }
+    class->explained_at = MAX(class->explained_at, backlog_wait_explained_at(&route));
     return class;
 }
 
