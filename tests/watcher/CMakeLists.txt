@@ -20,8 +20,10 @@ endfunction()
 watcher_day_program(watcher_day)
 add_test(NAME watcher_day COMMAND watcher_day 1 8)
 add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000005)
-set_tests_properties(watcher_day watcher_bystanders PROPERTIES TIMEOUT 1200)
-slotshare_label(quick watcher_day watcher_bystanders)
+# On this day, slow retries keep the rest of a sender's quota, and the mail behind them is not stuck.
+add_test(NAME watcher_kept_quota COMMAND watcher_day 523)
+set_tests_properties(watcher_day watcher_bystanders watcher_kept_quota PROPERTIES TIMEOUT 1200)
+slotshare_label(quick watcher_day watcher_bystanders watcher_kept_quota)
 
 # The copies take the place of their originals in slotshare_watcher_parts.
 if(NOT SLOTSHARE_SANITIZE)

@@ -91,6 +91,7 @@ static void forget_lost_retries(void) {
 /* The retries that are on their way to one line. */
 struct ahead {
     int weight, count;
+    bool has_arrived; /* the delivery of one has begun */
 };
 
 static struct ahead count_retries_in_line(uint64_t line, const struct bound *bound) {
@@ -100,6 +101,7 @@ static struct ahead count_retries_in_line(uint64_t line, const struct bound *bou
             if (retry->line[i] == line) {
                 ahead.weight += bound_cost_of_message(bound, retry->recipients);
                 ahead.count++;
+                ahead.has_arrived |= retry->expires_at == 0;
             }
         }
     }
@@ -334,7 +336,9 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
     if (bound == NULL) {
         return VISIT_FULL;
     }
-    if (bound_explains_wait(bound)) {
+
+    /* The rest of a rate can be kept for retries. Those that Postfix ignores explain nothing. */
+    if (bound_explains_wait(bound) || (bound->window_ms != 0 && obstacle.ahead.has_arrived)) {
         line->explained_at = now;
     }
     if (obstacle.ahead.count > 0) {
