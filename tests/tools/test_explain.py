@@ -435,6 +435,7 @@ class Named(Case):
             for values, answer in [("[closed.example]:587\n", "mail WAITS: .*; Postfix sends it through closed.example$"),
                                    ("yahoo.com\n", 'no limit delays this mail: .*"yahoo".*; Postfix sends it through yahoo.com$'),
                                    ("[closed.example]\nhash:/transport", "mail WAITS.*probably sends it through closed.example$"),
+                                   ("backup.example\nhash:/transport", "mail WAITS.*probably sends it through backup.example"),
                                    ("\n", "no limit applies$")]:
                 os.chmod(self.write("postconf", f"#!/bin/sh\necho '{values}'\n"), 0o755)
                 self.assertRegex(self.ask("gmail.com"), f"^gmail.com: {answer}")

@@ -115,10 +115,9 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
 }
 
 bool waiting_takes_relay(const struct limits *limits, const json_t *table,
-                         const struct target *target) {
-    const char *relay = target->relay.name;
+                         const struct target *target, const struct target *relay) {
     json_t *plain = rows_of_target(limits, table, "", target);
-    json_t *relayed = rows_of(limits, table, (struct slotshare_connection){"", relay, relay});
+    json_t *relayed = rows_of_target(limits, table, "", relay);
     const bool has_direct_mail = longest_queue(plain, relayed) != NULL;
 
     json_decref(relayed);

@@ -21,4 +21,4 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
 
 /** Return whether the target's mail seems to take the relay: none is under its own limits. */
 bool waiting_takes_relay(const struct limits *limits, const json_t *table,
-                         const struct target *target);
+                         const struct target *target, const struct target *relay);
