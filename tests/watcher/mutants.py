@@ -22,7 +22,7 @@ KINDS = [
     (rf"(\(void\))?({CLEAN_UP})", "if (!{}) ", ""),
     (r"backlog_saves_capacity_of\(", "!{} && ", "starved"),
     (r"next_hop_is_failing\(", "!{} && ", "mx.dead.example is called stuck"),
-    (r"class->explained_at = .*backlog_wait_explained_at", "if (!{}) ", "mx.big.example is called stuck"),
+    (r"class->wait = backlog_wait_of", "if (!{}) ", "mx.big.example is called stuck"),
     (r"probes_note_refusal\(", "if (!{}) ", "waits behind new mail"),
     (r"(?<=\|\| )route->is_paused;", "!{} && ", "waits behind refused mail"),
 ]

@@ -365,7 +365,7 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
     if (limits_explain_wait(&route.limits)) {
         class->explained_at = now;
     }
-    class->explained_at = MAX(class->explained_at, backlog_wait_explained_at(&route));
+    class->wait = backlog_wait_of(&route);
     return class;
 }
 
