@@ -216,11 +216,12 @@ class Faults:
         assert code in (*CHANGED, LOST) or "no coordinator" in errors, f"status {code}: {out}{errors}"
         return None
 
-    def member(self, command, *words):
-        """Remove or add a member with the tool on one node, and copy its file to the others."""
-        node = next(n for i, n in enumerate(self.cluster.nodes) if i not in self.away)
-        code, out, errors = node.ask("member", command, *words, "--wait", "0")
+    def member(self, command, name, *words):
+        """Remove or add a member with the tool on another node. @return that node's bridge"""
+        node = next(n for i, n in enumerate(self.cluster.nodes) if i not in self.away and n.name != name)
+        code, out, errors = node.ask("member", command, name, *words, "--wait", "0")
         assert code in CHANGED, f"member {command}: status {code}: {out}{errors}"
+        return node.process
 
     def member_removed(self):
         """Remove a member, and later add it again."""
@@ -235,8 +236,17 @@ class Faults:
             self.member("remove", node.name)
             self.cluster.load(members=[n for n in members if n is not node])
 
+        def request_add():
+            """A change is lost with a bridge that ends before it has passed it on. Then the operator repeats it."""
+            bridge = self.member("add", node.name, node.url)
+
+            def repeat_if_ended():
+                if bridge.poll() is not None:
+                    request_add()
+            self.plan.insert(0, repeat_if_ended)
+
         def add():
-            self.member("add", node.name, node.url)
+            request_add()
             self.cluster.load(members=members)
             self.removed.discard(i)
             self.away.discard(i)
