@@ -78,6 +78,30 @@ def waits_for_a_minute(t):
 
 
 @site("postfix")
+def large_message_is_explained(t):
+    """A quota has room for the average message of the queue, but not for the oldest. `explain` says that mail waits."""
+    t.receiver("mx.one.example", "one.example")
+    quota = t.limit(host="mx.one.example", recipients=(40, 86400))
+    t.options.nodes = 1
+    t.start()
+    large = [(SENDER, [f"u{n}@one.example" for n in range(40)])]
+    t.until_arrived(t.send(large), "the quota is used up")
+    t.send(large)
+    time.sleep(1)  # Postfix lists the time of arrival in seconds
+    t.send(to("one.example", 5))
+    if t.with_slotshare:
+        t.until("the mail is deferred", lambda: len(t.servers[0].files("/var/spool/postfix/deferred")) == 6)
+        t.until("status counts it", lambda: time.sleep(0.5) or [row["queued"] for row in rows(t)] == [6])
+        quota.recipients = (70, 86400)
+        t.reload_limits()
+        t.until("explain says why it waits",
+                lambda: time.sleep(1) or "of 70 used within 1d; the next" in t.servers[0].run("slotshare", "explain", "one.example"))
+    quota.recipients = (200, 86400)
+    t.reload_limits()
+    t.finish()
+
+
+@site("postfix")
 def forgotten(t):
     """Postfix is not under the limits. `status` names the command for that, and not the one that hides the problem."""
     def commands(server):

@@ -20,10 +20,10 @@ endfunction()
 watcher_day_program(watcher_day)
 add_test(NAME watcher_day COMMAND watcher_day 1 8)
 add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000005)
-# On this day, slow retries keep the rest of a sender's quota, and the mail behind them is not stuck.
-add_test(NAME watcher_kept_quota COMMAND watcher_day 523)
-set_tests_properties(watcher_day watcher_bystanders watcher_kept_quota PROPERTIES TIMEOUT 1200)
-slotshare_label(quick watcher_day watcher_bystanders watcher_kept_quota)
+# On this day, a quota has room for the average message, but not for the oldest.
+add_test(NAME watcher_large_first COMMAND watcher_day 974)
+set_tests_properties(watcher_day watcher_bystanders watcher_large_first PROPERTIES TIMEOUT 1200)
+slotshare_label(quick watcher_day watcher_bystanders watcher_large_first)
 
 # The copies take the place of their originals in slotshare_watcher_parts.
 if(NOT SLOTSHARE_SANITIZE)

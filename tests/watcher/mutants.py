@@ -13,8 +13,8 @@ import sys
 from pathlib import Path
 
 WATCHER = Path(__file__).resolve().parents[2] / "tools/slotshare-watcher"
-# From 1000001 on, a part of the mail is refused. In 974, a quota has room for the average message, but not for the oldest.
-SEEDS = [1, 2, 3, *range(1000001, 1000006), 974, *range(4, 301)]
+# From 1000001 on, a part of the mail is refused. In 523, slow retries keep the rest of a sender's quota.
+SEEDS = [1, 2, 3, *range(1000001, 1000006), 523, *range(4, 301)]
 CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|booking_cancel|booking_keep_quotas|slotshare_queue_cancel)\("
             r"|slotshare_release\(segment.handle, \w+->slot")
 # A call, what is put before it, and how the day must fail without it.
@@ -22,7 +22,7 @@ KINDS = [
     (rf"(\(void\))?({CLEAN_UP})", "if (!{}) ", ""),
     (r"backlog_saves_capacity_of\(", "!{} && ", "starved"),
     (r"next_hop_is_failing\(", "!{} && ", "mx.dead.example is called stuck"),
-    (r"class->wait = backlog_wait_of", "if (!{}) ", "mx.big.example is called stuck"),
+    (r"class->explained_at = .*backlog_wait_explained_at", "if (!{}) ", "mx.steady.example is called stuck"),
     (r"probes_note_refusal\(", "if (!{}) ", "waits behind new mail"),
     (r"(?<=\|\| )route->is_paused;", "!{} && ", "waits behind refused mail"),
 ]

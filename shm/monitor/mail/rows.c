@@ -23,7 +23,7 @@ struct mail_rows {
 };
 
 /* After its start, a host waits out a short window, because it does not know what it has sent. */
-static bool bound_explains_wait(const struct bound *bound) {
+bool bound_explains_wait(const struct bound *bound) {
     const bool is_used = bound->in_use > 0 || bound->cluster_in_use > 0;
     const bool is_starting = bound->window_ms != 0 && bound->window_ms <= MINUTE_MS &&
                              bound->retry_ms > 0 && bound->retry_ms <= INT64_C(2) * MINUTE_MS;

@@ -33,7 +33,8 @@ uint64_t limits_holding_id(const struct limits_view *limits);
 /** Return whether a class has mail or recent attempts to show. */
 bool mail_figures_matter(const struct mail_figures *mail);
 
-/** Is one of these limits a reason for mail to wait? */
+/** Is this limit, or one of these, a reason for mail to wait? */
+bool bound_explains_wait(const struct bound *bound);
 bool limits_explain_wait(const struct limits_view *limits);
 
 /** Return for how long mail is stuck; 0: it is not. Times are in ms.

@@ -3,6 +3,7 @@
  * lanes (lanes.h). A retry takes a while to reach smtp(8), so those on their way count as if they
  * had used their limits already. */
 #include "base/macros.h"
+#include "shm/monitor/mail/rows.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/charge.h"
 #include "tools/slotshare-watcher/base/recent.h"
@@ -218,26 +219,16 @@ bool backlog_saves_capacity_of(const struct route *route) {
     return false;
 }
 
-static void add_wait_of_line(struct backlog_wait *wait, uint64_t key) {
-    const struct line *line = lanes_find_line(key);
-    if (line == NULL) {
-        return;
-    }
-
-    wait->kept_at = MAX(wait->kept_at, line->kept_at);
-    if (line->fits_at != 0) {
-        wait->recipients = MAX(wait->recipients, line->next_recipients);
-    }
-}
-
-struct backlog_wait backlog_wait_of(const struct route *route) {
-    struct backlog_wait wait = {0};
+int64_t backlog_wait_explained_at(const struct route *route) {
+    int64_t latest = 0;
     for (unsigned i = 0; i < route->limits.count; i++) {
-        const uint64_t key = route_wait_queue_id(route, &route->limits.bound[i]);
-        add_wait_of_line(&wait, key);
-        add_wait_of_line(&wait, key + 1); /* mail that exceeds the share */
+        const struct line *line =
+            lanes_find_line(route_wait_queue_id(route, &route->limits.bound[i]));
+        if (line != NULL) {
+            latest = MAX(latest, line->explained_at);
+        }
     }
-    return wait;
+    return latest;
 }
 
 enum pressure backlog_is_waiting_for_route(const struct route *route) {
@@ -338,6 +329,13 @@ static void read_route(const struct place *place, struct route *route) {
     route_set_account(route, charge_account(message->queue_id, route->domain), message->recipients);
 }
 
+/* Retries that Postfix ignores are no reason to wait: that mail is stuck. */
+static bool is_kept_for_retries(const struct bound *bound, unsigned recipients,
+                                struct ahead ahead) {
+    return ahead.has_arrived && bound->window_ms != 0 &&
+           ahead.weight + bound_cost_of_message(bound, recipients) > bound->share - bound->in_use;
+}
+
 static enum visit keep_waiting(struct line *line, const struct route *route, unsigned recipients,
                                struct obstacle obstacle) {
     const struct bound *bound = obstacle.bound;
@@ -346,9 +344,8 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
         return VISIT_FULL;
     }
 
-    /* Retries that Postfix ignores are no reason to wait: that mail is stuck. */
-    if (bound->window_ms != 0 && obstacle.ahead.has_arrived) {
-        line->kept_at = now;
+    if (bound_explains_wait(bound) || is_kept_for_retries(bound, recipients, obstacle.ahead)) {
+        line->explained_at = now;
     }
     if (obstacle.ahead.count > 0) {
         return VISIT_BUSY;
@@ -357,7 +354,6 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
     if (retry_needs_larger_share(bound)) {
         request_larger_share(route, bound, recipients);
     }
-    line->next_recipients = recipients;
     if (bound->is_closed || bound_cost_of_message(bound, recipients) == 1) {
         line->fits_at = 0;
     } else if (line->fits_at == 0) {

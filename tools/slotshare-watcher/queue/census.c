@@ -365,8 +365,17 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
     if (limits_explain_wait(&route.limits)) {
         class->explained_at = now;
     }
-    class->wait = backlog_wait_of(&route);
+    class->explained_at = MAX(class->explained_at, backlog_wait_explained_at(&route));
     return class;
+}
+
+/* Of messages from the same second, any can be retried first, so take the largest. */
+static void track_oldest_recipients(struct tally *sum, const struct deferral *deferral) {
+    if (sum->messages == 0 || deferral->arrival < sum->first_arrival) {
+        sum->oldest_recipients = deferral->recipients;
+    } else if (deferral->arrival == sum->first_arrival) {
+        sum->oldest_recipients = MAX(sum->oldest_recipients, (int64_t)deferral->recipients);
+    }
 }
 
 void census_note_deferral(const struct deferral *deferral) {
@@ -375,8 +384,10 @@ void census_note_deferral(const struct deferral *deferral) {
         return;
     }
 
-    count_message_once_per_class(class,
-                                 (struct tally){1, deferral->recipients, deferral->arrival, 0});
+    track_oldest_recipients(&class->being_listed, deferral);
+    count_message_once_per_class(class, (struct tally){.messages = 1,
+                                                       .recipients = deferral->recipients,
+                                                       .first_arrival = deferral->arrival});
     if (next_hop_is_failing(next_hop_id(deferral->service, deferral->domain))) {
         class->explained_at = now;
     }

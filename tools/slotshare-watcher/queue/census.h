@@ -13,13 +13,13 @@
 
 #include "shm/monitor/mail/sent_meter.h"
 #include "tools/slotshare-watcher/base/route.h"
-#include "tools/slotshare-watcher/queue/queue.h"
 #include "tools/slotshare-watcher/queue/table.h"
 
 struct tally {
     int64_t messages, recipients;
-    int64_t first_arrival; /**< when the oldest message came, in seconds since 1970 */
-    int64_t repeated;      /**< messages that another class has under the same holding limit */
+    int64_t first_arrival;     /**< when the oldest message came, in seconds since 1970 */
+    int64_t repeated;          /**< messages that another class has under the same holding limit */
+    int64_t oldest_recipients; /**< the recipients of the oldest deferred message */
 };
 
 struct mail_class {
@@ -33,7 +33,6 @@ struct mail_class {
     /** The last listing had no more messages than the one before, so `queued` is reduced as mail
      * is sent. */
     bool is_draining;
-    struct backlog_wait wait; /**< at the last listing that had some of `deferred` */
     struct sent_meter meter;
     int64_t explained_at; /**< when it last was empty, sent mail, or had a reason not to */
     int64_t used_at;

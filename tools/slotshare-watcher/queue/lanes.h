@@ -27,11 +27,10 @@ struct line {
     unsigned first_turns; /**< the turns that `first` has had in a row */
     int64_t slept_at;     /**< 0: it is awake */
     int64_t refused_at;   /**< when its next message was last refused */
-    int64_t kept_at;      /**< the same, while the rest of a rate was kept for retries */
+    int64_t explained_at; /**< when its limit last had no room for its next message */
     /** When its next message would fit into the limit if no smaller one passed it; 0: it does not
      * wait for that. */
     int64_t fits_at;
-    unsigned next_recipients; /**< with `fits_at`: those of that message */
 };
 
 struct destination {

@@ -100,12 +100,9 @@ enum pressure backlog_is_waiting_for_route(const struct route *route);
 /** Must new mail leave a limit of this route to a large message in the deferred queue? */
 bool backlog_saves_capacity_of(const struct route *route);
 
-/** Why deferred mail can wait although its limits would admit it. */
-struct backlog_wait {
-    unsigned recipients; /**< of the largest message that is next, and does not fit; 0: none */
-    int64_t kept_at;     /**< when the rest of a rate was last kept for retries; 0: never */
-};
-struct backlog_wait backlog_wait_of(const struct route *route);
+/** When did a limit of this route last have no room for the message whose turn it is? That can be
+ * larger than the mail behind it. @return 0: never */
+int64_t backlog_wait_explained_at(const struct route *route);
 
 /** Does mail with these names, and so of this sender, wait in the deferred queue? */
 bool backlog_has_mail_for(const struct route *route);

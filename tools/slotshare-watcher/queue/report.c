@@ -108,13 +108,11 @@ static struct mail_figures queue_statistics_of_class(const struct mail_class *cl
     return mail;
 }
 
-/* Those of the average message, or of a larger one behind which the mail stands. */
+/* Those of the average message, or of the oldest one, behind which the others stand. */
 static unsigned recipients_that_must_fit(const struct mail_class *class) {
     const int64_t messages = class->queued.messages;
-    int64_t recipients = messages > 0 ? (class->queued.recipients + messages - 1) / messages : 1;
-    if (class->deferred.messages > 0) {
-        recipients = MAX(recipients, (int64_t) class->wait.recipients);
-    }
+    const int64_t each = messages > 0 ? (class->queued.recipients + messages - 1) / messages : 1;
+    const int64_t recipients = MAX(each, class->deferred.oldest_recipients);
     return route_max_recipients(&class->route,
                                 (unsigned)MIN(recipients, (int64_t)settings->recipient_limit));
 }
@@ -130,7 +128,6 @@ static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **s
     if (limits_explain_wait(&view.limits) || service_is_in_defer_transports(class->route.service)) {
         class->explained_at = now;
     }
-    class->explained_at = MAX(class->explained_at, class->wait.kept_at);
     class->holding_id = limits_holding_id(&view.limits);
     view.mail = queue_statistics_of_class(class);
     struct mail_figures own = view.mail; /* only deferred mail is known to be of one sender */
