@@ -90,7 +90,7 @@ def main():
     receiver = Receiver(name=MX, message_s=3).listen(ADDRESS)
 
     submit(receiver)
-    run("postqueue -j | wc -l")
+    run("postqueue -j | wc -l")  # so that the denials of postqueue itself are among the usual ones
     assert most_connections(receiver) > LIMIT
     usual = denials()
 
