@@ -8,6 +8,7 @@ import signal
 import time
 
 from server_haraka import HOME
+from sites_postfix_attempts import until_deferred
 from trial import SENDER, site, to
 
 
@@ -90,7 +91,7 @@ def large_message_is_explained(t):
     time.sleep(1)  # Postfix lists the time of arrival in seconds
     t.send(to("one.example", 5))
     if t.with_slotshare:
-        t.until("the mail is deferred", lambda: len(t.servers[0].files("/var/spool/postfix/deferred")) == 6)
+        until_deferred(t, 6)
         t.until("status counts it", lambda: time.sleep(0.5) or [row["queued"] for row in rows(t)] == [6])
         quota.recipients = (70, 86400)
         t.reload_limits()

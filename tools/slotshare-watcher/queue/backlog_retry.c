@@ -158,6 +158,10 @@ static void request_larger_share(const struct route *route, const struct bound *
     }
 }
 
+static bool fits_behind(struct ahead ahead, const struct bound *bound, unsigned recipients) {
+    return ahead.weight + bound_cost_of_message(bound, recipients) <= bound->share - bound->in_use;
+}
+
 /* Keep three messages per slot on their way, and what a rate limit admits now. If it admits none,
  * one goes ahead shortly before it does. A pace gets the mail for its next few seconds. */
 static bool route_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
@@ -175,9 +179,7 @@ static bool route_admits_retry(const struct bound *bound, unsigned recipients, s
         const int64_t span_ms = MIN(retry_lead_ms(bound), PACED_MS);
         return ahead.count == 0 || ahead.count < bound->limit * span_ms / bound->window_ms;
     }
-    return ahead.count == 0 ||
-           (bound->admits && ahead.weight + bound_cost_of_message(bound, recipients) <=
-                                 bound->share - bound->in_use);
+    return ahead.count == 0 || (bound->admits && fits_behind(ahead, bound, recipients));
 }
 
 /* A paused stream gets one message, when its pause is about to end. */
@@ -201,6 +203,10 @@ static bool retry_fits_process_budget(const struct route *route, const struct bo
 
 /* ---- mail outside a line ---- */
 
+static const struct line *find_line_of(const struct route *route, const struct bound *bound) {
+    return lanes_find_line(route_wait_queue_id(route, bound));
+}
+
 /* Small messages may pass a large one until it would have fitted without them. From then on, the
  * capacity is saved for it. shm/wait/rate_claim.h has the same rule for callers that wait. */
 static bool line_saves_capacity(const struct line *line, const struct bound *bound) {
@@ -211,7 +217,7 @@ static bool line_saves_capacity(const struct line *line, const struct bound *bou
 bool backlog_saves_capacity_of(const struct route *route) {
     for (unsigned i = 0; i < route->limits.count; i++) {
         const struct bound *bound = &route->limits.bound[i];
-        const struct line *line = lanes_find_line(route_wait_queue_id(route, bound));
+        const struct line *line = find_line_of(route, bound);
         if (line != NULL && line_saves_capacity(line, bound)) {
             return true;
         }
@@ -222,8 +228,7 @@ bool backlog_saves_capacity_of(const struct route *route) {
 int64_t backlog_wait_explained_at(const struct route *route) {
     int64_t latest = 0;
     for (unsigned i = 0; i < route->limits.count; i++) {
-        const struct line *line =
-            lanes_find_line(route_wait_queue_id(route, &route->limits.bound[i]));
+        const struct line *line = find_line_of(route, &route->limits.bound[i]);
         if (line != NULL) {
             latest = MAX(latest, line->explained_at);
         }
@@ -237,8 +242,7 @@ enum pressure backlog_is_waiting_for_route(const struct route *route) {
     }
 
     for (unsigned i = 0; i < route->limits.count; i++) {
-        const struct line *line =
-            lanes_find_line(route_wait_queue_id(route, &route->limits.bound[i]));
+        const struct line *line = find_line_of(route, &route->limits.bound[i]);
         if (line != NULL && line_was_full_lately(line)) {
             return listing_pressure();
         }
@@ -332,8 +336,7 @@ static void read_route(const struct place *place, struct route *route) {
 /* Retries that Postfix ignores are no reason to wait: that mail is stuck. */
 static bool is_kept_for_retries(const struct bound *bound, unsigned recipients,
                                 struct ahead ahead) {
-    return ahead.has_arrived && bound->window_ms != 0 &&
-           ahead.weight + bound_cost_of_message(bound, recipients) > bound->share - bound->in_use;
+    return ahead.has_arrived && bound->window_ms != 0 && !fits_behind(ahead, bound, recipients);
 }
 
 static enum visit keep_waiting(struct line *line, const struct route *route, unsigned recipients,
