@@ -18,10 +18,12 @@ from members import cluster_section, free_ports  # found through support
 from test_socket import Client
 from test_socket_exim import request
 
-LIMITS = """\
+SENDER_QUOTA = """\
 [limit "each"]
 count_per = sender
 recipient_rate = 200/h
+"""
+LIMITS = SENDER_QUOTA + """\
 [host "relay.example"]
 message_rate = 1/1
 recipient_rate = 10/1d
@@ -51,8 +53,8 @@ class ServiceCase(Case):
         self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", config, "--found", stderr=subprocess.DEVNULL)
         self.service = self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.socket,
                                   "--redis", self.path("run/redis"))
-        for names in "sender=a", "host=relay.example":
-            eventually("the quota has room", lambda names=names: " due=" in (request(self.socket, f"take attempt {names}") or ""))
+        for names in "sender=a", "host=relay.example":  # a "take" counts if the share arrives during it
+            eventually("the quota has room", lambda names=names: request(self.socket, f"look {names}") == "yes")
 
     def connect(self, name="socket"):
         client = Client(self.path(f"run/{name}"))
@@ -198,7 +200,7 @@ class EximCase(ServiceCase):
 class EximClusterTest(EximCase):
     def limits(self):
         cluster = cluster_section({"one": f"tcp://127.0.0.1:{free_ports(1)[0]}"})
-        return f'name = one\n{cluster}{LIMITS}[host "mx.example"]\nrecipient_rate = 100/1d\n'
+        return f'name = one\n{cluster}{SENDER_QUOTA}[host "mx.example"]\nrecipient_rate = 100/1d\n'
 
     def test_a_retry_counts_again_only_in_the_quota_of_a_receiver(self):
         for _ in range(2):
