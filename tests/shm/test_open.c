@@ -530,7 +530,7 @@ static bool is_full(struct place *place, slotshare *handle, int result) {
 static bool fill_disk_later(struct place *place, int old) {
     static char block[4096];
     char rest[160];
-    slotshare *first = NULL, *handle = NULL;
+    slotshare *first = NULL, *handles[OWNERS_START + 1] = {0};
     slotshare_slot slot;
     if (!mount_small(place, "size=16m,mode=0700")) {
         return true;
@@ -543,8 +543,9 @@ static bool fill_disk_later(struct place *place, int old) {
     while (write(fd, block, sizeof block) == (ssize_t)sizeof block) {
     }
     int result, taken = 0, opened = 1;
-    while ((result = place_try(place, &handle, false, false)) == SLOTSHARE_OK) {
-        opened++; /* closed by the end of this process */
+    while ((result = place_try(place, &handles[opened], false, false)) == SLOTSHARE_OK) {
+        opened++;
+        CHECK(opened <= OWNERS_START);
     }
     CHECK(result == SLOTSHARE_EOWNERS && opened == OWNERS_START - OWNERS_BRIDGE - 1);
     CHECK(strstr(place->error, "its file system is full") != NULL);
@@ -556,8 +557,13 @@ static bool fill_disk_later(struct place *place, int old) {
     CHECK(unlink(rest) == 0 && close(fd) == 0);
     CHECK(slotshare_trouble(first, NULL, 0) == 0); /* there is room again */
     CHECK(take_domain(first, "open", &slot) == SLOTSHARE_OK);
-    CHECK(place_try(place, &handle, false, false) == SLOTSHARE_OK);
+    CHECK(place_try(place, &handles[opened], false, false) == SLOTSHARE_OK);
     CHECK(slotshare_trouble(first, NULL, 0) == 0);
+
+    for (int i = 1; i <= opened; i++) { /* valgrind would search each mapping for pointers */
+        slotshare_close(handles[i]);
+    }
+    slotshare_close(first);
     return true;
 }
 
