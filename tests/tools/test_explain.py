@@ -440,6 +440,12 @@ class Named(Case):
                 os.chmod(self.write("postconf", f"#!/bin/sh\necho '{values}'\n"), 0o755)
                 self.assertRegex(self.ask("gmail.com"), f"^gmail.com: {answer}")
 
+    def test_a_relay_that_dns_lacks_is_named(self):
+        self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+        os.chmod(self.write("postconf", "#!/bin/sh\necho 'no-relay.example\nhash:/transport'\n"), 0o755)
+        with reporting(self.path("slotshare")):
+            self.assertIn("no-relay.example", self.call(SLOTSHARE, "explain", "--server", self.server, "gmail.com")[2])
+
     def test_mail_has_the_limits_of_exims_smarthost(self):
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
         os.chmod(self.write("exim4", "#!/bin/sh\necho 'route_list = * closed.example::587 byname'\n"), 0o755)
