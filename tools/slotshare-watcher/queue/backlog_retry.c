@@ -91,7 +91,7 @@ static void forget_lost_retries(void) {
 /* The retries that are on their way to one line. */
 struct ahead {
     int weight, count;
-    bool has_arrived; /* the delivery of one has begun */
+    bool has_begun; /* the delivery of one has begun */
 };
 
 static struct ahead count_retries_in_line(uint64_t line, const struct bound *bound) {
@@ -101,7 +101,7 @@ static struct ahead count_retries_in_line(uint64_t line, const struct bound *bou
             if (retry->line[i] == line) {
                 ahead.weight += bound_cost_of_message(bound, retry->recipients);
                 ahead.count++;
-                ahead.has_arrived |= retry->expires_at == 0;
+                ahead.has_begun |= retry->expires_at == 0;
             }
         }
     }
@@ -336,7 +336,7 @@ static void read_route(const struct place *place, struct route *route) {
 /* Retries that Postfix ignores are no reason to wait: that mail is stuck. */
 static bool is_kept_for_retries(const struct bound *bound, unsigned recipients,
                                 struct ahead ahead) {
-    return ahead.has_arrived && bound->window_ms != 0 && !fits_behind(ahead, bound, recipients);
+    return ahead.has_begun && bound->window_ms != 0 && !fits_behind(ahead, bound, recipients);
 }
 
 static enum visit keep_waiting(struct line *line, const struct route *route, unsigned recipients,

@@ -369,7 +369,8 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
     return class;
 }
 
-/* Of messages from the same second, any can be retried first, so take the largest. */
+/* Of messages from the same second, any can be retried first, so take the largest. `sum` must not
+ * include this message yet. */
 static void track_oldest_recipients(struct tally *sum, const struct deferral *deferral) {
     if (sum->messages == 0 || deferral->arrival < sum->first_arrival) {
         sum->oldest_recipients = deferral->recipients;

@@ -100,8 +100,8 @@ enum pressure backlog_is_waiting_for_route(const struct route *route);
 /** Must new mail leave a limit of this route to a large message in the deferred queue? */
 bool backlog_saves_capacity_of(const struct route *route);
 
-/** When did a limit of this route last have no room for the message whose turn it is? That can be
- * larger than the mail behind it. @return 0: never */
+/** When did a limit of this route last give the message whose turn it is a reason to wait? That
+ * message can be larger than the mail behind it. @return 0: never */
 int64_t backlog_wait_explained_at(const struct route *route);
 
 /** Does mail with these names, and so of this sender, wait in the deferred queue? */

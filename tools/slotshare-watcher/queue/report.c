@@ -108,7 +108,7 @@ static struct mail_figures queue_statistics_of_class(const struct mail_class *cl
     return mail;
 }
 
-/* Those of the average message, or of the oldest one, behind which the others stand. */
+/* Those of the average message or, if it has more, of the oldest, behind which the others stand. */
 static unsigned recipients_that_must_fit(const struct mail_class *class) {
     const int64_t messages = class->queued.messages;
     const int64_t each = messages > 0 ? (class->queued.recipients + messages - 1) / messages : 1;
