@@ -429,11 +429,7 @@ TEST(sections_with_first_cost_no_more_when_they_are_many) {
 #ifdef __SANITIZE_ADDRESS__
     skip(); /* its realloc() always copies, so this would measure the sanitizer */
 #endif
-    const char *checker = getenv("SLOTSHARE_SANITIZE");
-    if (checker != NULL && strcmp(checker, "valgrind") == 0) {
-        skip(); /* for the same reason */
-    }
-
+    skip_under_valgrind(); /* for the same reason */
     for (int i = 0; !linear && i < 5; i++) {
         linear = cost_of_section_with_first(50000) < 4 * cost_of_section_with_first(2000);
     }

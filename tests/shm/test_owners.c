@@ -110,6 +110,7 @@ static bool crowd(struct place *place, int count) {
 PLACE_TEST(the_dead_are_found_among_many,
            "[node]\nname = mta1\ncounters = 64\n"
            "[host \"two\"]\ncluster_max_outbound_connections = 2\n") {
+    skip_under_valgrind(); /* it does not finish with 300 mappings of the segment */
     slotshare *handle = place_open(place);
     const pid_t many = child_start(place, crowd, 300);
     board_await(place, 3, 1);

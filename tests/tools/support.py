@@ -21,6 +21,7 @@ BUILD = os.environ["SLOTSHARE_BUILD"]
 SLOTSHARE = os.path.join(BUILD, "bin", "slotshare")
 SHMSTAT = os.path.join(BUILD, "bin", "shmstat")
 CLUSTER_SEGMENT = os.path.join(BUILD, "tests", "cluster_segment")
+needs_plain_program = unittest.skipIf(os.environ.get("SLOTSHARE_SANITIZE") == "valgrind", "the program is a script that starts valgrind")
 
 HOST = "edge.omniti.com"
 COUNTER = "host:" + HOST

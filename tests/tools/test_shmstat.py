@@ -8,7 +8,7 @@ import subprocess
 import unittest
 
 from support import (COUNTER, HOST, LIMIT_LINE, OS_ERROR, PATIENCE, SHMSTAT, SLOTSHARE,
-                     UNAVAILABLE, USAGE, Case, eventually, help_fields)
+                     UNAVAILABLE, USAGE, Case, eventually, help_fields, needs_plain_program)
 
 NO_SUCH_COUNTER = 1
 
@@ -43,6 +43,7 @@ class Usage(Case):
         self.assertEqual(status, 0)
         self.assertRegex(out, r"^shmstat (\d+\.\d+\.\d+) \(libslotshare \1\)\n$")
 
+    @needs_plain_program
     def test_uses_the_public_library_alone(self):
         """Only libslotshare, the terminal, JSON and the system; no part of the inside."""
         out = subprocess.run(["readelf", "-d", SHMSTAT], capture_output=True, encoding="utf-8",

@@ -11,7 +11,7 @@ import threading
 import unittest
 
 from support import (BAD_CONFIG, BUILD, CONFIG, HOST, LIMIT, LIMIT_LINE, OS_ERROR, SHMSTAT, SLOTSHARE,
-                     UNAVAILABLE, USAGE, Case, eventually)
+                     UNAVAILABLE, USAGE, Case, eventually, needs_plain_program)
 
 COMMANDS = ("check", "explain", "history", "changes", "mx", "import", "providers", "init", "join", "leave", "enroll", "pki", "postfix",
             "exim", "haraka", "run", "reload", "status", "member",
@@ -119,6 +119,7 @@ class Bridge(Case):
 
 
 class Standard(Case):
+    @needs_plain_program
     def test_closed_descriptors_are_opened(self):
         """Otherwise the first file that a program opens gets its messages."""
         for program in ("slotshare", "shmstat", "slotshare-socket", "mailworker",
