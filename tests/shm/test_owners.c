@@ -555,6 +555,7 @@ static bool reclaim_slowly(struct place *place, int argument) {
         nap();
     }
     close(fd);
+    slotshare_close(handle);
     return true;
 }
 
