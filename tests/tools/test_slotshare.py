@@ -91,6 +91,7 @@ class Usage(Case):
         self.assertEqual(self.call(SLOTSHARE, "--version"), (0, out, ""))
         self.assertEqual(self.call(SLOTSHARE, "version", "x")[0], USAGE)
 
+    @needs_plain_program
     def test_lost_output_is_an_error(self):
         status, _, errors = self.call("sh", "-c", f"{SLOTSHARE} version > /dev/full")
         self.assertEqual(status, OS_ERROR)
