@@ -41,6 +41,12 @@ nav:
       - Configuration: docs/reference/configuration.md
       - Messages: docs/reference/messages.md
       - Adapters: docs/reference/adapters.md
+      - Postfix in detail: docs/reference/postfix.md
+      - Exim in detail: docs/reference/exim.md
+      - Haraka in detail: docs/reference/haraka.md
+      - KumoMTA in detail: docs/reference/kumomta.md
+      - The gate in detail: docs/reference/gate.md
+      - Programs in detail: docs/reference/programs.md
       - Clusters: docs/reference/cluster.md
       - Imports: docs/reference/import.md
       - Platforms: docs/reference/platforms.md

@@ -56,7 +56,7 @@ def splitting_advice(config: str, is_grouped: bool) -> list[str]:
     """Say why a smarthost gets more messages than Exim alone would send it."""
     if not is_grouped:
         return ["a smarthost gets a separate message for each domain of the recipients: see 'Several domains in one message' in "
-                "docs/reference/adapters.md"]
+                "docs/reference/exim.md"]
 
     status, text = call("slotshare", "__limits", config)
     sections = [limit["section"] for limit in json.loads(text) if limit["domains"]] if status == 0 else []
@@ -69,7 +69,7 @@ def splitting_advice(config: str, is_grouped: bool) -> list[str]:
 def counting_advice(transports: dict[str, dict[str, str]]) -> list[str]:
     """Name a transport that asks the service, but not before each message."""
     return [f"the transport {name} can exceed a message_rate if a receiver takes only some recipients at once: run 'slotshare exim on' "
-            "after an upgrade, or see authenticated_sender in docs/reference/adapters.md"
+            "after an upgrade, or see authenticated_sender in docs/reference/exim.md"
             for name, options in transports.items()
             if "readsocket" in options["event_action"] and "event=further" not in options.get("authenticated_sender", "")][:1]
 
