@@ -40,7 +40,7 @@ static inline void array_sort(void *array, size_t count, size_t size,
 
 static inline void *array_search(const void *key, const void *array, size_t count, size_t size,
                                  int (*order)(const void *, const void *)) {
-    return count > 0 ? bsearch(key, array, count, size, order) : NULL;
+    return count > 0 ? (void *)bsearch(key, array, count, size, order) : NULL;
 }
 
 /** Compare elements that begin with a uint32_t. */

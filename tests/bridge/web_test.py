@@ -265,10 +265,13 @@ class Nodes(unittest.TestCase):
             self.assertEqual([n["in_use"] for n in cluster.nodes_of("host:none").values()],
                              [0, 0, 0])
             # Invalid requests, and more at a time than are accepted.
-            for query in ("?", "?counter", "?counter=", "?x=1&y", "?counter=%", "?counter=%zz",
-                          "?counter=%00", "?x&counter=a+b%2", "?" + "&" * 500,
-                          "?counter=" + "%ff" * 100):
+            for query in ("?", "?counter", "?counter=", "?x=1&y", "?" + "&" * 500):
                 self.assertEqual(cluster.get("/nodes.json" + query)[0], 200, query)
+            for query in ("?counter=%", "?counter=%zz", "?counter=%00", "?x&counter=a+b%2", "?counter=" + "%ff" * 100):
+                try:
+                    self.assertEqual(cluster.get("/nodes.json" + query)[0], 200, query)
+                except ConnectionResetError:  # nng 1.12 checks the escapes itself, and hangs up
+                    self.assertEqual(cluster.get("/nodes.json")[0], 200, query)
             self.assertEqual(cluster.get("/nodes.json?counter=" + "x" * 2000)[::2],
                              (400, "the counter's name is too long\n"))
             found = []

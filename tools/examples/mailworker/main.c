@@ -305,8 +305,9 @@ static bool read_destination(char *text) {
     struct destination *to = &options.destination[options.destinations++];
     to->domain = strsep(&text, ",");
     to->host = strsep(&text, ",");
-    to->address = strsep(&text, ",");
-    char *colon = to->address != NULL ? strrchr(to->address, ':') : NULL;
+    char *address = strsep(&text, ",");
+    to->address = address;
+    char *colon = address != NULL ? strrchr(address, ':') : NULL;
     if (colon == NULL || colon == to->address || *to->domain == '\0' || *to->host == '\0') {
         return false;
     }

@@ -36,7 +36,7 @@ struct stored_flow {
 static const struct header {
     char magic[8];
     uint32_t version, row_size;
-} header = {"slotflow", 2, sizeof(struct stored_flow)};
+} header = {{'s', 'l', 'o', 't', 'f', 'l', 'o', 'w'}, 2, sizeof(struct stored_flow)};
 
 static int file = -1;
 static bool is_used[FLOWS_MAX];
