@@ -27,6 +27,8 @@
  * thread that wakes once a second, so that an idle process does not keep a removed segment in use.
  * Non-blocking clients share one more, which waits for slots. Both block all signals.
  *
+ * Signals: a signal does not end a blocking step. Use a non-blocking client if you need that.
+ *
  * fork(): in the child, each client is closed and blocking, and ready for use. The slots of a
  * process that ends are reclaimed, also if it was killed.
  */
@@ -73,7 +75,7 @@ struct slotshare_hold {
     const char *reason; /**< for your log; never NULL */
     unsigned retry_ms;  /**< when to ask again, within a minute; 0: at once, for a new connection */
     unsigned max_recipients; /**< nonzero: split the message, because a limit never admits more */
-    int another_host;        /**< nonzero: another MX host of the domain may be free */
+    int another_host;        /**< nonzero: another MX host of the same preference may be free */
 };
 
 /* ---- Creating a client ---- */
@@ -111,6 +113,8 @@ SLOTSHARE_STEP int slotshare_smtp_connect(slotshare_smtp *smtp, const struct slo
  *
  * The result is SLOTSHARE_EXCESS if the message needs a new connection: it has other connection
  * limits than the first one, or this connection must make room, or the receiver has replied 421.
+ * Before its first message, a connection makes room only for a pause, or if another host has waited
+ * for its slot for two thirds of `drain`.
  */
 SLOTSHARE_STEP int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotshare_mail *mail);
 

@@ -33,11 +33,12 @@ class Scenario:
     """Five workers on three hosts send to a receiver that accepts all."""
 
     limits, messages, recipients = "connections = 3", 6, 1
+    workers, delays = (2, 2, 1), {}
 
     def __init__(self, program, address):
         self.program, self.address = program, address
         self.name = f"{type(self).__name__.lower()}-{program}"
-        self.receiver = Receiver(port=0, refuse=self.refuse).listen(address)
+        self.receiver = Receiver(port=0, refuse=self.refuse, **self.delays).listen(address)
         self.section = f'[limit "{self.name}"]\nhosts = {address}\n{self.limits}\n'
         self.seen, self.lock = [], threading.Lock()
         self.processes, self.logs = [], []
@@ -46,7 +47,7 @@ class Scenario:
         return None
 
     def start(self, command, cluster, environment):
-        for node, workers in zip(cluster.nodes, (2, 2, 1)):
+        for node, workers in zip(cluster.nodes, self.workers):
             self.logs.append(Path(cluster.directory, f"{self.name}.{node.name}"))
             with self.logs[-1].open("w") as log:
                 self.processes.append(subprocess.Popen(
@@ -107,6 +108,16 @@ class Paced(Scenario):
             return None
 
 
+def busy(slots, greeting_s):
+    """Return a scenario in which each host has workers for the whole limit, and the receiver greets late."""
+    return type(f"Busy-{slots}-{int(1000 * greeting_s)}", (Scenario,), {
+        "slots": slots, "limits": f"connections = {slots}", "workers": (slots,) * 3,
+        "delays": {"greeting_s": greeting_s, "message_s": 0.5}, "messages": 20 if greeting_s < 1 else 4})
+
+
+BUSY = [busy(slots, greeting_s) for slots in (1, 2, 5) for greeting_s in (0.5, 6)]
+
+
 class Workers(unittest.TestCase):
     @classmethod
     def install_and_compile(cls):
@@ -130,7 +141,7 @@ class Workers(unittest.TestCase):
     def setUpClass(cls):
         cls.commands, cls.environment = cls.install_and_compile()
         cls.scenarios = {kind: [kind(program, f"127.0.{row}.{column}") for column, program in enumerate(cls.commands, 1)]
-                         for row, kind in enumerate((Scenario, Quota, Greylisted, Counted, Rejecting, Paced), 1)}
+                         for row, kind in enumerate((Scenario, Quota, Greylisted, Counted, Rejecting, Paced, *BUSY), 1)}
         everything = [each for row in cls.scenarios.values() for each in row]
 
         cls.cluster = cls.enterClassContext(Cluster("".join(each.section for each in everything), session="20", drain="30"))
@@ -164,6 +175,15 @@ class Workers(unittest.TestCase):
         for each in self.scenarios[Counted]:
             each.await_end()
             wait_for(f"the count of {each.name}", lambda each=each: agrees(each))
+
+    def test_each_connection_of_busy_hosts_carries_mail(self):
+        for each in (each for kind in BUSY for each in self.scenarios[kind]):
+            each.await_end()
+            is_used = [session.messages > 0 for session in each.receiver.ledger.sessions]
+            print(f"{each.name}: mail in {sum(is_used)} of {len(is_used)} connections, at most {each.receiver.most} at once")
+            self.assertGreaterEqual(sum(is_used), 0.98 * len(is_used), each.name)
+            self.assertLessEqual(each.receiver.most, each.slots, each.name)
+            self.assertEqual({len(each.arrived()), len(set(each.arrived()))}, {sum(each.workers) * each.messages}, each.name)
 
     def test_examples_compile_as_cxx(self):
         run("c++", "-xc++", "-std=c++11", "-fsyntax-only", "prefork.c", "epoll.c", *self.flags, cwd=self.examples)

@@ -3,6 +3,7 @@
 #include "shm/api/slots/message.h"
 #include "shm/api/smtp/reply.h"
 #include "shm/api/smtp/step.h"
+#include "shm/limits/caps.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 #include "shm/table/slot.h"
@@ -14,6 +15,20 @@ enum {
 };
 
 /* ---- whether the connection may stay ---- */
+
+/* To whom a connection gives way. Its turn begins with its first message. */
+enum turn {
+    TURN_NOT_BEGUN, /* to nobody */
+    TURN_RUNNING,   /* to other hosts */
+    TURN_OVER,      /* also to the waiters of this host */
+};
+
+static enum turn present_turn(const struct smtp_session *session) {
+    if (session->turn_ends == 0) {
+        return TURN_NOT_BEGUN;
+    }
+    return clock_coarse() < session->turn_ends ? TURN_RUNNING : TURN_OVER;
+}
 
 /* relaxed: affects only the order of callers */
 static bool others_wait_for_slot(const struct segment *segment, slotshare_slot slot) {
@@ -34,8 +49,46 @@ static bool others_wait_for_slot(const struct segment *segment, slotshare_slot s
     return (waiters & (WAIT_SLEEPERS | WAIT_QUEUES)) != 0;
 }
 
+/* Is this host drained, or one of the message's limits 0? If that is unknown, the mail waits. */
+static bool is_paused(const slotshare_smtp *smtp) {
+    slotshare *handle = smtp->session.handle;
+    const struct slotshare_connection names = envelope_names(&smtp->mail);
+    struct slotshare_explanation why;
+    if (caps_node_is_drained(&handle->segment) ||
+        slotshare_explain(handle, &names, &why) != SLOTSHARE_OK) {
+        return true;
+    }
+
+    for (uint32_t i = 0; i < why.count; i++) {
+        if (why.counter[i].limit == 0 && !why.counter[i].would_admit) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Nobody can cut a worker's message, so the last third of `drain` is left for it to end. */
+static bool has_time_for_message(const struct segment *segment, uint64_t deadline) {
+    /* relaxed: it never changes in a running cluster */
+    const uint64_t drain_ms = atomic_load_explicit(&segment->header->drain, memory_order_relaxed);
+    return clock_to_boottime_deadline(clock_boot() + drain_ms / 3) < deadline;
+}
+
+/* A slot can move to another host sooner than a receiver greets. That host waits for it until the
+ * deadline, so the first message still goes. Otherwise the hosts would only trade greetings. */
+static bool may_use_slot(const slotshare_smtp *smtp, enum turn turn) {
+    const struct smtp_session *session = &smtp->session;
+    uint64_t deadline = 0;
+    const int result = slotshare_excess(session->handle, session->slot, &deadline);
+
+    if (result == SLOTSHARE_EXCESS && turn == TURN_NOT_BEGUN) {
+        return has_time_for_message(&session->handle->segment, deadline) && !is_paused(smtp);
+    }
+    return result == SLOTSHARE_OK;
+}
+
 /* @return NULL: there is none */
-static const char *find_reason_to_close(const slotshare_smtp *smtp, bool yields_to_waiters) {
+static const char *find_reason_to_close(const slotshare_smtp *smtp, enum turn turn) {
     const struct smtp_session *session = &smtp->session;
     if (session->last_code == SMTP_GOING_DOWN) {
         return "the receiver is closing this connection";
@@ -47,13 +100,13 @@ static const char *find_reason_to_close(const slotshare_smtp *smtp, bool yields_
         return NULL;
     }
 
-    if (slotshare_excess(session->handle, session->slot, NULL) != SLOTSHARE_OK) {
+    if (!may_use_slot(smtp, turn)) {
         return "this connection is above this host's share";
     }
     if (!envelopes_share_limits(session->handle, LIMITS_OF_CONNECTION, &smtp->first, &smtp->mail)) {
         return "this message has other limits than its connection";
     }
-    if (yields_to_waiters && others_wait_for_slot(&session->handle->segment, session->slot)) {
+    if (turn == TURN_OVER && others_wait_for_slot(&session->handle->segment, session->slot)) {
         return "others wait for the slot of this connection";
     }
     return NULL;
@@ -67,7 +120,7 @@ int slotshare_smtp_idle(slotshare_smtp *smtp) {
         return SLOTSHARE_OK;
     }
 
-    const char *reason = find_reason_to_close(smtp, true);
+    const char *reason = find_reason_to_close(smtp, TURN_OVER);
     if (reason == NULL) {
         return SLOTSHARE_OK;
     }
@@ -78,8 +131,7 @@ int slotshare_smtp_idle(slotshare_smtp *smtp) {
 /* ---- MAIL FROM ---- */
 
 static int try_mail(slotshare_smtp *smtp, uint64_t *retry_ms) {
-    const uint64_t turn_ends = smtp->session.turn_ends;
-    smtp->hold.reason = find_reason_to_close(smtp, turn_ends != 0 && clock_coarse() >= turn_ends);
+    smtp->hold.reason = find_reason_to_close(smtp, present_turn(&smtp->session));
     if (smtp->hold.reason != NULL) {
         return SLOTSHARE_EXCESS;
     }
