@@ -6,10 +6,12 @@ import os
 import pickle
 import signal
 import smtplib
+import ssl
 import subprocess
 import sys
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from email.message import EmailMessage
 from pathlib import Path
 
@@ -17,15 +19,18 @@ SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
 os.environ["SLOTSHARE_LIBRARY"] = str(next(Path(os.environ["SLOTSHARE_BUILD"]).glob("*/libslotshare.so.1")))
 sys.path[:0] = [str(SOURCE / "tools/adapters/python"), str(SOURCE / "tests/lib")]
 from fake_receiver import Receiver  # noqa: E402, found there
+from polling import poll  # noqa: E402
 from slotshare.smtp import SMTP, SMTP_SSL, Held  # noqa: E402
 
 
-class Client(unittest.TestCase):
+class Case(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.config = self.folder / "slotshare.ini"
         self.config.write_text(f'[node]\ndirectory = {self.folder}\ncounters = 64\n[host "127.0.0.1"]\nconnections = 1\n'
-                               '[limit "ann"]\nsenders = ann\nrecipient_rate = 2/1\n')
+                               '[limit "ann"]\nsenders = ann\nrecipient_rate = 2/1\n'
+                               '[limit "other"]\ndomains = other.example\nconnections = 1\n'
+                               '[limit "daily"]\nsenders = bob\nmessage_rate = 1/d\n')
         self.receiver = Receiver(port=0, message_s=0).listen("127.0.0.1")
         self.addCleanup(self.receiver.close)
 
@@ -38,7 +43,12 @@ class Client(unittest.TestCase):
                        check=True, capture_output=True)
         self.receiver.use_certificate(pem)
         self.receiver.tls = how
+        context = ssl.create_default_context(cafile=pem)
+        context.check_hostname = False
+        return context
 
+
+class Client(Case):
     def test_a_second_connection_is_held_with_a_reason_that_survives_pickling(self):
         with self.connect(), self.assertRaises(Held) as caught:
             self.connect()
@@ -82,6 +92,105 @@ class Client(unittest.TestCase):
             signal.setitimer(signal.ITIMER_REAL, 0.2)
             self.connect(wait=float("inf"))
         self.connect(wait=600).quit()
+
+
+class Batch(Case):
+    """sendmail() opens another connection when its own must end."""
+
+    def setUp(self):
+        super().setUp()
+        self.context = self.offer_tls("starttls")
+        self.receiver.passwords = {"me": "secret"}
+
+    def begin(self, **options):
+        client = self.enterContext(self.connect(**options))
+        client.starttls(context=self.context)
+        client.ehlo("chosen.example")
+        return client
+
+    def send(self, client, **changes):
+        vars(client).update(changes)
+        client.sendmail("me@a.example", "you@b.example", "Hello.")
+
+    def send_in_next_connection(self, client):
+        self.receiver.verbs.clear()
+        self.send(client, domain=None if client.domain else "other.example")  # which has other limits
+
+    def expect_held_after(self, client, *verbs):
+        self.assertRaises(Held, self.send_in_next_connection, client)
+        self.assertRaises(smtplib.SMTPServerDisconnected, self.send, client)
+        self.assertEqual(self.receiver.verbs, ["QUIT", *verbs])
+
+    def logged_in(self, **options):
+        client = self.begin(**options)
+        client.login("me", "secret")
+        self.send(client)
+        return client
+
+    def test_each_connection_has_the_same_name_tls_login_and_source(self):
+        client = self.logged_in(source_address=("127.0.0.9", 0))
+        for _ in range(2):
+            self.send_in_next_connection(client)
+            self.assertEqual(self.receiver.verbs, ["QUIT", "EHLO", "STARTTLS", "EHLO", "AUTH", "MAIL", "RCPT", "DATA"])
+        self.assertEqual([(each.helo, each.tls, each.login, each.source, each.messages) for each in self.receiver.ledger.sessions],
+                         [("chosen.example", True, "me", "127.0.0.9", 1)] * 3)
+
+    def test_tls_from_the_start_and_auth_are_repeated(self):
+        with self.connect(SMTP_SSL, context=self.offer_tls("wrapper")) as client:
+            client.ehlo()
+            client.auth("PLAIN", lambda: "\0me\0secret")
+            self.send_in_next_connection(client)
+        self.assertEqual([(each.tls, each.login, each.messages) for each in self.receiver.ledger.sessions],
+                         [(True, "me", 0), (True, "me", 1)])
+
+    def test_a_batch_lets_a_waiter_pass_and_goes_on(self):
+        client = self.logged_in(wait=600)
+        with ThreadPoolExecutor() as threads:
+            waiter = threads.submit(lambda: self.connect(wait=600).quit())
+            self.assertTrue(poll(lambda: self.send(client) or waiter.done(), 600, 0.5))
+        self.assertEqual((waiter.result()[0], self.receiver.most), (221, 1))
+
+    def test_a_receiver_without_starttls_gets_neither_password_nor_mail(self):
+        client = self.logged_in()
+        self.receiver.tls = "none"
+        self.expect_held_after(client, "EHLO")
+
+    def test_nor_does_one_with_another_certificate(self):
+        client = self.logged_in()
+        self.offer_tls("starttls")
+        self.expect_held_after(client, "EHLO", "STARTTLS")
+
+    def test_nor_does_one_that_refuses_at_the_greeting(self):
+        client = self.logged_in()
+        self.receiver.greeting = "554 no"
+        self.expect_held_after(client)
+
+    def test_no_mail_follows_a_refused_login(self):
+        client = self.logged_in()
+        self.receiver.passwords = {}
+        self.expect_held_after(client, "EHLO", "STARTTLS", "EHLO", "AUTH")
+
+    def test_a_login_by_hand_is_not_repeated(self):
+        client = self.begin()
+        self.assertEqual(client.docmd("AUTH", "PLAIN AG1lAHNlY3JldA==")[0], 235)
+        self.expect_held_after(client)
+
+    def test_the_wait_for_the_next_connection_ends(self):
+        client = self.logged_in(wait=0.1)
+        self.receiver.listen("127.0.0.2")
+        with SMTP("127.0.0.2", self.receiver.port, "worker.example", config=self.config, domain="other.example"):
+            self.expect_held_after(client)
+
+    def test_a_quota_ends_the_batch_without_another_connection(self):
+        client = self.logged_in(wait=600)
+        self.assertRaises(Held, self.send, client, sender="bob")
+        self.assertEqual(len(self.receiver.peers), 1)
+
+    def test_content_that_the_receiver_has_answered_with_421_is_not_repeated(self):
+        client = self.begin()
+        self.receiver.refuse_text = lambda _: "421 4.3.2 going down"
+        self.assertRaises(smtplib.SMTPDataError, self.send, client)
+        self.assertEqual(self.receiver.verbs.count("DATA"), 1)
 
 
 if __name__ == "__main__":

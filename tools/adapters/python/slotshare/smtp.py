@@ -8,20 +8,24 @@
         ...  # keep the mail, and try again after held.retry seconds
 
 The classes make the calls of <slotshare/smtp.h>, which says what is counted when.
+
+Frameworks send a batch in one connection, and cannot resume it. So a client records the calls that have opened its session, and
+sendmail() repeats them when the connection has had to make room. Each call must get the same reply code as before. Mail is held
+only before DATA, so no content is sent twice.
 """
 from __future__ import annotations
 
 import contextlib
 import ctypes
 import os
-import select
+import selectors
 import smtplib
 import socket
 import struct
 import time
 import weakref
 from ctypes import POINTER, c_char_p, c_int, c_size_t, c_uint, c_uint64, c_void_p
-from typing import Any, Callable, Sequence
+from typing import Any, Callable, NamedTuple, Sequence
 
 from . import CLOSE_S, _load, _recipients
 
@@ -30,6 +34,7 @@ __all__ = ["SMTP", "SMTP_SSL", "Held"]
 _AGAIN, _EINVAL = 3, -1
 _RELAY, _BOUNCE = 1, 2
 _WAIT_MAX_MS = 2**31 - 1
+_OPENING_CODES = (220, 235)  # the replies to STARTTLS, XCLIENT and AUTH
 
 
 class _Mail(ctypes.Structure):
@@ -40,6 +45,15 @@ class _Mail(ctypes.Structure):
 
 class _Hold(ctypes.Structure):
     _fields_ = [("reason", c_char_p), ("retry_ms", c_uint), ("max_recipients", c_uint), ("another_host", c_int)]
+
+
+class _Call(NamedTuple):
+    """A call of smtplib that has opened a session, and the code of its reply."""
+
+    method: str
+    arguments: tuple[Any, ...]
+    options: dict[str, Any]
+    code: int
 
 
 def _declare(name: str, result: Any, *arguments: Any) -> Callable[..., Any]:
@@ -67,7 +81,7 @@ class Held(Exception):
 
     retry: seconds until you should connect again.
     max_recipients: if it is not 0, split the message, because a limit never admits more.
-    another_host: another MX host of the domain may be free.
+    another_host: another MX host of the same preference may be free.
     """
 
     def __init__(self, reason: str, retry: float = 0, max_recipients: int = 0, another_host: bool = False) -> None:
@@ -95,13 +109,13 @@ def _await_close(connection: socket.socket) -> None:
 class SMTP(smtplib.SMTP):
     """An smtplib.SMTP whose connections and messages can raise Held. It has these further arguments.
 
-    domain: of the recipients.
+    domain: of the recipients. Without it, limits of domains do not apply.
     binding: the sending identity, such as an IP pool.
     sender: the login or customer whose limits apply.
     is_relay: the host is a relay for all domains, and not their MX host.
     recipients: how many the first message has. With it, no connection is opened for a message that would be held.
     queue_id, queued_at: the message's name in your queue, and its time.time(). Alarms tell retries by them.
-    wait: how many seconds to wait for a connection.
+    wait: how many seconds to wait for each connection, also in sendmail(). `timeout` does not shorten that.
     config: the file with the limits, if it is not this host's.
 
     All but `config` are attributes, which you can change between messages.
@@ -121,6 +135,8 @@ class SMTP(smtplib.SMTP):
         self._receiver = ""
         self._source = ""
         self._accepted = 0
+        self._opening: list[_Call] | None = None  # None: it cannot be repeated
+        self._is_opening = False
 
         self._client = _new(os.fsencode(os.path.abspath(config)) if config else None)
         if not self._client:
@@ -140,21 +156,23 @@ class SMTP(smtplib.SMTP):
         """Wait here and not in the library, so that signal handlers run."""
         descriptor = _nonblocking(self._client)
         while (result := step(self._client, *arguments)) == _AGAIN:
-            ready = select.poll()
-            ready.register(descriptor, select.POLLIN)
-            ready.poll()
+            with selectors.DefaultSelector() as selector:
+                selector.register(descriptor, selectors.EVENT_READ)
+                selector.select()
         if result == 0:
             return
 
-        with contextlib.suppress(OSError):
-            self.quit()
-        self.close()
-
+        self._hang_up()
         why = _why(self._client).contents
         reason = why.reason.decode(errors="replace")
         if result == _EINVAL:
             raise ValueError(reason)
         raise Held(reason, why.retry_ms / 1000, why.max_recipients, bool(why.another_host))
+
+    def _hang_up(self) -> None:
+        with contextlib.suppress(OSError):
+            self.quit()
+        self.close()
 
     def _get_socket(self, host: str, port: int, timeout: float | None) -> socket.socket:
         """Subclasses of smtplib.SMTP open their connections here."""
@@ -175,10 +193,61 @@ class SMTP(smtplib.SMTP):
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         return connection
 
+    def _open(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[int, bytes]:
+        """Make a call of the opening. Record it, unless it is a part of another one, as EHLO is of login()."""
+        is_nested, self._is_opening = self._is_opening, True
+        try:
+            code, text = getattr(super(), method)(*arguments, **options)
+        finally:
+            self._is_opening = is_nested
+
+        call = _Call(method, arguments, options, code)
+        if not is_nested and self._opening is not None and call not in self._opening[-1:]:
+            self._opening.append(call)
+        return code, text
+
+    def _reopen(self, opening: list[_Call]) -> None:
+        """Whatever fails, leave no connection that lacks a part of the opening."""
+        self._opening = []
+        self.ehlo_resp = self.helo_resp = None
+        self.does_esmtp = False
+        try:
+            for call in opening:
+                code, text = self._open(call.method, call.arguments, call.options)
+                if code != call.code:
+                    raise smtplib.SMTPResponseException(code, text)
+        except OSError as error:
+            self.close()
+            raise Held(f"the connection had to make room, and {call.method}() has failed in the next one: {error}", 1) from error
+        except BaseException:
+            self.close()
+            raise
+
+    def connect(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
+        self._opening = []
+        return self._open("connect", arguments, options)
+
+    def helo(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
+        return self._open("helo", arguments, options)
+
+    def ehlo(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
+        return self._open("ehlo", arguments, options)
+
+    def starttls(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
+        return self._open("starttls", arguments, options)
+
+    def login(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
+        return self._open("login", arguments, options)
+
+    def auth(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
+        return self._open("auth", arguments, options)
+
     def getreply(self) -> tuple[int, bytes]:
         code, text = super().getreply()
         line = b"%d %s" % (code, text.replace(b"\n", b" "))
         _reply(self._client, line, len(line))
+        if code in _OPENING_CODES and not self._is_opening:  # the program has sent that command itself
+            self._opening = None
         return code, text
 
     def sendmail(self, from_addr: str, to_addrs: str | Sequence[str], *arguments: Any,
@@ -186,6 +255,11 @@ class SMTP(smtplib.SMTP):
         addresses = [to_addrs] if isinstance(to_addrs, str) else list(to_addrs)
         announced, self.recipients = self.recipients, len(addresses)
         try:
+            return super().sendmail(from_addr, addresses, *arguments, **options)
+        except Held as held:
+            if self._opening is None or held.max_recipients or held.retry > self.wait:
+                raise
+            self._reopen(self._opening)
             return super().sendmail(from_addr, addresses, *arguments, **options)
         finally:
             self.recipients = announced
