@@ -2,6 +2,7 @@
 """What the tests of the gate share. Receivers count their connections themselves."""
 import contextlib
 import itertools
+import json
 import os
 import smtplib
 import socket
@@ -13,7 +14,8 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from internet import PATIENCE, Host, Network, Receiver, name_server, receive
+from internet import PATIENCE, Host, Network, Receiver, eventually, name_server, receive
+from members import cluster_section
 
 MX = "mx.slow.example"
 COUNTER = "host:" + MX
@@ -86,7 +88,8 @@ class Case(unittest.TestCase):
         self.host.shell(f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={MX} "
                         f"-addext subjectAltName=DNS:{MX} -keyout {folder}/key -out {folder}/crt; cat {folder}/crt >>{folder}/key")
         self.receiver.use_certificate(folder + "/key")
-        return ssl.create_default_context(cafile=folder + "/crt")
+        self.certificate = folder + "/crt"
+        return ssl.create_default_context(cafile=self.certificate)
 
     def greeted(self, port: int = 25, to: str = MX, network: Network | None = None, local: int = 0) -> socket.socket:
         """Return a connection that is busy, so that it keeps its slot."""
@@ -105,6 +108,21 @@ class Case(unittest.TestCase):
 
     def counter(self, name: str = COUNTER) -> Any:
         return self.host.counters().get(name, {"in_use": 0, "waiting": 0, "takes": 0})
+
+    def paces(self) -> Any:
+        return json.loads(self.host.shell("slotshare override list --json")).get("paces", [])
+
+    def start_three_members(self, limits: str) -> list[Host]:
+        hosts = [self.host, Host(self.stack), Host(self.stack)]
+        cluster = cluster_section({f"mta{n}": f"tcp://{host.address}:7946" for n, host in enumerate(hosts)})
+        for n, host in enumerate(hosts):
+            host.configure(cluster + limits, f"name = mta{n}\nstate = {host.folder}")
+            host.start("slotshare-bridge", "--config", host.config, stderr=subprocess.DEVNULL)
+
+        for host in hosts:
+            eventually("a segment", lambda host=host: host.call("shmstat", "--json")[0] == 0)
+            eventually("a session", lambda host=host: json.loads(host.shell("shmstat --json"))["segment"]["session"])
+        return hosts
 
     def expect(self, mails: int, most: int, receiver: Receiver | None = None) -> None:
         receiver = receiver or self.receiver

@@ -2,6 +2,7 @@
 """Sites that every mail server with a queue must pass. They use only the settings that all of them understand."""
 
 import collections
+import itertools
 import time
 
 from trial import SENDER, mixed, site, to
@@ -33,6 +34,25 @@ def backup_mx(t):
     t.start()
     t.send(to("one.example", t.scaled(12)) + [(SENDER, [f"v{n}@one.example", f"unknown{n}@one.example"]) for n in range(4)])
     t.finish()
+
+
+@site(*ALL)
+def slow_greetings(t):
+    """Three busy hosts share limits of 1, 2 and 5 at receivers that greet after 0.5 and 6 s. Each connection carries mail."""
+    batches = []
+    for n, (slots, greeting_s) in enumerate(itertools.product((1, 2, 5), (0.5, 6))):
+        t.receiver(f"mx.slow{n}.example", f"slow{n}.example", greeting_s=greeting_s)
+        t.limit(host=f"mx.slow{n}.example", connections=slots)
+        batches.append(to(f"slow{n}.example", t.scaled(slots * (18 if greeting_s < 1 else 9))))
+    t.receiver("mx.free.example", "free.example")
+    t.options.nodes = 3
+    t.start()
+
+    for batch in [*batches, to("free.example", 6)]:
+        t.send(batch)
+    t.finish()
+    unused = collections.Counter(session.host for session in t.ledger.sessions if session.messages == 0)
+    t.require(not unused, f"connections without a message: {dict(unused)}")
 
 
 @site(*ALL)

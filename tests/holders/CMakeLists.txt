@@ -1,0 +1,7 @@
+if(SLOTSHARE_TOOLS AND SLOTSHARE_BRIDGE)
+    add_executable(smtp_steps smtp_steps.c)
+    target_link_libraries(smtp_steps PRIVATE slotshare_options slotshare)
+    set_target_properties(smtp_steps PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
+    slotshare_find_tests()
+    slotshare_long(200 holders_services holders_libraries)
+endif()

@@ -1,0 +1,83 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: MIT
+# Labels: unsanitized
+"""The contract, for programs that hold their own slots: with smtp.h, with slotshare.smtp, and with the preloaded library."""
+import subprocess
+import sys
+from pathlib import Path
+
+import contract
+from contract import BUILD, Sender
+
+HERE = Path(__file__).resolve().parent
+PROGRAM = (sys.executable, "-BS", HERE / "program.py")
+
+
+class Process(Sender):
+    """It has a child, which answers each line with True or False."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.child = self.host.start(*self.command(), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+    def ask(self, line):
+        print(line, file=self.child.stdin, flush=True)
+        return {"True\n": True, "False\n": False}[self.child.stdout.readline()]
+
+
+class Steps(Process):
+    may = tell_reply = Process.ask
+
+    def command(self):
+        return f"{BUILD}/tests/smtp_steps", self.name, str(self.wait_s)
+
+    def tell_closed(self):
+        self.ask("closed")
+
+
+class Program(Process):
+    """The child has the connection."""
+
+    def connect(self):
+        return self.ask("connect")
+
+    def send(self):
+        return self.ask("send")
+
+    def close(self):
+        self.ask("close")
+
+
+class WithModule(Program):
+    def command(self):
+        modules = HERE.parents[1] / "tools/adapters/python"
+        return "env", f"LD_LIBRARY_PATH={BUILD}/lib", f"PYTHONPATH={modules}", *PROGRAM, self.name, str(self.wait_s)
+
+
+class Preloaded(Program):
+    def command(self):
+        settings = f"wait={self.wait_s},directory={self.host.folder}"
+        return "env", f"LD_PRELOAD={BUILD}/lib/libslotshare-preload.so", f"SLOTSHARE_PRELOAD={settings}", *PROGRAM, self.name
+
+
+class C(contract.Contract):
+    kind, waits_out_a_pause = Steps, True
+
+    def test_a_pause_that_ends_within_the_wait(self):
+        self.prepare(contract.limit(2), "override", "set", "--host", contract.MX, "0", "--for", "1h")
+        delivery = self.threads.submit(self.sender().deliver)
+        contract.eventually("it waits", lambda: self.counter()["waiting"] == 1)
+        self.host.shell(f"slotshare override clear --host {contract.MX}")
+        self.assertTrue(delivery.result())
+
+
+class Python(C):
+    kind = WithModule
+
+
+class Preload(contract.Contract):
+    kind, counts_connection_as_message = Preloaded, True
+
+
+if __name__ == "__main__":
+    contract.main()
