@@ -36,7 +36,7 @@ class Haraka(MailServer):
                 raise Missing("npm is not installed")
             os.makedirs(f"{folder}/opt/haraka", exist_ok=True)
             status, text = run("npm", "install", "--prefix", f"{folder}/opt/haraka", "--no-audit", "--no-fund",
-                               "--omit=optional", "--ignore-scripts", "Haraka@3", "nodemailer")
+                               "--omit=optional", "--ignore-scripts", "Haraka@3")
             if status != 0:
                 raise Missing(f"npm cannot install Haraka: {text[-300:]}")
             open(f"{folder}/opt/haraka/complete", "wb").close()

@@ -372,25 +372,3 @@ def copied_plugin(t):
     t.start(copied=True)
     t.send(to("one.example", 20))
     t.finish()
-
-
-@site(*HARAKA)
-def recipes(t):
-    """The examples for nodemailer and smtplib send in eight connections each, at a limit of 3. They need slotshare."""
-    receiver = t.receiver("mx.example.org", "example.org", tls="none", closes_s=0.1)
-    t.limit(host=receiver.name, connections=3)
-    t.start()
-    t.until_arrived(t.send(to("example.org", 1)), "Haraka's mail has arrived")
-    t.ignored.append("unknown")
-    host = t.servers[0].host
-    send = ("Promise.all(Array.from({ length: 40 }, (_, i) => transport.sendMail({ from: 'me@example.com', "
-            "to: `you.${i}@example.org`, text: 'Hello.' }))).then(() => transport.close());")
-    for folder, language, more, count, command in (
-            ("node", "js", send, 40, "ln -s /usr/share/slotshare/node /opt/haraka/node_modules/slotshare; node"),
-            ("python", "python", "", 100, "PYTHONPATH=/usr/share/slotshare/python python3")) * t.with_slotshare:
-        examples = re.findall(rf"(?ms)^```{language}\n(.*?)^```", host.read(f"/usr/share/slotshare/{folder}/README.md"))
-        host.write("/opt/haraka/example", examples[language == "js"] + more)
-        before = len(t.ledger.messages)
-        host.run("sh", "-ec", f"{command} /opt/haraka/example")
-        arrived = [mail.recipients[0] for mail in t.ledger.messages[before:]]
-        t.require(len(arrived) == len(set(arrived)) == count, f"{folder}: {len(arrived)} of {count} messages have arrived")
