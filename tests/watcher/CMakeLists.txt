@@ -19,7 +19,7 @@ endfunction()
 
 watcher_day_program(watcher_day)
 add_test(NAME watcher_day COMMAND watcher_day 1 8)
-add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000005)
+add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000007)
 # On this day, a quota has room for the average message, but not for the oldest.
 add_test(NAME watcher_large_first COMMAND watcher_day 974)
 set_tests_properties(watcher_day watcher_bystanders watcher_large_first PROPERTIES TIMEOUT 1200)
@@ -27,7 +27,7 @@ slotshare_label(quick watcher_day watcher_bystanders watcher_large_first)
 
 # The copies take the place of their originals in slotshare_watcher_parts.
 if(NOT SLOTSHARE_SANITIZE)
-    set(files base/connection.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c queue/census.c queue/probes.c)
+    set(files base/connection.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c queue/census.c queue/backlog_retry.c)
     set(script ${CMAKE_CURRENT_SOURCE_DIR}/mutants.py)
     list(TRANSFORM files PREPEND ${PROJECT_SOURCE_DIR}/tools/slotshare-watcher/ OUTPUT_VARIABLE originals)
     list(TRANSFORM files PREPEND ${CMAKE_CURRENT_BINARY_DIR}/mutants/ OUTPUT_VARIABLE copies)

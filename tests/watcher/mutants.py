@@ -14,7 +14,7 @@ from pathlib import Path
 
 WATCHER = Path(__file__).resolve().parents[2] / "tools/slotshare-watcher"
 # From 1000001 on, a part of the mail is refused. In 523, slow retries keep the rest of a sender's quota.
-SEEDS = [1, 2, 3, *range(1000001, 1000006), 523, *range(4, 301)]
+SEEDS = [1, 2, 3, *range(1000001, 1000008), 523, *range(4, 301)]
 CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|booking_cancel|booking_keep_quotas|slotshare_queue_cancel)\("
             r"|slotshare_release\(segment.handle, \w+->slot")
 # A call, what is put before it, and how the day must fail without it.
@@ -23,8 +23,9 @@ KINDS = [
     (r"backlog_saves_capacity_of\(", "!{} && ", "starved"),
     (r"next_hop_is_failing\(", "!{} && ", "mx.dead.example is called stuck"),
     (r"class->explained_at = .*backlog_wait_explained_at", "if (!{}) ", "mx.steady.example is called stuck"),
-    (r"probes_note_refusal\(", "if (!{}) ", "waits behind new mail"),
-    (r"(?<=\|\| )route->is_paused;", "!{} && ", "waits behind refused mail"),
+    (r"oldest->destination->was_passed = ", "if (!{}) ", "waits behind new mail"),
+    (r"lets_newest_pass\(", "!{} && ", "waits behind the campaign"),
+    (r"(?<=\|\| )route->probe_may_bounce", "!{} && ", "is the probe"),
 ]
 
 

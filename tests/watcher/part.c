@@ -7,14 +7,28 @@ enum {
     TRICKLE_MS = 3000,
     CAMPAIGN = 75,
     LATER_AT_MS = 100000,
-    LATER_WAITS_MS = 150000, /* at most: a pause, and a gap for each message */
+    LATER_WAITS_MS = 300000, /* at most: two pauses, and a refused message before each */
+    URGENT = 2,
+    URGENT_WAITS_MS = 45000, /* at most: a few turns and a short pause */
+    RATE_MS = 3000,          /* between two accepted messages */
+    QUOTA_MS = 200000,       /* long enough for a probe */
     STEADY_MS = 10000,
     RETRY_WAITS_MS = 300000, /* at most: Postfix's back-off, two pauses, and other retries */
     BYSTANDER_MS = 25000     /* the burst takes less at the limit of connections */
 };
 
-static enum { BY_NOTHING, BY_DOMAIN, BY_SENDER, BY_MESSAGE, BY_AGE, BY_NOVELTY } kind;
+static enum {
+    BY_NOTHING,
+    BY_DOMAIN,
+    BY_SENDER,
+    BY_MESSAGE,
+    BY_AGE,
+    BY_NOVELTY,
+    BY_RATE,
+    BY_QUOTA
+} kind;
 static int64_t refuses_until;
+static int64_t accepted_at;
 static bool was_refused[SENDERS][DOMAINS];
 static int64_t refused_at[MESSAGES_MAX]; /* 0: never */
 
@@ -40,9 +54,29 @@ static void plan_steady_mail(void) {
     }
 }
 
+static bool is_urgent(const struct message *message) {
+    return (kind == BY_RATE || kind == BY_QUOTA) && message->number >= plan.messages - URGENT;
+}
+
+/* One sender has a campaign, and then urgent mail. At a rate, one such message is for a second
+ * domain, which was refused early and has no backlog of its own. */
+static void plan_urgent_mail(void) {
+    refuses_until = kind == BY_RATE ? INT64_MAX : QUOTA_MS;
+    for (int i = 0; i < plan.messages; i++) {
+        struct message *message = &plan.message[i];
+        message->sender = 0;
+        message->domain = DOMAIN_A;
+        message->born_at = message->due_at = is_urgent(message) ? LATER_AT_MS / 2 : 0;
+    }
+
+    if (kind == BY_RATE) {
+        plan.message[0].domain = plan.message[plan.messages - 1].domain = DOMAIN_B;
+    }
+}
+
 /* Nothing but a limit of connections delays the mail. The burst is in each kind of part. */
 void part_choose(unsigned seed) {
-    kind = BY_DOMAIN + (seed - PART_FIRST_SEED) % BY_NOVELTY;
+    kind = BY_DOMAIN + (seed - PART_FIRST_SEED) % BY_QUOTA;
     refuses_until = chance(50) ? pick(10000, 90000) : TRICKLE * TRICKLE_MS + 2 * BYSTANDER_MS;
     plan.host[HOST_BIG] = (struct allowance){.most[CONNECTIONS] = pick(3, 5)};
     plan.sender = (struct allowance){0};
@@ -63,6 +97,8 @@ void part_choose(unsigned seed) {
         plan_mail_behind_campaign();
     } else if (kind == BY_NOVELTY) {
         plan_steady_mail();
+    } else if (kind == BY_RATE || kind == BY_QUOTA) {
+        plan_urgent_mail();
     }
 }
 
@@ -79,14 +115,26 @@ static bool is_in_part(const struct message *message) {
     case BY_NOVELTY:
         return refused_at[message->number] == 0 ||
                day_ms - refused_at[message->number] < BACKOFF_MS;
+    case BY_RATE:
+        return day_ms - accepted_at < RATE_MS;
+    case BY_QUOTA:
+        return true;
     default:
         return false;
     }
 }
 
+bool part_bounces(void) {
+    return kind == BY_QUOTA;
+}
+
 bool part_refuses(const struct message *message) {
     if (!is_in_part(message) || day_ms >= refuses_until) {
+        accepted_at = day_ms;
         return false;
+    }
+    if (part_bounces() && is_urgent(message)) {
+        fail("bounced: M%d is the probe, although older mail waits", message->number);
     }
 
     was_refused[message->sender][message->domain] = true;
@@ -104,6 +152,10 @@ void part_check_bystanders(void) {
         if (kind == BY_NOVELTY && i < BURST && !is_in_part(message) && message->place != GONE &&
             day_ms - refused_at[i] > RETRY_WAITS_MS) {
             fail("starved: the retry of M%d waits behind new mail of its stream", message->number);
+        }
+        if (kind == BY_RATE && is_urgent(message) && message->place != GONE && refused_at[i] == 0 &&
+            day_ms - message->born_at > URGENT_WAITS_MS) {
+            fail("starved: M%d waits behind the campaign of its sender", message->number);
         }
         if (was_refused[message->sender][message->domain]) {
             message->had_mishap = true; /* other streams and probes may overtake it */

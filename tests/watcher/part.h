@@ -12,4 +12,7 @@ void part_choose(unsigned seed);
 /** Let the receiver decide on an attempt. */
 bool part_refuses(const struct message *message);
 
+/** Are its refusals permanent? */
+bool part_bounces(void);
+
 void part_check_bystanders(void);

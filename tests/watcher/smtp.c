@@ -167,6 +167,13 @@ static void be_too_fast(struct smtp *smtp) {
     be_put_off(smtp, "451 4.7.500 Server busy. Please try again later");
 }
 
+static void be_over_quota(struct smtp *smtp) {
+    tell(smtp, -1, "reply 550 5.4.5 Daily SMTP relay limit exceeded");
+    check_order(smtp->message);
+    leave(smtp, ENDING_QUIT);
+    after(smtp, pick(0, 1), finish);
+}
+
 static void time_out(struct smtp *smtp) {
     note_mishap(smtp, "timed out with");
     leave(smtp, ENDING_OTHER);
@@ -203,7 +210,7 @@ static void on_send_answer(struct smtp *smtp) {
     smtp->is_attempt = false;
 
     if (part_refuses(smtp->message)) {
-        after(smtp, pick(1, 300), be_too_fast);
+        after(smtp, pick(1, 300), part_bounces() ? be_over_quota : be_too_fast);
     } else if (is_unlucky(smtp)) {
         after(smtp, pick(1, 300), be_greylisted);
     } else if (is_unlucky(smtp)) {

@@ -52,6 +52,10 @@ static uint64_t snapshot_route_limits(struct route *route, unsigned recipients) 
 
     const struct bound *pace = route_find_pace(route);
     route->is_paused = pace != NULL && why.counter[pace->index].reserve == 0;
+    route->probe_may_bounce =
+        route->is_paused &&
+        get_limit_details(segment.handle, &why.counter[pace->index], NULL).reply[0] == '5';
+
     for (uint32_t i = 0; route->result == SLOTSHARE_OK && i < why.count - (pace != NULL); i++) {
         sections += limits_hash_name(why.counter[i].section);
     }

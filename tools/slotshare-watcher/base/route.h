@@ -16,6 +16,7 @@ struct route {
     int result;                    /**< what the library has answered for the snapshot */
     int64_t read_at;               /**< time of the snapshot */
     bool is_paused;                /**< its pace has paused this stream, or lets it probe */
+    bool probe_may_bounce;         /**< it is paused, and the pace's last refusal was a 5xx reply */
     struct limits_view limits;
     uint64_t account; /**< that of the message which the snapshot is for (charge.h); 0: none */
     bool is_paid;     /**< the snapshot lacks the quotas that the account's credit pays for */

@@ -164,14 +164,20 @@ static void forget_message(uint64_t key) {
 }
 
 static void add_place(struct deferred *message, struct destination *destination, struct age age) {
-    if (destination != NULL) {
-        message->place[message->places++] = (struct place){
-            .node.age = age,
-            .destination = destination,
-            .message = message,
-            .is_unrefused = !recent_facts_contain(RECENT_DEFERRED, message->queue_id)};
-        destination->messages++;
+    if (destination == NULL) {
+        return;
     }
+
+    /* Of the messages of one second, those that had an attempt count as older. Otherwise a receiver
+     * that greylists would get only untried messages as probes, and refuse them all. */
+    const bool is_untried = !recent_facts_contain(RECENT_DEFERRED, message->queue_id);
+    if (is_untried) {
+        age.serial += UINT64_MAX / 2;
+    }
+
+    message->place[message->places++] = (struct place){
+        .node.age = age, .destination = destination, .message = message, .is_untried = is_untried};
+    destination->messages++;
 }
 
 /* Replace what is known of a message by one that is settling. @return NULL: there is no room */
