@@ -169,17 +169,25 @@ static bool must_give_up_idle_slot(struct connection *connection) {
     if (connection_exceeds_share(connection)) {
         return true;
     }
+
     const struct rivals rivals = find_competing_jobs(connection);
     const bool has_outsider = other_program_waits_for_slot(connection);
-    const bool yields = route_has_flag(&connection->route, SLOTSHARE_DETAIL_YIELDS) &&
-                        !route_has_flag(&connection->route, SLOTSHARE_DETAIL_GOES_FIRST);
-    const bool is_outranked =
-        (rivals.goes_first && !route_has_flag(&connection->route, SLOTSHARE_DETAIL_GOES_FIRST)) ||
-        yields;
-    const bool had_turn = now - connection->opened_at >= TURN_MS;
-    return (is_outranked || (had_turn && (rivals.is_due || has_outsider))) &&
-           count_closing_connections(connection) <
-               rivals.count + (has_outsider || (yields && rivals.count == 0));
+    const bool goes_first = route_has_flag(&connection->route, SLOTSHARE_DETAIL_GOES_FIRST);
+    const bool yields = !goes_first && route_has_flag(&connection->route, SLOTSHARE_DETAIL_YIELDS);
+
+    const bool is_outranked = yields || (rivals.goes_first && !goes_first);
+    const bool turn_is_over =
+        now - connection->opened_at >= TURN_MS && (rivals.is_due || has_outsider);
+    if (!is_outranked && !turn_is_over) {
+        return false;
+    }
+
+    /* All waiters that are not jobs of this watcher count as one. */
+    int waiters = rivals.count;
+    if (has_outsider || (yields && rivals.count == 0)) {
+        waiters++;
+    }
+    return count_closing_connections(connection) < waiters;
 }
 
 static bool idle_connection_is_unneeded(const struct connection *connection) {
