@@ -113,7 +113,7 @@ SLOTSHARE_STEP int slotshare_smtp_connect(slotshare_smtp *smtp, const struct slo
  *
  * The result is SLOTSHARE_EXCESS if the message needs a new connection: it has other connection
  * limits than the first one, or this connection must make room, or the receiver has replied 421.
- * Before its first message, a connection makes room only for a pause, or if another host has waited
+ * The first message makes room only in a pause, on a drained host, or if another host has waited
  * for its slot for two thirds of `drain`.
  */
 SLOTSHARE_STEP int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotshare_mail *mail);

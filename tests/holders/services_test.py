@@ -79,7 +79,7 @@ class BehindGate(Sender):
 class BehindRelay(Sender):
     @staticmethod
     def start_holder(host):
-        host.gate("--wait", str(WAIT_S), "--relay")
+        host.gate("--wait", str(WAIT_S), "--relay")  # with its default --idle, it would end a sender that stalls for a second
 
 
 class Watcher(contract.Contract):

@@ -24,13 +24,13 @@ exports.hook_get_mx = (next) => {
 
 
 def install(cache: str) -> str:
-    """Download Haraka and nodemailer with npm, once. Return the folder that has their node_modules."""
-    if all(os.path.exists(os.path.join(cache, "node_modules", name)) for name in ("Haraka", "nodemailer")):
+    """Download Haraka with npm, once. Return the folder that has its node_modules."""
+    if os.path.exists(os.path.join(cache, "node_modules", "Haraka")):
         return cache
     if not shutil.which("npm"):
         raise Missing("npm is not installed")
     os.makedirs(cache, exist_ok=True)
-    status, text = run("npm", "install", "--prefix", cache, "--no-audit", "--no-fund", "Haraka@3", "nodemailer")
+    status, text = run("npm", "install", "--prefix", cache, "--no-audit", "--no-fund", "Haraka@3")
     if status != 0:
         raise Missing(f"npm cannot install Haraka: {text[-300:]}")
     return cache

@@ -14,6 +14,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from email.message import EmailMessage
 from pathlib import Path
+from unittest import mock
 
 SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
 os.environ["SLOTSHARE_LIBRARY"] = str(next(Path(os.environ["SLOTSHARE_BUILD"]).glob("*/libslotshare.so.1")))
@@ -182,9 +183,16 @@ class Batch(Case):
             self.expect_held_after(client)
 
     def test_a_quota_ends_the_batch_without_another_connection(self):
+        """Without a bridge, a quota counts as used up for its first window."""
         client = self.logged_in(wait=600)
         self.assertRaises(Held, self.send, client, sender="bob")
         self.assertEqual(len(self.receiver.peers), 1)
+
+    def test_a_message_that_is_held_twice_before_its_content_arrives_once(self):
+        client = self.begin(wait=600)
+        with mock.patch("slotshare.smtp._data", side_effect=(1, 1, 0)):
+            self.send(client)
+        self.assertEqual([each.messages for each in self.receiver.ledger.sessions], [0, 0, 1])
 
     def test_content_that_the_receiver_has_answered_with_421_is_not_repeated(self):
         client = self.begin()

@@ -6,7 +6,6 @@ import os
 import re
 import subprocess
 import sys
-import textwrap
 import unittest
 from pathlib import Path
 
@@ -75,9 +74,8 @@ class Python(Recipe):
 
     def test_asyncio(self):
         self.start_bridge(LIMITS)
-        self.start("__name__ = 'module'\n" + recipe("python", "multiprocessing")
-                   + "import asyncio\nasync def one(number):\n" + textwrap.indent(recipe("python", "await"), "    ")
-                   + "async def main():\n    await asyncio.gather(*map(one, range(20)))\nasyncio.run(main())")
+        self.start("__name__ = 'module'\n" + recipe("python", "multiprocessing") + recipe("python", "asyncio")
+                   + "async def main():\n    await asyncio.gather(*map(send, range(20)))\nasyncio.run(main())")
         self.expect_both_limits()
 
     def test_eventlet(self):

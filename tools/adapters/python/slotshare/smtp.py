@@ -34,6 +34,7 @@ __all__ = ["SMTP", "SMTP_SSL", "Held"]
 _AGAIN, _EINVAL = 3, -1
 _RELAY, _BOUNCE = 1, 2
 _WAIT_MAX_MS = 2**31 - 1
+_REOPENINGS = 3  # for one message; a pause can also begin during the greeting of the next connection
 _OPENING_CODES = (220, 235)  # the replies to STARTTLS, XCLIENT and AUTH
 
 
@@ -162,17 +163,15 @@ class SMTP(smtplib.SMTP):
         if result == 0:
             return
 
-        self._hang_up()
+        with contextlib.suppress(OSError):
+            self.quit()
+        self.close()
+
         why = _why(self._client).contents
         reason = why.reason.decode(errors="replace")
         if result == _EINVAL:
             raise ValueError(reason)
         raise Held(reason, why.retry_ms / 1000, why.max_recipients, bool(why.another_host))
-
-    def _hang_up(self) -> None:
-        with contextlib.suppress(OSError):
-            self.quit()
-        self.close()
 
     def _get_socket(self, host: str, port: int, timeout: float | None) -> socket.socket:
         """Subclasses of smtplib.SMTP open their connections here."""
@@ -218,7 +217,7 @@ class SMTP(smtplib.SMTP):
                     raise smtplib.SMTPResponseException(code, text)
         except OSError as error:
             self.close()
-            raise Held(f"the connection had to make room, and {call.method}() has failed in the next one: {error}", 1) from error
+            raise Held(f"this message needs a new connection, in which {call.method}() has failed: {error}", 1) from error
         except BaseException:
             self.close()
             raise
@@ -255,11 +254,13 @@ class SMTP(smtplib.SMTP):
         addresses = [to_addrs] if isinstance(to_addrs, str) else list(to_addrs)
         announced, self.recipients = self.recipients, len(addresses)
         try:
-            return super().sendmail(from_addr, addresses, *arguments, **options)
-        except Held as held:
-            if self._opening is None or held.max_recipients or held.retry > self.wait:
-                raise
-            self._reopen(self._opening)
+            for _ in range(_REOPENINGS):
+                try:
+                    return super().sendmail(from_addr, addresses, *arguments, **options)
+                except Held as held:
+                    if self._opening is None or held.retry > self.wait:
+                        raise
+                self._reopen(self._opening)
             return super().sendmail(from_addr, addresses, *arguments, **options)
         finally:
             self.recipients = announced
