@@ -500,6 +500,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     }
     source->before_ms = now;
     clear_rows(out);
+    out->handle = source->handle;
     out->anonymous = choice->anonymous;
     out->segment.stat = stat;
     out->segment.bridge = !stat.clustered ? "none" : stat.bridge_alive ? "alive" : "dead";

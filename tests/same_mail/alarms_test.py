@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 # Labels: servers
-"""Put real mail servers into the situations of situations.py, and check the exit status of `slotshare status --check`, its
-kinds of problems, and the shipped alerts. promtool gets the bridge's real metrics, as if they had lasted five minutes. Needs root."""
+"""Put real mail servers into the situations of situations.py, and check that `slotshare status --check`, the plugin for Nagios,
+the page and the metrics all have the right level and kinds of problems, and that the right alert fires.
+promtool gets the bridge's real metrics, as if they had lasted five minutes. Needs root."""
 
 import argparse
 import functools
@@ -25,6 +26,7 @@ from trial import Trial  # noqa: E402
 from unpack import Missing  # noqa: E402
 
 HTTP = "http = http://127.0.0.1:8946\n"
+LEVELS = "note", "warning", "critical"
 
 
 class Stage(Trial):
@@ -43,17 +45,29 @@ class Stage(Trial):
     def wait(self, what, condition):
         self.until(what, lambda: condition() or time.sleep(1))
 
-    def metrics(self):
+    def fetch(self, path):
+        """Return nothing if no bridge runs."""
         with self.servers[-1].host.network():
             connection = http.client.HTTPConnection("127.0.0.1", 8946, timeout=self.options.patience)
             try:
-                connection.request("GET", "/metrics")
-                lines = connection.getresponse().read().decode().splitlines()
+                connection.request("GET", path)
+                return connection.getresponse().read().decode()
             except ConnectionError:
-                return {}
+                return ""
             finally:
                 connection.close()
-        return dict(line.rsplit(" ", 1) for line in lines if line.startswith("slotshare_"))
+
+    def metrics(self):
+        return samples(self.fetch("/metrics"))
+
+    def other_levels(self, metrics):
+        """Return the level of each display but `status`. Without a bridge, there is no page, and shmstat writes the metrics."""
+        names = " ".join(metrics or samples(self.type("shmstat --prometheus")))
+        levels = {"Nagios": int(self.type("shmstat check --full 86400 >/dev/null && echo 0 || echo $?")),
+                  "metrics": max((number for number, level in enumerate(LEVELS) if f'level="{level}"' in names), default=0)}
+        if page := self.fetch("/status.json"):
+            levels["page"] = max((LEVELS.index(entry["level"]) for entry in json.loads(page)["trouble"]), default=0)
+        return levels
 
     def shows(self, metric, limit, value):
         name = f'slotshare_mail_{metric}{{limit="{limit}"}}'
@@ -71,6 +85,7 @@ class Stage(Trial):
     def expect(self, code=0, kind=""):
         """Wait for this verdict, and return the metrics. A busy machine can cause other problems for a moment."""
         kinds, metrics = {kind} - {""}, {}
+        also = "stuck" if kind == "holder" and not self.is_postfix else ""  # only root can read the queue of Exim
 
         def agrees():
             nonlocal metrics
@@ -78,7 +93,8 @@ class Stage(Trial):
             if metrics and alarms(metrics) != kinds:
                 return False
             found, self.trouble = self.status()
-            return (found, {entry["kind"] for entry in self.trouble}) == (code, kinds)
+            return ((found, {entry["kind"] for entry in self.trouble} - {also}) == (code, kinds)
+                    and set(self.other_levels(metrics).values()) == {code})
 
         self.wait(f"the verdict is {code} {kind}", agrees)
         return metrics
@@ -90,6 +106,10 @@ class Stage(Trial):
             time.sleep(1)
             if found := alarms(self.metrics()).difference(excused):
                 raise AssertionError(f"false alarm: {found}")
+
+
+def samples(text):
+    return dict(line.rsplit(" ", 1) for line in text.splitlines() if line.startswith("slotshare_"))
 
 
 def alarms(metrics):
@@ -113,7 +133,7 @@ def play(options, layer, folder, story):
         stage.wait("the bridge serves metrics", stage.metrics)
         stage.expect()  # the bridge can have seen the mail server before its start
         for row in story.rows:
-            if not (stage.is_postfix or row.has_exim):
+            if options.server not in row.servers:
                 continue
             repair = row.cause(stage)
             tests.append(alert_test(row, stage.expect(row.code, row.kind)))
@@ -122,7 +142,7 @@ def play(options, layer, folder, story):
                 stage.expect()
             print(f"{options.server:11} {row.name:42} {row.code} {row.kind:15} {row.alert}", flush=True)
     except Exception:
-        print(f"FAILED: {options.server} {story.name}\n{stage.type('slotshare status || true')}")
+        print(f"FAILED: {options.server} {story.name}\n{stage.type('slotshare status || true')}{stage.other_levels(stage.metrics())}")
         raise
     finally:
         stage.save_logs(f"{options.cache}/logs/alarms-{options.server}-{story.name}")
@@ -156,7 +176,7 @@ def main():
             with open("/proc/self/ns/mnt", "rb") as mounts:
                 layer = RUN["prepare"](options, work)
                 children += [namespaces.isolated(functools.partial(play, options, layer, f"{work}/{story.name}", story))
-                             for story in stories if server == "postfix" or any(row.has_exim for row in story.rows)]
+                             for story in stories if any(server in row.servers for row in story.rows)]
                 namespaces.call("setns", mounts.fileno(), namespaces.NEWNS)
     except Missing as missing:
         print(f"skipped: {missing}")

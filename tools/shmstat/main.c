@@ -151,7 +151,7 @@ static int print_metrics(struct segment_reader *source, const struct settings *s
     const enum metrics_format format = settings->openmetrics ? METRICS_OPEN : METRICS_TEXT;
     const struct snapshot_choice choice = {
         .idle = true, .anonymous = !settings->senders, .most = METRICS_COUNTERS};
-    struct snapshot snapshot = {0};
+    struct snapshot snapshot = {.checks_host = true};
     const int result = snapshot_read(source, &choice, &snapshot);
 
     if (result == SLOTSHARE_OK) {

@@ -6,6 +6,7 @@
 #include "shm/monitor/mail/rows.h"
 #include "tools/lib/service/service.h"
 #include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/exim/queue_runs.h"
 
 enum { EVERY_MS = 2000 };
 
@@ -79,6 +80,7 @@ static struct mail_report *build_report(const struct service *service) {
     if (warning[0] != '\0') {
         mail_report_add_warning(report, service_program, warning);
     }
+    queue_runs_report(report);
     if (is_listed) {
         report->is_listed = true;
         report->tried_only = strcmp(server, "Exim") == 0;

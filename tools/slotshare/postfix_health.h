@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** For `slotshare status`: the problems of a Postfix that is turned on, but has no watcher to
- * report them. Only its configuration and its processes show these, so `slotshare postfix` looks.
- */
+/** For `slotshare status`: ask `slotshare postfix` and `slotshare exim` what is wrong. As root,
+ * they can name causes and remedies where shm/monitor/health/host.h only sees that a part is
+ * missing. */
 #include "shm/monitor/health/list.h"
 
 /** Add them, if the list is about the usual directory of segments, and this host has Postfix. */

@@ -23,6 +23,18 @@ static bool members_have_same_limits(const json_t *status) {
     return json_object_get(status, "pending") == NULL;
 }
 
+/* The details of a problem follow below the table. */
+static void print_verdict(const struct problem_list *problems) {
+    if (problem_worst_level(problems) == PROBLEM_NOTE) {
+        fputs("OK. ", stdout);
+        return;
+    }
+
+    const struct problem *worst = &problems->row[0];
+    print_wrapped(2, "%s: %s.", worst->level == PROBLEM_CRITICAL ? "CRITICAL" : "WARNING",
+                  worst->what);
+}
+
 static void print_hosts(const json_t *status, const struct snapshot *snapshot) {
     const json_t *nodes = json_object_get(snapshot->status_file, "cluster");
     const size_t all = json_array_size(nodes);
@@ -110,9 +122,7 @@ static void print_origin_of_limits(const json_t *status) {
 void status_print_brief(const json_t *status, const struct snapshot *snapshot,
                         const struct problem_list *problems) {
     const json_t *pending = json_object_get(status, "pending");
-    if (problem_worst_level(problems) == PROBLEM_NOTE) {
-        fputs("OK. ", stdout);
-    }
+    print_verdict(problems);
     print_hosts(status, snapshot);
     if (problem_worst_level(problems) == PROBLEM_NOTE && !snapshot->segment.stat.clustered) {
         print_mail_servers(snapshot);

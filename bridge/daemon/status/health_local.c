@@ -254,6 +254,7 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
     sampler_get_problems(daemon->sampler, out);
     daemon_health_add_quota_problems(daemon, out);
     if (daemon->last_good.refused[0] != '\0') {
+        problem_remove(out, problem_list_find(out, refused.kind, NULL, PROBLEM_EDITED));
         problem_add(out, &refused, "the file is not loaded");
     }
     if (daemon->conf->clustered) {

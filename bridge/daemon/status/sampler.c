@@ -3,17 +3,20 @@
 
 #include <pthread.h>
 #include <stdlib.h>
+#include <time.h>
 
+#include "base/macros.h"
 #include "bridge/web/history.h"
 #include "bridge/web/web.h"
 #include "shm/monitor/bypass/detect_bypass.h"
-#include "shm/monitor/health/stopped_servers.h"
+#include "shm/monitor/health/host.h"
 #include "shm/system/clock.h"
 #include "shm/util/periodic.h"
 
 enum {
     PAUSE_MS = 1000,
-    SERVERS_MS = 10000,  /* a restart of a mail server takes less */
+    HOST_S = 10,         /* a restart of a mail server takes less */
+    HOST_REST = 100,     /* times the CPU time of the host checks, which grows with the file */
     COUNTERS_MAX = 1000, /* that delay mail, to choose from */
 };
 
@@ -23,9 +26,10 @@ struct sampler {
     struct segment_reader source;
     struct snapshot snapshot;
     struct problem_list found;
-    int64_t history_due, servers_due;
-    unsigned stopped, stopped_before; /* mail servers, at the last two looks */
-    pthread_mutex_t lock;             /* guards what follows. What is above belongs to the thread */
+    struct problem_list of_host; /* what the last host checks have added, and since when */
+    int64_t history_due, host_due;
+    int64_t host_checked; /* in seconds since 1970 */
+    pthread_mutex_t lock; /* guards what follows. What is above belongs to the thread */
     struct problem_list latest, cluster;
     struct mail_reports mail; /* of the holders, until the main loop takes them */
     bool has_new_mail;
@@ -53,17 +57,39 @@ static int scan_segment(struct sampler *sampler, struct history *history) {
     return result;
 }
 
-static void add_stopped_servers(struct sampler *sampler,
-                                const struct slotshare_segment_stat *stat) {
-    if (clock_ms() >= sampler->servers_due) {
-        sampler->servers_due = clock_ms() + SERVERS_MS;
-        sampler->stopped_before = sampler->stopped;
-        sampler->stopped = stopped_servers_find(stat->path);
-    } else if (sampler->stopped != 0) {
-        sampler->stopped &= stopped_servers_find(stat->path);
+static void check_host(struct sampler *sampler) {
+    const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
+    const struct snapshot *snapshot = &sampler->snapshot;
+    struct problem_list all = sampler->found;
+    host_check_mail_servers(snapshot->segment.stat.path, snapshot, &all);
+    host_check_files(snapshot, true, &all);
+
+    for (size_t i = all.count; i-- > 0;) {
+        struct problem *row = &all.row[i];
+        const struct problem *old =
+            problem_list_find(&sampler->of_host, row->kind, NULL, row->about);
+        row->since = old != NULL ? MIN(old->since, time(NULL)) : time(NULL);
+        if (problem_list_find(&sampler->found, row->kind, NULL, row->about) != NULL) {
+            problem_remove(&all, row);
+        }
     }
-    stopped_servers_set_problems(sampler->stopped & sampler->stopped_before, stat->drained != 0,
-                                 &sampler->found);
+    problem_list_copy(&sampler->of_host, &all);
+    sampler->host_checked = time(NULL);
+
+    const int64_t rest_ms = HOST_REST * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
+    sampler->host_due = clock_ms() + MAX(rest_ms, all.count > 0 ? 0 : HOST_S * 1000);
+}
+
+static void add_lasting_host_problems(struct sampler *sampler) {
+    if (clock_ms() >= sampler->host_due) {
+        check_host(sampler);
+    }
+
+    for (size_t i = 0; i < sampler->of_host.count; i++) {
+        if (sampler->host_checked - sampler->of_host.row[i].since >= HOST_S) {
+            problem_insert(&sampler->found, &sampler->of_host.row[i]);
+        }
+    }
 }
 
 static void take_sample(void *arg) {
@@ -79,7 +105,7 @@ static void take_sample(void *arg) {
         snapshot->without_slot = bypass_detector_read(sampler->of.detector);
         problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
         problems_detect_in_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
-        add_stopped_servers(sampler, stat);
+        add_lasting_host_problems(sampler);
     } else {
         problem_list_init(&sampler->found, "");
         mail_reports_clear(&snapshot->reports);

@@ -150,7 +150,7 @@ static void hide_senders(struct problem_list *problems) {
         }
 
         problem_remove(problems, &problems->row[i]);
-        if (row.level > PROBLEM_NOTE && strcmp(row.kind, PROBLEM_WAITS) != 0) {
+        if (row.level > PROBLEM_NOTE) {
             const struct problem_facts facts = {
                 .kind = row.kind, .level = row.level, .node = "", .since = row.since};
             problem_add(problems, &facts, "a sender has too much mail waiting");

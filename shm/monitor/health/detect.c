@@ -12,7 +12,7 @@
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/gate_problems.h"
-#include "shm/monitor/health/list.h"
+#include "shm/monitor/health/host.h"
 #include "shm/monitor/health/mail_problems.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/monitor/snapshot_mail.h"
@@ -481,6 +481,11 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     problems_detect_in_gate(&snapshot->gate, out);
     problems_detect_in_mail_reports(&snapshot->reports, out);
     add_segment_table_problems(snapshot, out);
+    if (snapshot->checks_host && snapshot->status_file == NULL) { /* else, the bridge runs them */
+        host_check_mail_servers(stat->path, snapshot, out);
+        host_check_files(snapshot, true, out);
+    }
+
     const bool starts = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
     if (snapshot->status_file == NULL || snapshot->only != NULL || starts) {
         problems_detect_in_segment(snapshot, wait_ms, out);

@@ -38,6 +38,8 @@ enum {
 #define PROBLEM_OVERRIDE "override"
 /** The kind whose `about` is the row of a sender. */
 #define PROBLEM_FLOOD "flood"
+/** The `about` of a "file-refused" that nobody has told the bridge to load. */
+#define PROBLEM_EDITED "edited"
 /** Kinds whose `about` is a table. */
 #define PROBLEM_TABLE "table-full"
 #define PROBLEM_RECORD "record-full"
@@ -82,6 +84,9 @@ void problem_list_copy(struct problem_list *out, const struct problem_list *from
  */
 void problem_add(struct problem_list *out, const struct problem_facts *facts, const char *format,
                  ...) __attribute__((format(printf, 3, 4)));
+
+/** Add an entry of another list, in the same way. */
+void problem_insert(struct problem_list *out, const struct problem *row);
 
 /** Add an entry that problems_json() has made, here or on another node. It is not trusted.
  * @param wait_ms  warn if a process waits for longer */

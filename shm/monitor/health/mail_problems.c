@@ -63,7 +63,7 @@ static void add_failing_receiver(const char *server, const struct mail_failing *
     struct problem_facts facts = facts_of_unreachable(receiver->for_s);
     facts.about = receiver->name;
     if (receiver->is_unreachable) {
-        facts.cost = "its mail stays in the queue";
+        facts.cost = "its mail stays in the queue, unless another MX host takes it";
         problem_add(out, &facts, "%s cannot reach %s", server, receiver->name);
         return;
     }

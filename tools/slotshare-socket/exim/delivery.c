@@ -9,6 +9,7 @@
 #include <xxhash.h>
 
 #include "tools/slotshare-socket/base/backlog.h"
+#include "tools/slotshare-socket/exim/queue_runs.h"
 
 enum { PARTS = 1 << 15, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
 
@@ -154,6 +155,7 @@ static void answer_with_blocking_limit(struct service *service, struct client *c
 void answer_no_slot(struct service *service, struct client *client, int result) {
     if (result == SLOTSHARE_FULL) {
         backlog_note_message_waiting(service, &client->request);
+        queue_runs_note_deferral();
         answer_with_blocking_limit(service, client);
     } else if (result == SLOTSHARE_ERECIPIENTS) {
         char reason[2 * REASON_BYTES];

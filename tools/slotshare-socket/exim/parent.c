@@ -10,6 +10,7 @@
 #include "tools/slotshare-socket/base/backlog.h"
 #include "tools/slotshare-socket/exim/delivery.h"
 #include "tools/slotshare-socket/exim/large_message.h"
+#include "tools/slotshare-socket/exim/queue_runs.h"
 
 enum {
     /* Exim forks a transport only when one of its processes is free (deliver.c:4621), which is
@@ -69,6 +70,7 @@ void exim_answer_before_routing(struct service *service, struct client *client,
     if (holds) {
         request->recipients = part->recipients;
         backlog_note_message_waiting(service, request);
+        queue_runs_note_deferral();
     }
     client_append(client, holds ? "no mail waits: its host has no slot\n" : "ok\n");
 }

@@ -14,6 +14,7 @@
 #include "tools/slotshare-socket/exim/attempt.h"
 #include "tools/slotshare-socket/exim/delivery.h"
 #include "tools/slotshare-socket/exim/grouping.h"
+#include "tools/slotshare-socket/exim/queue_runs.h"
 
 #define AT(field) offsetof(struct facts, field)
 static const struct key_value_row rows[] = {
@@ -255,6 +256,9 @@ void exim_answer(struct service *service, struct client *client, char *words) {
     service->names_messages = true;
     service->server = "Exim";
     if (strcmp(facts.event, "address") == 0) {
+        if (facts.is_runner) {
+            queue_runs_note_runner();
+        }
         grouping_hold_with_leader(&client->request);
         exim_answer_before_routing(service, client, &facts);
         return;

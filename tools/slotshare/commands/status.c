@@ -5,7 +5,6 @@
 #include <poll.h>
 #include <stddef.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <sysexits.h>
 #include <time.h>
 #include <unistd.h>
@@ -13,8 +12,7 @@
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
-#include "shm/monitor/health/list.h"
-#include "shm/monitor/health/stopped_servers.h"
+#include "shm/monitor/health/host.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/postfix_health.h"
 #include "tools/slotshare/quota_breakdown.h"
@@ -201,74 +199,38 @@ static void find_bypassing_connections(const struct settings *settings, json_t *
     json_decref(found);
 }
 
-/* Without a bridge, nobody else notices that the file has changed, or was cut off when it was
- * loaded. */
-static void warn_if_file_differs_from_segment(const struct settings *settings,
-                                              const struct segment_reader *source,
-                                              struct problem_list *out) {
-    char path[PATH_MAX];
-    char changes[PROBLEM_PART_MAX] = "";
-    find_active_config_path(&settings->ask, path, sizeof path);
-    struct conf *file = path[0] != '\0' ? load_file(path) : NULL;
-    const bool clustered = file != NULL && file->clustered;
-    const bool is_valid = file != NULL;
-    conf_free(file);
-    if (clustered) {
-        const struct problem_facts facts = {
-            .kind = "file-refused",
-            .level = PROBLEM_WARNING,
-            .cost = "it keeps its limits alone, until the bridges of all members run",
-            .advice = "start the bridge with that file, here and on the other members",
-            .command = "systemctl restart slotshare-bridge"};
-        problem_add(out, &facts, "%s has a [cluster], but this host is no member yet", path);
-    } else if (path[0] != '\0' &&
-               slotshare_reload_with(source->handle, path,
-                                     SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT, changes,
-                                     sizeof changes) != 0) {
-        char command[PROBLEM_PART_MAX];
-        const struct problem_facts facts = {.kind = "file-refused",
-                                            .level = PROBLEM_WARNING,
-                                            .cost = changes,
-                                            .advice =
-                                                is_valid ? "load it" : "correct it, then load it",
-                                            .command = command};
-        problem_write_reload_command(path, command);
-        problem_add(out, &facts, "%s is not loaded", path);
+/* host_check_files() warns of this, too, but cannot tell it from other errors in the file. */
+static void warn_if_file_has_cluster(const struct ask *ask, struct problem_list *out) {
+    const struct problem_facts facts = {
+        .kind = "file-refused",
+        .level = PROBLEM_WARNING,
+        .cost = "it keeps its limits alone, until the bridges of all members run",
+        .advice = "start the bridge with that file, here and on the other members",
+        .command = "systemctl restart slotshare-bridge"};
+    struct conf *file = load_active_config_file(ask);
+
+    if (file != NULL && file->clustered) {
+        problem_add(out, &facts, "%s has a [cluster], but this host is no member yet", file->file);
     }
+    conf_free(file);
 }
 
-/* A program has named another file than the one in force: shm/api/own_config.h. */
-static void warn_if_program_names_other_file(const struct settings *settings,
-                                             const struct segment_reader *source,
-                                             struct problem_list *out) {
-    const char *admin = settings->ask.path;
-    const char *suffix = strrchr(admin, '.');
-    char mark[PATH_MAX], ignored[PATH_MAX] = "", in_force[PATH_MAX];
-    char command[PROBLEM_PART_MAX];
+/* The bridge makes the same checks, but after a change or a repair, the operator looks at once. */
+static void repeat_host_checks(const struct ask *ask, const struct snapshot *snapshot,
+                               struct problem_list *out) {
+    static const char *const kinds[] = {"stopped", "postfix", "exim", "two-files"};
 
-    if (suffix == NULL ||
-        snprintf(mark, sizeof mark, "%.*s.seg.ignored", (int)(suffix - admin), admin) >= PATH_MAX) {
-        return;
+    /* Other users can see less than the bridge. */
+    for (size_t i = 0; i < sizeof kinds / sizeof *kinds && geteuid() == 0; i++) {
+        problem_remove(out, problem_list_find(out, kinds[i], out->node, NULL));
     }
-    struct stat file;
-    if (readlink(mark, ignored, sizeof ignored - 1) < 0 || stat(ignored, &file) != 0 ||
-        !S_ISREG(file.st_mode)) {
-        return;
-    }
-    find_active_config_path(&settings->ask, in_force, sizeof in_force);
-    if (strcmp(ignored, in_force) == 0 ||
-        slotshare_reload_with(source->handle, ignored,
-                              SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT, NULL, 0) <= 0) {
-        return;
-    }
+    host_check_mail_servers(ask->path, snapshot, out);
 
-    const struct problem_facts facts = {.kind = "two-files",
-                                        .level = PROBLEM_WARNING,
-                                        .cost = "a segment has the limits of only one file",
-                                        .advice = "name the same file everywhere, then",
-                                        .command = command};
-    problem_write_reload_command(in_force, command);
-    problem_add(out, &facts, "a program names %s, but %s is in force", ignored, in_force);
+    if (ask->single && snapshot->handle != NULL) {
+        problem_remove(out, problem_list_find(out, "file-refused", NULL, PROBLEM_EDITED));
+        warn_if_file_has_cluster(ask, out);
+        host_check_files(snapshot, false, out);
+    }
 }
 
 /* Add the overrides whose mail has not had a counter yet, as a bridge would. */
@@ -376,8 +338,7 @@ static int show_status(const struct settings *settings, const struct segment_rea
     json_decref(snapshot->status_file);
     snapshot->status_file = status_file_read(ask->path);
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-    stopped_servers_set_problems(stopped_servers_find(ask->path),
-                                 snapshot->segment.stat.drained != 0, &problems);
+    repeat_host_checks(ask, snapshot, &problems);
     postfix_health_add_problems(reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE,
                                 &problems);
     if (result != EX_OK) {
@@ -395,12 +356,7 @@ static int show_status(const struct settings *settings, const struct segment_rea
     if (single && snapshot->status_file == NULL) {
         add_override_notes(source, &problems);
     }
-    if (single) {
-        warn_if_file_differs_from_segment(settings, source, &problems);
-        warn_if_program_names_other_file(settings, source, &problems);
-    } else {
-        known = known || problems.count > 0;
-    }
+    known = known || problems.count > 0;
     if (settings->json) {
         (void)json_object_set_new(status, "trouble", problems_json(&problems));
         (void)json_object_set(status, "nodes", json_object_get(snapshot->status_file, "cluster"));

@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * The health checks that read this host's processes and files, because a part that is missing
+ * cannot report itself. They need no privilege and no record of an earlier run, so the bridge and
+ * the commands come to the same verdict. What the caller may not read counts as healthy.
+ * Thread-safe.
+ */
+#include "shm/monitor/health/list.h"
+
+/** Add each mail server that `slotshare postfix on` or `exim on` has set up, and that has no
+ * process or lacks a part of slotshare. Only a segment in the usual directory has such servers. */
+void host_check_mail_servers(const char *segment_path, const struct snapshot *snapshot,
+                             struct problem_list *out);
+
+/** On a single host, add each configuration file that differs from the limits in force.
+ * @param is_confined  the caller can be in a sandbox, which hides files outside /etc */
+void host_check_files(const struct snapshot *snapshot, bool is_confined, struct problem_list *out);
+
+/** Return whether it is certain that no process has this name, and an argument that matches.
+ * @param name, argument  patterns of fnmatch(3) */
+bool host_lacks_process(const char *name, const char *argument);

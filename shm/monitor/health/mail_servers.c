@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: MIT */
+/* Check that Postfix and Exim run, and with their parts of slotshare (host.h). */
+#include <dirent.h>
+#include <errno.h>
+#include <fnmatch.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+#include <unistd.h>
+
+#include "shm/monitor/health/host.h"
+#include "shm/monitor/suggested_command.h"
+
+#define USUAL_DIRECTORY "/run/slotshare/"
+
+static bool exists(const char *path) {
+    return access(path, F_OK) == 0;
+}
+
+static bool file_has_line(const char *path, const char *pattern) {
+    char line[1024];
+    bool has_line = false;
+    FILE *file = fopen(path, "re");
+    if (file == NULL) {
+        return false;
+    }
+
+    while (!has_line && fgets(line, sizeof line, file) != NULL) {
+        has_line = fnmatch(pattern, line, 0) == 0;
+    }
+    (void)fclose(file);
+    return has_line;
+}
+
+static bool process_matches(pid_t pid, const char *name, const char *argument) {
+    char words[512] = "";
+    char comm[32];
+    (void)read_proc_pid_file(pid, "comm", comm, sizeof comm);
+    comm[strcspn(comm, "\n")] = '\0';
+    if (fnmatch(name, comm, 0) != 0) {
+        return false;
+    }
+
+    /* A zombie has no words. Monitors run queries such as `exim -bpc`; daemons have -bd or -bw. */
+    bool has_argument = false;
+    (void)read_proc_pid_file(pid, "cmdline", words, sizeof words - 1);
+    for (const char *word = words; *word != '\0'; word += strlen(word) + 1) {
+        has_argument |= fnmatch(argument, word, 0) == 0;
+    }
+    return has_argument && fnmatch("-b[!dw]*", words + strlen(words) + 1, 0) != 0;
+}
+
+bool host_lacks_process(const char *name, const char *argument) {
+    char comm[32];
+    bool runs = false;
+    DIR *all = read_proc_pid_file(1, "comm", comm, sizeof comm) ? opendir("/proc") : NULL;
+    if (all == NULL) {
+        return false; /* with hidepid, the processes of other users are unknown */
+    }
+
+    for (const struct dirent *entry; !runs && (entry = readdir(all)) != NULL;) {
+        const pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
+        runs = pid > 0 && process_matches(pid, name, argument);
+    }
+    (void)closedir(all);
+    return !runs;
+}
+
+/* start: the arguments that start its program without systemd */
+static void add_stopped_server(const struct snapshot *snapshot, const char *name,
+                               const char *program, const char *start, struct problem_list *out) {
+    char command[64];
+    const struct problem_facts facts = {.kind = "stopped",
+                                        .level = snapshot->segment.stat.drained ? PROBLEM_NOTE
+                                                                                : PROBLEM_CRITICAL,
+                                        .about = program,
+                                        .cost = "its queued mail does not leave",
+                                        .advice = "start it",
+                                        .command = command};
+    if (host_has_systemd()) {
+        (void)snprintf(command, sizeof command, "systemctl restart %s", program);
+    } else {
+        (void)snprintf(command, sizeof command, "%s %s", program, start);
+    }
+    problem_add(out, &facts, "%s does not run", name);
+}
+
+/* The watcher's directory outlasts a new main.cf. */
+static bool postfix_is_on(void) {
+    return file_has_line("/etc/postfix/main.cf", "slotshare_environment*") ||
+           (exists("/var/spool/postfix/slotshare") && !exists("/var/spool/postfix/slotshare/off") &&
+            errno == ENOENT);
+}
+
+/* The shim runs the starter. Without one, master.cf can still run a watcher, which then warns. */
+static void check_postfix(const struct snapshot *snapshot, struct problem_list *out) {
+    const struct problem_facts facts = {.kind = "postfix",
+                                        .level = PROBLEM_CRITICAL,
+                                        .about = "/etc/postfix",
+                                        .cost = "mail leaves without limits, or not at all",
+                                        .advice = "this says why",
+                                        .command = "slotshare postfix check"};
+    const bool misses_shim = problem_list_find(out, "holder", out->node, "presence") != NULL;
+
+    if (host_lacks_process("master", "*")) {
+        add_stopped_server(snapshot, "Postfix", "postfix", "start", out);
+    } else if (host_lacks_process("slotshare-start", "*") &&
+               (misses_shim || host_lacks_process("slotshare-watch", "*"))) {
+        problem_add(out, &facts, "Postfix runs without slotshare");
+    }
+}
+
+/* It can run in another PID namespace, or with another socket. */
+static bool socket_service_is_stopped(void) {
+    const struct sockaddr_un address = {AF_UNIX, USUAL_DIRECTORY "socket"};
+    if (!host_lacks_process("slotshare-sock*", "*")) {
+        return false;
+    }
+
+    const int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    const bool is_stopped = connect(fd, (const struct sockaddr *)&address, sizeof address) != 0 &&
+                            (errno == ENOENT || errno == ECONNREFUSED);
+    (void)close(fd);
+    return is_stopped;
+}
+
+static void check_exim(const struct snapshot *snapshot, const char *program, const char *config,
+                       struct problem_list *out) {
+    char drop_in[64];
+    (void)snprintf(drop_in, sizeof drop_in, "/etc/systemd/system/%s.service.d/slotshare.conf",
+                   program);
+    if (!exists(drop_in) && !exists("/var/lib/slotshare-exim-group")) {
+        return; /* `exim on` leaves one of these files */
+    }
+    if (host_lacks_process("exim*", "*")) {
+        add_stopped_server(snapshot, "Exim", program, "-bd -q1m", out);
+    }
+
+    struct problem_facts facts = {.kind = "exim",
+                                  .level = PROBLEM_CRITICAL,
+                                  .advice = "this says why",
+                                  .command = "slotshare exim check"};
+    const bool needs_service = file_has_line(drop_in, "Wants=slotshare-socket*") ||
+                               file_has_line(config, "Slotshare_each_mail*");
+    if (file_has_line(config, "*driver*=*smtp*") && !file_has_line(config, "*slotshare*") &&
+        !file_has_line(config, "*SLOTSHARE*")) {
+        facts.cost = "mail leaves without limits";
+        problem_add(out, &facts, "Exim runs without slotshare");
+    } else if (needs_service && socket_service_is_stopped()) {
+        facts.cost = "it defers all outgoing mail";
+        problem_add(out, &facts, "slotshare-socket does not answer Exim");
+    }
+}
+
+void host_check_mail_servers(const char *segment_path, const struct snapshot *snapshot,
+                             struct problem_list *out) {
+    static const char by_hand[] = "/etc/exim4/exim4.conf";
+    if (strncmp(segment_path, USUAL_DIRECTORY, strlen(USUAL_DIRECTORY)) != 0) {
+        return;
+    }
+
+    if (exists("/usr/sbin/postfix") && postfix_is_on()) {
+        check_postfix(snapshot, out);
+    }
+    if (exists("/usr/sbin/exim4")) {
+        check_exim(snapshot, "exim4",
+                   exists(by_hand) ? by_hand : "/var/lib/exim4/config.autogenerated", out);
+    } else if (exists("/usr/sbin/exim")) {
+        check_exim(snapshot, "exim", "/etc/exim/exim.conf", out);
+    }
+}
