@@ -35,9 +35,9 @@ function showToday({counters, since, error}) {
   show("today", note(error ?? `${least}${counted(full.length, "limit")} ${full.length === 1 ? "was" : "were"} full since ` +
     `${when(since)}${since > startOfDay(0) ? ", when the history of this host begins" : ""}.`),
   full.length > 0 && shortened("full limits", full, shown => table("Full today",
-    ["receiver", "#full for", "#from this host", "#times this host found it full", "#longest wait of a process"], shown.map(c => [c.name, counterLink(c.name),
+    ["receiver", "#full for", "#from this host", "#longest wait of a process"], shown.map(c => [c.name, counterLink(c.name),
       duration(c.full_s), counted(c.sent, /[,-](message|recipient)s$/.exec(c.name)?.[1] ?? "connection"),
-      number(c.refused), c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"]))));
+      c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"]))));
 }
 
 function showCounters(status) {

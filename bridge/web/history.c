@@ -3,7 +3,6 @@
 
 #include <inttypes.h>
 #include <pthread.h>
-#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -45,7 +44,6 @@ struct series {
 
 struct history {
     struct history_storage storage;
-    _Atomic uint32_t limits; /* history_count_limits(). Relaxed, because it is only displayed */
     pthread_mutex_t storing; /* held while the text is made and stored, so the latest one stays */
     pthread_mutex_t lock;    /* guards what follows */
     uint64_t since, now,
@@ -387,20 +385,11 @@ void history_end_sample_and_unlock(struct history *history, slotshare *segment) 
             history_add(history, &stat);
         }
     }
-    uint32_t limits = 0;
-    for (size_t i = 0; i < history->count; i++) {
-        limits += history->series[i]->limit >= 0;
-    }
-    atomic_store_explicit(&history->limits, limits, memory_order_relaxed);
     const bool store = history->readings % STORE_READINGS == 0;
     (void)pthread_mutex_unlock(&history->lock);
     if (store) {
         history_store(history);
     }
-}
-
-uint32_t history_count_limits(const struct history *history) {
-    return history != NULL ? atomic_load_explicit(&history->limits, memory_order_relaxed) : 0;
 }
 
 /* ---- as JSON ---- */

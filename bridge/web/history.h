@@ -40,10 +40,6 @@ void history_lock_and_begin_sample(struct history *history, const struct problem
 void history_sample_counter(struct history *history, const struct slotshare_counter_stat *stat);
 void history_end_sample_and_unlock(struct history *history, slotshare *segment);
 
-/** Return how many limits it had after the last sample, without waiting for the next one. NULL: 0
- */
-uint32_t history_count_limits(const struct history *history);
-
 /** Store the hours now. NULL: do nothing */
 void history_store(struct history *history);
 

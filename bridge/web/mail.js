@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 /* The table of mail: what waits in the queues of all nodes, and until when. A figure that no node has reported is null. */
 /* global byId, make, note, show, table, number, counted, listed, nameOf, counterLink, usage, line, sentence, shortened, causeOf,
-   figuresOf, isAboutLimit, mailChart */
+   figuresOf, isAboutLimit, mailChart, clock */
 
 /**
  * @typedef {{name: string, state: string, connections: ?number, connection_limit: ?number, queued: ?number,
@@ -39,7 +39,7 @@ function orMore(mail) {
 function forecastOf(row, mail) {
   if (row.state === "empty") return "–";
   if (row.state === "stuck") return make("b", {class: "critical"}, "stuck");
-  if (row.state === "closed") return row.opens_at ? `opens ${when(row.opens_at)}` : "closed";
+  if (row.state === "closed") return row.opens_at ? `${roughly(1000 * Math.max(0, row.opens_at - clock.now))} or more` : "unknown";
   return (row.empty_in_ms ?? null) === null ? "unknown" : roughly(row.empty_in_ms) + orMore(mail);
 }
 
@@ -92,8 +92,15 @@ function cellsOf(row, entries, facts) {
   /* That the connections of the file are in use is what the row says anyway. */
   const isPlain = entry => entry.kind === "mail-waits" && cluster.every(node => node.state === "works") &&
     needs.some(each => each.counter === entry.about && each.seconds === 0 && each.cause === "file");
+  /* A pause has an entry for its section and for each counter, so one of them says it for all. */
+  const isClosed = entry => needs.some(each => each.counter === entry.about && each.limit === 0);
+  const pause = entries.find(isClosed) ?? (row.state === "closed" && entries[0]);
+  const cause = entry => causeOf(entry.about, facts.changes.changes) ?? causeOf(row.name, facts.changes.changes) ?? "";
+  const texts = (pause ? [pause] : entries.filter(entry => !isPlain(entry)))
+    .map(entry => `${sentence(entry.cost || entry.what)} ${cause(entry)}`);
   const remarks = [
-    entries.map(entry => !isPlain(entry) && line("quiet", sentence(entry.cost || entry.what), " ", causeOf(entry.about, facts.changes.changes))),
+    [...new Set(texts)].map(text => line("quiet", text)),
+    row.state === "closed" && !pause && line("quiet", row.opens_at ? `closed until ${when(row.opens_at)}.` : "closed."),
     row.unreachable_percent > 0 && line("warning", `${row.unreachable_percent}% of the attempts could not connect.`),
     row.last_reply && line("quiet", `Last refusal, ${when(row.last_reply_at)}: “${row.last_reply}”`)];
 

@@ -105,7 +105,7 @@ function chart(series, limit, interval, partial) {
   const y = n => 90 - 86 * n / top, most = Math.max(1, ...series.refused);
   const path = series.cluster_in_use.map((n, i, all) => n === null ? "" : `${(all[i - 1] ?? null) === null ? "M" : "L"}${begin + i} ${y(n)}h1`);
   const label = `${Math.min(...known)} to ${Math.max(...known)} slots were in use on ${partial ? "the hosts that this one hears" : "all hosts"}. ` +
-    `slotshare held back ${counted(sum(series.refused), "connection")} on this host.`;
+    `It was full on this host in ${series.refused.filter(n => n > 0).length} of ${counted(series.refused.length, "reading")}.`;
   return [note(limit >= 0 && `Dashed: the limit, ${number(limit)}. `, "Line: in use. Bars below: how often this host found it full."),
     make("svg", {class: "chart", viewBox: `0 0 ${POINTS} 100`, preserveAspectRatio: "none", role: "img", "aria-label": label},
       limit >= 0 && make("path", {class: "limit", d: `M0 ${y(limit)}H${POINTS}`}), make("path", {class: "used", d: path.join("")}),

@@ -477,7 +477,8 @@ class Members(Case):
         two.start()
         ends(one, "no-session")
         command = "slotshare member remove mta3 --dead"
-        poll("the advice", lambda: [entry["command"] for entry in problems(one, "down", "if its host is off for good")] == [command])
+        (entry,) = poll("the advice", lambda: problems(one, "down", command))
+        self.assertRegex(entry["text"], r"^mta3 is down or cut off .*test the network: nc -vz \S+ \d+$")
         self.succeeds(one, f"{command} --wait 150")
         cluster.take_until(workers[:2], 12, 12)
         ends(one, "down")

@@ -133,9 +133,9 @@ class Many(unittest.TestCase):
             worker, = sized(cluster, "[global]\ncount_per = domain\ncluster_outbound_throttle_connections = 1000/3600\n",
                               "counters = 1024\ncounters_max = 65536")
             node = worker.node
-            for names, table in (1100, "history"), (21000, '"reported rates"'):  # the first must not hide the second
-                wait_for(table, lambda names=names, table=table: node.says(f"event=table_full table={table}")
-                         or (worker.ask(f"names {names}") and time.sleep(1)))
+            wait_for("the note", lambda: node.says('event=table_full table="reported rates"')
+                     or (worker.ask("names 21000") and time.sleep(1)))
+            self.assertFalse(node.says("event=table_full table=history"))
             self.assertIn(("record-full", "reported rates"), [(entry["kind"], entry["about"]) for entry in node.status()["trouble"]])
 
     def knows(self, node, of):

@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import tempfile
+import time
 import unittest
 import urllib.parse
 from collections.abc import Callable
@@ -16,6 +17,7 @@ from bridges import PATIENCE, SLOTSHARE, Node, wait_for
 from browser import Browser
 from web_test import Served
 from who_test import act, name_of
+from holder_report import reporting
 
 DISGUISED = "x\u202egnp.exe"  # looks like x and exe.png
 MARKUP = "<img src=x onerror='document.title=1'>"
@@ -93,6 +95,16 @@ class Case(unittest.TestCase):
 
 
 class InACluster(Case):
+    def test_a_pause_is_told_once(self) -> None:
+        with Served(limits='[limit "big"]\nhosts = mx.example.com\ncount_per = address\nconnections = 5\n', count=1) as cluster:
+            node, worker = cluster.nodes[0], cluster.worker(0)
+            act("anna", node, "override", "set", "0", "--limit", "big", "--for", "3h")
+            self.open(cluster)
+            row = {"name": "limit:big", "queued": 9, "closed": 9, "opens_at": int(time.time()) + 3 * 3600}
+            with reporting(os.path.join(node.directory, node.segment), row):
+                self.see("#queues", "closed by the limit 0, override until .* for anna.* 3 h or more$", worker.take)
+                self.assertEqual(self.text("#queues").count("override until"), 1)
+
     def test_a_night(self) -> None:
         """The node with the page sends no mail itself."""
         with Served(limits=limits(), count=4, session="6") as cluster:
@@ -111,7 +123,7 @@ class InACluster(Case):
                     worker.shed()
                     worker.take()
             self.see("h1:not([data-level=ok])", r"^(Warning|Critical): mta[34] .* \(and \d more\)$", want)
-            self.see("#tasks", r"(Warning|Critical): mta4 is down since .*slotshare member remove mta4 --dead")
+            self.see("#tasks", r"(Warning|Critical): mta4 is down or cut off since .*slotshare member remove mta4 --dead")
             self.see("#tasks", r"Warning: mta3 has another file")
             self.see("#queues", r"mx.example.com host .*1 is kept for mta4.* [1-5] of 6 ", want)
             self.see("#queues", rf"blue.example host .*override until .*Was 12 until .* {name_of('anna')}, on mta2: for anna")
@@ -121,7 +133,7 @@ class InACluster(Case):
             self.assertEqual(self.page.run("document.images.length"), 0)
 
             # What was full today is known on each node.
-            self.see("#today", r"^1 limit was full .* mx.example.com host \d+ (s|min) 0 connections 0 ", want)
+            self.see("#today", r"^1 limit was full .* mx.example.com host \d+ (s|min) 0 connections ", want)
             def was_full(node: Node) -> bool:
                 want()
                 return re.search(r"\nhost:mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None
@@ -215,6 +227,17 @@ class OnASingleHost(Case):
             status = {"segment": {"node": "a"}, "cluster": [{"name": "a", "unheard": ["b"]}, {"name": "b", "state": state}]}
             self.assertEqual(self.page.run(f"usage({{in_use: 4, limit: 6, partial: isPartial({json.dumps(status)})}})[0]"), text)
         self.go(f"limit:{MARKUP}", f"^No limit is called limit:{re.escape(MARKUP)}$")
+
+    def test_a_later_file_keeps_an_earlier_setting(self) -> None:
+        cluster, node = self.start('[limit "big"]\nhosts = mx.example.com\ncount_per = address\nconnections = 5\n')
+        wait_for("its first record", lambda: os.path.exists(os.path.join(node.state, f"{node.segment}.recorded")))
+        for more, recorded in ("first = urgent\n", "'first'"), ("hosts = b.example\n", "unless"):
+            with open(node.config, "a", encoding="utf-8") as out:
+                out.write(more)
+            self.assertEqual(node.ask("reload", node.config)[0], 0)
+            wait_for(recorded, lambda: recorded in node.ask("changes")[1])
+        self.open(cluster)
+        self.see("#changes", "first.* in force unless")
 
     def test_a_quota_after_a_crash(self) -> None:
         cluster, node = self.start(limits().replace("= 6", "= 6\ncluster_outbound_throttle_connections = 600/1d"))

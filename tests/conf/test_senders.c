@@ -121,6 +121,9 @@ TEST(errors) {
         {LIMIT "count_per = sender\nconnections = 2\n",
          "3: a connection carries the mail of several senders: give them a message_rate or a "
          "recipient_rate\n"},
+        {LIMIT "senders = bob\nhours = 9-17 UTC\n" RATE,
+         "3: hours close connections, which carry the mail of several senders: move this line to a "
+         "[limit] for receivers or bindings\n"},
         {LIMIT "count_per = sender binding\n" RATE, "2: count_per = sender binding" ONE_OF},
         {LIMIT "count_per = sender sender_domain\n" RATE,
          "2: count_per = sender sender_domain" ONE_OF},

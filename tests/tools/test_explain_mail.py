@@ -7,7 +7,7 @@ import shlex
 import time
 import unittest
 
-from support import FULL, SLOTSHARE, Case, serve_dns
+from support import COUNTER, FULL, HOST, SLOTSHARE, Case, serve_dns
 from test_senders import EACH, SendersCase
 
 # isort: split
@@ -52,6 +52,17 @@ class Mail(SendersCase):
         self.assertEqual(self.call(SLOTSHARE, *shlex.split(command))[0], 0)
         self.assertIn("its limit is 0", self.answer(about=("--sender", "o'neil")))
         self.assertEqual([self.send("o'neil", "--wait", "0"), self.send("other")], [FULL, 0])
+
+
+class Advice(Case):
+    def test_more_connections_are_advised_only_if_they_deliver(self):
+        self.make_segment()
+        self.hold()
+        self.hold()
+        for sent in 0, 9:
+            with reporting(self.path("slotshare"), {"name": COUNTER, "queued": 5, "oldest_s": 60, "sent": sent}):
+                answer = self.call(SLOTSHARE, "explain", "--host", HOST)[1]
+            self.assertEqual(("allow more" in answer, "deliver no mail" in answer), (sent > 0, sent == 0), answer)
 
 
 class Waiting(Case):

@@ -6,7 +6,7 @@ import signal
 import termios
 import unittest
 
-from support import COUNTER, HOST, OS_ERROR, SHMSTAT, UNAVAILABLE, Case
+from support import COUNTER, HOST, OS_ERROR, SHMSTAT, SLOTSHARE, UNAVAILABLE, Case
 from terminal import Terminal
 
 UP, DOWN, RIGHT, LEFT, END, HOME = ("\x1bOA", "\x1bOB", "\x1bOC", "\x1bOD", "\x1bOF", "\x1bOH")
@@ -60,6 +60,15 @@ class Display(Live):
             self.assertIn(part, words)
         self.assertRegex(text, r"\n  1 counters 0   2 owners 0   3 slots 0   4 members 0  "
                                r" 5 hosts   6 events  \(1 idle hidden\)\n")
+        self.quit(terminal)
+
+    def test_80_columns(self):
+        os.unlink(self.segment)
+        self.make_segment('[host "%s.198.example"]\nconnections = 1\n' % ("x" * 60))
+        terminal = self.live("--idle", columns=80)
+        self.call(SLOTSHARE, "run", "--host", "x" * 60 + ".198.example", "true")
+        text = terminal.until_matches(r"^host:x+…x+\.198\.example ")
+        self.assertRegex(text.splitlines()[3], "^COUNTER .* WAITING")
         self.quit(terminal)
 
     def test_views(self):

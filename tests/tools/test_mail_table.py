@@ -55,6 +55,12 @@ class MailTableTest(Case):
                 'slotshare_mail_oldest_seconds{limit="limit:google"} 420', 'slotshare_mail_empty_in_seconds{limit="limit:google"} 415',
                 "slotshare_mail_uncounted_hosts 0"])
 
+    def test_the_first_line_is_the_verdict(self):
+        with self.report(GOOGLE, time=1):
+            self.assertRegex(self.on_terminal()[0], r"^CRITICAL: .* hangs\.$")
+        with self.report(GOOGLE, unreachable_s=60):
+            self.assertEqual(self.on_terminal()[0], "WARNING: Postfix reaches no receiver.")
+
     def test_what_receivers_do(self):
         reply = "452 4.2.2 bob's mailbox is full"
         outcomes = {"minute": [9, 1, 0, 0], "recent": [97, 2, 1, 0], "total": [97, 2, 1, 0], "reply": reply, "reply_at": 7}
@@ -109,6 +115,12 @@ class MailTableTest(Case):
                 (row,) = self.status()["mail"]["limits"]
             self.assertEqual([row[key] for key in ("name", "connections", "connection_limit", "queued", "empty_in_ms")],
                              [shown, 10, 10, 4820, 415000])
+
+    def test_an_address_without_waiting_mail_adds_no_connections(self):
+        for queues in (0, 7, 7), (7, 7, 0):
+            with self.report(*(GOOGLE | {"name": f"limit:google,address:192.0.2.{n}", "queued": queued} for n, queued in enumerate(queues))):
+                (row,) = self.status()["mail"]["limits"]
+            self.assertEqual((row["connections"], row["connection_limit"]), (10, 10))
 
     def test_a_looser_limit_has_no_row_and_no_warning_but_counts_for_the_estimate(self):
         looser = GOOGLE | {"name": "global", "rank": 2}

@@ -200,6 +200,9 @@ static struct change_status file_change_status(struct listing *listing, json_t *
     const json_t *here = exchange_later_entry_of_subject(listing, entry, "file", node);
     const json_t *anywhere =
         shared && committed ? exchange_later_entry_of_subject(listing, entry, "commit", "") : NULL;
+    if (here != NULL && !limit && committed) { /* all other settings share one subject */
+        return make_change_status(CHANGE_IN_FORCE, "unless a later file has changed it", "");
+    }
     if (here != NULL || (anywhere != NULL && audit_limit_as_ordered_number(anywhere, "to") !=
                                                  audit_limit_as_ordered_number(entry, "to"))) {
         return make_change_status("replaced",

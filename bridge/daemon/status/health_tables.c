@@ -17,8 +17,6 @@ static const struct problem_table rates = {
     .name = "reported rates",
     .when_full = "the other members do not see this host's use of the least used rate limits",
     .is_record = true};
-static const struct problem_table history = {
-    .name = "history", .when_full = "it keeps only the busiest limits", .is_record = true};
 static const struct problem_table changes = {
     .name = "changes", .when_full = "it no longer reaches back a week", .is_record = true};
 
@@ -35,8 +33,6 @@ static void add_full_table_problems(const struct daemon *daemon, struct problem_
     if (daemon->keys_full_at != 0 && daemon->now < daemon->keys_full_at + COMPLAIN_MS) {
         problem_add_if_table_is_full(out, &contended, daemon->keys_max, daemon->keys_max);
     }
-    problem_add_if_table_is_full(out, &history, history_count_limits(daemon->history),
-                                 HISTORY_COUNTERS);
     if (daemon->auditor != NULL) {
         const int64_t since_ms = ((int64_t)time(NULL) - WEEK_S) * 1000;
         problem_add_if_table_is_full(out, &changes,

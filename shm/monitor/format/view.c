@@ -13,7 +13,7 @@
 
 enum {
     CELL_MAX = 512,
-    NAME_PART = 3, /* the first column may use a third of the width */
+    NAME_PART = 2, /* the first column may use half of the width */
     CUT_MIN = 10,  /* minimum width to show a cut text */
 };
 

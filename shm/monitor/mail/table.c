@@ -245,10 +245,16 @@ static void name_rows_that_matter(struct rows *rows) {
 
 /* Addresses send side by side, so the slowest one says when all mail is gone. */
 static void add_address(struct row *sum, const struct row *row) {
+    /* The free connections of an address without waiting mail are of no use to that of others. */
+    if ((sum->mail.queued > 0) == (row->mail.queued > 0)) {
+        sum->connections.used += row->connections.used;
+        sum->connections.limit += row->connections.limit;
+        sum->connections.are_limited |= row->connections.are_limited;
+    } else if (row->mail.queued > 0) {
+        sum->connections = row->connections;
+    }
+
     mail_figures_add(&sum->mail, &row->mail);
-    sum->connections.used += row->connections.used;
-    sum->connections.limit += row->connections.limit;
-    sum->connections.are_limited |= row->connections.are_limited;
     sum->is_listed |= row->is_listed;
     sum->floods |= row->floods;
     sum->outlives_queue |= row->outlives_queue;

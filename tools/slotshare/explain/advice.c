@@ -2,6 +2,7 @@
 #include "tools/slotshare/explain/advice.h"
 
 #include "conf/base/sender.h"
+#include "shm/monitor/mail/table.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/explain/overrides.h"
 #include "tools/slotshare/quota_breakdown.h"
@@ -69,9 +70,21 @@ static void write_command_to_stop_sender(FILE *line, const struct found *found,
     append_segment_options(line, found);
 }
 
+/* More connections to a receiver that hangs would hang, too. */
+static bool connections_deliver_nothing(const struct found *found,
+                                        const struct slotshare_limit *limit) {
+    enum { DELIVERY_MS = 20000 };
+    const json_t *row = mail_table_find_row(found->snapshot.mail, limit->counter);
+    return limit->seconds == 0 && limit->in_use > 0 &&
+           field_number(row, "oldest_ms") >= DELIVERY_MS &&
+           field_number(row, "sent_per_minute") == 0;
+}
+
 static void write_command_to_raise_limit(FILE *line, const struct found *found,
                                          const struct slotshare_limit *limit) {
-    if (limit->section[0] == '\0' || limit_is_per_node(limit)) {
+    if (connections_deliver_nothing(found, limit)) {
+        fputs("\nthese connections deliver no mail: check the receiver in the mail log", line);
+    } else if (limit->section[0] == '\0' || limit_is_per_node(limit)) {
         fprintf(line, "\nset at %s", limit->source);
     } else if (limit->seconds > CONF_SECONDS_STORED && rest_of_quota_is_set_aside(found, limit)) {
         fprintf(line, "\nwhy:\tslotshare status");
@@ -98,6 +111,7 @@ void write_suggested_command(FILE *line, const struct found *found,
     } else if (limit->limit < 0 || (limit->seconds == 0 && limit->in_use < limit->share)) {
         return; /* this limit refuses nothing */
     } else if ((found->why.clustered && !found->why.session) ||
+               (explain_details_of_limit(found, limit)->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0 ||
                !override_is_in_force(override, limit)) {
         fprintf(line, "\nwhy:\tslotshare status");
         append_segment_options(line, found);
