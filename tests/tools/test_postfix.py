@@ -72,6 +72,9 @@ class OnTest(Case):
         self.assertEqual(command.reuse_advice(), "")
         answers["smtp_tls_security_level"] = "may"
         self.assertRegex(command.reuse_advice(), "reuse=yes\n    sudo postconf -M 'tlsproxy/unix=tlsproxy unix - - y - 0 tlsproxy'")
+        for own in "4", "0":
+            answers["smtp_connection_reuse_count_limit"] = own
+            self.assertEqual("sudo postconf -e smtp_connection_reuse_count_limit=9\n" in command.reuse_advice(), own == "0")
         answers["smtp_tls_connection_reuse"] = "yes"
         self.assertIn("again:\n    sudo postconf -M", command.reuse_advice())
         answers["-M"] += "\ntlsproxy unix - - y - 0 tlsproxy"
