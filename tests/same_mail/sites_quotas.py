@@ -90,9 +90,14 @@ def hosting_with_exim(t):
         t.require("max_rcpt of the" in server.host.run("slotshare", "exim", "check", check=False), "check misses that parts have grown")
 
 
+def limit_each_sender(t):
+    t.limit(per="sender", scope=False, recipients=(10, 86400))
+
+
 def outage(t, messages):
     t.receiver("relay.example", message_s=0, refuse=defers(4, "451 4.3.0 local error"))
-    t.limit(host="relay.example", recipients=(10, 86400), messages=messages)
+    t.limit(host="relay.example", messages=messages)
+    limit_each_sender(t)
     t.options.nodes = 1
     t.start(bridge=True, relay="relay.example:25", quick_retries=True)
     t.send([(SENDER, people(5, name=name)) for name in "ab"])
@@ -100,23 +105,23 @@ def outage(t, messages):
 
 @site(*EXIM, *HARAKA, short=SHORT)
 def outage_of_a_relay(t):
-    """A relay defers everything four times. The mail then leaves under a daily quota that has room for it only once."""
+    """A relay defers everything four times. The mail then leaves under a sender's quota that has room for it only once."""
     outage(t, messages=(100, 1))
     t.finish()
-    require_used(t, "relay.example", 10)
+    require_used(t, SENDER, 10)
 
 
 @site(*POSTFIX, *EXIM)
 def relay_defers_the_content(t):
-    """A relay defers each message three times after its content, under a daily quota that has room for it only once."""
+    """A relay defers each message three times after its content, under a sender's quota that has room for it only once."""
     refuse = defers(3, "451 4.3.0 the scanner is down")
     t.receiver("relay.example", message_s=0, refuse_text=lambda recipients: refuse(min(recipients)))
-    t.limit(host="relay.example", recipients=(10, 86400))
+    limit_each_sender(t)
     t.options.nodes = 1
     t.start(bridge=True, relay="relay.example:25", quick_retries=True)
     t.send([(SENDER, people(5, name=name)) for name in "ab"])
     t.finish()
-    require_used(t, "relay.example", 10)
+    require_used(t, SENDER, 10)
 
 
 @site(*EXIM)
@@ -126,7 +131,7 @@ def forced_runs_in_an_outage(t):
     t.until("all mail was tried", lambda: len({recipient for recipient, _ in t.ledger.refusals}) == 10)
     t.until("the mail has arrived", lambda: t.servers[0].host.run("exim4", "-qff") is not None and not t.missing(t.sent))
     t.finish()
-    require_used(t, "relay.example", 10)
+    require_used(t, SENDER, 10)
 
 
 @site(*HARAKA)

@@ -16,11 +16,6 @@
 enum { MINUTE_MS = 60000, HOUR_MS = 60 * MINUTE_MS, ACCOUNT = 1 };
 
 static struct bound quota;
-static bool is_clustered;
-
-bool segment_is_of_cluster(void) {
-    return is_clustered;
-}
 
 void problem_set(enum problem problem, const char *format, ...) {
     fail_msg("%d: %s", (int)problem, format);
@@ -30,11 +25,11 @@ static int begin_with_new_quota(void **state) {
     (void)state;
     quota = (struct bound){.id = quota.id + 4,
                            .unit = SLOTSHARE_UNIT_RECIPIENTS,
+                           .flags = SLOTSHARE_DETAIL_BY_SENDER,
                            .admits = true,
                            .limit = 100,
                            .share = 100,
                            .window_ms = HOUR_MS};
-    is_clustered = false;
     return 0;
 }
 
@@ -141,9 +136,9 @@ static void credit_does_not_pay_for_another_quota(void **state) {
     assert_false(is_paid(50));
 }
 
-static void in_a_cluster_credit_pays_only_for_senders(void **state) {
+static void credit_pays_only_for_senders(void **state) {
     (void)state;
-    is_clustered = true;
+    quota.flags = 0;
     send_content(50, "451");
     assert_false(is_paid(50));
 
@@ -179,7 +174,7 @@ int main(void) {
         cmocka_unit_test_setup(credit_expires_with_its_first_count, begin_with_new_quota),
         cmocka_unit_test_setup(credit_does_not_pass_a_stop, begin_with_new_quota),
         cmocka_unit_test_setup(credit_does_not_pay_for_another_quota, begin_with_new_quota),
-        cmocka_unit_test_setup(in_a_cluster_credit_pays_only_for_senders, begin_with_new_quota),
+        cmocka_unit_test_setup(credit_pays_only_for_senders, begin_with_new_quota),
         cmocka_unit_test_setup(late_mail_keeps_its_room_for_a_whole_window, begin_with_new_quota)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -45,6 +45,7 @@ int read_limits_of_request(struct service *service, const struct request *reques
 static void begin_day(enum slotshare_unit unit, int limit) {
     quota = (struct bound){.id = quota.id + 2,
                            .unit = unit,
+                           .flags = SLOTSHARE_DETAIL_BY_SENDER,
                            .limit = limit,
                            .share = limit,
                            .window_ms = (int64_t)HOUR * MINUTE_MS};

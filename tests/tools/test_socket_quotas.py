@@ -212,10 +212,10 @@ class EximRelayTest(EximCase):
     def limits(self):
         return LIMITS + '[host "mx.example"]\nmessage_rate = 100/1d\n'
 
-    def test_the_rest_of_a_message_costs_the_relay_one_more_and_the_sender_nothing(self):
+    def test_each_retry_costs_the_relay_a_message_and_the_sender_nothing(self):
         for left in 30, 20, 20:
             self.assertRegex(self.deliver(left)[-1], "^ok")
-        self.assertEqual((self.in_use("host:mx.example,messages"), self.used()), (2, 30))
+        self.assertEqual((self.in_use("host:mx.example,messages"), self.used()), (3, 30))
 
 
 class EximTest(EximCase):

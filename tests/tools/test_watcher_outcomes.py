@@ -130,19 +130,29 @@ class OutcomeTest(test_watcher.WatcherCase):
             client.send(request.encode())
         self.ask(client, "status")
 
-    def test_deferred_content_leaves_under_the_quota_that_it_has_filled(self):
+    def test_deferred_content_counts_again_for_the_receiver(self):
         self.begin()
+        for reply in LATER, OK:
+            self.attempt(2, reply)
+        self.assertEqual(self.quota_used(), 4)
+
+    def begin_for_ann(self, rates):
+        self.begin(f'[limit "ann"]\nsenders = ann\n{rates}')
+        eventually("she has room", lambda: self.call(SLOTSHARE, "run", "--host", MX, "--sender", "ann", "true")[0] == 0)
+
+    def test_deferred_content_leaves_under_the_quota_that_its_sender_has_filled(self):
+        self.begin_for_ann('recipient_rate = 6/d\n[limit "short"]\nrecipient_rate = 900/2\n')
         for reply in LATER, LATER, OK:
-            self.attempt(5, reply)
-        self.assertEqual((self.quota_used(), self.counter("limit:short,recipients")["takes"]), (5, 4))
+            self.attempt(5, reply, "ann")
+        self.assertEqual((self.in_use("limit:ann,recipients"), self.counter("limit:short,recipients")["takes"]), (1 + 5, 2 + 3))
 
     def test_unequal_parts_of_a_deferred_message_count_each_recipient_once(self):
         """The quota has room for 12. The last part fits only with the credit that the one before has left."""
-        self.begin('[limit "day"]\nrecipient_rate = 13/d\nmessage_rate = 4/d\n')
+        self.begin_for_ann("recipient_rate = 13/d\nmessage_rate = 4/d\n")
         for recipients, reply, used in (2, LATER, 2), (5, OK, 5), (5, LATER, 10), (2, OK, 10), (5, OK, 12):
-            self.attempt(recipients, reply)
-            self.assertEqual(self.quota_used(), used)
-        self.assertEqual(self.in_use("limit:day,messages"), 1 + 3)
+            self.attempt(recipients, reply, "ann")
+            self.assertEqual(self.in_use("limit:ann,recipients"), 1 + used)
+        self.assertEqual(self.in_use("limit:ann,messages"), 1 + 3)
 
     def larger_part_waits_for_the_bridge(self, sender):
         """The quota has no room for all of its 19 recipients, and the 17 unpaid ones must be stored first."""
@@ -153,15 +163,10 @@ class OutcomeTest(test_watcher.WatcherCase):
         self.bridge.send_signal(signal.SIGCONT)
         self.send_content(client, 19, OK)
 
-    def test_a_partly_paid_delivery_waits_while_the_bridge_stores_the_rest(self):
-        self.begin('[limit "day"]\nrecipient_rate = 20/d\n')
-        self.larger_part_waits_for_the_bridge("")
-        self.assertEqual(self.quota_used(), 19)
-
     def test_a_sender_is_not_over_its_limit_while_the_bridge_stores_the_rest(self):
-        self.begin('[limit "day"]\nrecipient_rate = 99/d\n[limit "ann"]\nsenders = ann\nrecipient_rate = 19/d\nmessage_rate = 1/d\n')
+        self.begin_for_ann("recipient_rate = 20/d\nmessage_rate = 2/d\n")
         self.larger_part_waits_for_the_bridge("ann")
-        self.assertEqual(self.in_use("limit:ann,recipients"), 19)
+        self.assertEqual(self.in_use("limit:ann,recipients"), 1 + 19)
 
     def test_in_a_cluster_deferred_content_counts_again_only_for_the_receiver(self):
         cluster = cluster_section({"one": f"tcp://127.0.0.1:{free_ports(1)[0]}"})

@@ -25,9 +25,9 @@ static struct quotas quotas_of(const struct limits_view *limits) {
     return quotas;
 }
 
-/* Other members leave no room for this host's late mail, so a receiver could get too much. */
-bool credit_applies_to(const struct bound *bound, bool is_clustered) {
-    return bound_counts_accepted(bound) && (bound_is_by_sender(bound) || !is_clustered);
+/* Other members and a restarted holder know no late mail, so a receiver could get too much. */
+bool credit_applies_to(const struct bound *bound) {
+    return bound_counts_accepted(bound) && bound_is_by_sender(bound);
 }
 
 uint64_t credit_key(const struct limits_view *limits) {
@@ -73,7 +73,7 @@ bool credit_note_accepted(const struct limits_view *limits, struct volume accept
     for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
         const unsigned cost =
             at->unit == SLOTSHARE_UNIT_RECIPIENTS ? accepted.recipients : accepted.batches;
-        if (bound_counts_accepted(at) && cost > 0) {
+        if (credit_applies_to(at) && cost > 0) {
             has_room &= late_mail_note(at, paid_at, cost, now);
         }
     }

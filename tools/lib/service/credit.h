@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Charge a message to its quotas once, however often a receiver defers it.
+ * Charge a message to its sender's quotas once, however often a receiver defers it.
  *
  * A count cannot be taken back. So what the quotas have counted and no receiver has accepted stays
  * with the message as its *credit*, and pays for its next attempts under the same quotas. It
@@ -25,7 +25,7 @@ struct credit {
 };
 
 /** Can credit pay for this limit? */
-bool credit_applies_to(const struct bound *bound, bool is_clustered);
+bool credit_applies_to(const struct bound *bound);
 
 /** Identify the quotas among these limits; 0: there are none. */
 uint64_t credit_key(const struct limits_view *limits);

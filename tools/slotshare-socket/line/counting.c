@@ -48,13 +48,9 @@ static bool can_count_quotas_before_data(const struct client *client) {
            (limits->can_count_later || (request->is_retry && all_have_room));
 }
 
-static bool has_quota_without_credit(struct service *service, const struct limits_view *limits) {
-    struct slotshare_segment_stat stat;
-    const bool is_clustered =
-        slotshare_stat_segment(service->segment.handle, &stat) != SLOTSHARE_OK || stat.clustered;
-
+static bool has_quota_without_credit(const struct limits_view *limits) {
     for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (bound_counts_accepted(at) && !credit_applies_to(at, is_clustered)) {
+        if (bound_counts_accepted(at) && !credit_applies_to(at)) {
             return true;
         }
     }
@@ -63,16 +59,16 @@ static bool has_quota_without_credit(struct service *service, const struct limit
 
 static bool has_quota_of_sender(const struct limits_view *limits) {
     for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (bound_counts_accepted(at) && bound_is_by_sender(at)) {
+        if (credit_applies_to(at)) {
             return true;
         }
     }
     return false;
 }
 
-void set_cost_by_hook(struct service *service, struct client *client, struct lease *ahead) {
+void set_cost_by_hook(struct client *client, struct lease *ahead) {
     client->cost = client->request.hooks->price(client, ahead);
-    if (client->cost.quotas == QUOTAS_PAID && has_quota_without_credit(service, &client->limits)) {
+    if (client->cost.quotas == QUOTAS_PAID && has_quota_without_credit(&client->limits)) {
         client->cost.quotas = QUOTAS_OF_SENDER_PAID;
     }
     if (client->cost.quotas == QUOTAS_OF_SENDER_PAID && !has_quota_of_sender(&client->limits)) {
@@ -84,7 +80,7 @@ static void set_cost_of_attempt(struct service *service, struct client *client,
                                 struct slotshare_connection to) {
     const struct request_hooks *hooks = client->request.hooks;
     if (hooks != NULL && hooks->price != NULL) {
-        set_cost_by_hook(service, client, service->leases);
+        set_cost_by_hook(client, service->leases);
     } else if (can_count_quotas_before_data(client)) {
         client->cost.quotas = QUOTAS_BEFORE_DATA;
     }

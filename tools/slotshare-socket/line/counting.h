@@ -9,7 +9,7 @@ enum counting choose_when_to_count_message(struct service *service, struct clien
                                            struct slotshare_connection to);
 
 /** Set client->cost to the price that the request's hooks name under client->limits. */
-void set_cost_by_hook(struct service *service, struct client *client, struct lease *ahead);
+void set_cost_by_hook(struct client *client, struct lease *ahead);
 
 /** Count client->cost, for the sender of the request, or else for that of the lease.
  * @return as slotshare_count() */

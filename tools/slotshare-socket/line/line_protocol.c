@@ -682,7 +682,7 @@ void answer_send_request(struct service *service, struct client *client) {
     if (request->hooks != NULL && request->hooks->price != NULL) {
         struct slotshare_explanation why;
         (void)read_limits_of_request(service, request, &why, &client->limits);
-        set_cost_by_hook(service, client, NULL);
+        set_cost_by_hook(client, NULL);
     } else if (request->recipients == 0 && is_due) {
         client->cost.recipients = lease->booking.recipients;
     }

@@ -5,7 +5,6 @@
 #include "shm/util/cache.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
-#include "tools/slotshare-watcher/base/segment.h"
 
 enum { ACCOUNTS = 131072 };
 
@@ -31,7 +30,7 @@ static struct limits_view take_quotas(struct limits_view *limits) {
     struct limits_view quotas = {0};
     unsigned kept = 0;
     for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (credit_applies_to(at, segment_is_of_cluster())) {
+        if (credit_applies_to(at)) {
             quotas.bound[quotas.count++] = *at;
         } else {
             limits->bound[kept++] = *at;

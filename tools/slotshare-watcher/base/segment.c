@@ -84,18 +84,6 @@ bool segment_is_absent(void) {
     return segment.result == SLOTSHARE_ENOSEGMENT && settings->hold == 0;
 }
 
-bool segment_is_of_cluster(void) {
-    static int64_t due_at;
-    static bool is_clustered;
-    if (now >= due_at) { /* the call reads whole tables */
-        struct slotshare_segment_stat stat;
-        is_clustered =
-            slotshare_stat_segment(segment.handle, &stat) != SLOTSHARE_OK || stat.clustered;
-        due_at = now + policy.check_every_ms;
-    }
-    return is_clustered;
-}
-
 bool segment_limits_depend_on_sender(void) {
     return slotshare_uses_senders(segment.handle) != 0;
 }

@@ -17,9 +17,6 @@ void segment_open_or_check_health(void);
 /** Does this host have no limits, so that mail leaves without slots? */
 bool segment_is_absent(void);
 
-/** Is this host a member of a cluster? The answer can be a second old. */
-bool segment_is_of_cluster(void);
-
 /** Does a limit, `first` or a pace depend on the sender? */
 bool segment_limits_depend_on_sender(void);
 
