@@ -7,6 +7,13 @@ from sites_quotas import defers, require_used
 from trial import SENDER, site
 
 RELAY = "relay.example"
+OPTIONAL_RELAY = f"""optional:
+  driver = manualroute
+  domains = ! +local_domains
+  require_files = /etc/exim4/has-relay
+  route_list = * {RELAY}::587
+  transport = remote_smtp
+"""
 
 
 def spread(people, domains, name="u"):
@@ -101,3 +108,32 @@ def smarthost_takes_few_recipients(t):
     t.require(len(t.ledger.sessions) <= 30, "Exim connects again and again while it waits")
     if t.with_slotshare:
         t.require("can exceed" not in t.servers[0].host.run("sh", "-c", "slotshare exim check 2>&1", check=False), "check doubts that")
+
+
+@site(*EXIM, short=["exim-light"])
+def optional_smarthost(t):
+    """The relay's router has a condition. While that holds, only a domain with a limit leaves apart. Later, each MX host counts only
+    its own recipients, and one that is closed delays no other."""
+    t.receiver(RELAY, port=587)
+    for n in range(4):
+        t.receiver(f"mx.d{n}.example", f"d{n}.example")
+    t.limit(domain="d3.example", connections=2, scope=False)
+    t.limit(host="mx.d1.example", recipients=(100, 3600))
+    closed = t.limit(host="mx.d0.example", connections=2, closed=True)
+    t.options.nodes = 1
+    t.start(bridge=True, files={"conf.d/router/160_optional": OPTIONAL_RELAY, "has-relay": ""})
+    t.send([spread(8, 4)] * 2)
+    finish_with(t, 4 if t.with_slotshare else 2)
+
+    t.servers[0].host.run("rm", "/etc/exim4/has-relay")
+    sent = t.send([spread(8, 4)])
+    t.until("the other domains have their mail", lambda: t.missing(sent) <= 2)
+    t.open(closed)
+    t.finish()
+    require_used(t, "mx.d1.example", 2)
+
+    if t.with_slotshare:
+        host = t.servers[0].host
+        host.write("/etc/exim4/conf.d/main/000_localmacros", "remote_sort_domains = d0.example\n", "a")
+        said = host.run("sh", "-c", "slotshare exim on 2>&1")
+        t.require("for each domain of the recipients" in said, f"on hides that the domains stay apart: {said}")

@@ -100,11 +100,19 @@ class EximTest(Case):
         for line in "authenticated_sender = me", "remote_sort_domains = one.example":
             self.assertEqual(self.command.exim_batches.grouping([line]), [])
 
-    def test_domains_stay_apart_if_some_mail_goes_to_mx_hosts(self) -> None:
+    def test_a_relay_can_have_a_condition_but_no_route_for_each_domain(self) -> None:
         relay = {"driver": "manualroute", "domains": "! +local_domains", "route_list": "* relay.example"}
-        for more in {}, {"senders": "*@shop.example"}, {"domains": "one.example"}, {"route_list": "one.example relay.example"}:
+        for more, is_relay in (({}, True), ({"senders": "*@shop.example"}, True), ({"domains": "one.example"}, False),
+                               ({"route_list": "one.example relay.example"}, False),
+                               ({"route_list": "", "route_data": "${lookup{$sender_address_domain}lsearch{/a}}"}, True),
+                               ({"route_list": "", "route_data": "${lookup{$domain}lsearch{/a}}"}, False)):
             routers = {"relay": {**relay, **more}, "mx": {"driver": "dnslookup"}}
-            self.assertEqual(self.command.exim_batches.relays_all_mail(routers), not more)
+            self.assertEqual(self.command.exim_batches.has_relay(routers), is_relay, more)
+
+    def test_off_removes_the_mark_of_a_router(self) -> None:
+        configuration = self.command.Configuration([self.write("exim.conf", CONFIGURATION)])
+        self.assertTrue(configuration.mark_direct_routers())
+        self.assertEqual(self.command.restored(*configuration.texts().values()), CONFIGURATION)
 
     def test_an_old_exim_is_refused_before_any_change(self) -> None:
         self.command.exim = lambda *_: "Exim version 4.95 #2 built 23-Nov-2022"

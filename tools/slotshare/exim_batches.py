@@ -10,6 +10,8 @@ from mailserver import call
 MACRO = "Slotshare_largest"
 DEFAULT = 100  # of max_rcpt
 OPTIONAL = "authenticated_sender", "remote_sort_domains"  # our parts set these only if a macro says that they are free
+# For each router that looks up MX hosts: slotshare.main keeps the domains of such a message apart.
+MARK_DIRECT = "set = r_slotshare = ${acl{accept set acl_c_slotshare_direct = $pid}}"
 
 
 def definition(statements: Iterable[str]) -> str:
@@ -22,16 +24,19 @@ def definition(statements: Iterable[str]) -> str:
     return f"{MACRO}='{0 if 0 in sizes else max(sizes)}'"
 
 
-def relays_all_mail(routers: dict[str, dict[str, str]]) -> bool:
-    """Return whether no mail reaches a router that looks up MX hosts."""
-    for options in routers.values():
-        if options["driver"] == "dnslookup" and not options.get("verify_only"):
-            return False
-        has_condition = any(options.get(name) for name in ("condition", "senders", "local_parts", "require_files", "unseen"))
-        has_fixed_route = re.match(r"\*\s", options.get("route_list", "")) or re.fullmatch(r"[^$]+", options.get("route_data", ""))
-        if has_fixed_route and not has_condition and re.fullmatch(r"\*?|! *\+local_domains", options.get("domains", "")):
-            return True
-    return True
+def looks_up_mx_hosts(router: dict[str, str]) -> bool:
+    return router["driver"] == "dnslookup" and not router.get("verify_only")
+
+
+def is_relay(router: dict[str, str]) -> bool:
+    """Return whether it sends any remote domain to the same hosts. It can have a condition."""
+    data = router.get("route_data", "")
+    has_one_route = re.match(r"\*\s", router.get("route_list", "")) or (data and not re.search(r"\$\{?domain", data))
+    return bool(has_one_route) and all(re.fullmatch(r"\*?|!.*", item.strip()) for item in router.get("domains", "").split(":"))
+
+
+def has_relay(routers: dict[str, dict[str, str]]) -> bool:
+    return any(map(is_relay, routers.values())) or not any(map(looks_up_mx_hosts, routers.values()))
 
 
 def mentions(statements: list[str], option: str) -> bool:
