@@ -114,6 +114,13 @@ class EximTest(Case):
         self.assertTrue(configuration.mark_direct_routers())
         self.assertEqual(self.command.restored(*configuration.texts().values()), CONFIGURATION)
 
+    def test_a_router_that_calls_perl_is_named(self) -> None:
+        routers = {"panel": {"driver": "dnslookup", "condition": "${perl{check_limits}}"}, "plain": {"driver": "dnslookup"},
+                   "mailbox": {"driver": "accept", "condition": "${perl{save_user}}", "transport": "local"}}
+        self.command.drivers = lambda kind: routers if kind == "router" else {}
+        (advice,) = self.command.panel_advice()
+        self.assertRegex(advice, "^the router panel calls Perl")
+
     def test_an_old_exim_is_refused_before_any_change(self) -> None:
         self.command.exim = lambda *_: "Exim version 4.95 #2 built 23-Nov-2022"
         self.command.load_limits = self.command.set_up = self.fail
