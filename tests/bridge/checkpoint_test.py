@@ -112,6 +112,17 @@ class Checkpoint(unittest.TestCase):
                 node.start(found=False)
                 self.assertEqual(finish(send(node, 16 if shutdown else 1, PATIENCE if shutdown else 1))[0], 0 if shutdown else FULL)
 
+    @unittest.skipIf(os.environ.get("SLOTSHARE_SANITIZE"), "a sanitizer must be the first preloaded library")
+    def test_mail_goes_on_after_a_suspend_within_a_write(self):
+        with time_lapse(), Cluster(start=False, count=1) as cluster:
+            node = single(cluster, limit("600/1d"))
+            self.assertEqual(finish(send(node, 100)), (0, ""))
+            suspend = pathlib.Path(node.state, "suspend")
+            suspend.touch()
+            finish(send(node, 100))  # its wait can end with that hour
+            wait_for("the suspend", lambda: not suspend.exists())
+            self.assertEqual(finish(send(node, 300)), (0, ""))
+
 
 if __name__ == "__main__":
     unittest.main(verbosity=2)

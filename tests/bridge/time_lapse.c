@@ -8,6 +8,7 @@
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -47,4 +48,17 @@ __attribute__((visibility("default"))) time_t time(time_t *out) {
         *out = now.tv_sec;
     }
     return now.tv_sec;
+}
+
+/* If a directory has the file "suspend", its next sync removes that, and takes an hour. */
+__attribute__((visibility("default"))) int fsync(int fd) {
+    const char *path = getenv("TIME_LAPSE");
+
+    if (path != NULL && unlinkat(fd, "suspend", 0) == 0) {
+        const int64_t later = atomic_load_explicit(skipped, memory_order_relaxed) + 3600;
+        const int file = open(path, O_WRONLY | O_CLOEXEC);
+        (void)!write(file, &later, sizeof later);
+        close(file);
+    }
+    return (int)syscall(SYS_fsync, fd);
 }
