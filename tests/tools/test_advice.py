@@ -57,15 +57,25 @@ class Advice(Case):
                 return host
         self.fail("all tables have grown")
 
-    def test_a_full_file_system(self):
+    def open_and_fill_file_system(self, limits):
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m,mode=700", "tmpfs", self.folder], check=True)
         self.addCleanup(subprocess.run, ["umount", "--lazy", self.folder], check=True)
         # At the root of a tmpfs, the segments of other tests would look like those of other containers.
         self.folder = self.environment["SLOTSHARE_DIR"] = tempfile.mkdtemp(dir=self.folder)
-        segment = self.open(f"[node]\ncounters = 64\n{EACH_HOST}")
+        segment = self.open(f"[node]\ncounters = 64\n{limits}")
         with open(self.path("other"), "wb", buffering=0) as other, contextlib.suppress(OSError):
             while True:
                 other.write(bytes(65536))
+        return segment
+
+    def test_new_rate_limits_need_no_room_in_the_file_system(self):
+        segment = self.open_and_fill_file_system("[global]\ncount_per = host\nmessage_rate = 9/1\n")
+        for number in range(20):
+            with segment.acquire(host=f"mx{number}.test", recipients=1, wait=60) as slot:
+                self.assertTrue(slot, number)
+
+    def test_a_full_file_system(self):
+        segment = self.open_and_fill_file_system(EACH_HOST)
         host = self.fill(segment)
         self.assertIn("the file system is full: ", self.problems("segment")[0]["cost"])
         self.assertIn("the memory is full: ", self.call(SLOTSHARE, "explain", "--host", host)[1])
