@@ -16,13 +16,14 @@ class Release(unittest.TestCase):
         logs = Path(self.enterContext(tempfile.TemporaryDirectory()))
         (logs / "checks").write_text(f"once\tmkdir {logs}/ran\nlate\ttest -e {logs}/ready\n"
                                      "tool\techo no tool; exit 77\ninput\tfalse $NEVER_SET\n")
-        for status, late in (1, "FAILED"), (0, "passed"):
+        for status, late in (1, [("FAILED", "")]), (0, [("FAILED", ""), ("passed", "")]):
             done = subprocess.run([SOURCE / "tests/release", "--checks", logs / "checks", "--logs", logs],
                                   capture_output=True, text=True, check=False)
             self.assertEqual(done.returncode, status)
-            self.assertEqual(re.findall(r"(?m)^\| \w+ \| (\w+) \| \d+ \| (.*) \|$", done.stdout),
-                             [("passed", ""), (late, ""), ("skipped", "no tool"), ("skipped", "set NEVER_SET")])
+            self.assertEqual(re.findall(r"(?m)^\| \w+ \| \d \| (\w+) \| \d+ \| (.*) \|$", done.stdout),
+                             [("passed", ""), *late, ("skipped", "no tool"), ("skipped", "set NEVER_SET")])
             (logs / "ready").touch()
+        self.assertEqual(len(list(logs.glob("late.*.log"))), 2)
 
     def test_the_programs_exist(self):
         programs = re.findall(r"\t((?:tests|tools)/\S+)", (SOURCE / "tests/release.tsv").read_text())
