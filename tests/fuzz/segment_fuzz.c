@@ -14,6 +14,7 @@
 
 #include "conf/conf.h"
 #include "shm/api/handle.h"
+#include "shm/api/owners/reclaim_dead.h"
 #include "tests/control_open.h"
 #include "tests/fuzz/fuzz.h"
 
@@ -177,7 +178,7 @@ static void look(slotshare *handle) {
 static void work(slotshare *handle) {
     slotshare_slot slot[HELD_MAX];
     size_t held = 0;
-    (void)handle_reap_dead_processes(handle, 0);
+    (void)run_reaping_pass(handle);
     for (unsigned i = 0; i < HELD_MAX; i++) {
         if (known(slotshare_acquire(handle, &connections[i % CONNECTIONS], &slot[held])) ==
             SLOTSHARE_OK) {

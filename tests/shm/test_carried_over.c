@@ -6,6 +6,7 @@
 
 #include "conf/conf.h"
 #include "shm/api/handle.h"
+#include "shm/api/owners/reclaim_dead.h"
 #include "shm/control/control.h"
 
 #define DOMAIN(limit) "[domain \"d\"]\ncluster_max_outbound_connections = " #limit "\n"
@@ -29,7 +30,7 @@ static void override(slotshare *handle, int limit) {
 /* The next pass counts no connections that have ended. */
 static void release(slotshare *handle, slotshare_slot slot) {
     assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
-    (void)handle_reap_dead_processes(handle, 0);
+    (void)run_reaping_pass(handle);
 }
 
 /* Wait until a pass has counted again. */

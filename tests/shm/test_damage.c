@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "shm/api/handle.h"
+#include "shm/api/owners/reclaim_dead.h"
 #include "tests/shm/support.h"
 
 static const char limits[] = NODE_SMALL "[host \"two\"]\ncluster_max_outbound_connections = 2\n";
@@ -361,7 +362,7 @@ static void use_everything(slotshare *handle) {
         (void)slotshare_release(handle, slot[i]);
     }
     if (!handle->segment.read_only) {
-        (void)handle_reap_dead_processes(handle, 0);
+        (void)run_reaping_pass(handle);
     }
 }
 

@@ -12,6 +12,7 @@
 
 #include "conf/base/hash.h"
 #include "shm/api/handle.h"
+#include "shm/api/owners/reclaim_dead.h"
 #include "shm/segment/liveness.h"
 #include "tests/shm/support.h"
 
@@ -87,7 +88,7 @@ static bool stays_full(slotshare *handle) {
         CHECK(take(handle, &slot) == SLOTSHARE_FULL);
         nap();
     }
-    CHECK(handle_reap_dead_processes(handle, 0) == 0);
+    CHECK(run_reaping_pass(handle).released == 0);
     return true;
 }
 

@@ -19,6 +19,9 @@ uint64_t __wrap_clock_boot(void) {
 }
 /* NOLINTEND(bugprone-reserved-identifier) */
 
+/* The longest window here is an hour. A new segment admits nothing for one window. */
+enum { OVER_A_WINDOW_MS = 4000000 };
+
 #define MAX "cluster_max_outbound_connections = "
 #define STARTS "cluster_outbound_throttle_connections = "
 #define RECIPIENTS "cluster_outbound_throttle_recipients = "
@@ -48,7 +51,7 @@ static struct counter *counter_of(slotshare *handle, const char *name) {
 
 static slotshare *open_aged(struct place *place) {
     slotshare *handle = place_open(place);
-    clock_offset += 4000000;
+    clock_offset += OVER_A_WINDOW_MS;
     return handle;
 }
 
@@ -282,7 +285,7 @@ static struct control *open_member(struct place *place, slotshare **handle) {
     struct control *control = bridge_open(place);
     session_until(control, UINT64_MAX);
     *handle = place_join(place);
-    clock_offset += 4000000;
+    clock_offset += OVER_A_WINDOW_MS;
     return control;
 }
 
@@ -383,7 +386,7 @@ PLACE_TEST(a_caller_between_a_slot_and_a_rate_limit_is_not_starved,
         release(handle, slot);
         await_tries(handle, "limit:tx,starts");
         slot = hold(handle, &bulk);
-        clock_offset += 4000000;
+        clock_offset += OVER_A_WINDOW_MS;
         await_tries(handle, "limit:all");
     }
     release(handle, slot);

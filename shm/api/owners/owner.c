@@ -329,7 +329,7 @@ static int register_thread_or_reap_dead(slotshare *handle, struct thread **out) 
     capacity_errno = 0;
     for (int waited = 0; result == SLOTSHARE_EOWNERS; waited += LOCK_PAUSE_MS) {
         const uint32_t count = owner_count(&handle->segment);
-        const bool others = run_reaping_pass(handle, 0).others && waited < LOCK_WAIT_MS;
+        const bool others = run_reaping_pass(handle).others && waited < LOCK_WAIT_MS;
         result = register_thread_under_mutex(handle, out);
         if (result == SLOTSHARE_EOWNERS && others) {
             (void)nanosleep(&pause, NULL);

@@ -183,43 +183,72 @@ static struct reaping_pass begin_reaping_pass(slotshare *handle) {
     return pass;
 }
 
-struct reaping_pass run_reaping_pass(slotshare *handle, uint64_t min_ms) {
-    struct header *header = handle->segment.header;
-    uint64_t now = clock_coarse();
-    /* relaxed: only avoids duplicate work */
-    uint64_t last = atomic_load_explicit(&header->reaped, memory_order_relaxed);
-    if (min_ms && ((last + min_ms > now && last <= now) ||
-                   !atomic_compare_exchange_strong_explicit(
-                       &header->reaped, &last, now, memory_order_relaxed, memory_order_relaxed))) {
-        return (struct reaping_pass){.fd = -1};
-    }
-    if (min_ms == 0) {
-        pthread_mutex_lock(&handle->mutex); /* the caller would fail without this pass */
-    } else if (pthread_mutex_trylock(&handle->mutex) != 0) {
-        return (struct reaping_pass){.fd = -1};
-    }
+/* The caller has the handle's mutex.
+ * @param is_new_second  also do the work that is due once per second */
+static struct reaping_pass reap_with_mutex(slotshare *handle, uint32_t visits, bool is_new_second) {
     struct reaping_pass pass = begin_reaping_pass(handle);
-    if (pass.fd >= 0 && !reap_dead_processes(handle, &pass, min_ms ? VISITS : UINT32_MAX)) {
-        uint64_t mine = now; /* so that the next pass starts sooner */
-        atomic_compare_exchange_strong_explicit(&header->reaped, &mine, now - min_ms * 3 / 4,
-                                                memory_order_relaxed, memory_order_relaxed);
+    if (pass.fd >= 0) {
+        pass.is_unfinished = !reap_dead_processes(handle, &pass, visits);
     }
-    if (handle->leader) {
-        const struct thread *self = pthread_getspecific(handle->key);
-        if (now / 1024 != last / 1024) { /* once per second */
-            pass.released += self != NULL ? reap_orphaned_slots(&handle->segment, self->owner) : 0;
-            close_segment_if_removed(handle);
-        }
-        pass.released += self != NULL && recount_run_if_due(&handle->segment, self->owner);
-    } else {
+    if (handle->leader == 0) {
         close_keeping_errno(pass.fd);
+        return pass;
     }
+
+    const struct thread *self = pthread_getspecific(handle->key);
+    if (is_new_second) {
+        if (self != NULL) {
+            pass.released += reap_orphaned_slots(&handle->segment, self->owner);
+        }
+        close_segment_if_removed(handle);
+    }
+    if (self != NULL && recount_run_if_due(&handle->segment, self->owner)) {
+        pass.released++;
+    }
+    return pass;
+}
+
+static bool are_in_different_seconds(uint64_t one_ms, uint64_t other_ms) {
+    return one_ms / 1024 != other_ms / 1024;
+}
+
+struct reaping_pass run_reaping_pass(slotshare *handle) {
+    const uint64_t now = clock_coarse();
+    /* relaxed: only avoids duplicate work */
+    const uint64_t last =
+        atomic_load_explicit(&handle->segment.header->reaped, memory_order_relaxed);
+
+    pthread_mutex_lock(&handle->mutex); /* the caller would fail without this pass */
+    const struct reaping_pass pass =
+        reap_with_mutex(handle, UINT32_MAX, are_in_different_seconds(now, last));
     pthread_mutex_unlock(&handle->mutex);
     return pass;
 }
 
 COLD uint32_t handle_reap_dead_processes(slotshare *handle, uint64_t min_ms) {
-    return run_reaping_pass(handle, min_ms).released;
+    _Atomic uint64_t *reaped = &handle->segment.header->reaped;
+    uint64_t now = clock_coarse();
+    /* relaxed throughout: only avoids duplicate work */
+    uint64_t last = atomic_load_explicit(reaped, memory_order_relaxed);
+    if (last <= now && now < last + min_ms) {
+        return 0;
+    }
+    if (!atomic_compare_exchange_strong_explicit(reaped, &last, now, memory_order_relaxed,
+                                                 memory_order_relaxed)) {
+        return 0;
+    }
+    if (pthread_mutex_trylock(&handle->mutex) != 0) {
+        return 0;
+    }
+
+    const struct reaping_pass pass =
+        reap_with_mutex(handle, VISITS, are_in_different_seconds(now, last));
+    if (pass.is_unfinished) { /* so that the next pass starts sooner */
+        atomic_compare_exchange_strong_explicit(reaped, &now, now - min_ms * 3 / 4,
+                                                memory_order_relaxed, memory_order_relaxed);
+    }
+    pthread_mutex_unlock(&handle->mutex);
+    return pass.released;
 }
 
 uint32_t handle_reap_process_if_dead(slotshare *handle, uint32_t leader) {

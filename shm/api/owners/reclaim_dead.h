@@ -13,13 +13,14 @@
 
 /** The state and the result of one search for dead processes. */
 struct reaping_pass {
-    int fd;            /* the descriptor for claims; -1: this process cannot claim now */
-    uint32_t released; /* released slots */
-    bool others;       /* others are reclaiming records just now */
+    int fd;             /* the descriptor for claims; -1: this process cannot claim now */
+    uint32_t released;  /* released slots */
+    bool others;        /* others are reclaiming records just now */
+    bool is_unfinished; /* it has not visited all records */
 };
 
-/** Search for dead processes and reap them, unless some process did so within the last min_ms. */
-struct reaping_pass run_reaping_pass(slotshare *handle, uint64_t min_ms);
+/** Search all records for dead processes, and reap them. This waits for the handle's mutex. */
+struct reaping_pass run_reaping_pass(slotshare *handle);
 
 /** Reclaim everything of `leader`'s process: finish its operations (if dead), release its slots,
  * and free its records. The caller has the lock of the leader, or is the leader.

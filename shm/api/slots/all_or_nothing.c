@@ -2,6 +2,7 @@
 #include "shm/api/slots/all_or_nothing.h"
 
 #include "conf/base/name.h"
+#include "shm/api/owners/reclaim_dead.h"
 #include "shm/api/slots/demand.h"
 #include "shm/limits/recount.h"
 #include "shm/table/capacity.h"
@@ -321,7 +322,7 @@ bool ensure_free_slot_records(slotshare *handle, struct thread *self, uint32_t c
             handle_free_slot_record(handle, self, slot);
         } else if (!reaped) {
             capacity_errno = 0;
-            (void)handle_reap_dead_processes(handle, 0);
+            (void)run_reaping_pass(handle);
             reaped = true;
         } else if (!capacity_grow_slot_table(&handle->segment, chunks)) {
             return false;

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "shm/api/owners/reclaim_dead.h"
 #include "shm/table/slot.h"
 #include "tests/shm/steps/steps.h"
 
@@ -144,8 +145,7 @@ static void paused_point(struct world *world, const struct op *op, unsigned i, i
         reaper_to(world, j);
     }
     traffic(world);
-    (void)handle_reap_dead_processes(world->handle,
-                                     0); /* can do nothing, because the other one has the claim */
+    (void)run_reaping_pass(world->handle); /* can do nothing, because the other one has the claim */
     if (actor_start(world, 2, op_find("take-first"))) {
         actor_finish(world, 2);
     }

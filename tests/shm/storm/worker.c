@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "shm/api/handle.h"
+#include "shm/api/owners/reclaim_dead.h"
 #include "tests/shm/storm/storm.h"
 
 enum { HOLD = 6, QUEUE = 32, NAMES = 2000 };
@@ -266,7 +267,7 @@ _Noreturn void reaper_main(struct storm *storm, struct process *me) {
     while (!storm->page->end) {
         me->resting = storm->page->rest;
         if (!storm->page->alone) {
-            (void)handle_reap_dead_processes(handle, 0);
+            (void)run_reaping_pass(handle);
         }
         storm_nap(storm_random(&random) % 200);
     }
