@@ -121,7 +121,7 @@ class Night(unittest.TestCase):
 
         # Which node is down, and what does it cost?
         down = self.everywhere("down", rf"^mta5 is down or cut off since \S+ ?\S* \(.*kept for it, such as 1 of 6 of host:{FULL}.*--dead")
-        self.assertRegex(down["command"], r"^slotshare member remove mta5 --dead --name mta\d --directory \S+$")
+        self.assertRegex(down["command"], r"^nc -vz \S+ \d+$")
         cut = self.everywhere("cut-link", "^mta3 and mta4 do not hear each other since ")
         self.assertEqual(cut["command"], "nc -vz " + self.nowhere.removeprefix("tcp://").replace(":", " "))
 
