@@ -296,6 +296,25 @@ SMTP_TEST(a_busy_connection_yields_to_a_waiter_after_its_turn, ONE_CONNECTION) {
     assert_int_equal(slotshare_smtp_mail(a, MAIL(1)), SLOTSHARE_EXCESS);
 }
 
+SMTP_TEST(a_client_does_not_take_back_the_slot_that_it_has_yielded, ONE_CONNECTION) {
+    let_b_wait_for_a();
+    assert_false(is_readable(a, 0));
+
+    for (int turn = 0; turn < 20; turn++) {
+        slotshare_smtp *holder = turn % 2 == 0 ? a : b;
+        slotshare_smtp *waiter = turn % 2 == 0 ? b : a;
+        while (stat_of(observer, "limit:l").waiting == 0) {
+            nap();
+        }
+
+        slotshare_smtp_closed(holder);
+        assert_int_equal(slotshare_smtp_connect(holder, MAIL(1), FOREVER_MS), SLOTSHARE_AGAIN);
+        assert_true(is_readable(waiter, -1));
+        begin(waiter, MAIL(1));
+        finish(waiter, 1);
+    }
+}
+
 SMTP_TEST(the_descriptor_is_readable_only_while_a_result_waits, ONE_CONNECTION) {
     let_b_wait_for_a();
     assert_false(is_readable(b, 0));

@@ -149,7 +149,7 @@ class Batch(Case):
         with ThreadPoolExecutor() as threads:
             waiter = threads.submit(lambda: self.connect(wait=600).quit())
             self.assertTrue(poll(lambda: self.send(client) or waiter.done(), 600, 0.5))
-        self.assertEqual((waiter.result()[0], self.receiver.most), (221, 1))
+        self.assertEqual((waiter.result()[0], self.receiver.most, len(self.receiver.peers)), (221, 1, 3))
 
     def test_a_receiver_without_starttls_gets_neither_password_nor_mail(self):
         client = self.logged_in()

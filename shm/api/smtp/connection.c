@@ -60,6 +60,21 @@ static int take_slot_from_queue(slotshare_smtp *smtp) {
     return ready.result;
 }
 
+static bool has_waiters(const slotshare_smtp *smtp) {
+    const struct slotshare_connection names = envelope_names(&smtp->mail);
+    struct slotshare_explanation why;
+    if (slotshare_explain(smtp->session.handle, &names, &why) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (uint32_t i = 0; i < why.count; i++) {
+        if (why.counter[i].waiting > 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static int request_slot(slotshare_smtp *smtp) {
     const bool is_prepaid =
         smtp_prepaid_recipients(smtp) > 0 && clock_coarse() - smtp->prepaid_at < PREPAID_MS;
@@ -73,11 +88,14 @@ static int request_slot(slotshare_smtp *smtp) {
         return acquire_slot(smtp, smtp->mail.recipients, wait_ms);
     }
 
-    const int result = acquire_slot(smtp, smtp->mail.recipients, 0);
-    if (result == SLOTSHARE_FULL) {
-        return join_queue(smtp, wait_ms);
+    /* A try may pass the waiters (wait.h), and would take back the slot that was just yielded. */
+    if (!has_waiters(smtp)) {
+        const int result = acquire_slot(smtp, smtp->mail.recipients, 0);
+        if (result != SLOTSHARE_FULL) {
+            return result;
+        }
     }
-    return result;
+    return join_queue(smtp, wait_ms);
 }
 
 static int try_connect(slotshare_smtp *smtp, uint64_t *retry_ms) {
