@@ -3,13 +3,14 @@
 """The checkpoint of a single host: many counters, new names, crashes, and a bridge that is stopped."""
 import os
 import pathlib
+import shutil
 import signal
 import subprocess
 import sys
 import unittest
 
 from bridges import BUILD, PATIENCE, Cluster, wait_for
-from quota_test import FULL, finish, in_use, limit, send
+from quota_test import FULL, HOST, finish, in_use, limit, send
 from time_lapse import time_lapse
 from warm_up_test import set_day
 
@@ -79,6 +80,16 @@ class Checkpoint(unittest.TestCase):
         with Cluster(EACH.replace("1000/1d", "10/1d"), session="20") as cluster:
             names = iter(range(0, 10**6, 50))  # until the members have found each other, new names wait
             wait_for("50 first messages", lambda: send_to(cluster.nodes[1], first := next(names), first + 50) == 50)
+
+    def test_a_higher_limit_is_no_advice_while_nothing_can_be_stored(self):
+        with Cluster(start=False, count=1) as cluster:
+            node = single(cluster, limit("100/1d"))
+            self.assertEqual(finish(send(node, 1)), (0, ""))
+            wait_for("the state is gone", lambda: shutil.rmtree(node.state, ignore_errors=True) or not os.path.exists(node.state))
+            wait_for("the alarm", lambda: finish(send(node, 1, 0))[0] == FULL and "cannot be stored" in node.ask("status")[1])
+            answer = node.ask("explain", "--host", HOST)[1]
+            self.assertIn("slotshare status", answer)
+            self.assertNotIn("allow more", answer)
 
     def test_usage_expires_while_the_host_is_off(self):
         """The file is younger than the window, but the mail is older. The line for earlier versions, which has no ages, must

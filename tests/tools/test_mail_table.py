@@ -118,7 +118,8 @@ class MailTableTest(Case):
 
     def test_an_address_without_waiting_mail_adds_no_connections(self):
         for queues in (0, 7, 7), (7, 7, 0):
-            with self.report(*(GOOGLE | {"name": f"limit:google,address:192.0.2.{n}", "queued": queued} for n, queued in enumerate(queues))):
+            rows = [GOOGLE | {"name": f"limit:google,address:192.0.2.{n}", "queued": queued} for n, queued in enumerate(queues)]
+            with self.report(*rows):
                 (row,) = self.status()["mail"]["limits"]
             self.assertEqual((row["connections"], row["connection_limit"]), (10, 10))
 
