@@ -31,14 +31,3 @@ static inline bool node_is_unreachable(const json_t *node) {
  * @return false: there is no answer, or no memory
  */
 bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool debug);
-
-/**
- * Replace the counters by those of another node, from the answer to "from". Their limits and scopes
- * are those of this host. Remove owners and slots, because they are of this host.
- * @param answer  json_decref() is called; NULL: there is none
- * @param name    of the node; must outlive the snapshot
- * @param only    only this counter; NULL: all
- * @return false: there is no answer, or no memory
- */
-bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answer, const char *name,
-                                  const char *only);

@@ -3,11 +3,14 @@
  * Ask this host's bridge, over its admin socket, for what the segment does not have: the usage of
  * the other members, recent log events, and connections without a slot.
  */
+#include "conf/base/array.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/view.h"
 #include "tools/shmstat/shmstat.h"
 
+#include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 /* @return NULL: error says why, and *result whether the bridge has refused. */
@@ -25,6 +28,74 @@ static json_t *query_bridge(const struct settings *settings, json_t *question,
         return NULL;
     }
     return answer;
+}
+
+static int compare_by_counter_name(const void *a, const void *b) {
+    return strcmp(((const struct counter_row *)a)->stat.name,
+                  ((const struct counter_row *)b)->stat.name);
+}
+
+static int read_count_field(const json_t *object, const char *key) {
+    const int64_t number = field_number(object, key);
+    return number < 0 || number >= INT32_MAX ? -1 : (int)number;
+}
+
+/* Set what a report says of a counter. here: the counter on this host, whose limit is the same */
+static void fill_remote_counter(struct counter_row *row, const json_t *item,
+                                const struct counter_row *here) {
+    const int in_use = read_count_field(item, "in_use");
+    const int wants = read_count_field(item, "wants");
+    const int share = read_count_field(item, "share");
+    const bool is_above = !here->stat.observed && share >= 0 && in_use > share;
+
+    *row = *here;
+    (void)snprintf(row->stat.name, sizeof row->stat.name, "%s", field_text(item, "name"));
+    row->stat.in_use = in_use;
+    row->stat.share = share;
+    row->stat.waiting = wants > in_use ? wants - in_use : 0;
+    row->stat.excess = is_above ? in_use - share : 0;
+    row->stat.excess_left_ms = 0;
+    row->stat.lowered = 0;
+    row->stat.reserve = row->stat.peak = -1;
+    row->stat.longest_wait_ms = -1;
+    row->stat.takes = row->stat.refusals = row->stat.would_refuse = UINT64_MAX;
+    row->takes_rate = row->refusals_rate = row->would_refuse_rate = SNAPSHOT_UNKNOWN;
+}
+
+/* Replace the counters by those of another node, from the answer to "from". Their limits and scopes
+ * are those of this host. Remove owners and slots, because they are of this host.
+ * @param answer  json_decref() is called; NULL: there is none
+ * @param name    of the node; must outlive the snapshot
+ * @param only    only this counter; NULL: all
+ * @return false: there is no answer, or no memory
+ */
+static bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answer,
+                                         const char *name, const char *only) {
+    static const struct counter_row unknown = {
+        .stat = {.limit = -1, .cluster_in_use = -1}, .scope = "?", .window_ms = -1, .enforced = ""};
+    const json_t *counters = json_object_get(answer, "counters");
+    struct counter_row *rows = calloc(json_array_size(counters) + 1, sizeof *rows);
+    struct counter_row wanted;
+    size_t kept = 0;
+    size_t i;
+    json_t *item;
+
+    array_sort(snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
+    json_array_foreach(rows != NULL ? counters : NULL, i, item) {
+        (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", field_text(item, "name"));
+        const struct counter_row *here = array_search(
+            &wanted, snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
+        if (only == NULL || strcmp(wanted.stat.name, only) == 0) {
+            fill_remote_counter(&rows[kept++], item, here != NULL ? here : &unknown);
+        }
+    }
+    free(snapshot->counter);
+    snapshot->counter = rows;
+    snapshot->counters = snapshot->room_counters = kept;
+    snapshot->owners = snapshot->slots = snapshot->idle = 0;
+    snapshot->from = rows != NULL && answer != NULL ? name : NULL;
+    json_decref(answer);
+    return snapshot->from != NULL;
 }
 
 enum bridge_result cluster_fetch_from_bridge(const struct settings *settings, unsigned views,
