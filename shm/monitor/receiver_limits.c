@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "bridge/web/receiver_limits.h"
+#include "shm/monitor/receiver_limits.h"
 
 #include <string.h>
 
