@@ -11,7 +11,6 @@
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
-#include "shm/monitor/health/gate_problems.h"
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/health/mail_problems.h"
 #include "shm/monitor/mail/reports.h"
@@ -303,24 +302,6 @@ static void add_pace_notes(const struct snapshot *snapshot, struct problem_list 
     }
 }
 
-struct mail_server {
-    const char *user, *name, *command;
-};
-
-/* The bridge cannot see the programs of other users. @return NULL: none runs as this user */
-static const struct mail_server *find_mail_server(const char *user) {
-    static const struct mail_server servers[] = {
-        {"postfix", "Postfix", "sudo slotshare postfix on"},
-        {"Debian-exim", "Exim", "sudo slotshare exim on"},
-        {"exim", "Exim", "sudo slotshare exim on"}};
-    for (size_t i = 0; i < sizeof servers / sizeof *servers; i++) {
-        if (strcmp(user, servers[i].user) == 0) {
-            return &servers[i];
-        }
-    }
-    return NULL;
-}
-
 static void add_bypass_problem(const json_t *found, struct problem_list *out) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
     const char *address = json_string_value(json_array_get(json_object_get(first, "to"), 0));
@@ -343,14 +324,18 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
             "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
             "enable slotshare-gate; if that is no receiver, add this to [node] and reload";
         facts.command = command;
-        const struct mail_server *server = find_mail_server(field_text(first, "user"));
-        if (server == NULL) {
+
+        /* The bridge cannot see the programs of other users. */
+        const bool is_postfix = field_equals(first, "user", "postfix");
+        if (!is_postfix && !field_equals(first, "user", "Debian-exim") &&
+            !field_equals(first, "user", "exim")) {
             problem_add(out, &facts, "a program does not ask for slots");
             return;
         }
         facts.advice = "there, run";
-        facts.command = server->command;
-        problem_add(out, &facts, "%s ignores the limits, and does not ask for slots", server->name);
+        facts.command = is_postfix ? "sudo slotshare postfix on" : "sudo slotshare exim on";
+        problem_add(out, &facts, "%s ignores the limits, and does not ask for slots",
+                    is_postfix ? "Postfix" : "Exim");
     }
 }
 

@@ -17,6 +17,9 @@ void host_check_mail_servers(const char *segment_path, const struct snapshot *sn
  * @param is_confined  the caller can be in a sandbox, which hides files outside /etc */
 void host_check_files(const struct snapshot *snapshot, bool is_confined, struct problem_list *out);
 
+/** Add the problems of slotshare-gate. Call this after connections without a slot were added. */
+void problems_detect_in_gate(const struct gate_report *gate, struct problem_list *out);
+
 /** Return whether it is certain that no process has this name, and an argument that matches.
  * @param name, argument  patterns of fnmatch(3) */
 bool host_lacks_process(const char *name, const char *argument);
