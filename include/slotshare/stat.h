@@ -125,6 +125,8 @@ struct slotshare_pace_stat {
     unsigned streams; /**< that it holds on this host. `paused_until` is the latest of theirs */
     char binding[SLOTSHARE_BINDING_MAX + 1]; /**< of the last refused stream, with its sender */
     char domain[SLOTSHARE_DOMAIN_MAX + 1];   /**< of that stream, or its relay; empty: unknown */
+    /* Since 0.7.0: */
+    int has_let_go; /**< the receiver still refuses, but slowing has not helped, so no mail waits */
 };
 
 /** Return nonzero to stop. */
@@ -180,7 +182,7 @@ SLOTSHARE_API int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_vi
                                          void *arg);
 
 /**
- * Visit the receivers whose mail is slowed or paused. Since 0.5.0.
+ * Visit the receivers whose mail is slowed or paused, or was slowed in vain. Since 0.5.0.
  * @return SLOTSHARE_OK, also if the visitor stopped; SLOTSHARE_EINVAL.
  */
 SLOTSHARE_API int slotshare_stat_paces(slotshare *handle, slotshare_pace_visitor visit, void *arg);

@@ -280,6 +280,9 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
         if (own.policy.rounds.sent > 0) {
             own.pause_ms = 0; /* that was the wait for this reply */
         }
+        if (refusal == PACE_BOUNCE) {
+            pace_note_unused_turns(&own.policy, own.prepaid);
+        }
         step = pace_note_refusal(&after.pace, &own.policy, refusal);
         own.pause_ms = MAX(own.pause_ms, step.pause_ms);
         if (step.pause_ms > PACE_MOST_US / 1000) {

@@ -3,6 +3,8 @@
  * Run the policy of conf/backoff/pace.h against simulated receivers, and print a table. The sender
  * is a queue with Postfix's default timers, and each receiver has two MX hosts. A cell has the
  * refusals for 100 messages and the minutes until 95% have arrived, as medians of five seeds.
+ * Blocks and random refusals have a third figure: see delay_of().
+ *
  * Then receivers refuse a random part of the streams. Exits with 1 if a cell is worse than its row
  * allows, or if the pace delays a stream that was never refused. All times are simulated
  * milliseconds.
@@ -27,6 +29,7 @@ enum {
     LONGEST_RETRY = 4000000,
     PATIENCE = 20000, /* of a delivery that waits for the second MX host */
     WINDOW_MAX = 1000,
+    LATER_MINUTES = 10, /* by which a pace that does not help may delay first attempts */
 };
 
 enum kind { FIXED, SLIDING, SLIDING_WITH_REFUSED, BUCKET, BLOCK, STRAY, PART };
@@ -44,19 +47,25 @@ static const struct receiver {
     {"fixed window, 60/min", FIXED, 60, MINUTE, 0, 20, {10, 15, 25}, 75},
     {"sliding, 60/min", SLIDING, 60, MINUTE, 0, 5, {10, 15, 25}, 71},
     {"sliding, 200/min", SLIDING, 200, MINUTE, 0, 5, {10, 15, 25}, 21},
-    {"sliding, 30/min", SLIDING, 30, MINUTE, 0, 5, {25, 50, 50}, 142},
-    {"sliding, 10/min", SLIDING, 10, MINUTE, 0, 5, {75, 150, 150}, 450},
+    {"sliding, 30/min", SLIDING, 30, MINUTE, 0, 5, {10, 20, 25}, 142},
+    {"sliding, 15/min", SLIDING, 15, MINUTE, 0, 5, {10, 700, 25}, 700},
+    {"sliding, 10/min", SLIDING, 10, MINUTE, 0, 5, {500, 1000, 1500}, 1300},
     {"60/min, refused count", SLIDING_WITH_REFUSED, 60, MINUTE, 0, 5, {10, 15, 25}, 75},
-    {"sliding, 1000/h", SLIDING, 1000, HOUR, 0, 5, {7, 20, 75}, 190},
+    {"sliding, 1000/h", SLIDING, 1000, HOUR, 0, 5, {7, 20, 90}, 190},
+    {"bucket, 40/min", BUCKET, 20, 1500, 0, 5, {10, 15, 25}, 80},
     {"bucket, 1/s", BUCKET, 30, 1000, 0, 5, {10, 15, 25}, 71},
     {"bucket, 14/s", BUCKET, 14, 71, 0, 20, {10, 15, 25}, 9},
     {"penalty box above 60/min", SLIDING, 60, MINUTE, 10 * MINUTE, 5, {30, 80, 80}, 450},
-    {"penalty box above 100/min", SLIDING, 100, MINUTE, 10 * MINUTE, 5, {20, 40, 40}, 280},
-    {"block, 10 min", BLOCK, 0, 10 * MINUTE, 0, 5, {40 * 100.0 / MESSAGES, 4, 7}, 26},
-    {"block, 1 h", BLOCK, 0, HOUR, 0, 5, {4, 12, 40}, 115},
+    {"penalty box above 100/min", SLIDING, 100, MINUTE, 10 * MINUTE, 5, {20, 40, 55}, 280},
+    {"block, 3 min", BLOCK, 0, 3 * MINUTE, 0, 5, {1, 3, 7}, 15},
+    {"block, 10 min", BLOCK, 0, 10 * MINUTE, 0, 5, {40 * 100.0 / MESSAGES, 4, 10}, 26},
+    {"block, 1 h", BLOCK, 0, HOUR, 0, 5, {4, 12, 55}, 115},
     {"2% stray", STRAY, 2, 0, 0, 5, {3, 3, 3}, 8},
     {"10% stray", STRAY, 10, 0, 0, 5, {13, 13, 13}, 10},
-    {"30% stray", STRAY, 30, 0, 0, 5, {46, 46, 46}, 180},
+    {"20% stray", STRAY, 20, 0, 0, 5, {28, 28, 28}, 20},
+    {"30% stray", STRAY, 30, 0, 0, 5, {46, 46, 46}, 25},
+    {"50% stray", STRAY, 50, 0, 0, 5, {106, 106, 106}, 50},
+    {"70% stray", STRAY, 70, 0, 0, 5, {245, 245, 245}, 190},
 };
 
 static const struct sender {
@@ -65,9 +74,13 @@ static const struct sender {
     int hosts, streams, latency;
     int column; /* of refusals_allowed */
 } senders[] = {
-    {"back_off = no", false, false, 1, 1, 750, 0}, {"pace", true, true, 1, 1, 750, 0},
-    {"three hosts", true, true, 3, 3, 750, 1},     {"three domains", true, true, 1, 3, 750, 1},
-    {"twenty domains", true, true, 1, 20, 750, 2}, {"3 s a message", true, false, 1, 1, 3000, 0},
+    {"back_off = no", false, false, 1, 1, 750, 0},
+    {"pace", true, true, 1, 1, 750, 0},
+    {"three hosts", true, true, 3, 3, 750, 1},
+    {"three domains", true, true, 1, 3, 750, 1},
+    {"twenty domains", true, true, 1, 20, 750, 2},
+    {"3 s a message", true, false, 1, 1, 3000, 0},
+    {"one busy host of three", true, true, 3, 1, 750, 1},
 };
 
 struct host {
@@ -80,7 +93,8 @@ struct stream {
     struct pace_stream own;
     int next;
     bool is_in_part, was_refused;
-    int active, at_second_mx;
+    int untried, due, at_second_mx; /* messages that are ready to leave */
+    bool was_passed;                /* its last turn went to an untried message */
     int deferred[(HORIZON + LONGEST_RETRY) / QUEUE_RUN + 2]; /* by the queue run that retries */
 };
 
@@ -94,7 +108,7 @@ struct world {
     const struct receiver *receiver;
     const struct sender *sender;
     unsigned short seed[3];
-    int now, arrived, refusals, most_arrived_at;
+    int now, arrived, refusals, most_arrived_at, all_tried_at, slowed_until;
     struct host host[HOSTS_MAX];
     struct stream stream[STREAMS_MAX];
     int last_served;
@@ -189,14 +203,34 @@ static void end_delivery(struct world *world, struct delivery delivery) {
 }
 
 static bool wants_to_send(const struct world *world, const struct stream *stream) {
-    return stream->active + stream->at_second_mx > 0 && world->open < world->receiver->connections;
+    return stream->untried + stream->due + stream->at_second_mx > 0 &&
+           world->open < world->receiver->connections;
+}
+
+/* Postfix alone sends untried mail before retries. The watcher's backlog has the oldest first, and
+ * alternates at a pace. */
+static void take_message(struct world *world, struct stream *stream) {
+    const bool alternates = pace_has_gap(&stream->host->pace) || stream->own.is_paused;
+    const bool prefers_untried =
+        !pace_holds_stream(&stream->own) || (alternates && !stream->was_passed);
+    stream->was_passed = stream->untried > 0 && (prefers_untried || stream->due == 0);
+    if (stream->was_passed) {
+        stream->untried--;
+        world->all_tried_at = world->now;
+    } else {
+        stream->due--;
+    }
 }
 
 static void begin_delivery(struct world *world, struct stream *stream) {
     const int takes = (int)(world->sender->latency * (0.7 + 0.6 * erand48(world->seed)));
     const bool is_first = stream->at_second_mx == 0;
     world->delivery[world->open++] = (struct delivery){stream, world->now + takes, is_first};
-    --*(is_first ? &stream->active : &stream->at_second_mx);
+    if (is_first) {
+        take_message(world, stream);
+    } else {
+        stream->at_second_mx--;
+    }
 
     world->last_served = (int)(stream - world->stream);
     if (!pace_holds_stream(&stream->own)) {
@@ -223,7 +257,7 @@ static int step(struct world *world) {
     const int first = world->last_served + 1;
     for (int i = 0; i < world->sender->streams; i++) {
         struct stream *stream = &world->stream[(first + i) % world->sender->streams];
-        stream->active += stream->deferred[run];
+        stream->due += stream->deferred[run];
         stream->deferred[run] = 0;
         if (wants_to_send(world, stream) && next_turn(stream) <= world->now) {
             begin_delivery(world, stream);
@@ -231,6 +265,9 @@ static int step(struct world *world) {
         if (wants_to_send(world, stream)) {
             const int turn = MAX(next_turn(stream), world->now);
             next = MIN(next, turn);
+            if (turn - world->now > world->sender->latency) {
+                world->slowed_until = turn;
+            }
             world->has_delayed_bystander |= turn > world->now && !stream->was_refused;
         }
     }
@@ -245,7 +282,7 @@ static void run_until(struct world *world, int end) {
     const struct sender *sender = world->sender;
     for (int i = 0; i < sender->streams; i++) {
         world->stream[i].host = &world->host[i % sender->hosts];
-        world->stream[i].active = MESSAGES / sender->streams;
+        world->stream[i].untried = MESSAGES / sender->streams;
     }
     while (world->arrived < MESSAGES && world->now < end) {
         world->now = step(world);
@@ -280,9 +317,21 @@ static int median(int values[SEEDS]) {
     return values[SEEDS / 2];
 }
 
-/* @return false: it is worse than allowed */
-static bool print_cell(const struct receiver *receiver, const struct sender *sender) {
-    int refusals[SEEDS], times[SEEDS];
+/* After a block: the time for which turns take longer than a delivery does. With random refusals:
+ * the time until each message has had its first attempt. */
+static int delay_of(const struct world *world) {
+    if (world->receiver->kind == BLOCK) {
+        return MAX(world->slowed_until - world->receiver->period, 0);
+    }
+    return world->all_tried_at;
+}
+
+struct cell {
+    double percent, minutes, delay_minutes;
+};
+
+static struct cell measure(const struct receiver *receiver, const struct sender *sender) {
+    int refusals[SEEDS], times[SEEDS], delays[SEEDS];
     for (int seed = 0; seed < SEEDS; seed++) {
         struct world world = {.receiver = receiver,
                               .sender = sender,
@@ -291,14 +340,36 @@ static bool print_cell(const struct receiver *receiver, const struct sender *sen
         run_until(&world, HORIZON);
         refusals[seed] = world.refusals;
         times[seed] = world.most_arrived_at;
+        delays[seed] = delay_of(&world);
     }
 
-    const double percent = 100.0 * median(refusals) / MESSAGES;
-    const double minutes = (double)median(times) / MINUTE;
-    const bool is_good =
-        !sender->is_judged || (percent <= receiver->refusals_allowed[sender->column] &&
-                               minutes <= receiver->minutes_allowed);
-    printf(" %.1f; %.0f%s |", percent, minutes, is_good ? "" : " FAILED");
+    return (struct cell){.percent = 100.0 * median(refusals) / MESSAGES,
+                         .minutes = (double)median(times) / MINUTE,
+                         .delay_minutes = (double)median(delays) / MINUTE};
+}
+
+static double delay_allowed(const struct receiver *receiver, const struct sender *sender) {
+    static const double after_block[] = {1, 4, 6};
+    if (receiver->kind == BLOCK) {
+        return after_block[sender->column];
+    }
+    return measure(receiver, &senders[0]).delay_minutes + LATER_MINUTES;
+}
+
+/* @return false: it is worse than allowed */
+static bool print_cell(const struct receiver *receiver, const struct sender *sender) {
+    const struct cell cell = measure(receiver, sender);
+    bool is_good = cell.percent <= receiver->refusals_allowed[sender->column] &&
+                   cell.minutes <= receiver->minutes_allowed;
+    printf(" %.1f; %.0f", cell.percent, cell.minutes);
+
+    if (receiver->kind == BLOCK || receiver->kind == STRAY) {
+        printf("; %.1f", cell.delay_minutes);
+        is_good = is_good && cell.delay_minutes <= delay_allowed(receiver, sender);
+    }
+
+    is_good = is_good || !sender->is_judged;
+    printf("%s |", is_good ? "" : " FAILED");
     return is_good;
 }
 
@@ -308,7 +379,7 @@ int main(void) {
     for (size_t i = 0; i < ARRAY_SIZE(senders); i++) {
         printf(" %s |", senders[i].name);
     }
-    printf("\n|---|---|---|---|---|---|---|\n");
+    printf("\n|---|---|---|---|---|---|---|---|\n");
 
     for (size_t row = 0; row < ARRAY_SIZE(receivers); row++) {
         printf("| %s |", receivers[row].name);

@@ -218,13 +218,94 @@ PLACE_TEST(a_quota_that_bounces_is_probed_rarely, NULL) {
 }
 
 PLACE_TEST(a_probe_that_takes_two_turns_lengthens_the_pause, NULL) {
+    slotshare *handle = open_with(place, GOOGLE);
+    slotshare_slot to_dead_address;
+    assert_true(attempt(handle, usual, QUOTA));
+    now_ms += 61000;
+    assert_int_equal(slotshare_acquire(handle, &usual, &to_dead_address), SLOTSHARE_OK);
+    assert_int_equal(slotshare_release(handle, to_dead_address), SLOTSHARE_OK);
+
+    now_ms += 11000;
+    assert_true(attempt(handle, usual, QUOTA));
+    now_ms += 239000;
+    assert_false(attempt(handle, usual, NULL));
+}
+
+PLACE_TEST(a_bounce_after_an_accepted_probe_does_not, NULL) {
+    slotshare *handle = open_with(place, GOOGLE);
+    for (int i = 0; i < 3; i++) {
+        assert_true(attempt(handle, usual, QUOTA));
+        now_ms += 61000;
+        assert_true(attempt(handle, usual, NULL));
+        now_ms += 11000;
+    }
+}
+
+/* The receiver defers two attempts out of three, at any rate. */
+static slotshare *open_and_slow_in_vain(struct place *place) {
+    slotshare *handle = open_with(place, GOOGLE);
+    const uint64_t end = now_ms + 600000;
+    for (int attempts = 0; !only_pace(handle).has_let_go; now_ms += 250) {
+        assert_true(now_ms < end);
+        attempts += attempt(handle, usual, attempts % 3 == 0 ? NULL : FAST);
+    }
+    return handle;
+}
+
+PLACE_TEST(a_pace_that_has_let_go_pauses_only_for_a_block, NULL) {
+    slotshare *handle = open_and_slow_in_vain(place);
+    for (int i = 0; i < 300; i++) {
+        assert_true(attempt(handle, usual, i % 10 == 0 ? NULL : FAST));
+    }
+
+    assert_in_range(attempts_within(handle, 600, FAST), 20, 50);
+    assert_false(only_pace(handle).has_let_go);
+    assert_true(attempts_within(handle, 70, NULL) > 50);
+}
+
+PLACE_TEST(accepted_mail_allows_a_new_pace, NULL) {
+    slotshare *handle = open_and_slow_in_vain(place);
+    assert_int_equal(attempts_within(handle, 25, NULL), 100);
+    assert_string_equal(only_pace(handle).name, "");
+
+    slow_down(handle);
+    assert_false(attempt(handle, usual, NULL));
+}
+
+PLACE_TEST(a_bounce_pauses_after_a_pace_has_let_go, NULL) {
+    assert_int_equal(attempts_within(open_and_slow_in_vain(place), 50, QUOTA), 1);
+}
+
+PLACE_TEST(a_block_leaves_room_to_find_a_rate, NULL) {
     (void)place;
-    struct pace pace = {0};
-    struct pace_stream stream = {0};
-    const uint32_t first_ms = pace_note_refusal(&pace, &stream, PACE_BOUNCE).pause_ms;
-    (void)pace_note_message(&pace, &stream);
-    (void)pace_note_message(&pace, &stream);
-    assert_int_equal(pace_note_refusal(&pace, &stream, PACE_BOUNCE).pause_ms, 4 * first_ms);
+    struct pace pace = {.gap_us = 2000000};
+    for (int i = 0; i < 50; i++) {
+        struct pace_stream one_of_many = {.owed = 9};
+        (void)pace_note_message(&pace, &one_of_many);
+        (void)pace_note_refusal(&pace, &one_of_many, PACE_DEFERRAL);
+        assert_in_range(pace.gap_us, 1000000, 4000000);
+    }
+}
+
+PLACE_TEST(hosts_let_go_together, NULL) {
+    (void)place;
+    struct pace own = {.gap_us = 3000000}, peer = own;
+    struct pace_stream stream = {.owed = 9};
+    struct pace_step step = {0};
+    for (int i = 0; i < 20 && !pace_has_let_go(&own); i++) {
+        (void)pace_note_message(&own, &stream);
+        (void)pace_note_message(&own, &stream);
+        step = pace_note_refusal(&own, &stream, PACE_DEFERRAL);
+    }
+    assert_true(step.is_news);
+    (void)pace_follow_peer(&peer, &(struct pace_news){.gap_us = own.gap_us, .refusals = 1});
+    assert_true(pace_has_let_go(&peer));
+
+    /* A member of an earlier version keeps its gap. Neither holds up the other. */
+    pace_note_peer_messages(&own, 500);
+    (void)pace_follow_peer(&own, &(struct pace_news){.gap_us = PACE_MOST_US, .refusals = 1});
+    assert_true(pace_has_let_go(&own));
+    assert_false(pace_note_refusal(&own, &stream, PACE_DEFERRAL).is_news);
 }
 
 PLACE_TEST(a_full_table_keeps_its_pauses, NULL) {

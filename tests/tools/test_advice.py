@@ -5,6 +5,7 @@
 
 Runs with mounts of its own, because it fills a file system."""
 import contextlib
+import contextlib
 import ctypes
 import errno
 import json
@@ -141,6 +142,25 @@ class Advice(Case):
             self.assertIn("1 stream on this host, the last to one.test", answer)
             printed = re.search("mail is paused until .*To end it now [^:]*: (.*)", answer)[1]
             self.assertEqual((self.type(command or printed)[0], self.problems("paced")), (0, []))
+
+    def test_slowing_has_not_helped(self):
+        """The note names a line and its section. With that line, the receiver has a rate."""
+        text = f'[limit "moody"]\nhosts = {HOST}\nconnections = 99\n'
+        segment = self.open(text)
+        with contextlib.ExitStack() as stack:  # refusals that were in flight together widen the gap at once
+            for slot in [stack.enter_context(segment.acquire(host=HOST)) for _ in range(30)]:
+                slot.report("421 4.7.0 unusual rate")
+        for number in range(40):
+            with segment.acquire(host=HOST, wait=60) as slot:
+                if number % 2:
+                    slot.report("421 4.7.0 unusual rate")
+
+        (note,) = self.problems("paced")
+        self.assertIn("slowing has not helped", note["what"])
+        self.assertNotIn("slowed", self.type("slotshare override list")[1])
+        line = re.search(r'under \[limit "moody"\], as in: (.*)', note["advice"])[1]
+        self.assertEqual(self.call(SLOTSHARE, "reload", self.config(f"{text}{line}\n"))[0], 0)
+        self.assertIn("limit:moody,messages", self.type(f"slotshare explain --host {HOST} --json")[1])
 
     def test_many_receivers_are_slowed(self):
         segment = self.open(EACH_HOST)

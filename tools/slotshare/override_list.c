@@ -93,6 +93,10 @@ static json_t *last_refused_stream(const struct slotshare_pace_stat *pace) {
 }
 
 static int add_pace(const struct slotshare_pace_stat *pace, void *list) {
+    if (pace->has_let_go) {
+        return 0;
+    }
+
     if (json_object_get(list, "paces") == NULL) {
         (void)json_object_set_new(list, "paces", json_array());
     }

@@ -8,6 +8,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "conf/base/name.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
@@ -284,10 +285,38 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
     }
 }
 
+static void add_futile_pace_note(const struct slotshare_pace_stat *pace, struct problem_list *out) {
+    const char *kind = "host", *section = pace->host;
+    struct name_parts parts;
+    const bool is_split = name_split_counter(pace->counter, &parts);
+    if (is_split && parts.limit != NULL && parts.connection.domain == NULL) {
+        kind = "limit";
+        section = parts.limit;
+    } else if (pace->host[0] == '\0') {
+        kind = "domain";
+        section = pace->domain;
+    }
+
+    char advice[2 * SLOTSHARE_COUNTER_MAX], name[SLOTSHARE_COUNTER_MAX + 1];
+    (void)snprintf(advice, sizeof advice,
+                   "if it has a rate, set that under [%s \"%s\"], as in: message_rate = 5/min",
+                   kind, section);
+    mail_row_name(pace->name, name);
+
+    const struct problem_facts facts = {
+        .kind = "paced", .node = "", .about = pace->counter, .cost = pace->reply, .advice = advice};
+    problem_add(out, &facts, "%s still refuses mail, and slowing has not helped", name);
+}
+
 /* Hosts share a pace, so it is one note of the cluster. */
 static void add_pace_notes(const struct snapshot *snapshot, struct problem_list *out) {
     for (size_t i = 0; i < snapshot->paces && i < SNAPSHOT_PACES; i++) {
         const struct slotshare_pace_stat *pace = &snapshot->pace[i];
+        if (pace->has_let_go) {
+            add_futile_pace_note(pace, out);
+            continue;
+        }
+
         char cost[DESCRIBE_CAUSE_TEXT], name[SLOTSHARE_COUNTER_MAX + 1];
         const struct problem_facts facts = {
             .kind = "paced", .node = "", .about = pace->counter, .cost = cost};
