@@ -5,7 +5,6 @@
 
 Runs with mounts of its own, because it fills a file system."""
 import contextlib
-import contextlib
 import ctypes
 import errno
 import json
