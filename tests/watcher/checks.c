@@ -114,6 +114,7 @@ static bool stand_in_one_line(const struct message *one, const struct message *o
     return one->domain == other->domain && (one->sender == other->sender || !senders_differ);
 }
 
+/* New mail may pass while a delivery that hangs keeps the room or the processes of retries. */
 void check_order(const struct message *leaving) {
     enum { WINDOWS = 4, SLACK_MS = 60000 };
     const struct domain *domain = &domains[leaving->domain];
@@ -125,7 +126,7 @@ void check_order(const struct message *leaving) {
 
     for (int i = 0; i < plan.messages; i++) {
         const struct message *older = &plan.message[i];
-        const int64_t lead_ms = leaving->born_at - older->born_at;
+        const int64_t lead_ms = leaving->born_at - MAX(older->born_at, plan.hangs_until);
         if (older->place != GONE && !older->had_mishap && stand_in_one_line(older, leaving) &&
             lead_ms > WINDOWS * window_ms + SLACK_MS) {
             fail("starved: M%d with %d recipients is overtaken by M%d, which came %d s later",

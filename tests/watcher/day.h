@@ -67,6 +67,7 @@ struct message {
     int64_t born_at;
     int64_t due_at;  /**< when it became active, or will */
     bool had_mishap; /**< something else than a limit has delayed it */
+    bool hangs;      /**< in delivery: it waits for a greeting that will not come */
     char reason[REASON_MAX];
 };
 
@@ -78,10 +79,12 @@ extern struct plan {
     bool has_first;     /**< sender 0 has priority */
     bool has_old_shim;  /**< it names no stages */
     bool has_neighbour; /**< another program uses the same rates */
+    bool has_hangs;     /**< receivers do not greet a few deliveries */
     int processes, concurrency, wait_s;
     int cache_percent, mishap_percent, reload_percent;
     int tick_ms; /**< the resolution of the clock */
     int64_t reloaded_at;
+    int64_t hangs_until; /**< when the last of those deliveries times out */
     struct message message[MESSAGES_MAX];
     int messages;
 } plan;
@@ -159,6 +162,11 @@ void check_report(const struct mail_report *report);
 /** Has all mail left that can? */
 bool check_progress(void);
 void check_nothing_is_held(slotshare *handle);
+
+/* ---- why mail waits (reasons.c) ---- */
+
+void check_reasons(const struct mail_report *report);
+void check_retry(const struct message *message);
 
 /* ---- what jobs hold (holdings.c) ---- */
 

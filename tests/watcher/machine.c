@@ -159,5 +159,6 @@ WRAP(int, connection_tcp_state, const struct connection_ends *ends) {
 WRAP(void, mail_report_publish, slotshare *handle, struct mail_report *report) {
     (void)handle;
     check_report(report);
+    check_reasons(report);
     mail_report_free(report);
 }

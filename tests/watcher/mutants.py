@@ -13,16 +13,18 @@ import sys
 from pathlib import Path
 
 WATCHER = Path(__file__).resolve().parents[2] / "tools/slotshare-watcher"
-# From 1000001 on, a part of the mail is refused. In 523, slow retries keep the rest of a sender's quota.
-SEEDS = [1, 2, 3, *range(1000001, 1000008), 523, *range(4, 301)]
+# From 1000001 on, a part of the mail is refused. In 9, a delivery hangs. In 28, a next hop is paused.
+SEEDS = [1, 2, 3, *range(1000001, 1000008), 9, 28, *range(4, 301)]
 CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|booking_cancel|booking_keep_quotas|slotshare_queue_cancel)\("
             r"|slotshare_release\(segment.handle, \w+->slot")
 # A call, what is put before it, and how the day must fail without it.
 KINDS = [
     (rf"(\(void\))?({CLEAN_UP})", "if (!{}) ", ""),
     (r"backlog_saves_capacity_of\(", "!{} && ", "starved"),
-    (r"next_hop_is_failing\(", "!{} && ", "mx.dead.example is called stuck"),
-    (r"class->explained_at = .*backlog_wait_explained_at", "if (!{}) ", "mx.steady.example is called stuck"),
+    (r"line->hold = \(struct hold\)\{.at", "if (!{}) ", "mx.dead.example is called stuck"),
+    (r"line->hold = hold_by_limit", "if (!{}) ", "wrong reason"),
+    (r"booking_add_to_view\(bound", "if (!{}) ", "loop"),
+    (r"note_deliveries\(", "if (!{}) ", "is called stuck"),
     (r"oldest->destination->was_passed = ", "if (!{}) ", "waits behind new mail"),
     (r"lets_newest_pass\(", "!{} && ", "waits behind the campaign"),
     (r"(?<=\|\| )route->probe_may_bounce", "!{} && ", "is the probe"),

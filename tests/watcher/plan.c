@@ -4,6 +4,7 @@
 
 #include "base/macros.h"
 #include "tests/watcher/day.h"
+#include "tests/watcher/part.h"
 
 enum { MAIL_MS = 120000, LARGEST = 8 };
 
@@ -139,6 +140,15 @@ static void add_large_message_in_steady_stream(void) {
     add_message(at, DOMAIN_STEADY, pick(1, 2), LARGEST - 1);
 }
 
+/* While one of them hangs, its reservation leaves no room for the next. */
+static void add_large_messages_of_one_sender(void) {
+    plan.sender = (struct allowance){.most[RECIPIENTS] = 2 * LARGEST - 1,
+                                     .window_ms = chance(75) ? 10000 : 61000};
+    for (enum domain_id domain = DOMAIN_A; domain <= DOMAIN_MOODY; domain++) {
+        add_message(pick(0, MAIL_MS), domain, 0, LARGEST);
+    }
+}
+
 static void choose_mail(void) {
     for (int bursts = pick(3, 8); bursts > 0; bursts--) {
         const enum domain_id domain = (enum domain_id)pick(DOMAIN_A, DOMAIN_MOODY);
@@ -151,6 +161,9 @@ static void choose_mail(void) {
     }
     if (chance(25)) {
         add_large_message_in_steady_stream();
+    }
+    if (plan.has_hangs && chance(50)) {
+        add_large_messages_of_one_sender();
     }
 }
 
@@ -167,6 +180,7 @@ void plan_choose(unsigned seed) {
     plan.tick_ms = 50 * pick(1, 3);
     plan.has_first = chance(20);
     plan.has_neighbour = chance(50);
+    plan.has_hangs = seed % 3 == 0 && seed < PART_FIRST_SEED;
     plan.has_old_shim = chance(20);
     trace("%d processes, %d for a destination, wait=%d, first=%d", plan.processes, plan.concurrency,
           plan.wait_s, plan.has_first);

@@ -26,6 +26,7 @@ static void move_to_deferred_queue(struct message *message) {
 
 void postfix_defer(struct message *message, bool blames_next_hop) {
     struct destination *destination = &destinations[message->domain];
+    message->hangs = false;
     destination->deliveries--;
     destination->failures = blames_next_hop ? destination->failures + 1 : 0;
     if (destination->failures >= FAILURES_MAX) {
@@ -52,6 +53,7 @@ void postfix_retry(const char *queue_id) {
     trace("postqueue -i %s", queue_id);
 
     struct message *message = &plan.message[number];
+    check_retry(message);
     if (message->place == DEFERRED) {
         message->due_at = next_run_at = day_ms;
         destinations[message->domain].suspended_until = 0;

@@ -9,11 +9,12 @@
 #include <sys/un.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "shm/system/fd_passing.h"
 #include "tests/watcher/day.h"
 #include "tests/watcher/part.h"
 
-enum { CONNECT_TIMEOUT_MS = 30000 };
+enum { CONNECT_TIMEOUT_MS = 30000, HELO_TIMEOUT_MS = 300000 };
 #define NEVER INT64_MAX
 
 struct smtp;
@@ -175,6 +176,7 @@ static void be_over_quota(struct smtp *smtp) {
 }
 
 static void time_out(struct smtp *smtp) {
+    smtp->message->hangs = false;
     note_mishap(smtp, "timed out with");
     leave(smtp, ENDING_OTHER);
     try_next_address(smtp);
@@ -235,6 +237,17 @@ static void fail_to_connect(struct smtp *smtp) {
     try_next_address(smtp);
 }
 
+static void await_greeting(struct smtp *smtp) {
+    struct message *message = smtp->message;
+    if (plan.has_hangs && !message->had_mishap && chance(5 * message->recipients)) {
+        message->hangs = message->had_mishap = true;
+        after(smtp, pick(60000, HELO_TIMEOUT_MS), time_out);
+        plan.hangs_until = MAX(plan.hangs_until, smtp->next_at);
+    } else {
+        after(smtp, pick(1, 400), ask_to_send);
+    }
+}
+
 static void on_connect_answer(struct smtp *smtp) {
     if (smtp->verdict == VERDICT_EQUAL_HOST || smtp->verdict == VERDICT_NOT_THIS) {
         note_refusal(smtp);
@@ -257,7 +270,7 @@ static void on_connect_answer(struct smtp *smtp) {
     } else {
         smtp->wire->state = TCP_ESTABLISHED;
         check_new_session(smtp->host);
-        after(smtp, pick(1, 400), ask_to_send);
+        await_greeting(smtp);
     }
 }
 

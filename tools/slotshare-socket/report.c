@@ -2,22 +2,32 @@
 /* Publish the service's last warning, and the backlog of its clients, for `slotshare status`. */
 #include <string.h>
 
+#include "base/macros.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/monitor/mail/rows.h"
+#include "tools/lib/service/booking.h"
 #include "tools/lib/service/service.h"
 #include "tools/slotshare-socket/base/backlog.h"
 #include "tools/slotshare-socket/exim/queue_runs.h"
 
 enum { EVERY_MS = 2000 };
 
-/* A client that hangs keeps its slots, so a limit that is only full explains nothing then. */
-static bool wait_is_explained(const struct limits_view *limits) {
-    return limits_explain_wait(limits) &&
-           (!backlog_client_is_silent() || limits_find_futile(limits, 0) != NULL);
+/* A client that hangs keeps its slots and reservations, so those hold no mail then. */
+static bool read_what_holds_mail(struct mail_class_view *view, struct slotshare_connection to) {
+    (void)limits_read(view->handle, &to, view->recipients, &view->why, &view->limits);
+    if (backlog_client_is_silent()) {
+        return limits_find_futile(&view->limits, 0) != NULL;
+    }
+
+    for (unsigned i = 0; i < view->limits.count; i++) {
+        booking_add_to_view(&view->limits.bound[i], view->recipients);
+    }
+    return limits_find_refusing(&view->limits) != NULL;
 }
 
 static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
-                                   struct mail_rows **senders, struct backlog_class *class) {
+                                   struct mail_rows **senders, struct backlog_class *class,
+                                   int64_t delivery_at) {
     const int64_t now = service_clock();
     struct slotshare_connection to = {class->binding, class->domain, class->host};
     struct mail_class_view view = {.handle = handle, .binding = class->binding};
@@ -28,21 +38,24 @@ static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
     view.mail.repeated = class->repeated;
     view.mail.retrying = class->retrying;
     view.mail.retrying_recipients = class->retrying_recipients;
-    if (!class->is_certain) {
-        class->explained_at = now;
-    }
-    if (!mail_figures_matter(&view.mail)) {
-        return;
-    }
     const int64_t each = class->queued > 0 ? (class->recipients - 1) / class->queued + 1 : 1;
-    (void)limits_read(handle, &to, (unsigned)each, &view.why, &view.limits);
-    class->holding_id = limits_holding_id(&view.limits);
-    if (class->queued > 0 && wait_is_explained(&view.limits)) {
-        class->explained_at = now;
+    view.recipients = (unsigned)each;
+
+    const bool matters = mail_figures_matter(&view.mail);
+    const bool is_held = matters && read_what_holds_mail(&view, to) && class->queued > 0;
+    if (is_held || !class->is_certain || class->due_since == 0) {
+        class->due_since = now;
+    }
+    if (is_held) {
         backlog_note_wait_explained();
     }
+    if (!matters) {
+        return;
+    }
+
+    class->holding_id = limits_holding_id(&view.limits);
     mail_rows_add_sender(senders, &view, &view.mail);
-    view.mail.stuck_s = mail_stuck_s(class->oldest_s, class->explained_at, now, now);
+    view.mail.stuck_s = mail_stuck_s(class->due_since, delivery_at, now, now);
     mail_rows_add_mail_class(rows, &view);
 }
 
@@ -50,16 +63,21 @@ static void add_rows(struct mail_report *report, slotshare *handle) {
     struct backlog_class untried;
     struct backlog_class *classes = backlog_sum_by_class(&untried);
     struct mail_rows *rows = NULL, *senders = NULL;
+    int64_t delivery_at = 0;
+    for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
+        delivery_at = MAX(delivery_at, classes[i].meter.recorded_at);
+    }
+
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
-            add_mail_class_to_rows(handle, &rows, &senders, &classes[i]);
+            add_mail_class_to_rows(handle, &rows, &senders, &classes[i], delivery_at);
         }
     }
     mail_report_add_rows(report, rows);
     mail_report_add_rows(report, senders);
     const int64_t now = service_clock(), tried_at = now - 1000 * untried.oldest_s;
     report->untried = untried.queued;
-    report->untried_stuck_s = mail_stuck_s(untried.oldest_s, tried_at, now, now);
+    report->untried_stuck_s = mail_stuck_s(tried_at, delivery_at, now, now);
 }
 
 /* @return NULL: there is nothing to report */

@@ -24,6 +24,7 @@ struct bound {
     bool is_closed;
     bool is_withheld; /**< the holder keeps its room unused, and the library does not know that */
     int limit, share, in_use, cluster_in_use, waiting; /**< as in struct slotshare_limit */
+    int reserved;      /**< what the holder has reserved, if the message would fit without that */
     int64_t window_ms; /**< the window of a rate limit; 0: it is none */
     int64_t retry_ms;  /**< time until a rate limit may have capacity; -1: unknown */
 };
@@ -60,6 +61,9 @@ int limits_read(slotshare *handle, struct slotshare_connection *to, unsigned rec
 
 /** @return the bound with this id; NULL: none */
 const struct bound *limits_find(const struct limits_view *limits, uint64_t id);
+
+/** Find the limit that refuses for longest, or else the lowest one that does. @return NULL: none */
+const struct bound *limits_find_refusing(const struct limits_view *limits);
 
 /** Is a limit with this unit enforced? */
 bool limits_any_enforced_with_unit(const struct limits_view *limits, enum slotshare_unit unit);

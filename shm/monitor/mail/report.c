@@ -173,6 +173,8 @@ static const struct field rate_fields[] = {
     {"limit", COUNT, AT(mail_rate, limit)},
     {"window_s", COUNT, AT(mail_rate, window_s)},
     {"retry_s", COUNT, AT(mail_rate, retry_s)},
+    {"needs", RARE_COUNT, AT(mail_rate, needs)},
+    {"reserved", RARE_COUNT, AT(mail_rate, reserved)},
     {0},
 };
 

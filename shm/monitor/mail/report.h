@@ -47,7 +47,7 @@ struct mail_figures {
     int64_t sent;    /**< messages accepted in the last minute; without outcomes, those attempted */
     int64_t pace;    /**< messages per minute, also if sending began less than a minute ago */
     int64_t idle_s;  /**< the time since the last message was sent; 0: unknown */
-    int64_t stuck_s; /**< for how long no limit has explained why nothing is sent; 0: not stuck */
+    int64_t stuck_s; /**< for how long its mail has been stuck (rows.h); 0: it is not */
     struct mail_outcomes outcomes;
 };
 
@@ -57,6 +57,8 @@ struct mail_rate {
     char of[SLOTSHARE_COUNTER_MAX + 1]; /**< the row of that counter */
     bool counts_recipients, is_per_node;
     int64_t used, limit, window_s, retry_s;
+    int64_t needs;    /**< what the message that it holds would use; 0: it holds none, or unknown */
+    int64_t reserved; /**< as in struct bound; `retry_s` then assumes that this will be used */
 };
 
 struct mail_connections {

@@ -22,29 +22,14 @@ struct mail_rows {
     size_t count, room;
 };
 
-/* After its start, a host waits out a short window, because it does not know what it has sent. */
-bool bound_explains_wait(const struct bound *bound) {
-    const bool is_used = bound->in_use > 0 || bound->cluster_in_use > 0;
-    const bool is_starting = bound->window_ms != 0 && bound->window_ms <= MINUTE_MS &&
-                             bound->retry_ms > 0 && bound->retry_ms <= INT64_C(2) * MINUTE_MS;
-    if (bound->admits || (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
-        return false;
-    }
-    return bound->is_closed || is_used || is_starting || bound_is_pace(bound);
+int64_t mail_stuck_s(int64_t due_since, int64_t delivery_at, int64_t seen_at, int64_t now_ms) {
+    const int64_t since = MAX(due_since, delivery_at);
+    return (seen_at - since) / 1000 >= STUCK_S ? (now_ms - since) / 1000 : 0;
 }
 
-bool limits_explain_wait(const struct limits_view *limits) {
-    for (unsigned i = 0; i < limits->count; i++) {
-        if (bound_explains_wait(&limits->bound[i])) {
-            return true;
-        }
-    }
-    return false;
-}
-
-int64_t mail_stuck_s(int64_t oldest_s, int64_t explained_at, int64_t seen_at, int64_t now_ms) {
-    const bool is_stuck = (seen_at - explained_at) / 1000 >= STUCK_S && oldest_s >= STUCK_S;
-    return is_stuck ? (now_ms - explained_at) / 1000 : 0;
+/* A quota with room also refuses, until the bridge has stored more of it. */
+static bool is_full(const struct bound *bound) {
+    return !bound->admits && (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) == 0;
 }
 
 static bool is_per_node(const struct bound *bound) {
@@ -65,13 +50,19 @@ static void set_connection_usage_in_row(struct mail_row *row, const struct bound
     }
 }
 
-/* @return false: the row has no room for it */
-static bool add_rate_limit_to_row(struct mail_row *row, const struct bound *bound,
-                                  const char *counter) {
-    if (row->rates > 0 && array_find(row->rate, row->rates, sizeof *row->rate, counter) != NULL) {
-        return true;
+static const char *counter_of(const struct mail_class_view *class, const struct bound *bound) {
+    return class->why.counter[bound->index].counter;
+}
+
+/* Of several classes, one that the limit holds decides. @return false: the row has no room */
+static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_view *class,
+                                  const struct bound *bound) {
+    const char *counter = counter_of(class, bound);
+    struct mail_rate *rate =
+        row->rates > 0 ? array_find(row->rate, row->rates, sizeof *rate, counter) : NULL;
+    if (rate == NULL) {
+        rate = mail_row_add_rate(row);
     }
-    struct mail_rate *rate = mail_row_add_rate(row);
     if (rate == NULL) {
         return false;
     }
@@ -83,7 +74,11 @@ static bool add_rate_limit_to_row(struct mail_row *row, const struct bound *boun
     rate->used = slots_in_use_of_limit(bound);
     rate->limit = bound->limit;
     rate->window_s = bound->window_ms / 1000;
-    rate->retry_s = bound->admits || bound->retry_ms < 0 ? 0 : bound->retry_ms / 1000 + 1;
+    if (!bound->admits && bound->retry_ms >= 1000 * rate->retry_s) {
+        rate->retry_s = bound->retry_ms / 1000 + 1;
+        rate->needs = bound_cost_of_message(bound, class->recipients);
+        rate->reserved = bound->reserved;
+    }
     return true;
 }
 
@@ -104,9 +99,8 @@ static bool add_limit_state_to_row(struct mail_row *row, const struct mail_class
                                               bound->window_ms > MINUTE_MS);
     /* Only a full sender has a row, which says how much of the mail is its own. */
     const bool is_of_sender = counter_is_of_sender(limit->counter);
-    if (!is_open_ended && bound_counts_messages(bound) &&
-        (!is_of_sender || bound_explains_wait(bound))) {
-        is_open_ended = !add_rate_limit_to_row(row, bound, limit->counter) && is_of_sender;
+    if (!is_open_ended && bound_counts_messages(bound) && (!is_of_sender || is_full(bound))) {
+        is_open_ended = !add_rate_limit_to_row(row, class, bound) && is_of_sender;
     }
     row->is_open_ended |= is_open_ended;
     return false;
@@ -146,20 +140,21 @@ static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *cou
     return row;
 }
 
-/* The lowest is the tightest. Connections in use do not matter, so that rows stay from one report
- * to the next, and hosts agree on them. */
+/* The lowest is the tightest. A limit that is nearly used counts as full, and a host's share of
+ * connections does not matter, so that rows stay from one report to the next. */
 static int64_t looseness(const struct bound *bound) {
-    enum { CLOSED, USED_UP, CONNECTIONS, OTHER, PACE };
+    enum { CLOSED, REFUSES, USED_UP, ALL_IN_USE, CONNECTIONS, OTHER, PACE };
     const int64_t limit = bound->limit;
-    int64_t kind = OTHER;
+    const bool is_used = INT64_C(10) * slots_in_use_of_limit(bound) >= 9 * limit;
+    int64_t kind = is_used ? USED_UP : OTHER;
     if (bound->is_closed) {
         kind = CLOSED;
     } else if (bound_is_pace(bound)) {
         kind = PACE;
     } else if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS) {
-        kind = CONNECTIONS;
-    } else if (!bound->admits || INT64_C(10) * slots_in_use_of_limit(bound) >= 9 * limit) {
-        kind = USED_UP;
+        kind = is_used ? ALL_IN_USE : CONNECTIONS;
+    } else if (!bound->admits) {
+        kind = is_full(bound) ? REFUSES : USED_UP;
     }
     return kind * INT32_MAX + limit;
 }
@@ -178,29 +173,15 @@ static const struct bound *find_tightest(const struct limits_view *limits, bool 
 
 /* A full limit of the sender holds mail before that of the receiver. @return NULL: it has none */
 static const struct bound *find_holding(const struct limits_view *limits) {
-    const struct bound *full = NULL;
-    for (unsigned i = 0; i < limits->count; i++) {
-        const struct bound *bound = &limits->bound[i];
-        if (bound->limit >= 0 && bound_is_by_sender(bound) && bound_explains_wait(bound) &&
-            (full == NULL || bound->is_closed)) {
-            full = bound;
-        }
-    }
-    if (full != NULL) {
-        return full;
-    }
-
+    const struct bound *of_sender = find_tightest(limits, true);
     const struct bound *of_receiver = find_tightest(limits, false);
-    return of_receiver != NULL ? of_receiver : find_tightest(limits, true);
+    return of_receiver == NULL || (of_sender != NULL && is_full(of_sender)) ? of_sender
+                                                                            : of_receiver;
 }
 
 uint64_t limits_holding_id(const struct limits_view *limits) {
     const struct bound *holding = find_holding(limits);
     return holding != NULL ? holding->id : 0;
-}
-
-static const char *counter_of(const struct mail_class_view *class, const struct bound *bound) {
-    return class->why.counter[bound->index].counter;
 }
 
 /* A holder cannot always tell senders apart, so they share a row. */
@@ -297,10 +278,9 @@ void mail_rows_add_mail_class(struct mail_rows **rows, const struct mail_class_v
 
 void mail_rows_add_sender(struct mail_rows **rows, const struct mail_class_view *class,
                           const struct mail_figures *own) {
-    const struct bound *bound = find_holding(&class->limits);
+    const struct bound *bound = find_tightest(&class->limits, true);
     struct mail_figures mail = *own;
-    if (bound == NULL || !bound_is_by_sender(bound) || !bound_explains_wait(bound)) {
-        bound = find_tightest(&class->limits, true);
+    if (bound == NULL || !is_full(bound)) {
         mail.queued = mail.recipients = 0;
     }
     if (bound == NULL || !counter_is_of_sender(counter_of(class, bound)) ||
@@ -318,7 +298,7 @@ void mail_rows_add_sender(struct mail_rows **rows, const struct mail_class_view 
     if (add_limit_state_to_row(row, class, bound)) {
         row->mail.closed += mail.queued;
     } else if (bound_counts_messages(bound)) {
-        (void)add_rate_limit_to_row(row, bound, counter_of(class, bound));
+        (void)add_rate_limit_to_row(row, class, bound);
     }
 }
 
@@ -389,9 +369,6 @@ void mail_report_add_rows(struct mail_report *report, struct mail_rows *rows) {
 
     for (size_t i = 0; i < rows->count; i++) {
         struct mail_figures *mail = &rows->row[i]->mail;
-        if (mail->idle_s > 0 && mail->idle_s < STUCK_S) {
-            mail->stuck_s = 0; /* only a part of its mail is held back, which another row shows */
-        }
         if (mail->queued == 0) {
             mail->idle_s = 0; /* it would change a quiet report each second */
         }

@@ -3,9 +3,8 @@
 /** Build the rows of a holder's report. A holder sorts its mail into *classes* with the same
  * limits. Each class adds to the row of each of its limits.
  *
- * A class is *stuck* if its mail is still there after none of it has left for about a minute, and
- * in that time no limit was in use, used up or closed. The rule knows no causes, so it also finds
- * those that nobody has thought of. */
+ * Mail is *stuck* if, for about a minute, slotshare has not held it and its mail server has had no
+ * delivery at all. The rule knows no causes, so it also finds those that nobody has thought of. */
 #include "shm/monitor/mail/limits.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/sent_meter.h"
@@ -16,10 +15,11 @@ struct mail_rows;
 /** Return figures that have only `sent`, `pace`, `idle_s` and `outcomes`. */
 struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms);
 
-/** A class, and a snapshot of its limits. */
+/** A class, and a snapshot of its limits in which the one that holds its mail refuses. */
 struct mail_class_view {
     slotshare *handle;
     const char *binding;
+    unsigned recipients; /**< of the message that is held */
     struct mail_figures mail;
     struct slotshare_explanation why;
     struct limits_view limits;
@@ -33,14 +33,11 @@ uint64_t limits_holding_id(const struct limits_view *limits);
 /** Return whether a class has mail or recent attempts to show. */
 bool mail_figures_matter(const struct mail_figures *mail);
 
-/** Is this limit, or one of these, a reason for mail to wait? */
-bool bound_explains_wait(const struct bound *bound);
-bool limits_explain_wait(const struct limits_view *limits);
-
 /** Return for how long mail is stuck; 0: it is not. Times are in ms.
- * @param explained_at  when its class last was empty, sent mail, or had a reason not to
- * @param seen_at       when the mail was last known to wait */
-int64_t mail_stuck_s(int64_t oldest_s, int64_t explained_at, int64_t seen_at, int64_t now_ms);
+ * @param due_since    since when it has been queued, and not held
+ * @param delivery_at  when its mail server last had a delivery
+ * @param seen_at      when the mail was last known to be queued */
+int64_t mail_stuck_s(int64_t due_since, int64_t delivery_at, int64_t seen_at, int64_t now_ms);
 
 /** Add a row for the sender of a class, if its own limit is full or its mail is retried.
  * @param own  the part of the class that is known to be its mail */

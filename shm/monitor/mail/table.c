@@ -88,16 +88,20 @@ static void merge_row(struct rows *rows, const struct mail_host *host, const str
 /* ---- the estimate ---- */
 
 static bool rate_limit_is_exhausted(const struct mail_rate *rate) {
-    return rate->retry_s > 0 && 10 * rate->used >= 9 * rate->limit;
+    return rate->retry_s > 0 && 10 * (rate->used + rate->reserved + rate->needs) >= 9 * rate->limit;
 }
 
 /* A sliding window admits new events as the old ones leave it, so the last window repeats itself.
- * Its events are taken to lie evenly between the oldest one and the last message. */
-static double seconds_until_backlog_admitted(const struct mail_rate *rate, int64_t demand,
-                                             int64_t idle_s) {
-    const int64_t limit = rate->limit;
+ * Its events are taken to lie evenly between the oldest one and the last message. Room that is too
+ * small for a message stays unused. */
+static double seconds_until_backlog_admitted(const struct mail_rate *rate,
+                                             const struct mail_figures *mail, int64_t idle_s) {
+    const int64_t demand = rate->counts_recipients ? mail->recipients : mail->queued;
+    const int64_t average = demand / MAX(1, mail->queued);
+    const int64_t each = MAX(1, MIN(rate->needs, average));
+    const int64_t limit = rate->limit / each * each;
     const double window = (double)rate->window_s;
-    const int64_t rest = demand - MAX(0, limit - rate->used);
+    const int64_t rest = demand - MAX(0, rate->limit - rate->used - rate->reserved) / each * each;
     if (limit == 0 || rest <= 0) {
         return 0;
     }
@@ -128,8 +132,7 @@ static void estimate_drain_time_by_rate(struct rows *rows, struct row *row,
         mail = &own->mail;
     }
 
-    const int64_t demand = rate->counts_recipients ? mail->recipients : mail->queued;
-    const double seconds = seconds_until_backlog_admitted(rate, demand, of->mail.idle_s);
+    const double seconds = seconds_until_backlog_admitted(rate, mail, of->mail.idle_s);
     row->needs_s = fmax(row->needs_s, seconds);
     const bool is_small_part =
         row->mail.pace > 0 && 2 * of->mail.queued < row->mail.queued; /* as one sender's */
@@ -165,6 +168,9 @@ static void estimate_drain_time_of_row(struct rows *rows, const struct mail_repo
     if (lifetime_s > 0 && (row->lifetime_s == 0 || lifetime_s < row->lifetime_s)) {
         row->lifetime_s = lifetime_s;
     }
+    const int64_t bounces_at = report->time - entry->mail.oldest_s + lifetime_s;
+    row->outlives_queue |= lifetime_s > 0 && entry->opens_at > bounces_at;
+
     for (size_t i = 0; i < entry->rates; i++) {
         estimate_drain_time_by_rate(rows, row, report, &entry->rate[i]);
     }
@@ -192,7 +198,7 @@ static bool needs_more_than_lifetime(const struct row *row) {
 static void finish_estimate(struct row *row) {
     enum { SETTLED_S = 3600 };
     row->mail.queued = MAX(0, row->mail.queued - row->mail.repeated);
-    row->outlives_queue = needs_more_than_lifetime(row);
+    row->outlives_queue |= needs_more_than_lifetime(row);
     apply_pace(row);
     row->outlives_queue |=
         row->mail.oldest_s >= MIN(SETTLED_S, row->lifetime_s / 4) && needs_more_than_lifetime(row);

@@ -41,6 +41,21 @@ const struct bound *booking_find_exhausted_limit(const struct booking *own,
     return NULL;
 }
 
+int booking_reserved_in(const struct bound *bound) {
+    return bound_counts_messages(bound) ? (int)reserved[bound->id % BUCKETS] : 0;
+}
+
+void booking_add_to_view(struct bound *bound, unsigned recipients) {
+    const int taken = booking_reserved_in(bound);
+    if (bound->admits && taken > 0 && !bound_is_pace(bound) &&
+        taken + bound_cost_of_message(bound, recipients) > bound->share - bound->in_use) {
+        bound->admits = false;
+        bound->is_withheld = true;
+        bound->reserved = taken;
+        bound->retry_ms = bound->window_ms;
+    }
+}
+
 void booking_reserve(struct booking *booking, const struct limits_view *limits,
                      unsigned recipients) {
     booking_cancel(booking);

@@ -40,6 +40,13 @@ const struct bound *booking_find_exhausted_limit(const struct booking *own,
                                                  const struct limits_view *limits,
                                                  unsigned recipients);
 
+/** Return how much of a limit this process has reserved. */
+int booking_reserved_in(const struct bound *bound);
+
+/** Let a snapshot of a limit refuse a message that only reservations keep out. Nobody knows when
+ * those end, so its time becomes a whole window. */
+void booking_add_to_view(struct bound *bound, unsigned recipients);
+
 /** Reserve a message with at least one recipient, in place of what the booking has had. */
 void booking_reserve(struct booking *booking, const struct limits_view *limits,
                      unsigned recipients);

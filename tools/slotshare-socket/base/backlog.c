@@ -30,8 +30,8 @@ static struct waiting {
 
 static struct backlog_class classes[BACKLOG_CLASSES];
 static bool any_has_waited; /* until then, the pages of `messages` need no memory */
-static int64_t explained_at;
-static int32_t reported_s; /* the last call of backlog_replace(); 0: none */
+static int64_t active_at;   /* the last delivery, or the last time that mail was held */
+static int32_t reported_s;  /* the last call of backlog_replace(); 0: none */
 
 static int32_t now_s(void) {
     return (int32_t)(service_clock() / 1000 % INT32_MAX);
@@ -55,11 +55,11 @@ struct backlog_class *backlog_class_of_request(struct service *service,
     struct backlog_class *class = CACHE_PLACE(classes, key);
     const bool is_new = class->cached.key != key;
     if (is_new) {
-        *class = (struct backlog_class){.cached.key = key, .explained_at = service_clock()};
+        *class = (struct backlog_class){.cached.key = key};
     }
 
     /* A pace holds single streams, so only their names show why mail waits. */
-    if (is_new || limits_explain_wait(&limits)) {
+    if (is_new || limits_find_refusing(&limits) != NULL) {
         const struct slotshare_connection to = names_for_limits(service, request);
         (void)snprintf(class->binding, sizeof class->binding, "%s", empty_if_null(to.binding));
         (void)snprintf(class->domain, sizeof class->domain, "%s", empty_if_null(to.domain));
@@ -170,17 +170,16 @@ void backlog_note_sent(struct service *service, const struct request *request) {
     const bool is_mail = request->message != NULL || (request->attempt && service->names_messages);
     struct backlog_class *class = is_mail ? backlog_class_of_request(service, request) : NULL;
     if (class != NULL) {
-        class->explained_at = service_clock();
-        sent_meter_count(&class->meter, class->explained_at);
+        sent_meter_count(&class->meter, service_clock());
     }
 }
 
 void backlog_note_wait_explained(void) {
-    explained_at = service_clock();
+    active_at = service_clock();
 }
 
 int64_t backlog_unexplained_s(const struct service *service) {
-    return (service_clock() - (explained_at != 0 ? explained_at : service->started_at)) / 1000;
+    return (service_clock() - (active_at != 0 ? active_at : service->started_at)) / 1000;
 }
 
 static bool is_forgotten(const struct waiting *message, int64_t now) {

@@ -22,7 +22,7 @@ struct backlog_class {
     /** The names of one connection that has these limits. */
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
     struct sent_meter meter; /**< the messages sent lately, timed by service_clock() */
-    int64_t explained_at;    /**< when it last was empty, sent mail, or had a reason not to */
+    int64_t due_since;       /**< for mail_stuck_s(); 0: no report has had it */
     /** Queued messages, their recipients, and the age of the oldest; set by
      * backlog_sum_by_class(). */
     int64_t queued, recipients, oldest_s;

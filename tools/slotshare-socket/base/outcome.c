@@ -8,9 +8,6 @@ void record_outcome(struct service *service, const struct request *request,
                     enum mail_outcome outcome) {
     const int64_t now = service_clock();
     struct backlog_class *class = backlog_class_of_request(service, request);
-    if (class != NULL) {
-        class->explained_at = now;
-    }
     sent_meter_record(class != NULL ? &class->meter : NULL, outcome, request->reply, now);
     if (outcome == MAIL_DEFERRED) {
         backlog_note_retry(service, request, class);

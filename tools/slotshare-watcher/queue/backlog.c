@@ -131,10 +131,28 @@ static void set_equal_hosts(struct destination *destination, struct route_names 
     }
 }
 
+static struct destination *destination_of(const struct route *route) {
+    return table_find(&destinations, destination_key(names_of_route(route)));
+}
+
 bool backlog_has_mail_for(const struct route *route) {
-    const struct destination *destination =
-        table_find(&destinations, destination_key(names_of_route(route)));
+    const struct destination *destination = destination_of(route);
     return destination != NULL && destination->messages > 0;
+}
+
+struct hold backlog_find_hold(const struct route *route) {
+    const struct destination *destination = destination_of(route);
+    const struct line *line = destination != NULL ? lanes_find_line(destination->line) : NULL;
+    return line != NULL ? line->hold : (struct hold){0};
+}
+
+void backlog_leave_former_limit(const struct route *route) {
+    const uint64_t limit = backlog_find_hold(route).limit;
+    if (limit != 0 && limits_find(&route->limits, limit) == NULL) {
+        struct destination *destination = destination_of(route);
+        destination->line = 0;
+        lanes_update(destination);
+    }
 }
 
 /* ---- messages ---- */

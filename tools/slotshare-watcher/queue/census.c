@@ -88,7 +88,6 @@ static struct mail_class *make_class(const struct route *route) {
     if (class != NULL) {
         class->route = *route;
         class->holding_id = limits_holding_id(&route->limits);
-        class->explained_at = now;
     }
     return class;
 }
@@ -160,14 +159,12 @@ static const struct known_class *guess_class(uint64_t sender, uint64_t domain) {
 
 void census_note_sent(const struct route *route) {
     struct mail_class *class = census_class_of(route);
-    census.untried_moved_at = now;
     if (class == NULL) {
         return;
     }
     if (class->meter.sent_at == 0 || now / 1000 != class->meter.sent_at / 1000) {
         remember_class_of_sender_domain(ANY, route->domain, route);
     }
-    class->explained_at = now;
     if (class->is_draining && class->queued.messages > 1) {
         class->queued.recipients -= class->queued.recipients / class->queued.messages;
         class->queued.messages--;
@@ -299,20 +296,17 @@ static const struct route *route_of_job(const struct job *job) {
     return job->candidates > 0 ? &job->candidate[0].route : NULL;
 }
 
-/* A delivery to an address that does not answer takes minutes, mostly without a slot. */
-void census_note_attempts_in_progress(void) {
-    const struct job *job;
-    TAILQ_FOREACH(job, &jobs, link) {
-        if (job->state == JOB_WAITING || job->state == JOB_REFUSED) {
-            continue;
-        }
+void census_note_hold(const struct route *route, const struct bound *lack, unsigned recipients) {
+    struct mail_class *class = census_class_of(route);
+    if (class == NULL || class->hold.at == now) {
+        return;
+    }
 
-        const struct known_class *known =
-            guess_class(limits_hash_name(ANY), limits_hash_name(job->domain));
-        struct mail_class *class = known != NULL ? find_class(known->class_key) : NULL;
-        if (class != NULL) {
-            class->explained_at = now;
-        }
+    class->hold = (struct hold){.at = now};
+    if (lack != NULL) {
+        struct bound rate = *lack;
+        booking_add_to_view(&rate, recipients);
+        class->hold = hold_by_limit(&rate, recipients, now);
     }
 }
 
@@ -352,6 +346,7 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
     route_init_and_read_limits(&route, deferral->service, deferral->sender, deferral->domain,
                                deferral->host, 1);
     remember_class(&listed_routes, key, &route);
+    backlog_leave_former_limit(&route);
 
     struct mail_class *class = census_class_of(&route);
     if (class == NULL) {
@@ -361,22 +356,11 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
         learn_class_from_listed_message(&route);
     }
 
-    /* A pace holds single streams, so the route of the class need not show it. */
-    if (limits_explain_wait(&route.limits)) {
-        class->explained_at = now;
+    /* A pace or a failing next hop holds only some routes of a class. */
+    if (class->being_listed.messages == 0 || backlog_find_hold(&class->route).at == 0) {
+        class->route = route;
     }
-    class->explained_at = MAX(class->explained_at, backlog_wait_explained_at(&route));
     return class;
-}
-
-/* Of messages from the same second, any can be retried first, so take the largest. `sum` must not
- * include this message yet. */
-static void track_oldest_recipients(struct tally *sum, const struct deferral *deferral) {
-    if (sum->messages == 0 || deferral->arrival < sum->first_arrival) {
-        sum->oldest_recipients = deferral->recipients;
-    } else if (deferral->arrival == sum->first_arrival) {
-        sum->oldest_recipients = MAX(sum->oldest_recipients, (int64_t)deferral->recipients);
-    }
 }
 
 void census_note_deferral(const struct deferral *deferral) {
@@ -385,13 +369,9 @@ void census_note_deferral(const struct deferral *deferral) {
         return;
     }
 
-    track_oldest_recipients(&class->being_listed, deferral);
     count_message_once_per_class(class, (struct tally){.messages = 1,
                                                        .recipients = deferral->recipients,
                                                        .first_arrival = deferral->arrival});
-    if (next_hop_is_failing(next_hop_id(deferral->service, deferral->domain))) {
-        class->explained_at = now;
-    }
 }
 
 static void add_group_to_mail_classes(const struct group *group) {
@@ -447,14 +427,11 @@ void census_end_listing(bool succeeded, int64_t began_at) {
     table_clear(&listed_routes);
 
     if (untried.messages == 0 || census.untried.messages < untried.messages ||
-        census.untried.first_arrival != untried.first_arrival || !TAILQ_EMPTY(&jobs)) {
-        census.untried_moved_at = now;
+        census.untried.first_arrival != untried.first_arrival) {
+        census.untried_since = now;
     }
 
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
-        if (class->queued.messages == 0) {
-            class->explained_at = now;
-        }
         class->queued = class->being_listed;
         class->is_draining = class->queued.messages <= class->listed_messages;
         class->listed_messages = class->queued.messages;

@@ -2,7 +2,7 @@
 #pragma once
 /**
  * The census counts the mail that waits in Postfix's queue, and the mail that leaves, for the
- * watcher's report (report.c). It only observes: no decision about mail depends on it.
+ * watcher's report (report.c). It only observes: no mail waits because of it.
  *
  * Mail is counted by *class*: all mail under the same set of limits. A message that the watcher has
  * deferred names its route. One that waits in the active or incoming queue does not, and only
@@ -12,19 +12,19 @@
 #include <sys/types.h>
 
 #include "shm/monitor/mail/sent_meter.h"
+#include "tools/slotshare-watcher/base/hold.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/queue/table.h"
 
 struct tally {
     int64_t messages, recipients;
-    int64_t first_arrival;     /**< when the oldest message came, in seconds since 1970 */
-    int64_t repeated;          /**< messages that another class has under the same holding limit */
-    int64_t oldest_recipients; /**< the recipients of the oldest deferred message */
+    int64_t first_arrival; /**< when the oldest message came, in seconds since 1970 */
+    int64_t repeated;      /**< messages that another class has under the same holding limit */
 };
 
 struct mail_class {
     struct keyed keyed; /**< by the limits of its route when the class was made */
-    struct route route; /**< one of the routes that have this class's limits */
+    struct route route; /**< one with this class's limits; if possible, one whose mail is held */
     struct tally queued, being_listed;
     struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
     struct tally retrying;   /**< mail under a limit for senders that receivers have deferred */
@@ -34,16 +34,17 @@ struct mail_class {
      * is sent. */
     bool is_draining;
     struct sent_meter meter;
-    int64_t explained_at; /**< when it last was empty, sent mail, or had a reason not to */
+    struct hold hold;  /**< of the first of its jobs that has waited in a pass */
+    int64_t due_since; /**< for mail_stuck_s(); 0: it has no mail, or that is held */
     int64_t used_at;
 };
 
 struct census {
-    struct table classes; /**< of struct mail_class */
-    struct tally untried; /**< messages of no known class */
-    /** When `untried` messages last left the queue, or Postfix was busy with others. */
-    int64_t untried_moved_at;
-    int64_t listed_at; /**< when the last listing began; 0: it has failed, or there was none */
+    struct table classes;  /**< of struct mail_class */
+    struct tally untried;  /**< messages of no known class */
+    int64_t untried_since; /**< since when the same message has been the oldest of those */
+    int64_t delivery_at;   /**< when Postfix last had a delivery */
+    int64_t listed_at;     /**< when the last listing began; 0: it has failed, or there was none */
 };
 extern struct census census;
 
@@ -57,8 +58,8 @@ void census_note_sent(const struct route *route);
  * listing names its login, so only this shows a flood that is greylisted. */
 void census_note_retry(const struct route *route, const char *queue_id);
 
-/** Note that the classes which Postfix is trying to deliver are not stuck. */
-void census_note_attempts_in_progress(void);
+/** Note that a job waits. lack: the rate limit that holds it; NULL: it waits for a slot */
+void census_note_hold(const struct route *route, const struct bound *lack, unsigned recipients);
 
 /** Return the longest pause between two listings that keeps the figures useful.
  * @param took_ms  the time of the last listing */

@@ -50,15 +50,8 @@ void next_hops_note_outcome(uint64_t id, enum outcome outcome) {
     }
 }
 
-static bool was_suspended_within(uint64_t id, int64_t span_ms) {
-    const struct failing_hop *hop = table_find(&hops, id);
-    return hop != NULL && hop->failures >= FAILURES_MAX && now - hop->failed_at < span_ms;
-}
-
 bool next_hop_is_paused(uint64_t id) {
-    return was_suspended_within(id, settings->backoff_ms);
-}
-
-bool next_hop_is_failing(uint64_t id) {
-    return was_suspended_within(id, 2 * settings->backoff_ms);
+    const struct failing_hop *hop = table_find(&hops, id);
+    return hop != NULL && hop->failures >= FAILURES_MAX &&
+           now - hop->failed_at < settings->backoff_ms;
 }

@@ -2,9 +2,6 @@
 /*
  * Publish the watcher's warnings and its census for `slotshare status`, as a report
  * (shm/monitor/mail/report.h).
- *
- * shm/monitor/mail/rows.h says when a class is stuck. Mail that Postfix has not tried has no class,
- * and is stuck if none of it leaves while Postfix sends nothing else.
  */
 #include <string.h>
 #include <time.h>
@@ -16,11 +13,11 @@
 #include "shm/util/text.h"
 #include "tools/lib/service/children.h"
 #include "tools/lib/service/events.h"
-#include "tools/slotshare-watcher/base/connection.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
+#include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/queue/census.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 
@@ -32,17 +29,7 @@ enum {
     AGENTS_MS = 10000,
 };
 
-/* ---- why mail waits ---- */
-
-static void note_open_connections(void) {
-    const struct connection *connection;
-    TAILQ_FOREACH(connection, &connections, link) {
-        struct mail_class *class = census_class_of(&connection->route);
-        if (class != NULL) {
-            class->explained_at = now;
-        }
-    }
-}
+/* ---- stuck mail (shm/monitor/mail/rows.h) ---- */
 
 static bool delivers_locally(pid_t master) {
     static const char *const agents[] = {"local\n", "virtual\n", "lmtp\n", "pipe\n"};
@@ -62,39 +49,32 @@ static bool delivers_locally(pid_t master) {
     return false;
 }
 
-/* Mail that names no route can be for a slow mailbox. If the queue manager hangs instead, the
- * agents for those end after max_idle. */
-static void note_local_deliveries(pid_t master) {
-    static int64_t due_at;
-    if (now < due_at) {
-        return;
+/* Of local deliveries, only the agents show. If the queue manager hangs, they end after max_idle.
+ */
+static void note_deliveries(pid_t master) {
+    static int64_t look_at;
+    bool delivers = !TAILQ_EMPTY(&jobs);
+    if (!delivers && now >= look_at) {
+        look_at = now + AGENTS_MS;
+        delivers = delivers_locally(master);
     }
-    due_at = now + AGENTS_MS;
-    if (!delivers_locally(master)) {
-        return;
-    }
-
-    census.untried_moved_at = now;
-    TABLE_FOREACH(struct mail_class, class, &census.classes) {
-        if (class->deferred.messages == 0) {
-            class->explained_at = now;
-        }
+    if (delivers) {
+        census.delivery_at = now;
     }
 }
+
+/* rate_delay_ms: for so long, Postfix itself pauses between two deliveries */
+static int64_t stuck_s(int64_t due_since, int64_t rate_delay_ms) {
+    return mail_stuck_s(due_since, census.delivery_at, census.listed_at - rate_delay_ms, now);
+}
+
+/* ---- rows ---- */
 
 static int64_t oldest_s(const struct tally *mail) {
     return mail->messages > 0 ? time(NULL) - mail->first_arrival : 0;
 }
 
-/* Return for how long mail is stuck; 0: it is not. */
-static int64_t stuck_s(const struct tally *mail, int64_t explained_at, int64_t rate_delay_ms) {
-    return mail_stuck_s(oldest_s(mail), explained_at, census.listed_at - rate_delay_ms, now);
-}
-
-/* ---- rows ---- */
-
 static struct mail_figures queue_statistics_of_class(const struct mail_class *class) {
-    const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
     struct mail_figures mail = mail_figures_of_meter(&class->meter, now);
     mail.queued = class->queued.messages;
     mail.recipients = class->queued.recipients;
@@ -103,18 +83,27 @@ static struct mail_figures queue_statistics_of_class(const struct mail_class *cl
     mail.guessed = MAX(0, class->queued.messages - class->deferred.messages);
     mail.retrying = class->retrying.messages;
     mail.retrying_recipients = class->retrying.recipients;
-    mail.stuck_s =
-        stuck_s(&class->queued, MAX(class->explained_at, class->meter.recorded_at), rate_delay_ms);
     return mail;
 }
 
-/* Those of the average message or, if it has more, of the oldest, behind which the others stand. */
-static unsigned recipients_that_must_fit(const struct mail_class *class) {
-    const int64_t messages = class->queued.messages;
-    const int64_t each = messages > 0 ? (class->queued.recipients + messages - 1) / messages : 1;
-    const int64_t recipients = MAX(each, class->deferred.oldest_recipients);
-    return route_max_recipients(&class->route,
-                                (unsigned)MIN(recipients, (int64_t)settings->recipient_limit));
+/* Let the limit refuse that holds the deferred mail, or else a job. @return its mail is held */
+static bool add_hold_to_view(struct mail_class_view *view, const struct mail_class *class) {
+    enum { JOB_MS = 500 }; /* a job that waits renews its record in each pass */
+    struct hold hold = backlog_find_hold(&class->route);
+    if (hold.at == 0 && now - class->hold.at < JOB_MS) {
+        hold = class->hold;
+    }
+
+    view->recipients = MAX(hold.recipients, 1U);
+    for (unsigned i = 0; i < view->limits.count; i++) {
+        struct bound *bound = &view->limits.bound[i];
+        if (bound->id == hold.limit && bound->retry_ms >= 0) {
+            bound->admits = false;
+            bound->retry_ms = MAX(hold.until - now, bound->retry_ms);
+            bound->reserved = hold.reserved;
+        }
+    }
+    return hold.at != 0 || limits_find_refusing(&view->limits) != NULL;
 }
 
 static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **senders,
@@ -123,13 +112,20 @@ static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **s
     struct mail_class_view view; /* too large to clear for each of thousands of classes */
     view.handle = segment.handle;
     view.binding = class->route.binding;
-    (void)limits_read(segment.handle, &names, recipients_that_must_fit(class), &view.why,
-                      &view.limits);
-    if (limits_explain_wait(&view.limits) || service_is_in_defer_transports(class->route.service)) {
-        class->explained_at = now;
-    }
+    (void)limits_read(segment.handle, &names, 1, &view.why, &view.limits);
+    const bool is_held = add_hold_to_view(&view, class);
     class->holding_id = limits_holding_id(&view.limits);
     view.mail = queue_statistics_of_class(class);
+
+    if (is_held || view.mail.queued == 0) {
+        class->due_since = 0;
+    } else if (class->due_since == 0) {
+        class->due_since = now;
+    } else {
+        view.mail.stuck_s =
+            stuck_s(class->due_since, settings_find_service(class->route.service)->rate_delay_ms);
+    }
+
     struct mail_figures own = view.mail; /* only deferred mail is known to be of one sender */
     own.queued = class->deferred.messages;
     own.recipients = class->deferred.recipients;
@@ -149,11 +145,10 @@ static struct mail_report *build_report(void) {
     }
 
     struct mail_rows *rows = NULL, *senders = NULL;
-    note_open_connections();
-    census_note_attempts_in_progress();
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
         const struct mail_figures mail = queue_statistics_of_class(class);
-        if (mail_figures_matter(&mail) || now - class->used_at < MINUTE_MS) {
+        if (mail_figures_matter(&mail) || class->due_since != 0 ||
+            now - class->used_at < MINUTE_MS) {
             add_mail_class_to_rows(&rows, &senders, class);
         }
     }
@@ -162,8 +157,9 @@ static struct mail_report *build_report(void) {
 
     report->is_listed = census.listed_at != 0;
     report->untried = census.untried.messages;
-    report->untried_stuck_s =
-        stuck_s(&census.untried, census.untried_moved_at, settings->longest_rate_delay_ms);
+    if (report->untried > 0) {
+        report->untried_stuck_s = stuck_s(census.untried_since, settings->longest_rate_delay_ms);
+    }
     report->lifetime_s = lifetime_of_mail_s();
     problems_add_to_report(report);
     receiver_health_report(segment.handle, report, now / 1000);
@@ -195,7 +191,7 @@ void report_update(pid_t master) {
     }
 
     const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
-    note_local_deliveries(master);
+    note_deliveries(master);
     mail_report_publish(segment.handle, build_report());
 
     const int64_t pause = EVERY_MS + DUTY * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
