@@ -3,6 +3,7 @@
 """The table of mail in a cluster of real bridges, and on the page. The holders' reports are given."""
 import json
 import os
+import re
 import unittest
 
 import page_test
@@ -62,6 +63,16 @@ class Gossip(unittest.TestCase):
                 third.kill()
                 third.start()
                 wait_for("the report again", has_mail)
+
+    def test_explain_names_the_mail_of_other_hosts_but_not_their_problems(self):
+        def answer(node):
+            return json.loads(node.ask("explain", "--json", "--host", "mx.example.com")[1])["answer"]
+
+        with Served(session="6") as cluster:
+            idle, busy, _ = cluster.nodes
+            with report(busy, ROW | {"name": "host:mx.example.com"}, unreachable_s=70):
+                wait_for("the queue", lambda: re.match(r"\S+ mail WAITS on other hosts.*the cluster has 2105 queued", answer(idle)))
+                wait_for("the problem", lambda: re.match(r"\S+ this host has a PROBLEM.*mail is queued", answer(busy)))
 
 
 class OnASingleHost(unittest.TestCase):

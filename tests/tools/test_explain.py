@@ -288,7 +288,7 @@ class FromSegment(Case):
         self.assertIn("mail WAITS", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
         holders[0].kill()
         holders[0].stdin.close()
-        eventually("the answer", lambda: re.match(r"\S+ no limit delays this mail: 2 of 2 in use .*; "
+        eventually("the answer", lambda: re.match(r"\S+ its limits have room on this host: 2 of 2 in use .*; "
                                                   "processes that have ended hold 1 of them",
                                                   self.call(SLOTSHARE, "explain", "--host", HOST)[1]))
 
@@ -380,7 +380,7 @@ class Named(Case):
 
     def test_a_domain(self):
         self.assertEqual(self.ask("yahoo.com"),
-                         'yahoo.com: no limit delays this mail: 0 of 2 in use of [limit "yahoo"]')
+                         'yahoo.com: its limits have room on this host: 0 of 2 in use of [limit "yahoo"]')
         holders = [self.hold("--domain", "yahoo.com", "--host", host)
                    for host in self.TABLE["mx"]["yahoo.com"]]
         full = ('mail WAITS: [limit "yahoo"] is full: 2 of 2 in use (slotshare 2); allow more: '
@@ -391,7 +391,7 @@ class Named(Case):
                          f"yahoo: {full}")
         self.let_go(holders[0])
         self.assertEqual(self.ask("yahoo.com"),
-                         'yahoo.com: no limit delays this mail: 1 of 2 in use of [limit "yahoo"]')
+                         'yahoo.com: its limits have room on this host: 1 of 2 in use of [limit "yahoo"]')
 
     def test_what_is_typed_helps(self):
         """The command of the first line ends the wait."""
@@ -402,7 +402,7 @@ class Named(Case):
                              r"end that: slotshare (.*)", self.ask("yahoo.com"))
         self.assertTrue(found)
         self.assertEqual(self.call(SLOTSHARE, *found[1].split())[0], 0)
-        self.assertIn("no limit delays", self.ask("yahoo.com"))
+        self.assertIn("its limits have room", self.ask("yahoo.com"))
         self.call(SLOTSHARE, "drain")
         self.assertEqual(self.ask("yahoo.com"), "yahoo.com: mail WAITS: this host is drained, and gets "
                                                 "no new slots; end that: slotshare resume")
@@ -418,8 +418,8 @@ class Named(Case):
             advice = re.search("allow more: slotshare (.*) NUMBER --for 1h", self.ask(part, full))
             self.assertEqual(advice and advice[1], f"override set {part} {full}")
             self.assertEqual(self.call(SLOTSHARE, "override", "set", part, full, "5", "--for", "1h")[0], 0)
-            self.assertRegex(self.ask(part, full), "no limit delays this mail: 1 of 5 in use .*, raised from 1 to 5 by ")
-            self.assertIn("no limit delays this mail: 0 of 1 in use", self.ask(part, other))
+            self.assertRegex(self.ask(part, full), "its limits have room on this host: 1 of 5 in use .*, raised from 1 to 5 by ")
+            self.assertIn("its limits have room on this host: 0 of 1 in use", self.ask(part, other))
 
     def test_some_hosts(self):
         """Mail flows while one MX host is open."""
@@ -433,7 +433,7 @@ class Named(Case):
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
         with reporting(self.path("slotshare")):
             for values, answer in [("[closed.example]:587\n", "mail WAITS: .*; Postfix sends it through closed.example$"),
-                                   ("yahoo.com\n", 'no limit delays this mail: .*"yahoo".*; Postfix sends it through yahoo.com$'),
+                                   ("yahoo.com\n", 'its limits have room on this host: .*"yahoo".*; Postfix sends it through yahoo.com$'),
                                    ("[closed.example]\nhash:/transport", "mail WAITS.*probably sends it through closed.example$"),
                                    ("backup.example\nhash:/transport", "mail WAITS.*probably sends it through backup.example"),
                                    ("\n", "no limit applies$")]:
@@ -460,7 +460,7 @@ class Named(Case):
             self.assertIn('mail WAITS: [binding "b"] is full: 1 of 1 in use', self.ask(name))
 
     def test_nothing_counted_yet(self):
-        self.assertEqual(self.ask("unused"), 'unused: no limit delays this mail: 0 of 7 in use of [limit "unused"]')
+        self.assertEqual(self.ask("unused"), 'unused: its limits have room on this host: 0 of 7 in use of [limit "unused"]')
         self.call(SLOTSHARE, "override", "set", "--limit", "unused", "0", "--for", "1h")
         self.assertIn('unused: mail WAITS: [limit "unused"] is closed: its limit is 0, lowered from 7 to 0', self.ask("unused"))
 

@@ -7,7 +7,7 @@ import shlex
 import time
 import unittest
 
-from support import COUNTER, FULL, HOST, SLOTSHARE, Case, serve_dns
+from support import COUNTER, FULL, HOST, SLOTSHARE, Case, eventually, serve_dns
 from test_senders import EACH, SendersCase
 
 # isort: split
@@ -22,20 +22,20 @@ class Mail(SendersCase):
         with reporting(self.path("slotshare"), *rows, **fields):
             return self.call(SLOTSHARE, "explain", *about)[1].partition("\n")[0]
 
-    def test_mail_flows_only_if_it_was_accepted(self):
+    def test_room_does_not_say_that_mail_is_accepted(self):
         self.begin(FAR)
         now = int(time.time())
         for recent, accepted_at, answer in (
-                ([0, 0, 0, 0], 0, "no limit delays this mail"),
-                ([9, 0, 0, 0], now - 800, "no limit delays this mail"),
-                ([9, 1, 0, 0], now, "mail flows: .*10% were deferred"),
-                ([7, 0, 3, 0], now - 100, "no limit delays this mail: .*30% were rejected"),
-                ([2, 8, 0, 0], now + 1, "mail flows: .*80% were deferred"),
+                ([0, 0, 0, 0], 0, "its limits have room on this host"),
+                ([9, 0, 0, 0], now - 800, "its limits have room on this host"),
+                ([9, 1, 0, 0], now, "its limits have room on this host: .*10% were deferred"),
+                ([7, 0, 3, 0], now - 100, "its limits have room on this host: .*30% were rejected"),
+                ([2, 8, 0, 0], now + 1, "its limits have room on this host: .*80% were deferred"),
                 ([2, 0, 0, 8], now + 1, "much mail is NOT ACCEPTED"),
                 ([2, 8, 0, 0], now, "much mail is NOT ACCEPTED.*80% were deferred; last refusal, at .*: 451 no"),
                 ([0, 0, 5, 5], 0, "mail is NOT ACCEPTED.*50% were rejected, 50% could not connect")):
             outcomes = {"recent": recent, "total": recent, "accepted_at": accepted_at, "reply": "451 no", "reply_at": now}
-            self.assertRegex(self.answer({"name": "limit:far", "queued": 1, "outcomes": outcomes}), f"^far.example: {answer}")
+            self.assertRegex(self.answer({"name": "limit:far", "outcomes": outcomes}), f"^far.example: {answer}")
 
     def test_only_a_sender_with_mail_for_the_domain_is_blamed(self):
         self.begin(FAR + EACH)
@@ -43,7 +43,30 @@ class Mail(SendersCase):
         self.assertNotIn("sender", self.answer(sender))
         self.assertNotIn("sender", self.answer(sender, far))
         self.assertRegex(self.answer(sender, far | {"held_by_senders": 5}), "a sender's mail WAITS.*mallory is full")
-        self.assertIn("bob: no limit delays", self.answer(about=("--sender", "bob"), untried=1, untried_stuck_s=70))
+        self.assertIn("a sender's mail WAITS", self.answer(sender, far | {"held_by_senders": 5}, about=("far",)))
+
+    def test_a_sender_with_room_can_wait_for_a_receiver(self):
+        self.begin(FAR + EACH)
+        bob = ("--sender", "bob")
+        others = {"name": "senders", "queued": 50}, {"name": "limit:each,sender:mallory", "queued": 50}
+        eventually("it has room", lambda: self.answer(*others, about=bob).startswith("bob: its limits have room on this host"))
+        self.assertRegex(self.answer(*others, {"name": "limit:far", "queued": 3}, about=bob),
+                         "^bob: its mail may WAIT .* 3 queued under limit:far")
+        self.assertNotIn("queued", self.answer({"name": "limit:far", "queued": 3}, about=(*bob, "--domain", "near.example")))
+
+    def test_a_queue_has_the_time_of_the_table(self):
+        self.begin(FAR)
+        self.assertRegex(self.answer({"name": "limit:far", "queued": 60, "pace": 1}),
+                         "^far.example: mail is queued.*; 60 queued under limit:far, empty in about 1h")
+
+    def test_a_problem_of_the_host_comes_before_the_room(self):
+        self.make_segment(FAR)
+        for fields, problem in (({"untried": 1, "untried_stuck_s": 70}, "is stuck"), ({"time": 1}, "hangs"),
+                                ({"unreachable_s": 70}, "reaches no receiver"), ({"warnings": [{"text": "too large"}]}, "too large")):
+            self.assertRegex(self.answer(**fields), f"^far.example: this host has a PROBLEM: [^;]*{problem}")
+        self.assertNotIn("PROBLEM", self.answer(refusing=[{"name": "limit:other", "unreachable": True}]))
+        self.call(SLOTSHARE, "drain")
+        self.assertRegex(self.answer(time=1), "^far.example: mail WAITS.*; besides, this host has a PROBLEM")
 
     def test_the_command_that_stops_a_sender(self):
         self.begin(EACH)

@@ -4,6 +4,7 @@ import contextlib
 import fcntl
 import json
 import socket
+import time
 import unittest
 from pathlib import Path
 
@@ -81,10 +82,13 @@ class MailTableTest(Case):
             self.assertEqual(self.status()["trouble"], [], "other receivers are open")
         self.call(SLOTSHARE, "reload", self.config(f"[node]\n{SIZES}[global]\nconnections = 0\n"))
         slow = GOOGLE | {"queued": 9000, "pace": 1}
+        pause = shut | {"opens_at": int(time.time()) + 4 * 86400}
         for kind, well, unwell in [
                 ("flood", bob(200), bob(201)), ("flood", bob(600, 10, 1), bob(601, 10, 1)),
                 ("flood", bob(0, retrying=200), bob(0, retrying=201)),
                 ("outlives-queue", GOOGLE | {"rates": [rate(1000, 86400, 0)]}, GOOGLE | {"rates": [rate(500, 86400, 0)]}),
+                ("outlives-queue", pause, pause | {"opens_at": int(time.time()) + 7 * 86400}),
+                ("outlives-queue", pause, pause | {"oldest_s": 2 * 86400}),
                 ("outlives-queue", slow, slow | {"oldest_s": 3600}), ("all-held", shut | {"opens_at": 9}, shut)]:
             for row, kinds in (well, []), (unwell, [kind]):
                 with self.subTest(row), self.report(row, lifetime_s=5 * 86400):
@@ -156,6 +160,9 @@ class MailTableTest(Case):
                 ("a burst has used it", {"rates": [rate(1000, hour, 1000, 600)], "idle_s": 3000, "pace": 3}, 600 + 4 * hour),
                 ("it was used evenly", {"rates": [rate(1000, hour, 1000, 1)], "idle_s": 1}, 4 * hour + 757),
                 ("recipients", {"recipients": 9000, "rates": [rate(4000, hour, 0, recipients=True)]}, 2 * hour),
+                ("one large message fits a window", {"queued": 5, "recipients": 200, "pace": 0, "idle_s": 3000,
+                                                     "rates": [rate(70, hour, 40, 600, recipients=True, needs=40)]}, 600 + 4 * hour),
+                ("the rest is reserved", {"queued": 5, "rates": [rate(200, hour, 100, hour, needs=1, reserved=100)]}, hour),
                 ("nothing was sent yet", {"pace": 0}, None),
                 ("a part is closed", {"closed": 1}, None),
                 ("a stopped sender", {"open_ended": True}, None)]:
@@ -210,7 +217,7 @@ class MailTableTest(Case):
         self.assertEqual((entry["level"], entry["about"]), ("warning", "slotshare-socket"))
 
     def test_explain_does_not_say_that_stuck_mail_flows(self):
-        for stuck_s, answer in (0, "no limit delays"), (70, "mail is STUCK"):
+        for stuck_s, answer in (0, "mail is queued"), (70, f"this host has a PROBLEM: mail under {COUNTER} is stuck"):
             with self.report(GOOGLE | {"name": COUNTER, "stuck_s": stuck_s}):
                 self.assertIn(f"{HOST}: {answer}", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
 
@@ -235,11 +242,13 @@ class MailTableTest(Case):
         lines = self.call("script", "-qc", f"{SLOTSHARE} reload --dry-run {draft}", "/dev/null")[1].splitlines()
         self.assertLessEqual({f'  limit of [host "{HOST}"] 2 -> unlimited', '  limit 1 of [domain "node"] added'}, set(lines))
 
-    def test_explain_knows_that_a_large_message_waits(self):
+    def test_explain_prints_why_the_holder_keeps_mail(self):
         self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "{HOST}"]\nrecipient_rate = 100/1\n'))
         quota = rate(100, 86400, 70, 3600, counter=f"{COUNTER},recipients", of=COUNTER, recipients=True)
-        for recipients, answer in (1, "no limit delays"), (50, f"mail with many recipients WAITS: {COUNTER} has 70 of 100 used"):
-            with self.report({"name": COUNTER, "queued": 1, "recipients": recipients, "rates": [quota]}):
+        for record, answer in (({"retry_s": 0}, "its limits have room"), ({"limit": 80}, "its limits have room"),
+                               ({"needs": 50}, f"mail with many recipients WAITS: {COUNTER} has 70 of 100 used within 1d; the next"),
+                               ({"needs": 1, "reserved": 30}, f"mail WAITS: {COUNTER} has 70 of 100 used within 1d, and 30 reserved")):
+            with self.report({"name": COUNTER, "queued": 1, "rates": [quota | record]}):
                 eventually(answer, lambda answer=answer: answer in self.call(SLOTSHARE, "explain", "--host", HOST)[1])
 
     def test_a_quota_without_a_bridge(self):

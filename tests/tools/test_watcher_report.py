@@ -8,7 +8,7 @@ import time
 import unittest
 
 import test_watcher
-from support import PATIENCE, SHMSTAT, SLOTSHARE, eventually, gone, own_network, poll
+from support import PATIENCE, SHMSTAT, SIZES, SLOTSHARE, eventually, gone, own_network, poll
 from test_watcher import COUNTER, MX, ONE, refusal
 
 
@@ -83,10 +83,10 @@ class ReportTest(test_watcher.WatcherCase):
         self.assertEqual([client.recv(9), client.recv(9), self.connect(client)[0], client.recv(999)[:1]], [b"s", b"y", "s", b"n"])
         self.assertRegex(eventually("status warns", warnings)[0], "^A1: .*sender:bob.* has 3 recipients")
         self.await_listings(2)
-        self.assertIn("NEVER leaves", explanation())
+        self.assertRegex(explanation(), "PROBLEM: .*A1: .* has 3 recipients")
         self.queue()
         eventually("the warning ends with the message", lambda: not warnings())
-        self.assertNotIn("NEVER", explanation())
+        self.assertNotIn("PROBLEM", explanation())
 
     def test_a_receiver_has_the_row_of_its_tightest_limit(self):
         """The first two sections are as `providers on` writes them."""
@@ -97,6 +97,21 @@ class ReportTest(test_watcher.WatcherCase):
             [("a.example", MX), ("a.example", MX), ("b.example", MX), ("c.example", "other"), ("shut.example", "other")])])
         eventually("each message is in one row", lambda: self.rows("queued") == {"limit:google": 3, "domain:c.example": 1, "limit:shut": 1})
         self.assertEqual(self.rows("connection_limit"), {"limit:google": 5, "domain:c.example": 20, "limit:shut": 0})
+
+    def test_a_full_limit_has_the_mail_before_a_lower_one_with_room(self):
+        self.begin(ONE + '[limit "all"]\ndomains = a.example\nconnections = 2\n')
+        for _ in range(2):
+            self.hold("--domain", "a.example")
+        self.queue(("deferred", "A1", 5, refusal(), "a.example"))
+        eventually("it has the mail", lambda: self.rows("queued").get("limit:all") == 1)
+
+    def test_a_reload_frees_mail_behind_other_mail_that_stays_held(self):
+        shut = '[limit "shut"]\nconnections = 0\ndomains = a.example'
+        self.begin(f"{shut} b.example\n")
+        self.queue(("deferred", "A1", 9, refusal(), "a.example"), ("deferred", "B1", 5, refusal(domain="b.example"), "b.example"))
+        self.await_listings(3)
+        self.assertEqual(self.call(SLOTSHARE, "reload", self.config(f"[node]\n{SIZES}{shut}\n"))[0], 0)
+        self.assertEqual(set(eventually("a retry", self.retried)), {"B1"})
 
     def test_mail_for_a_relay(self):
         self.begin(ONE)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** For `slotshare status`: ask `slotshare postfix` and `slotshare exim` what is wrong. As root,
+/** For `status` and `explain`: ask `slotshare postfix` and `slotshare exim` what is wrong. As root,
  * they can name causes and remedies where shm/monitor/health/host.h only sees that a part is
  * missing. */
 #include "shm/monitor/health/list.h"

@@ -6,6 +6,7 @@
  */
 
 #include "conf/base/name.h"
+#include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/explain/backlog.h"
@@ -35,6 +36,7 @@ struct found {
     /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *held_sender; /* explain_find_sender_at_limit() */
+    struct problem obstacle;   /* the worst problem of this host's mail; kind "": none */
     char problem[1024];        /* error of the request to the bridge; "": none */
 };
 
@@ -72,6 +74,9 @@ const json_t *explain_next_override_of_limit(const struct found *found,
 /** Return the row of the table of mail whose limit for senders is full, and counts mail to this
  * receiver. NULL: there is none, or the connection has a sender already. */
 const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle);
+
+/** Return what this host's reports have in the row of a counter. */
+struct mail_figures explain_mail_of_this_host(const struct found *found, const char *counter);
 
 /** Return whether this host has mail for the receiver that another limit holds. */
 bool explain_mail_is_held_elsewhere(const struct found *found);

@@ -21,8 +21,8 @@ static bool limit_applies_to_receiver(const struct found *found, const struct co
 }
 
 /* A sender's limit can be full on another host, which only its queued mail shows here. */
-static bool row_shows_limit_is_full(const json_t *entry, const struct conf_limit *limit,
-                                    slotshare *handle) {
+static bool row_shows_limit_is_full(const struct found *found, const json_t *entry,
+                                    const struct conf_limit *limit, slotshare *handle) {
     const char *row = field_text(entry, "name");
     char counter[2 * SLOTSHARE_COUNTER_MAX];
     struct slotshare_explanation why;
@@ -31,7 +31,8 @@ static bool row_shows_limit_is_full(const json_t *entry, const struct conf_limit
     if (strncmp(row, counter, length) != 0 || row[length] != (is_per_sender ? ',' : '\0')) {
         return false;
     }
-    if (is_per_sender && field_number(entry, "queued") > 0) {
+    if ((is_per_sender || explain_mail_is_held_elsewhere(found)) &&
+        field_number(entry, "queued") > 0) {
         return true;
     }
     (void)snprintf(counter, sizeof counter, "%s%s", row, name_option[limit->option].suffix);
@@ -42,7 +43,9 @@ static bool row_shows_limit_is_full(const json_t *entry, const struct conf_limit
     return why.counter[why.decisive].in_use >= why.counter[why.decisive].share;
 }
 
-static struct mail_figures mail_of_this_host(const struct found *found, const char *name) {
+struct mail_figures explain_mail_of_this_host(const struct found *found, const char *counter) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    mail_row_name(counter, name);
     struct mail_figures sum = {0};
     for (size_t i = 0; i < found->snapshot.reports.count; i++) {
         const struct mail_row *row = mail_report_find_row(found->snapshot.reports.report[i], name);
@@ -55,9 +58,7 @@ static struct mail_figures mail_of_this_host(const struct found *found, const ch
 
 bool explain_mail_is_held_elsewhere(const struct found *found) {
     for (uint32_t i = 0; i < found->why.count; i++) {
-        char row[SLOTSHARE_COUNTER_MAX + 1];
-        mail_row_name(found->why.counter[i].counter, row);
-        if (mail_of_this_host(found, row).held_by_senders > 0) {
+        if (explain_mail_of_this_host(found, found->why.counter[i].counter).held_by_senders > 0) {
             return true;
         }
     }
@@ -70,7 +71,7 @@ static bool has_no_mail_for_receiver(const struct found *found, const json_t *se
     for (uint32_t i = 0; i < found->why.count; i++) {
         has_limit |= found->why.counter[i].limit >= 0 && !found->why.counter[i].observed;
     }
-    return has_limit && mail_of_this_host(found, field_text(sender, "name")).queued > 0 &&
+    return has_limit && explain_mail_of_this_host(found, field_text(sender, "name")).queued > 0 &&
            !explain_mail_is_held_elsewhere(found);
 }
 
@@ -86,7 +87,7 @@ const json_t *explain_find_sender_at_limit(const struct found *found, slotshare 
              k++) {
             const struct conf_limit *limit = &found->conf->limit[k];
             if (conf_is_by_sender(limit) && limit_applies_to_receiver(found, limit) &&
-                row_shows_limit_is_full(row, limit, handle) &&
+                row_shows_limit_is_full(found, row, limit, handle) &&
                 !has_no_mail_for_receiver(found, row)) {
                 return row;
             }
