@@ -7,7 +7,7 @@ enum {
     TRICKLE_MS = 3000,
     CAMPAIGN = 75,
     LATER_AT_MS = 100000,
-    LATER_WAITS_MS = 300000, /* at most: two pauses, and a refused message before each */
+    LATER_WAITS_MS = 600000, /* at most: two pauses, and a few refused messages before each */
     URGENT = 2,
     URGENT_WAITS_MS = 45000, /* at most: a few turns and a short pause */
     RATE_MS = 3000,          /* between two accepted messages */
