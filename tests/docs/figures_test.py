@@ -26,6 +26,11 @@ class Figures(unittest.TestCase):
         self.assertIn(f" {deferred[ALONE]:.0f}% with Postfix alone", README)
         self.assertIn(f"came to {deferred[TUNED]:.0f}%, but took {seconds[TUNED] / seconds[QUICK]:.1f} times", README)
 
+    def test_the_headline_has_the_time_for_95_percent(self):
+        seconds = column("What you gain", "95%, s")
+        for variant in QUICK, TUNED:
+            self.assertIn(f"For 95%, both took {seconds[variant] / 60:.0f} minutes", README)
+
     def test_the_cpu_time_is_that_of_the_day(self):
         self.assertIn(f" {column('What you gain', 'bridge and watcher, % of a core')[QUICK]:.1f}% of a core", README)
 
