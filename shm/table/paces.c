@@ -237,7 +237,7 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
     }
 
     advance(&row->messages, 0, 1);
-    if (was_paused && load(&row->paused) <= clock_boot()) {
+    if ((was_paused || pace_has_let_go(&after.pace)) && load(&row->paused) <= clock_boot()) {
         store(&row->paused, 0);
     }
 }

@@ -273,7 +273,34 @@ PLACE_TEST(accepted_mail_allows_a_new_pace, NULL) {
 }
 
 PLACE_TEST(a_bounce_pauses_after_a_pace_has_let_go, NULL) {
-    assert_int_equal(attempts_within(open_and_slow_in_vain(place), 50, QUOTA), 1);
+    slotshare *handle = open_and_slow_in_vain(place);
+    assert_int_equal(attempts_within(handle, 4, FAST), 16);
+    assert_int_equal(attempts_within(handle, 50, QUOTA), 1);
+
+    now_ms += 11000; /* the deferrals have not lengthened that pause */
+    assert_true(attempt(handle, usual, NULL));
+}
+
+PLACE_TEST(a_past_pause_does_not_hide_that_a_pace_has_let_go, NULL) {
+    slotshare *handle = open_and_slow_in_vain(place);
+    for (int i = 0; attempt(handle, (struct slotshare_connection){"a", "e", "mx"}, FAST); i++) {
+        assert_true(i < 50);
+    }
+
+    now_ms += 1000;
+    assert_true(attempt(handle, usual, NULL));
+    assert_true(only_pace(handle).has_let_go);
+}
+
+PLACE_TEST(recovery_ends_no_pause_of_another_host, NULL) {
+    (void)place;
+    struct pace own = {.gap_us = PACE_LET_GO_US}, peer = own;
+    struct pace_stream stream = {.owed = UINT8_MAX};
+    while (pace_has_let_go(&own) && pace_holds_stream(&stream)) {
+        assert_false(pace_note_message(&own, &stream).is_news);
+        pace_note_peer_messages(&peer, 1);
+    }
+    assert_int_equal(peer.gap_us, 0);
 }
 
 PLACE_TEST(a_block_leaves_room_to_find_a_rate, NULL) {
@@ -302,7 +329,7 @@ PLACE_TEST(hosts_let_go_together, NULL) {
     assert_true(pace_has_let_go(&peer));
 
     /* A member of an earlier version keeps its gap. Neither holds up the other. */
-    pace_note_peer_messages(&own, 500);
+    pace_note_peer_messages(&own, 50);
     (void)pace_follow_peer(&own, &(struct pace_news){.gap_us = PACE_MOST_US, .refusals = 1});
     assert_true(pace_has_let_go(&own));
     assert_false(pace_note_refusal(&own, &stream, PACE_DEFERRAL).is_news);
