@@ -19,7 +19,7 @@ endfunction()
 
 watcher_day_program(watcher_day)
 add_test(NAME watcher_day COMMAND watcher_day 1 9)
-add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000007)
+add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000016)
 # On this day, a quota has room for the average message, but not for the oldest.
 add_test(NAME watcher_large_first COMMAND watcher_day 974)
 set_tests_properties(watcher_day watcher_bystanders watcher_large_first PROPERTIES TIMEOUT 1200)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 WATCHER = Path(__file__).resolve().parents[2] / "tools/slotshare-watcher"
 # From 1000001 on, a part of the mail is refused. In 9, a delivery hangs. In 28, a next hop is paused.
-SEEDS = [1, 2, 3, *range(1000001, 1000008), 9, 28, *range(4, 301)]
+SEEDS = [1, 2, 3, *range(1000001, 1000009), 1000016, 9, 28, *range(4, 301)]
 CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|booking_cancel|booking_keep_quotas|slotshare_queue_cancel)\("
             r"|slotshare_release\(segment.handle, \w+->slot")
 # A call, what is put before it, and how the day must fail without it.
@@ -28,6 +28,7 @@ KINDS = [
     (r"oldest->destination->was_passed = ", "if (!{}) ", "waits behind new mail"),
     (r"lets_newest_pass\(", "!{} && ", "waits behind the campaign"),
     (r"(?<=\|\| )route->probe_may_bounce", "!{} && ", "is the probe"),
+    (r"newest->destination == ", "!{} && ", "that does not fit"),
 ]
 
 

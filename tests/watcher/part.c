@@ -3,15 +3,19 @@
 
 enum {
     BURST = 30,
+    SMALL_BURST = 23,
+    LARGE = 50, /* recipients: the most of one delivery */
     TRICKLE = 60,
     TRICKLE_MS = 3000,
     CAMPAIGN = 75,
     LATER_AT_MS = 100000,
-    LATER_WAITS_MS = 600000, /* at most: two pauses, and a few refused messages before each */
+    LATER_WAITS_MS = 765000, /* at most: two pauses, and 45 s for each of 15 messages */
     URGENT = 2,
     URGENT_WAITS_MS = 45000, /* at most: a few turns and a short pause */
     RATE_MS = 3000,          /* between two accepted messages */
     QUOTA_MS = 200000,       /* long enough for a probe */
+    WINDOW_MS = 300000,      /* of the quota that a large message waits for */
+    OPEN_AT_MS = 320000,     /* a new host has waited out that window */
     STEADY_MS = 10000,
     RETRY_WAITS_MS = 300000, /* at most: Postfix's back-off, two pauses, and other retries */
     BYSTANDER_MS = 25000     /* the burst takes less at the limit of connections */
@@ -25,10 +29,12 @@ static enum {
     BY_AGE,
     BY_NOVELTY,
     BY_RATE,
-    BY_QUOTA
+    BY_QUOTA,
+    BY_RATE_WITH_LARGE_MAIL
 } kind;
 static int64_t refuses_until;
 static int64_t accepted_at;
+static const struct message *accepted; /* under a quota, the receiver is asked twice */
 static bool was_refused[SENDERS][DOMAINS];
 static int64_t refused_at[MESSAGES_MAX]; /* 0: never */
 
@@ -74,9 +80,22 @@ static void plan_urgent_mail(void) {
     }
 }
 
+/* A paced burst is followed by a message that needs its sender's whole quota. */
+static void plan_large_mail(void) {
+    refuses_until = INT64_MAX;
+    plan.sender = (struct allowance){.most[RECIPIENTS] = LARGE, .window_ms = WINDOW_MS};
+    plan.messages = SMALL_BURST + 1;
+    plan.message[SMALL_BURST] =
+        (struct message){.number = SMALL_BURST, .recipients = LARGE, .domain = DOMAIN_A};
+    for (int i = 0; i < plan.messages; i++) {
+        plan.message[i].born_at = plan.message[i].due_at =
+            OPEN_AT_MS + (i < SMALL_BURST ? 0 : STEADY_MS);
+    }
+}
+
 /* Nothing but a limit of connections delays the mail. The burst is in each kind of part. */
 void part_choose(unsigned seed) {
-    kind = BY_DOMAIN + (seed - PART_FIRST_SEED) % BY_QUOTA;
+    kind = BY_DOMAIN + (seed - PART_FIRST_SEED) % BY_RATE_WITH_LARGE_MAIL;
     refuses_until = chance(50) ? pick(10000, 90000) : TRICKLE * TRICKLE_MS + 2 * BYSTANDER_MS;
     plan.host[HOST_BIG] = (struct allowance){.most[CONNECTIONS] = pick(3, 5)};
     plan.sender = (struct allowance){0};
@@ -99,6 +118,8 @@ void part_choose(unsigned seed) {
         plan_steady_mail();
     } else if (kind == BY_RATE || kind == BY_QUOTA) {
         plan_urgent_mail();
+    } else if (kind == BY_RATE_WITH_LARGE_MAIL) {
+        plan_large_mail();
     }
 }
 
@@ -116,7 +137,8 @@ static bool is_in_part(const struct message *message) {
         return refused_at[message->number] == 0 ||
                day_ms - refused_at[message->number] < BACKOFF_MS;
     case BY_RATE:
-        return day_ms - accepted_at < RATE_MS;
+    case BY_RATE_WITH_LARGE_MAIL:
+        return message != accepted && day_ms - accepted_at < RATE_MS;
     case BY_QUOTA:
         return true;
     default:
@@ -130,6 +152,7 @@ bool part_bounces(void) {
 
 bool part_refuses(const struct message *message) {
     if (!is_in_part(message) || day_ms >= refuses_until) {
+        accepted = message;
         accepted_at = day_ms;
         return false;
     }
@@ -156,6 +179,10 @@ void part_check_bystanders(void) {
         if (kind == BY_RATE && is_urgent(message) && message->place != GONE && refused_at[i] == 0 &&
             day_ms - message->born_at > URGENT_WAITS_MS) {
             fail("starved: M%d waits behind the campaign of its sender", message->number);
+        }
+        if (kind == BY_RATE_WITH_LARGE_MAIL && i < SMALL_BURST && message->place != GONE &&
+            refused_at[i] == 0 && day_ms > OPEN_AT_MS + WINDOW_MS) {
+            fail("starved: M%d waits behind a newer message that does not fit", message->number);
         }
         if (was_refused[message->sender][message->domain]) {
             message->had_mishap = true; /* other streams and probes may overtake it */
