@@ -70,6 +70,13 @@ class C(contract.Contract):
         self.host.shell(f"slotshare override clear --host {contract.MX}")
         self.assertTrue(delivery.result())
 
+    def test_a_rate_that_another_host_has_used_up(self):
+        """This host has no share, and so cannot know when it may send. It waits all the same."""
+        first, second, _ = self.start_three_members(contract.limit(3) + "message_rate = 1/5\n")
+        for host in (first, second, first):
+            self.assertTrue(self.kind(host, contract.MX, contract.WAIT_S).deliver())
+            contract.eventually("all know of it", lambda: self.counter()["cluster_in_use"] == 0)
+
 
 class Python(C):
     kind = WithModule

@@ -16,7 +16,11 @@ enum { PREPAID_MS = 1000 };
 static int check_first_message(slotshare_smtp *smtp, uint64_t *retry_ms) {
     const unsigned check = SLOTSHARE_COUNT_MESSAGE | COUNT_ONLY_CHECK;
     if (smtp->mail.recipients == 0) {
-        return smtp_count(smtp, 1, check, retry_ms);
+        const int result = smtp_count(smtp, 1, check, NULL);
+        if (result != SLOTSHARE_FULL) {
+            return result;
+        }
+        smtp->mail.recipients = 1; /* only a message has a place in the line of a rate limit */
     }
     return smtp_count(smtp, smtp->mail.recipients, check | SLOTSHARE_COUNT_ACCEPTED, retry_ms);
 }
