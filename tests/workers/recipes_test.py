@@ -133,11 +133,13 @@ class Nodemailer6(NodeRecipe):
             self.skipTest(f"nodemailer {self.major} needs Node {self.oldest_node}")
         folders = list(NODEMAILERS.glob(f"{self.major}.*/node_modules"))
         self.assertTrue(folders, "run tools/setup full")
-        self.start(limits, recipe("node", "nodemailer") + "server.auth = { user: 'me', pass: 'secret' };" + NODE_BATCH, folders[0])
+        options = f"server.auth = {{ user: 'me', pass: 'secret' }}; server.localAddress = '{self.host.second}';"
+        self.start(limits, recipe("node", "nodemailer") + options + NODE_BATCH, folders[0])
 
     def test_limits(self):
         self.send_batch(LIMITS)
         self.expect_both_limits()
+        self.assertEqual(set(self.receiver.peers), {self.host.second})
         self.assertEqual({(mail.session.tls, mail.session.login) for mail in self.receiver.mails}, {(True, "me")})
 
     def test_too_many_connections(self):
