@@ -8,7 +8,6 @@
 #include <string.h>
 #include <time.h>
 
-#include "conf/base/name.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
@@ -286,12 +285,14 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
 }
 
 static void add_futile_pace_note(const struct slotshare_pace_stat *pace, struct problem_list *out) {
+    static const char prefix[] = "limit:";
     const char *kind = "host", *section = pace->host;
-    struct name_parts parts;
-    const bool is_split = name_split_counter(pace->counter, &parts);
-    if (is_split && parts.limit != NULL && parts.connection.domain == NULL) {
+    int length = SLOTSHARE_DOMAIN_MAX;
+    if (strncmp(pace->counter, prefix, strlen(prefix)) == 0 &&
+        strstr(pace->counter, ",domain:") == NULL) {
         kind = "limit";
-        section = parts.limit;
+        section = pace->counter + strlen(prefix);
+        length = (int)strcspn(section, ",");
     } else if (pace->host[0] == '\0') {
         kind = "domain";
         section = pace->domain;
@@ -299,8 +300,8 @@ static void add_futile_pace_note(const struct slotshare_pace_stat *pace, struct 
 
     char advice[2 * SLOTSHARE_COUNTER_MAX], name[SLOTSHARE_COUNTER_MAX + 1];
     (void)snprintf(advice, sizeof advice,
-                   "if it has a rate, set that under [%s \"%s\"], as in: message_rate = 5/min",
-                   kind, section);
+                   "if it has a rate, set that under [%s \"%.*s\"], as in: message_rate = 5/min",
+                   kind, length, section);
     mail_row_name(pace->name, name);
 
     const struct problem_facts facts = {
