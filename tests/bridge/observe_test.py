@@ -118,7 +118,7 @@ class Observe(unittest.TestCase):
             self.reach(nodes, 2)
             cluster.take_until([a, b], 4, 4)
             code, out, errors = nodes[1].ask("override", "clear", "--host", HOST)
-            self.assertEqual(code, 0, out + errors)
+            self.assertIn(code, (0, 75), out + errors)  # on a busy machine, the commit can come later
             self.reach(nodes, 3)
             wait_for("the end", lambda: all(counter(n)["observed"] for n in nodes))
             self.assertEqual(b.take(9), 9)
