@@ -157,9 +157,12 @@ class Advice(Case):
         (note,) = self.problems("paced")
         self.assertIn("slowing has not helped", note["what"])
         self.assertNotIn("slowed", self.type("slotshare override list")[1])
-        line = re.search(r'under \[limit "moody"\], as in: (.*)', note["advice"])[1]
-        self.assertEqual(self.call(SLOTSHARE, "reload", self.config(f"{text}{line}\n"))[0], 0)
-        self.assertIn("limit:moody,messages", self.type(f"slotshare explain --host {HOST} --json")[1])
+        section, line = re.search(r"under (.*), as in: (.*)", note["advice"]).groups()
+        self.assertEqual(self.call(SLOTSHARE, "reload", self.config(f"{text}{section}\n{line}\n"))[0], 0)
+        limits = self.type(f"slotshare explain --host {HOST} --json")[1]
+        self.assertIn(f"host:{HOST},messages", limits)
+        self.assertIn("limit:moody", limits)
+        self.assertNotIn(",messages", self.type("slotshare explain --host bystander.example --json")[1])
 
     def test_many_receivers_are_slowed(self):
         segment = self.open(EACH_HOST)

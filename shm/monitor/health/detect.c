@@ -284,24 +284,18 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
     }
 }
 
+/* The advice names no [limit], because a second section of that name would replace a provider's. */
 static void add_futile_pace_note(const struct slotshare_pace_stat *pace, struct problem_list *out) {
-    static const char prefix[] = "limit:";
     const char *kind = "host", *section = pace->host;
-    int length = SLOTSHARE_DOMAIN_MAX;
-    if (strncmp(pace->counter, prefix, strlen(prefix)) == 0 &&
-        strstr(pace->counter, ",domain:") == NULL) {
-        kind = "limit";
-        section = pace->counter + strlen(prefix);
-        length = (int)strcspn(section, ",");
-    } else if (pace->host[0] == '\0') {
+    if (pace->host[0] == '\0') {
         kind = "domain";
         section = pace->domain;
     }
 
     char advice[2 * SLOTSHARE_COUNTER_MAX], name[SLOTSHARE_COUNTER_MAX + 1];
     (void)snprintf(advice, sizeof advice,
-                   "if it has a rate, set that under [%s \"%.*s\"], as in: message_rate = 5/min",
-                   kind, length, section);
+                   "if it has a rate, set that under [%s \"%s\"], as in: message_rate = 5/min",
+                   kind, section);
     mail_row_name(pace->name, name);
 
     const struct problem_facts facts = {
