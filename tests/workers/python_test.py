@@ -10,6 +10,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from email.message import EmailMessage
@@ -165,6 +166,15 @@ class Batch(Case):
         client = self.logged_in()
         self.receiver.greeting = "554 no"
         self.expect_held_after(client)
+
+    def test_a_greeting_of_421_gets_further_tries(self):
+        client = self.logged_in(wait=600)
+        self.receiver.greeting = "421 4.3.2 Service not available"
+        with mock.patch("slotshare.smtp.time", wraps=time) as clock:
+            clock.sleep = lambda _: setattr(self.receiver, "greeting", "")
+            self.send_in_next_connection(client)
+        self.send_in_next_connection(client)
+        self.assertEqual([each.messages for each in self.receiver.ledger.sessions], [1, 0, 1, 1])
 
     def test_no_mail_follows_a_refused_login(self):
         client = self.logged_in()

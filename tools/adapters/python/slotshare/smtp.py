@@ -35,6 +35,7 @@ _AGAIN, _EINVAL = 3, -1
 _RELAY, _BOUNCE = 1, 2
 _WAIT_MAX_MS = 2**31 - 1
 _REOPENINGS = 3  # for one message; a pause can also begin during the greeting of the next connection
+_PAUSES_S = (1, 4, 16)
 _OPENING_CODES = (220, 235)  # the replies to STARTTLS, XCLIENT and AUTH
 
 
@@ -205,6 +206,16 @@ class SMTP(smtplib.SMTP):
             self._opening.append(call)
         return code, text
 
+    def _repeat(self, call: _Call) -> None:
+        """A receiver that greets with 421 may still count the last connection, so that gets further tries."""
+        pauses = [pause for pause in _PAUSES_S if call.method == "connect" and pause < self.wait]
+        while (reply := self._open(call.method, call.arguments, call.options))[0] != call.code:
+            if reply[0] != 421 or not pauses:
+                raise smtplib.SMTPResponseException(*reply)
+            self.close()
+            self._opening = []
+            time.sleep(pauses.pop(0))
+
     def _reopen(self, opening: list[_Call]) -> None:
         """Whatever fails, leave no connection that lacks a part of the opening."""
         self._opening = []
@@ -212,9 +223,7 @@ class SMTP(smtplib.SMTP):
         self.does_esmtp = False
         try:
             for call in opening:
-                code, text = self._open(call.method, call.arguments, call.options)
-                if code != call.code:
-                    raise smtplib.SMTPResponseException(code, text)
+                self._repeat(call)
         except OSError as error:
             self.close()
             raise Held(f"this message needs a new connection, in which {call.method}() has failed: {error}", 1) from error
