@@ -31,7 +31,7 @@ def record(owner, kind, data, ttl=TTL):
 class NameServer:
     """table: the first records, as {"mx": {domain: [host, ...]}, "a": {host: address}, "aaaa": {host: address}, "cname": {alias:
     host}, "tlsa": {name: SHA-256}, "fail": [name, ...], "silent": [name, ...]}. An MX host can also be [preference, host, ttl].
-    Other names get NXDOMAIN. Port 0 is any free one."""
+    A domain can begin with "*.". Other names get NXDOMAIN. Port 0 is any free one."""
 
     def __init__(self, address, table=None, port=53):
         table = collections.defaultdict(dict, table or {})
@@ -119,6 +119,8 @@ class NameServer:
             name = self.aliases[name]
             records.append(record(owner, CNAME, encode(name)))
             owner = encode(name)
+        if (wildcard := "*." + name.partition(".")[2]) in self.mx:
+            name = wildcard
         flags = RESPONSE | (VALIDATED if self.tlsa else 0)
         if name in self.failing:
             flags |= SERVFAIL
