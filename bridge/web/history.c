@@ -35,6 +35,7 @@ struct series {
     uint64_t prior,
         added; /* retention_score() its counter when the series was added, and the hour */
     struct hour hour[HISTORY_HOURS]; /* by the hour since 1970 % HISTORY_HOURS */
+    uint32_t entry;                  /* the index of its counter + 1; 0: unknown */
     struct recent {
         uint32_t reading; /* the number of the reading; 0: none */
         uint32_t refused;
@@ -223,6 +224,11 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
     if (series == NULL) {
         return;
     }
+    if (series->entry != 0 && series->entry != stat->index + 1) {
+        series->takes = series->refusals = 0; /* it was evicted, and has begun again */
+    }
+    series->entry = stat->index + 1;
+
     struct hour *hour = &series->hour[history->now / HOUR_S % HISTORY_HOURS];
     const uint32_t sent = increase_since_last_sample(stat->takes, series->takes);
     const uint32_t refused = increase_since_last_sample(stat->refusals, series->refusals);

@@ -11,6 +11,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/liveness.h"
 #include "shm/table/counter.h"
@@ -80,26 +81,76 @@ static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint3
     return turned;
 }
 
+/* One thread of one process at a time evicts counters. */
+static bool begin_evicting(slotshare *handle) {
+    struct segment *segment = &handle->segment;
+    if (pthread_mutex_trylock(&handle->mutex) != 0) {
+        return false;
+    }
+    if (!liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
+                                          &segment->header->resizing, handle->leader)) {
+        pthread_mutex_unlock(&handle->mutex);
+        return false;
+    }
+    return true;
+}
+
+static void end_evicting(slotshare *handle) {
+    liveness_unlock_singleton_task(&handle->segment.header->resizing);
+    pthread_mutex_unlock(&handle->mutex);
+}
+
 uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t visits) {
     const struct segment *segment = &handle->segment;
-    if (pthread_mutex_trylock(&handle->mutex) != 0) {
+    if (!begin_evicting(handle)) {
         return 0;
     }
+
     uint32_t retired = 0;
-    /* One process at a time evicts counters. */
-    if (liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(&handle->segment),
-                                         &segment->header->resizing, handle->leader)) {
-        uint32_t count = counter_count(segment);
-        count = count ? count : 1; /* damaged: avoid a division by 0 */
-        uint32_t at = atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % count;
-        for (uint32_t i = 0; i < visits; i++) {
-            retired += evict_idle_counter(segment, me, (at + i) % count);
-        }
-        atomic_store_explicit(&segment->header->sweep, (at + visits) % count, memory_order_relaxed);
-        liveness_unlock_singleton_task(&segment->header->resizing);
+    uint32_t count = counter_count(segment);
+    count = count ? count : 1; /* damaged: avoid a division by 0 */
+    uint32_t at = atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % count;
+    for (uint32_t i = 0; i < visits; i++) {
+        retired += evict_idle_counter(segment, me, (at + i) % count);
     }
-    pthread_mutex_unlock(&handle->mutex);
+    atomic_store_explicit(&segment->header->sweep, (at + visits) % count, memory_order_relaxed);
+
+    end_evicting(handle);
     return retired;
+}
+
+/* The totals of a counter that was ever full tell why mail waits, or what a trial has found. */
+static bool is_disposable(const struct segment *segment, const struct counter *counter) {
+    return counter_is_live(counter) &&
+           atomic_load_explicit(&counter->refusals, memory_order_relaxed) == 0 &&
+           atomic_load_explicit(&counter->would_refuse, memory_order_relaxed) == 0 &&
+           counter_in_use(segment, counter) == 0;
+}
+
+void capacity_trim_counters(slotshare *handle, uint32_t me, struct trimming *trimming) {
+    enum { DISPOSABLE_MAX = 1000, CALLS_PER_PASS = 20, VISITS_MAX = 4096 };
+    const struct segment *segment = &handle->segment;
+    const uint32_t used =
+        atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed);
+    if ((used <= DISPOSABLE_MAX && !trimming->evicts) || !begin_evicting(handle)) {
+        return;
+    }
+
+    const uint32_t count = counter_count(segment);
+    const uint32_t visits = MIN(count / CALLS_PER_PASS + 1, (uint32_t)VISITS_MAX);
+    const uint32_t end = MIN(trimming->next + visits, count);
+    for (uint32_t i = trimming->next; i < end; i++) {
+        if (is_disposable(segment, &segment->counters[i])) {
+            const bool is_gone = trimming->evicts && evict_idle_counter(segment, me, i);
+            trimming->disposable += !is_gone;
+        }
+    }
+    end_evicting(handle);
+
+    trimming->next = end;
+    if (end == count) {
+        *trimming = (struct trimming){.evicts = trimming->disposable > DISPOSABLE_MAX};
+    }
 }
 
 bool capacity_is_nearly_exhausted(const struct segment *segment) {

@@ -25,6 +25,16 @@
  */
 uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t visits);
 
+/** How far capacity_trim_counters() has come in its pass over the table. All 0 at first. */
+struct trimming {
+    uint32_t next, disposable;
+    bool evicts; /**< the last pass has left too many disposable counters */
+};
+
+/** Visit the next part of the table. Monitors read every counter, so once a thousand are idle and
+ * were never full, evict those. That loses their totals, so it happens in rare batches. */
+void capacity_trim_counters(slotshare *handle, uint32_t me, struct trimming *trimming);
+
 /** Return whether the table is so full that insertions should evict counters. */
 bool capacity_is_nearly_exhausted(const struct segment *segment);
 

@@ -55,6 +55,20 @@ static void full_below_the_limit(void **state) {
     free(history);
 }
 
+static void evicted_counter_begins_again(void **state) {
+    struct slotshare_counter_stat stat = {.name = "rare", .limit = 5, .share = 5, .takes = 1};
+    struct history *history = history_open((struct history_storage){0});
+    (void)state;
+    history_begin_sample(history, BEGIN);
+    for (uint64_t i = 1; i <= 4; i++) {
+        history_begin_sample(history, BEGIN + 5 * i);
+        stat.index = i <= 2 ? 7 : 1200;
+        history_add(history, &stat);
+    }
+    expect(history, 24, "rare", 2, 0, 0);
+    free(history);
+}
+
 static void sums(void **state) {
     (void)state;
     struct history *history = history_open((struct history_storage){0});
@@ -207,6 +221,7 @@ static void kept_over_a_restart(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(sums),
+                                       cmocka_unit_test(evicted_counter_begins_again),
                                        cmocka_unit_test(full_below_the_limit),
                                        cmocka_unit_test(bounded),
                                        cmocka_unit_test(keeps_the_busiest),

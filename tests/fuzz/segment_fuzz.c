@@ -250,7 +250,7 @@ static void serve(void) {
         control_unpin_counter(control, index);
     }
     (void)control_reap_dead_owners(control);
-    (void)control_evict_idle_counters(control);
+    control_evict_idle_counters(control);
     control_store_protocol_state(control, &memory);
     (void)control_segment_still_exists(control);
     control_close(control);

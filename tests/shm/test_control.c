@@ -409,3 +409,46 @@ TEST(the_clock_never_goes_back) {
     }
     assert_int_equal(jumps, 0);
 }
+
+static void use_domains(slotshare *handle, int from, int to) {
+    for (int i = from; i < to; i++) {
+        char domain[32];
+        slotshare_slot slot;
+        (void)snprintf(domain, sizeof domain, "d%d", i);
+        assert_int_equal(take_domain(handle, domain, &slot), SLOTSHARE_OK);
+        assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
+    }
+}
+
+static int count_counter(const struct slotshare_counter_stat *stat, void *count) {
+    (void)stat;
+    ++*(int *)count;
+    return 0;
+}
+
+/* A domain is used all the time. */
+static int counters_after_a_minute(struct control *control, slotshare *handle) {
+    int count = 0;
+    for (int i = 0; i < 120; i++) {
+        use_domains(handle, 0, 1);
+        control_evict_idle_counters(control);
+    }
+    assert_int_equal(slotshare_stat_counters(handle, count_counter, &count), SLOTSHARE_OK);
+    return count;
+}
+
+PLACE_TEST(the_bridge_evicts_many_idle_counters_unless_they_were_full,
+           "[node]\nname = mta1\n" CLUSTER_OF_TWO "[global]\ncount_per = domain\nconnections = 20\n"
+           "[domain \"closed\"]\nconnections = 0\n") {
+    struct control *control = bridge_open(place);
+    slotshare *handle = place_join(place);
+    slotshare_slot slot;
+    session_until(control, control_now() + 600000);
+    assert_int_equal(take_domain(handle, "closed", &slot), SLOTSHARE_FULL);
+    assert_int_equal(take_domain(handle, "open", &slot), SLOTSHARE_OK);
+
+    use_domains(handle, 0, 1000);
+    assert_int_equal(counters_after_a_minute(control, handle), 1002);
+    use_domains(handle, 1000, 3000);
+    assert_int_equal(counters_after_a_minute(control, handle), 3);
+}

@@ -44,7 +44,7 @@ static void serve(struct place *place, struct control *control, const struct con
         control_restore_caps(control);
     }
     (void)control_reap_dead_owners(control);
-    (void)control_evict_idle_counters(control);
+    control_evict_idle_counters(control);
     control_unpin_counter(control, index);
 }
 
