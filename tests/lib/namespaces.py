@@ -160,6 +160,8 @@ class Host:
             ip address add 198.19.{number}.1/24 dev to{number}
             ip address add 2001:db8:{number}::1/64 dev to{number} nodad
             ip link set to{number} up""")
+        if profiles := os.environ.get("SLOTSHARE_PROFILES"):  # of tests/coverage
+            shell(f"mount --bind '{profiles}' '{self.root}{profiles}'")
         self.net = f"{folder}/net"
         setup = ["link set lo up", "link set eth0 up", *(f"address add {a}/24 dev eth0" for a in self.addresses),
                  f"route add default via 198.19.{number}.1"]

@@ -71,6 +71,8 @@ def make(folder, unpacked, build, own=()):
         os.mknod(os.path.join(folder, "dev", name), 0o020666, os.makedev(major, minor))
         os.chmod(os.path.join(folder, "dev", name), 0o666)
     must("mount", "-t", "tmpfs", "tmpfs", os.path.join(folder, "run"))
+    if profiles := os.environ.get("SLOTSHARE_PROFILES"):
+        must("mount", "--bind", profiles, folder + profiles)
     for path in own:
         shutil.rmtree(os.path.join(folder, path), ignore_errors=True)
     must("chroot", folder, "sh", "-c", f"rm -rf {INSTALLATION}")
