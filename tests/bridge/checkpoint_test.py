@@ -9,6 +9,7 @@ import subprocess
 import sys
 import unittest
 
+from paths import PYTHON_ADAPTER
 from bridges import BUILD, PATIENCE, Cluster, wait_for
 from quota_test import FULL, HOST, finish, in_use, limit, send
 from time_lapse import time_lapse
@@ -37,8 +38,7 @@ def single(cluster, limits):
 
 def send_to(node, first, last, recipients=1, wait=0.0):
     """Send a message to each of these domains. Return how many could be sent."""
-    python = pathlib.Path(__file__).resolve().parents[2] / "tools" / "adapters" / "python"
-    environment = {**os.environ, "PYTHONPATH": str(python), "LD_LIBRARY_PATH": os.path.join(BUILD, "lib")}
+    environment = {**os.environ, "PYTHONPATH": str(PYTHON_ADAPTER), "LD_LIBRARY_PATH": os.path.join(BUILD, "lib")}
     words = [node.segment, node.directory, *map(str, (first, last, recipients, wait))]
     return int(subprocess.run([sys.executable, "-B", "-c", SENDER, *words], env=environment, stdout=subprocess.PIPE,
                               check=True).stdout)

@@ -9,17 +9,17 @@ import re
 import socket
 import ssl
 import subprocess
-import sys
 import threading
 import time
 import unittest
 from pathlib import Path
 from unittest import mock
 
-from bridges import BUILD, PATIENCE, SLOTSHARE, Cluster, free_ports, wait_for
+from paths import BUILD, import_from
+from bridges import PATIENCE, SLOTSHARE, Cluster, free_ports, wait_for
 from enrolled import DAY, PUBLISHER, Case
 
-sys.path.insert(0, os.path.join(BUILD, "share", "slotshare"))
+import_from(BUILD / "share/slotshare")
 from enrollment import base, certificates, config, enroll, protocol  # noqa: E402
 from enrollment.host import Host, files_of  # noqa: E402
 

@@ -2,19 +2,18 @@
 """Hosts on loopback that 'slotshare init' and 'join' set up, with real bridges."""
 import contextlib
 import json
-import os
 import socket
 import ssl
 import subprocess
-import sys
 import time
 import unittest
 from pathlib import Path
 from unittest import mock
 
-from bridges import BUILD, PATIENCE, SLOTSHARE, Cluster, Node, free_ports, wait_for
+from paths import BUILD, import_from
+from bridges import PATIENCE, SLOTSHARE, Cluster, Node, free_ports, wait_for
 
-sys.path.insert(0, os.path.join(BUILD, "share", "slotshare"))
+import_from(BUILD / "share/slotshare")
 from enrollment import renewal  # noqa: E402
 from enrollment.host import Host  # noqa: E402
 

@@ -20,8 +20,8 @@ import sys
 import time
 from collections.abc import Iterator
 
-os.environ.setdefault("SLOTSHARE_BUILD", str(pathlib.Path(__file__).resolve().parents[2] / "build" / "release"))
-from bridges import BUILD, Cluster, Node, wait_for
+from paths import BUILD
+from bridges import Cluster, Node, wait_for
 
 EACH = '[limit "each"]\ncount_per = domain\ncluster_outbound_throttle_connections = {}/1d\n'
 STALL_US = 100000

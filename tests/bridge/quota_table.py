@@ -11,7 +11,6 @@ The exit status is 1 if a row is above the limit, or below its target.
 import argparse
 import concurrent.futures
 import os
-import pathlib
 import shutil
 import signal
 import struct
@@ -22,8 +21,8 @@ import time
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-os.environ.setdefault("SLOTSHARE_BUILD", str(pathlib.Path(__file__).resolve().parents[2] / "build" / "release"))
-from bridges import BRIDGE, BUILD, HOLDER, Cluster, Node, Worker, free_ports, wait_for
+from paths import BUILD
+from bridges import BRIDGE, HOLDER, Cluster, Node, Worker, free_ports, wait_for
 
 HOUR, DAY = 3600, 86400
 SESSION = "6"  # seconds, as by default

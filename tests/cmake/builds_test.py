@@ -3,14 +3,14 @@
 # Labels: cpu unsanitized
 """slotshare builds as C projects do: plainly, under any prefix, and as a part of another project."""
 import json
-import os
 import shutil
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 
-SOURCE, BUILD = os.environ["SLOTSHARE_SOURCE"], os.environ["SLOTSHARE_BUILD"]
+from paths import BUILD, SOURCE
+
 PROJECT = """cmake_minimum_required(VERSION 3.20)
 project(mta C)
 include(FetchContent)

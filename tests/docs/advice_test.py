@@ -5,13 +5,13 @@
 
 The advice is read from the sources, and advice.tsv names the test of each piece. `--list` prints the pieces."""
 import functools
-import os
 import re
 import sys
 import unittest
 from pathlib import Path
 
-SOURCE = Path(os.environ.get("SLOTSHARE_SOURCE", Path(__file__).resolve().parents[2]))
+from paths import SOURCE
+
 PRODUCT = [path for top in ("bridge", "shm", "tools") for path in (SOURCE / top).rglob("*.c")]
 TABLE = Path(__file__).with_name("advice.tsv")
 # Besides these, each file that reports a problem is read. The last two explain a refusal, and a broken segment.

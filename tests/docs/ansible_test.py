@@ -4,7 +4,6 @@
 """Run the playbook of docs/ansible.md. Each host is a mount namespace with its own /etc, /run and /var/lib, and a
 stand-in for systemctl. They have no mail server."""
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -14,11 +13,10 @@ import time
 import unittest
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "lib"))
+from paths import BIN, SOURCE
 import namespaces
 
-BIN = Path(os.environ["SLOTSHARE_BUILD"], "bin")
-PAGE = Path(os.environ["SLOTSHARE_SOURCE"], "docs/ansible.md")
+PAGE = SOURCE / "docs/ansible.md"
 
 HOST = """set -e
 mount -t tmpfs tmpfs "$1"

@@ -15,12 +15,12 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 import unittest
 from pathlib import Path
 
-SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
-BIN = Path(os.environ["SLOTSHARE_BUILD"], "bin")
+from paths import BIN, SOURCE
+from polling import poll
+
 SCRIPTS = Path(__file__).with_name("scripts")
 BLOCK = re.compile(r"^(?:<!-- file: (\S+) -->\n)?```(\w+)\n(.*?)^```$", re.M | re.S)
 DONE = b"@@@@ done\n"
@@ -76,12 +76,14 @@ class Examples(unittest.TestCase):
         return output.replace(DONE, b"").decode()
 
     def on_terminal(self, command, expected):
-        end = time.monotonic() + (PATIENCE if QUESTION.match(command) else 0)
-        while True:
+        output = ""
+
+        def is_as_expected():
+            nonlocal output
             output = self.type(f"script -qc {shlex.quote('stty cols 100; ' + command)} /dev/null")
-            if missing_line(output, expected) is None or time.monotonic() > end:
-                break
-            time.sleep(0.3)
+            return missing_line(output, expected) is None
+
+        poll(is_as_expected, PATIENCE if QUESTION.match(command) else 0, 0.3)
         self.assertIsNone(missing_line(output, expected), f"$ {command}\n{output}")
 
     def follow(self, page):

@@ -5,9 +5,9 @@
 import re
 import statistics
 import unittest
-from pathlib import Path
 
-SOURCE = Path(__file__).resolve().parents[2]
+from paths import SOURCE
+
 README = " ".join((SOURCE / "README.md").read_text(encoding="utf-8").split())
 QUICK, ALONE, TUNED = "slotshare, the quick start", "Postfix alone", "Postfix, tuned with a delay of 1 s"
 

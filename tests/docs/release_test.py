@@ -8,7 +8,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-SOURCE = Path(__file__).resolve().parents[2]
+from paths import SOURCE
 
 
 class Release(unittest.TestCase):

@@ -12,7 +12,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
+from paths import SOURCE
 
 
 class Site(unittest.TestCase):

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from case import MX, Case, burst, limit
 from internet import PATIENCE, enter, eventually, replace_file
-from members import cluster_section
+from members import cluster_section, start_bridge
 
 
 class Advice(Case):
@@ -48,7 +48,7 @@ class Advice(Case):
     def test_slots_without_connections(self):
         self.host.configure(cluster_section({"one": "tcp://127.0.0.1:7946"}, session=1.5, drain=1) + limit(1),
                             f"name = one\nstate = {self.host.folder}")
-        self.host.start("slotshare-bridge", "--config", self.host.config, "--found", stderr=subprocess.DEVNULL)
+        start_bridge(self.host.start, self.host.config, "--found")
         eventually("the segment", lambda: self.host.call("slotshare", "status")[0] == 0)
         hangs = self.host.start("slotshare", "run", "--host", MX, "--wait", "forever", "cat", stdin=subprocess.PIPE)
         entry = self.appears("idle-slots")

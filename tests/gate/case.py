@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from internet import PATIENCE, Host, Network, Receiver, eventually, name_server, receive
-from members import cluster_section
+from members import cluster_section, start_bridge
 
 MX = "mx.slow.example"
 COUNTER = "host:" + MX
@@ -117,7 +117,7 @@ class Case(unittest.TestCase):
         cluster = cluster_section({f"mta{n}": f"tcp://{host.address}:7946" for n, host in enumerate(hosts)})
         for n, host in enumerate(hosts):
             host.configure(cluster + limits, f"name = mta{n}\nstate = {host.folder}")
-            host.start("slotshare-bridge", "--config", host.config, stderr=subprocess.DEVNULL)
+            start_bridge(host.start, host.config)
 
         for host in hosts:
             eventually("a segment", lambda host=host: host.call("shmstat", "--json")[0] == 0)

@@ -17,6 +17,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+from paths import SOURCE
 from case import CLIENT, GREETING, MX, Case, burst, connect, limit, send
 from internet import HERE, PATIENCE, SKIPPED, Host, Network, enter, eventually, kill_children
 
@@ -238,7 +239,7 @@ class Path(Case):
             self.assertEqual(done.returncode, 0, done.stdout)
 
     def test_the_manual_saves_the_firewall_without_the_gate(self) -> None:
-        with open(os.path.join(HERE, "..", "..", "docs", "mta", "gate.md"), encoding="utf-8") as manual:
+        with open(SOURCE / "docs/mta/gate.md", encoding="utf-8") as manual:
             command = next(line.strip() for line in manual if line.startswith("    nft list ruleset"))
         self.host.shell("nft 'table inet own { chain c { type filter hook input priority 0; tcp dport 23 drop; }; }'")
         own = self.host.shell("nft list ruleset")
@@ -350,10 +351,7 @@ class Ending(Case):
             eventually("it waits", lambda: self.counter()["waiting"])
             seen = count_timeouts(client)  # the gate may have read these all at once
             eventually("it has asked again", lambda: count_timeouts(client) >= seen + 2)
-        began = time.monotonic()
-        while self.counter()["waiting"]:
-            time.sleep(0.5)
-            self.assertLess(time.monotonic() - began, PATIENCE)
+        eventually("it waits no more", lambda: not self.counter()["waiting"])
         self.assertNotIn("no slot is free", self.host.log())
 
     def test_a_pool_that_sends_noop_after_a_restart_is_idle(self) -> None:

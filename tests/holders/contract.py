@@ -3,22 +3,21 @@
 as its real clients do, and talks to a receiver that counts for itself."""
 import contextlib
 import itertools
-import os
 import smtplib
 import socket
 import subprocess
-import sys
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "gate"))
+from paths import BUILD, import_from
 
-from case import COUNTER, MX, Case, addresses, limit
-from internet import BIN, enter, eventually, name_server
-from members import cluster_section
+import_from("tests/gate")
 
-BUILD = os.path.dirname(BIN)
+from case import COUNTER, MX, Case, addresses, limit  # noqa: E402
+from internet import enter, eventually, name_server  # noqa: E402
+from members import cluster_section  # noqa: E402
+
 WAIT_S = 120  # the longest that the gate can hold a SYN
 MEMBERS = cluster_section({f"mta{n}": f"tcp://192.0.2.{n}:4802" for n in (1, 2, 3)})
 

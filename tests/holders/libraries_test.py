@@ -4,13 +4,12 @@
 """The contract, for programs that hold their own slots: with smtp.h, with slotshare.smtp, and with the preloaded library."""
 import subprocess
 import sys
-from pathlib import Path
 
 import contract
-from contract import BUILD, Sender
+from contract import Sender
+from paths import BUILD, PYTHON_ADAPTER, SOURCE
 
-HERE = Path(__file__).resolve().parent
-PROGRAM = (sys.executable, "-BS", HERE / "program.py")
+PROGRAM = (sys.executable, "-BS", SOURCE / "tests/holders/program.py")
 
 
 class Process(Sender):
@@ -50,8 +49,7 @@ class Program(Process):
 
 class WithModule(Program):
     def command(self):
-        modules = HERE.parents[1] / "tools/adapters/python"
-        return "env", f"LD_LIBRARY_PATH={BUILD}/lib", f"PYTHONPATH={modules}", *PROGRAM, self.name, str(self.wait_s)
+        return "env", f"LD_LIBRARY_PATH={BUILD}/lib", f"PYTHONPATH={PYTHON_ADAPTER}", *PROGRAM, self.name, str(self.wait_s)
 
 
 class Preloaded(Program):

@@ -8,7 +8,8 @@ import signal
 import socket
 import subprocess
 
-PATIENCE = 180.0  # seconds until something that must happen counts as never happening
+from paths import BIN
+from polling import PATIENCE
 
 
 def cluster_section(urls, **options):
@@ -41,6 +42,12 @@ def free_ports(count, addresses=("127.0.0.1",)):
         if len(ports) == count:
             return ports
     raise OSError(f"no free port between 16384 and 32767 on {', '.join(addresses)}")
+
+
+def start_bridge(start, config, *options):
+    """Start the build's bridge without a log, and return its process. start(*command, **popen_options) is how the test starts
+    its other programs, and ends them. For a bridge that is restarted, or whose log matters, use Bridge."""
+    return start(BIN / "slotshare-bridge", "--config", config, *options, stderr=subprocess.DEVNULL)
 
 
 class Bridge:

@@ -6,6 +6,7 @@ its CPU time. It stays short for cheap conditions, and at the beginning of a wai
 import resource
 import time
 
+PATIENCE = 180.0  # seconds until something that must happen counts as never happening
 LONGEST_PAUSE = 0.25
 
 
@@ -26,3 +27,10 @@ def poll(condition, patience, shortest_pause):
         if waited > patience:
             return None
         time.sleep(max(shortest_pause, min(20 * (cpu_seconds() - before), waited / 3, LONGEST_PAUSE)))
+
+
+def wait_for(what, condition, patience=PATIENCE, pause=0.02, error=AssertionError):
+    """Return the first true value of condition(), or raise `error` after `patience` seconds."""
+    if result := poll(condition, patience, pause):
+        return result
+    raise error(f"did not come about: {what}")

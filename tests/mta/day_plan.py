@@ -10,10 +10,10 @@ import random
 import re
 from typing import Any
 
+from paths import SOURCE
 from receiver import Server
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-PROVIDERS_FILE = os.path.join(HERE, "../../conf/providers.ini.example")
+PROVIDERS_FILE = os.path.join(SOURCE, "conf/providers.ini.example")
 CAMPAIGN, TRANSACTIONAL = "news@sender.example", "app@sender.example"
 TRANSACTIONAL_PART = 0.2
 DELAYS = 3  # of a message: EHLO, EHLO within TLS, and the text. Postfix does not reuse such a connection
@@ -76,7 +76,7 @@ def providers_file(numbers: dict[str, Any], rates: dict[str, int]) -> str:
 class Plan:
     """What Cluster has to know, and the mail. Of every hundred small domains, five greylist, one has a closed port, and one hangs."""
 
-    NODES, RECEIVER = 3, os.path.join(HERE, "quick_receiver.py")
+    NODES, RECEIVER = 3, os.path.join(SOURCE, "tests/mta/quick_receiver.py")
 
     def __init__(self, seed: int, total: int, rate: int, limits_rates: bool, record: str) -> None:
         """total: messages; rate: how many of them the hidden limits of connections allow in a second"""

@@ -12,10 +12,10 @@ import random
 import signal
 import sys
 
-SOURCE = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-BUILD = os.environ.setdefault("SLOTSHARE_BUILD", os.path.join(SOURCE, "build", "release"))
-os.environ["SLOTSHARE_LIBRARY"] = os.path.join(BUILD, "lib", "libslotshare.so.1")
-sys.path += [os.path.join(SOURCE, "tests", "bridge"), os.path.join(SOURCE, "tools", "adapters", "python")]
+from paths import import_from, use_python_adapter
+
+import_from("tests/bridge")
+use_python_adapter()
 
 import model  # noqa: E402
 from bridges import Cluster, wait_for  # noqa: E402

@@ -14,6 +14,7 @@ import time
 
 import model
 import slotshare
+from polling import poll
 
 
 class FindingError(Exception):
@@ -171,11 +172,8 @@ class Judge:
         return [limit for limit in why.counter[:why.count] if limit.limit >= 0]
 
     def eventually(self, verdict, text, condition):
-        end = time.monotonic() + self.patience
-        while not condition():
-            if time.monotonic() > end:
-                raise FindingError(verdict, text() if callable(text) else text)
-            time.sleep(0.01)
+        if not poll(condition, self.patience, 0.01):
+            raise FindingError(verdict, text() if callable(text) else text)
 
     def check_explanation(self, mail):
         here = [a for a in self.open if a.mail.node == mail.node]

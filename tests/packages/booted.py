@@ -8,21 +8,16 @@ import contextlib
 import os
 import signal
 import subprocess
-import time
 from pathlib import Path
 
+import polling
 from namespaces import ENVIRONMENT, NAME_SERVER, Failed, shell
 
 PATIENCE = 300
 
 
 def wait_for(what, condition, pause=0.5):
-    end = time.monotonic() + PATIENCE
-    while not (result := condition()):
-        if time.monotonic() > end:
-            raise Failed(f"did not come about: {what}")
-        time.sleep(pause)
-    return result
+    return polling.wait_for(what, condition, PATIENCE, pause, Failed)
 
 
 def packages_in(directory):

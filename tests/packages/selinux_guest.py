@@ -7,9 +7,9 @@ import re
 import smtplib
 import subprocess
 import sys
-import time
 from pathlib import Path
 
+import polling
 from fake_receiver import Receiver
 from name_server import NameServer
 
@@ -27,10 +27,7 @@ def run(script):
 
 
 def wait_for(what, condition):
-    end = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < end, f"did not come about: {what}"
-        time.sleep(1)
+    polling.wait_for(what, condition, PATIENCE_S, pause=1)
 
 
 def denials():

@@ -16,8 +16,9 @@ import subprocess
 import sys
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-RUN = runpy.run_path(f"{HERE}/run")  # which also extends sys.path
+from paths import BUILD, SOURCE
+
+RUN = runpy.run_path(f"{SOURCE}/tests/same_mail/run")  # which also finds tests/mta
 
 import namespaces  # noqa: E402
 import situations  # noqa: E402
@@ -147,7 +148,7 @@ def play(options, layer, folder, story):
     finally:
         stage.save_logs(f"{options.cache}/logs/alarms-{options.server}-{story.name}")
     with open(f"{folder}/alerts.yml", "w", encoding="utf-8") as file:
-        json.dump({"rule_files": [f"{RUN['SOURCE']}/docs/monitoring/slotshare.rules.yml"], "tests": tests}, file)
+        json.dump({"rule_files": [f"{SOURCE}/docs/monitoring/slotshare.rules.yml"], "tests": tests}, file)
     subprocess.run([options.promtool, "test", "rules", file.name], check=True)
 
 
@@ -160,10 +161,10 @@ def main():
     parser.add_argument("stories", nargs="*", help=f"of {', '.join(situations.STORIES)}; default: the short ones")
     parser.add_argument("--server", choices=("postfix", "exim-light"), help="default: both")
     parser.add_argument("--minutes", type=float, default=60, help="of the story 'hour'")
-    parser.add_argument("--build", type=os.path.abspath, default=os.environ.get("SLOTSHARE_BUILD", f"{RUN['SOURCE']}/build/release"))
+    parser.add_argument("--build", type=os.path.abspath, default=str(BUILD))
     parser.add_argument("--patience", type=int, default=300, help="seconds without progress until a situation fails")
     parser.add_argument("-v", action="store_true", help=argparse.SUPPRESS)
-    parser.set_defaults(cache=f"{RUN['SOURCE']}/build/same_mail", release="", short=True, scale=1, on=[])
+    parser.set_defaults(cache=f"{SOURCE}/build/same_mail", release="", short=True, scale=1, on=[])
     options = parser.parse_args()
     options.promtool = shutil.which("promtool") or shutil.which("promtool", path=os.path.expanduser("~/.cache/slotshare/tools/bin"))
     stories = [situations.STORIES[name] for name in options.stories or situations.SHORT_STORIES]

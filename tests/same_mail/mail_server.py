@@ -9,15 +9,16 @@ A subclass has these methods, besides those for the queue commands that its site
     start(), queued()
 """
 
+import math
 import os
 import re
 import smtplib
 import socket
-import time
 
 import fates
 from members import Bridge
 from namespaces import ENVIRONMENT
+from polling import poll
 
 CONFIG = "/etc/slotshare/slotshare.ini"
 SEGMENT = "/run/slotshare/slotshare.seg"
@@ -48,9 +49,8 @@ class MailServer:
 
     def start_service(self):
         self.service = self.host.start("slotshare-socket", "--group", "slotshare", *self.config_option, log=OUTPUT)
-        while self.service.poll() is None and not all(
-                os.path.exists(self.host.path(f"/run/slotshare/{name}")) for name in ("socket", "slotshare.seg")):
-            time.sleep(0.1)
+        files = [self.host.path(f"/run/slotshare/{name}") for name in ("socket", "slotshare.seg")]
+        poll(lambda: self.service.poll() is not None or all(map(os.path.exists, files)), math.inf, 0.1)
 
     def restart_service(self, meanwhile):
         """Stop slotshare-socket, run a script, and start it again."""

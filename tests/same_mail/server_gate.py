@@ -9,9 +9,10 @@ import fates
 import packages
 from mail_server import OUTPUT, MailServer
 from namespaces import shell
+from paths import SOURCE
 from unpack import Missing, run
 
-CLIENTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "clients")
+CLIENTS = f"{SOURCE}/tests/same_mail/clients"
 # Each command reads a message from its input, and has the arguments HOST PORT SENDER RECIPIENT.
 COMMANDS = {
     "smtplib": "python3 /opt/clients/smtplib_client.py $@",

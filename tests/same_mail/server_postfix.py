@@ -2,6 +2,7 @@
 """Debian's Postfix, with Debian's master.cf and so in a chroot."""
 
 import glob
+import math
 import os
 import shutil
 import time
@@ -9,6 +10,7 @@ import time
 import packages
 from mail_server import OUTPUT, MailServer
 from namespaces import Failed, shell
+from polling import poll
 
 MAIN_CF = {
     "compatibility_level": "2",
@@ -137,10 +139,15 @@ class Postfix(MailServer):
         """Run strace on a daemon and on the processes that it starts from now on. Return when it is attached."""
         pid = min(self.host.processes(lambda name: name == daemon))
         tracer = self.host.start("strace", "-qqf", "-o", TRACE, "-p", str(pid), *options, log=OUTPUT)
-        while "\nTracerPid:\t0\n" in self.host.read(f"/proc/{pid}/status"):
+
+        def is_attached():
+            if "\nTracerPid:\t0\n" not in self.host.read(f"/proc/{pid}/status"):
+                return True
             if tracer.poll() is not None:
                 raise Failed(f"strace: {self.host.read(OUTPUT)[-200:]}")
-            time.sleep(0.1)
+            return False
+
+        poll(is_attached, math.inf, 0.1)
 
     def postsuper(self, option, ids):
         self.run("postsuper", option, "-", input="".join(f"{queue_id}\n" for queue_id in ids))

@@ -2,13 +2,13 @@
 """Sites of a hosting provider, whose operator follows the recipe for senders, the advice of `check`, and the runbook."""
 
 import collections
-import pathlib
 import re
 import textwrap
 import time
 
 import fates
 from limits import Limit
+from paths import SOURCE
 from server_hosting import SERVICES, SPAM, SPAM_RULES, SPAMC
 from server_postfix import table
 from sites import EXIM, POSTFIX
@@ -16,7 +16,7 @@ from sites_senders import EXIM_LOGIN, XCLIENT, counted_senders
 from sites_senders_scale import arrivals, is_postfix, send_uncompared
 from trial import SENDER, site, to
 
-DOCS = pathlib.Path(__file__).parents[2] / "docs"
+DOCS = SOURCE / "docs"
 HOSTING = ("hosting",)
 ALICE, MALLORY, QUOTA = "alice@shop.example", "mallory@shop.example", 200
 CLAIM = (f"Received: from pc (unknown [192.0.2.1])\r\n\t(Authenticated sender: {ALICE})\r\n"

@@ -3,11 +3,9 @@
 # Labels: quick unsanitized
 """The comparison finds each kind of difference and excess in a ledger, and excuses only what it should."""
 
-import os
-import sys
 import unittest
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+import paths  # noqa: F401, finds tests/lib
 
 import fates
 from fake_receiver import Ledger, Message, Open, Session

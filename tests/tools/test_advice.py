@@ -14,15 +14,14 @@ import re
 import shlex
 import struct
 import subprocess
-import sys
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+from paths import use_python_adapter
 from support import BUILD, CONFIG, HOST, SLOTSHARE, Case, namespaces
 
-os.environ["SLOTSHARE_LIBRARY"] = os.path.join(BUILD, "lib", "libslotshare.so.1")
-sys.path.append(os.path.join(os.environ["SLOTSHARE_SOURCE"], "tools", "adapters", "python"))
+use_python_adapter()
 import slotshare  # noqa: E402
 
 EACH_HOST = "[global]\ncount_per = host\ncluster_max_outbound_connections = 8\n"

@@ -6,9 +6,10 @@ import runpy
 import subprocess
 import unittest
 
+from paths import SOURCE
 from support import Case
 
-LISTER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../tools/adapters/exim/frozen/exim-list-expired")
+LISTER = os.path.join(SOURCE, "tools/adapters/exim/frozen/exim-list-expired")
 DUMP = """\
   T:late.example:[2001:db8::1]:587 111 77 Connection refused
 24-Dec-2026 05:34:20  29-Dec-2026 05:34:20  01-Jan-2027 00:00:01 *

@@ -6,9 +6,10 @@ import os
 import subprocess
 import unittest
 
+from paths import SOURCE
 from support import BUILD, Case
 
-HIDE = os.path.join(os.environ["SLOTSHARE_SOURCE"], "tests", "lib", "hide-installation")
+HIDE = os.path.join(SOURCE, "tests", "lib", "hide-installation")
 UNSHARE = ["unshare", "--mount", *([] if os.getuid() == 0 else ["--map-root-user"])]
 HOST = """mount --no-mtab -t tmpfs tmpfs /var/lib; mkdir /var/lib/slotshare; cd /var/lib; touch slotshare/state
     "$0" sh -ec 'echo test: $(ls slotshare); touch slotshare/written; exit 7' || echo $?

@@ -9,7 +9,9 @@ import sys
 import unittest
 import uuid
 
-MODULE = os.path.join(os.environ["SLOTSHARE_SOURCE"], "tools/adapters/socket/kumomta/slotshare.lua")
+from paths import SOURCE
+
+MODULE = os.path.join(SOURCE, "tools/adapters/socket/kumomta/slotshare.lua")
 SHORT = "slotshare binding=source domain=d.example host=mx.example"
 POLICY = """
 local function same(value) return value end

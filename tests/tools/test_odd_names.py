@@ -7,13 +7,12 @@ import json
 import os
 import re
 import subprocess
-import sys
 import tempfile
 import unittest
 
-BUILD = os.environ["SLOTSHARE_BUILD"]
-os.environ["SLOTSHARE_LIBRARY"] = os.path.join(BUILD, "lib", "libslotshare.so.1")
-sys.path.append(os.path.join(os.environ["SLOTSHARE_SOURCE"], "tools", "adapters", "python"))
+from paths import BUILD, use_python_adapter
+
+use_python_adapter()
 import slotshare  # noqa: E402
 
 MOST = "cluster_max_outbound_connections = 8\n"

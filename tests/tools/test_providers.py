@@ -6,9 +6,10 @@ import re
 import unittest
 from pathlib import Path
 
+from paths import SOURCE
 from support import BAD_CONFIG, SLOTSHARE, USAGE, Case
 
-LIST = (Path(__file__).resolve().parents[2] / "conf" / "providers.ini.example").read_text(encoding="utf-8")
+LIST = (SOURCE / "conf" / "providers.ini.example").read_text(encoding="utf-8")
 GOOGLE = "aspmx.l.google.com"
 
 

@@ -11,10 +11,11 @@ import sys
 import unittest
 from unittest import mock
 
+from paths import import_from
 from support import BUILD, SLOTSHARE, USAGE, Case
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, os.path.join(BUILD, "share/slotshare"))
+import_from(f"{BUILD}/share/slotshare")
 import mailserver  # noqa: E402
 import postfix_inward  # noqa: E402
 import postfix_senders  # noqa: E402

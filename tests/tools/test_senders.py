@@ -11,6 +11,8 @@ import sys
 import unittest
 import urllib.request
 
+from paths import SOURCE
+from members import start_bridge
 from support import BAD_CONFIG, BUILD, FULL, PATIENCE, SHMSTAT, SIZES, SLOTSHARE, USAGE, Case, eventually, own_network
 
 EACH = '[limit "each"]\ncount_per = sender\nsenders = !*@acme.example\nmessage_rate = 3/1h\n'
@@ -22,7 +24,7 @@ class SendersCase(Case):
     def begin(self, limits, sizes=SIZES):
         """Start a bridge, which knows that nothing of a quota is used yet."""
         self.file = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{sizes}{limits}")
-        self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", self.file, "--found", stderr=subprocess.DEVNULL)
+        start_bridge(self.start, self.file, "--found")
         eventually("the quota has room", lambda: self.send("warm", "--wait", "0") == 0)
 
     def send(self, sender, *more):
@@ -362,7 +364,7 @@ class Clients(SendersCase):
             const { slot } = await slots.acquire({ domain: 'a.example', sender: process.argv[3], send: true, wait: 30 });
             console.log(await slot.message(1, 30), await slot.message(1, 30) > 30000, await slot.message(1, 30, 'other'));
             await slot.give();
-        })()""", os.environ["SLOTSHARE_SOURCE"], self.path("socket"), self.NAME), (0, "0 true 0\n", ""))
+        })()""", SOURCE, self.path("socket"), self.NAME), (0, "0 true 0\n", ""))
 
 
 if __name__ == "__main__":

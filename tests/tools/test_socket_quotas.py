@@ -9,12 +9,11 @@ import os
 import random
 import select
 import socket
-import subprocess
 import unittest
 import uuid
 
 from support import BUILD, SLOTSHARE, Case, eventually
-from members import cluster_section, free_ports  # found through support
+from members import cluster_section, free_ports, start_bridge  # found through support
 from test_socket import Client
 from test_socket_exim import request
 
@@ -50,7 +49,7 @@ class ServiceCase(Case):
         os.mkdir(self.path("run"))
         self.socket = self.path("run/socket")
         config = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{self.limits()}")
-        self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", config, "--found", stderr=subprocess.DEVNULL)
+        start_bridge(self.start, config, "--found")
         self.service = self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.socket,
                                   "--redis", self.path("run/redis"))
         for names in "sender=a", "host=relay.example":  # a "take" counts if the share arrives during it

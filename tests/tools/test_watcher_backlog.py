@@ -4,16 +4,16 @@
 import contextlib
 import os
 import socket
-import sys
 import threading
 import time
 import unittest
 
 import test_watcher
+from paths import import_from
 from support import SLOTSHARE, eventually, own_network, poll
 from test_watcher import COUNTER, MX, ONE, refusal
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../tools/slotshare"))
+import_from("tools/slotshare")
 import postfix_probe  # noqa: E402, found there
 
 GREETING, SUCCESS = b"protocol\0queue_flush_protocol\0\0", b"status\x000\0\0"

@@ -6,12 +6,11 @@ import json
 import os
 import signal
 import socket
-import subprocess
 import unittest
 
 import test_watcher
-from support import BUILD, PATIENCE, SIZES, SLOTSHARE, eventually, own_network
-from members import cluster_section, free_ports  # found through support
+from support import PATIENCE, SIZES, SLOTSHARE, eventually, own_network
+from members import cluster_section, free_ports, start_bridge  # found through support
 from test_watcher import MX
 
 LIMITS = '[limit "day"]\nrecipient_rate = 6/d\n[limit "short"]\nrecipient_rate = 900/2\n'
@@ -27,7 +26,7 @@ class OutcomeTest(test_watcher.WatcherCase):
     def make_segment(self, _):
         """Only a bridge knows that nothing of a quota is used yet. One recipient is used to see that it runs."""
         config = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{SIZES}{self.limits}")
-        self.bridge = self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", config, "--found", stderr=subprocess.DEVNULL)
+        self.bridge = start_bridge(self.start, config, "--found")
         eventually("the bridge runs", lambda: os.path.exists(self.path("slotshare.bulletin")))
         eventually("the quota has room", lambda: self.use_elsewhere(1))
 

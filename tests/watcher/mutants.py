@@ -12,7 +12,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-WATCHER = Path(__file__).resolve().parents[2] / "tools/slotshare-watcher"
+from paths import SOURCE
+
+WATCHER = SOURCE / "tools/slotshare-watcher"
 # From 1000001 on, a part of the mail is refused. In 9, a delivery hangs. In 28, a next hop is paused.
 SEEDS = [1, 2, 3, *range(1000001, 1000009), 1000016, 9, 28, *range(4, 301)]
 CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|booking_cancel|booking_keep_quotas|slotshare_queue_cancel)\("

@@ -12,11 +12,12 @@ import time
 import unittest
 from pathlib import Path
 
-SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
-sys.path += [str(SOURCE / "tests/bridge"), str(SOURCE / "tests/lib")]
+from paths import SOURCE, import_from
+import polling
+
+import_from("tests/bridge")
 from bridges import BUILD, Cluster  # noqa: E402, found there
 from fake_receiver import Receiver  # noqa: E402
-from polling import poll  # noqa: E402
 
 PACED = int(os.environ.get("PACED", "100"))
 
@@ -26,7 +27,7 @@ def run(*command, **options):
 
 
 def wait_for(what, condition):
-    assert poll(condition, 600 + PACED, 0.5), f"did not come about: {what}"
+    polling.wait_for(what, condition, 600 + PACED, pause=0.5)
 
 
 class Scenario:

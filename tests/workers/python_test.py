@@ -2,13 +2,11 @@
 # SPDX-License-Identifier: MIT
 # Labels: quick unsanitized
 """slotshare.smtp on a single host, with one slot."""
-import os
 import pickle
 import signal
 import smtplib
 import ssl
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
@@ -17,11 +15,11 @@ from email.message import EmailMessage
 from pathlib import Path
 from unittest import mock
 
-SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
-os.environ["SLOTSHARE_LIBRARY"] = str(next(Path(os.environ["SLOTSHARE_BUILD"]).glob("*/libslotshare.so.1")))
-sys.path[:0] = [str(SOURCE / "tools/adapters/python"), str(SOURCE / "tests/lib")]
-from fake_receiver import Receiver  # noqa: E402, found there
-from polling import poll  # noqa: E402
+from paths import use_python_adapter
+from fake_receiver import Receiver
+from polling import poll
+
+use_python_adapter()
 from slotshare.smtp import SMTP, SMTP_SSL, Held  # noqa: E402
 
 

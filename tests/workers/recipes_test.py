@@ -2,15 +2,16 @@
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
 """The recipes for Python and Node, from their pages' own text. The receiver counts connections and recipients."""
-import os
 import re
 import subprocess
 import sys
 import unittest
 from pathlib import Path
 
-SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
-sys.path.append(str(SOURCE / "tests/gate"))
+from paths import SOURCE, import_from
+from members import start_bridge
+
+import_from("tests/gate")
 from case import MX, Case, limit  # noqa: E402, found there
 from internet import BIN, enter, eventually  # noqa: E402
 
@@ -48,7 +49,7 @@ class Recipe(Case):
 
     def start_bridge(self, limits):
         self.host.configure(limits, f"state = {self.host.folder}")
-        self.host.start("slotshare-bridge", "--config", self.host.config, "--found", stderr=subprocess.DEVNULL)
+        start_bridge(self.host.start, self.host.config, "--found")
         eventually("the bridge runs", Path(self.host.folder, "slotshare.bulletin").exists)
 
     def arrived(self):
