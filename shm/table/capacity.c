@@ -38,6 +38,9 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
         /* release: a process that finds the entry reused also sees the new generation */
         atomic_store_explicit(&counter->generation, generation + 1, memory_order_release);
     }
+    /* So that the bridge's scans of rate limits skip it. relaxed: published with `use` */
+    atomic_fetch_and_explicit(&segment->rated[index / 64], ~(UINT64_C(1) << index % 64),
+                              memory_order_relaxed);
     enum entry_kind next = ENTRY_PART; /* in a damaged chain: it is never used again */
     if (counter_unlink(segment, index)) {
         counter_free_name_entries(segment, index);
