@@ -78,7 +78,7 @@ class Maintenance(unittest.TestCase):
 
         with Cluster() as cluster:
             sender, other, _ = cluster.nodes
-            turn_on(sender)
+            self.assertIn("the same command on each member", turn_on(sender).stdout)
             sender.ask("reload", "--all")
             wait_for("the sent file", lambda: other.status().get("adopted"))
             done = turn_on(other)

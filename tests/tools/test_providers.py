@@ -8,6 +8,7 @@ from pathlib import Path
 
 from paths import SOURCE
 from support import BAD_CONFIG, SLOTSHARE, USAGE, Case
+from terminal import Terminal
 
 LIST = (SOURCE / "conf" / "providers.ini.example").read_text(encoding="utf-8")
 GOOGLE = "aspmx.l.google.com"
@@ -84,6 +85,37 @@ class Providers(Case):
         self.assertIn("is defined twice", self.call(SLOTSHARE, "check", self.file)[2])
         os.remove(self.path("test.ini.d/z.ini"))
         self.assertEqual(self.most(GOOGLE), 9)
+
+    def test_a_section_that_replaces_an_entry_without_its_hosts_is_named(self):
+        self.providers("on")
+        line = LIST.splitlines().index('[limit "google"]') + 1
+        for name in "test.ini", "test.ini.d/z.ini":  # before and after the list
+            path = self.write(name, '[limit "google"]\nconnections = 9\n')
+            self.assertEqual(self.most("mx.d.example"), 9)
+            self.assertRegex(self.call(SLOTSHARE, "check", self.file)[2],
+                             f"^warning: {path}:1: .* applies to all receivers, .* from {self.drop_in}:{line}$")
+            for head in '[limit "google"]\nhosts = *.google.com', '[limit "google"]\ndomains = gmail.com', '[limit "all"]':
+                self.write(name, f"{head}\nconnections = 9\n")
+                self.assertEqual(self.call(SLOTSHARE, "check", self.file)[::2], (0, ""))
+            self.write(name, "")
+
+    def test_notes(self):
+        notes = "is not in force yet", "the former file is now", "changes no limit", "on each member", "connections at once:"
+
+        def printed(*words):
+            return re.findall("|".join(notes), self.providers(*words))
+
+        self.assertEqual(printed("on"), ["is not in force yet"])
+        self.drop_in.write_text(f"; another comment\n{LIST}")
+        self.make_segment("")
+        self.assertEqual(printed(), ["changes no limit"])
+        self.assertEqual(printed("on"), ["the former file is now"])
+
+    def test_a_terminal_gets_one_sentence(self):
+        terminal = Terminal([SLOTSHARE, "providers", "--config", self.file, "on"], self.environment)
+        self.addCleanup(terminal.close)
+        self.assertEqual(terminal.end(), 0)
+        self.assertRegex(" ".join(terminal.screen.text().split()), "^connections at once: any one domain 20, .* google 5, ")
 
     def test_a_newer_list_changes_nothing_until_on(self):
         self.providers("on")
