@@ -35,7 +35,7 @@ _AGAIN, _EINVAL = 3, -1
 _RELAY, _BOUNCE = 1, 2
 _WAIT_MAX_MS = 2**31 - 1
 _REOPENINGS = 3  # for one message; a pause can also begin during the greeting of the next connection
-_PAUSES_S = (1, 4, 16)
+_PAUSES_S = (1, 4, 16)  # within one reopening, after each greeting with 421
 _OPENING_CODES = (220, 235)  # the replies to STARTTLS, XCLIENT and AUTH
 
 
