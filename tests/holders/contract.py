@@ -3,8 +3,11 @@
 as its real clients do, and talks to a receiver that counts for itself."""
 import contextlib
 import itertools
+import json
+import os
 import smtplib
 import socket
+import ssl
 import subprocess
 import time
 import unittest
@@ -16,9 +19,11 @@ import_from("tests/gate")
 
 from case import COUNTER, MX, Case, addresses, limit  # noqa: E402
 from internet import enter, eventually, name_server  # noqa: E402
-from members import cluster_section  # noqa: E402
+from members import cluster_section, start_bridge  # noqa: E402
 
 WAIT_S = 120  # the longest that the gate can hold a SYN
+LOGIN = "bob@sender.example"
+TOO_FAST = "450 4.7.28 Our system has detected an unusual rate of mail from your IP address"
 MEMBERS = cluster_section({f"mta{n}": f"tcp://192.0.2.{n}:4802" for n in (1, 2, 3)})
 
 
@@ -27,6 +32,7 @@ class Sender:
 
     def __init__(self, host, name, wait_s):
         self.host, self.name, self.wait_s = host, name, wait_s
+        self.recipients = 1
         self.smtp = smtplib.SMTP(local_hostname="sender.example", timeout=2 * WAIT_S)
         host.stack.callback(self.smtp.close)
 
@@ -39,6 +45,9 @@ class Sender:
         return True
 
     def tell_reply(self, reply):
+        pass
+
+    def tell_accepted(self):
         pass
 
     def tell_closed(self):
@@ -56,9 +65,19 @@ class Sender:
         except ConnectionRefusedError:
             return False
 
+    def start_tls(self, certificate):
+        self.succeeds(self.smtp.docmd("STARTTLS"))
+        self.smtp.sock = ssl.create_default_context(cafile=certificate).wrap_socket(self.smtp.sock, server_hostname=self.name)
+        self.smtp.file = None
+        return self.succeeds(self.smtp.helo())
+
     def send(self):
-        return (self.may("mail") and self.succeeds(self.smtp.mail("a@sender.example"))
-                and self.succeeds(self.smtp.rcpt("b@slow.example")) and self.may("data") and self.succeeds(self.smtp.data("Hello")))
+        is_sent = (self.may("mail") and self.succeeds(self.smtp.mail(LOGIN))
+                   and all(self.succeeds(self.smtp.rcpt(f"{n}@slow.example")) for n in range(self.recipients))
+                   and self.may("data") and self.succeeds(self.smtp.data("Hello")))
+        if is_sent:
+            self.tell_accepted()
+        return is_sent
 
     def close(self):
         with contextlib.suppress(OSError):
@@ -68,18 +87,23 @@ class Sender:
         self.smtp.close()
         self.tell_closed()
 
-    def deliver(self):
-        is_sent = self.connect() and self.send()
+    def deliver(self, certificate=None):
+        is_sent = self.connect() and (not certificate or self.start_tls(certificate)) and self.send()
         self.close()
         return is_sent
 
 
 class Contract(Case):
-    """A subclass names its Sender in `kind`. The other attributes are all in which holders may differ."""
+    """A subclass names its Sender in `kind`. The other attributes are all in which holders may differ. The cases verify
+    them, and table_test.py compares them with the manual."""
 
     kind = Sender
     waits_out_a_pause = False  # its programs may have no queue, so it waits for as long as they ask
     counts_connection_as_message = False
+    sees_inside_tls = True
+    knows_senders = True
+    reports_outcomes = True
+    reports_queue = False
 
     def setUp(self):
         self.threads = self.enterContext(ThreadPoolExecutor(64))
@@ -91,6 +115,13 @@ class Contract(Case):
         self.host.shell(f"slotshare run --config {self.host.config} --host unlimited.example true")
         if command:
             self.host.call("slotshare", *command)
+        self.kind.start_holder(self.host)
+
+    def prepare_with_bridge(self, limits):
+        self.host.configure(limits, f"state = {self.host.folder}/state")
+        os.mkdir(f"{self.host.folder}/state", 0o700)
+        start_bridge(self.host.start, self.host.config)
+        eventually("the bridge answers", lambda: self.host.call("slotshare", "changes")[0] == 0)
         self.kind.start_holder(self.host)
 
     def sender(self, wait_s=WAIT_S):
@@ -155,6 +186,49 @@ class Contract(Case):
             eventually("the slot is free", lambda: self.counter()["in_use"] == 0)
             self.assertEqual(self.counter(COUNTER + ",messages")["takes"], connections if self.counts_connection_as_message else messages)
 
+    def count_a_batch(self, has_tls):
+        """Send two messages with three recipients each in one connection."""
+        rates = "message_rate = 1000/h\nrecipient_rate = 1000/h\n"
+        self.prepare_with_bridge(limit(1) + rates + '[limit "each"]\ncount_per = sender\n' + rates)
+        self.use_tls()
+        sender = self.sender()
+        sender.recipients = 3
+        self.assertTrue(sender.connect())
+        if has_tls:
+            self.assertTrue(sender.start_tls(self.certificate))
+        self.assertEqual([sender.send(), sender.send(), self.counter()["in_use"]], [True, True, 1])
+        sender.close()
+        eventually("the slot is free", lambda: self.counter()["in_use"] == 0)
+        self.assertEqual([session.tls for session in self.receiver.ledger.sessions], [has_tls])
+
+        def used(counter):
+            return [self.counter(f"{counter},{unit}")["in_use"] for unit in ("messages", "recipients")]
+
+        is_blind = self.counts_connection_as_message or (has_tls and not self.sees_inside_tls)
+        self.assertEqual(used(COUNTER), [1, 1] if is_blind else [2, 6])
+        self.assertEqual(used(f"limit:each,sender:{LOGIN}"), [2, 6] if self.knows_senders else [0, 0])
+
+    def test_a_batch(self):
+        self.count_a_batch(has_tls=False)
+
+    def test_a_batch_with_tls(self):
+        self.count_a_batch(has_tls=True)
+
+    # ---- reports ----
+
+    def test_what_status_knows(self):
+        self.prepare_with_bridge(limit(2))
+        self.use_tls()
+        sender = self.sender()
+        self.assertEqual([sender.deliver(), sender.deliver(self.certificate)], [True, True])
+
+        def knows(field):
+            status = json.loads(self.host.call("slotshare", "status", "--json")[1])
+            return any(row.get(field) is not None for row in status["mail"]["limits"])
+
+        time.sleep(3)  # so that a report that must not come has had its chance
+        eventually("it knows just that", lambda: (knows("deferred_percent"), knows("queued")) == (self.reports_outcomes, self.reports_queue))
+
     # ---- replies ----
 
     def test_too_many_connections_lower_the_limit(self):
@@ -167,12 +241,23 @@ class Contract(Case):
 
     def test_too_fast_begins_a_pace_under_which_mail_still_leaves(self):
         self.prepare(limit(5))
-        self.receiver.refuse = lambda _: "450 4.7.28 Our system has detected an unusual rate of mail from your IP address"
+        self.receiver.refuse = lambda _: TOO_FAST
         sender = self.sender()
         eventually("a pace", lambda: not sender.deliver() and self.paces())
         self.assertEqual(self.counter()["limit"], 5)
         self.receiver.refuse = None
         eventually("mail leaves", sender.deliver)
+
+    def test_too_fast_inside_tls(self):
+        self.prepare(limit(5))
+        self.use_tls()
+        self.receiver.refuse = lambda _: TOO_FAST
+        sender = self.sender()
+        while len(self.receiver.ledger.refusals) < 12 and not self.paces():
+            self.assertTrue(sender.connect() and sender.start_tls(self.certificate))
+            self.assertFalse(sender.send())
+            sender.close()
+        self.assertEqual(bool(self.paces()), self.sees_inside_tls)
 
     def test_other_refusals_slow_nothing(self):
         self.prepare(limit(5))

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import contract
-from contract import Sender
+from contract import LOGIN, Sender
 from paths import BUILD, PYTHON_ADAPTER, SOURCE
 
 PROGRAM = (sys.executable, "-BS", SOURCE / "tests/holders/program.py")
@@ -25,10 +25,13 @@ class Process(Sender):
 
 
 class Steps(Process):
-    may = tell_reply = Process.ask
+    tell_reply = Process.ask
+
+    def may(self, step):
+        return self.ask(f"{step} {self.recipients}")
 
     def command(self):
-        return f"{BUILD}/tests/smtp_steps", self.name, str(self.wait_s)
+        return f"{BUILD}/tests/smtp_steps", self.name, str(self.wait_s), LOGIN
 
     def tell_closed(self):
         self.ask("closed")
@@ -40,8 +43,11 @@ class Program(Process):
     def connect(self):
         return self.ask("connect")
 
+    def start_tls(self, certificate):
+        return self.ask(f"starttls {certificate}")
+
     def send(self):
-        return self.ask("send")
+        return self.ask(f"send {self.recipients}")
 
     def close(self):
         self.ask("close")
@@ -49,7 +55,7 @@ class Program(Process):
 
 class WithModule(Program):
     def command(self):
-        return "env", f"LD_LIBRARY_PATH={BUILD}/lib", f"PYTHONPATH={PYTHON_ADAPTER}", *PROGRAM, self.name, str(self.wait_s)
+        return "env", f"LD_LIBRARY_PATH={BUILD}/lib", f"PYTHONPATH={PYTHON_ADAPTER}", *PROGRAM, self.name, str(self.wait_s), LOGIN
 
 
 class Preloaded(Program):
@@ -82,6 +88,7 @@ class Python(C):
 
 class Preload(contract.Contract):
     kind, counts_connection_as_message = Preloaded, True
+    sees_inside_tls = knows_senders = reports_outcomes = False
 
 
 if __name__ == "__main__":

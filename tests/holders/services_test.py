@@ -6,7 +6,7 @@ import os
 import socket
 
 import contract
-from contract import BUILD, WAIT_S, Sender, eventually
+from contract import BUILD, LOGIN, WAIT_S, Sender, eventually
 
 numbers = itertools.count(1)
 
@@ -36,15 +36,37 @@ class Shim(ServiceSender):
             printf '#!/bin/sh\\n' >postqueue; chmod +x postconf postqueue
             {BUILD}/libexec/slotshare/slotshare-watcher {host.folder} >>log 2>&1""")
 
-    def may(self, step):
-        if step != "connect":
-            return step == "data" or self.ask("send 1") == "y"
+    def ask(self, request):
+        answer = super().ask(request)
+        return self.service.recv(999).decode() if answer == "s" else answer  # "s" is a note before the answer
 
-        number, route = next(numbers), f"to.{self.name} 10:{self.name}"
-        self.dial("slotshare/socket", socket.SOCK_SEQPACKET)
-        self.service.send(f"job 1 smtp A{number} 0 1".encode())
-        assert self.ask(f"turn {route}") == "y"
-        return self.ask(f"connect {number} {socket.gethostbyname(self.name)} 25 {route}") in ("y", "r")
+    def begin_job(self):
+        self.service.send(f"job 1 smtp A{next(numbers)} 0 {self.recipients} 0 {LOGIN}".encode())
+        assert self.ask(f"turn to.{self.name} 10:{self.name}") == "y"
+
+    def may(self, step):
+        if step == "connect":
+            self.dial("slotshare/socket", socket.SOCK_SEQPACKET)
+            self.begin_job()
+            self.cookie, self.is_used = next(numbers), False
+            return self.ask(f"connect {self.cookie} {socket.gethostbyname(self.name)} 25 to.{self.name} 10:{self.name}") in ("y", "r")
+
+        if step == "mail" and self.is_used:
+            self.pass_through_cache()
+        self.is_used = True
+        return step == "data" or self.ask(f"send {self.recipients}") == "y"
+
+    def pass_through_cache(self):
+        """In Postfix, each message of a connection is a delivery of its own."""
+        local, remote = ("{} {}".format(*end) for end in (self.smtp.sock.getsockname(), self.smtp.sock.getpeername()))
+        self.service.send(f"tie {local} {remote}".encode())
+        socket.send_fds(self.service, [b"left idle"], [self.smtp.sock.fileno()])
+        self.service.send(b"done served")
+        self.begin_job()
+        assert self.ask(f"reuse {self.cookie} {remote}")[0] in "yr"
+
+    def tell_accepted(self):
+        self.service.send(b"reply 250")
 
     def tell_reply(self, reply):
         if reply[0] in "45":
@@ -59,11 +81,18 @@ class SocketClient(ServiceSender):
     def may(self, step):
         if step == "connect":
             self.dial("socket", socket.SOCK_STREAM)
-            self.answer = self.ask(f"take host={self.name} attempt wait={self.wait_s}\n")
-        elif step == "mail" and "due=" in self.answer:
-            self.answer = self.ask("send\n")
+            self.answer = self.ask(f"take host={self.name} sender={LOGIN} recipients={self.recipients} message=M{next(numbers)} "
+                                   f"attempt wait={self.wait_s}\n")
+            self.is_due = "due=" in self.answer
+        elif step == "mail":
+            if self.is_due:
+                self.answer = self.ask(f"send recipients={self.recipients} wait={self.wait_s}\n")
+            self.is_due = True
         assert self.answer.startswith(("ok", "full")), self.answer
         return self.answer.startswith("ok")
+
+    def tell_accepted(self):
+        assert self.ask("outcome result=accepted\n") == "ok\n"
 
     def tell_reply(self, reply):
         if reply[0] in "45":
@@ -83,18 +112,19 @@ class BehindRelay(Sender):
 
 
 class Watcher(contract.Contract):
-    kind = Shim
+    kind, reports_queue = Shim, True
 
 
 class Socket(contract.Contract):
-    kind = SocketClient
+    kind, reports_queue = SocketClient, True
 
 
 class Gate(contract.Contract):
     kind = BehindGate
+    sees_inside_tls = knows_senders = reports_outcomes = False
 
 
-class Relay(contract.Contract):
+class Relay(Gate):
     kind = BehindRelay
 
 
