@@ -66,4 +66,5 @@ nav:
       - Shared memory: docs/internals/shared-memory.md
       - The protocol: docs/internals/protocol.md
       - Its rules: docs/internals/protocol-rules.md
+      - The requests of KumoMTA: docs/internals/kumomta-requests.md
       - Terms: docs/internals/terms.md

@@ -227,7 +227,7 @@ class Contract(Case):
             return any(row.get(field) is not None for row in status["mail"]["limits"])
 
         time.sleep(3)  # so that a report that must not come has had its chance
-        eventually("it knows just that", lambda: (knows("deferred_percent"), knows("queued")) == (self.reports_outcomes, self.reports_queue))
+        eventually("just those fields", lambda: (knows("deferred_percent"), knows("queued")) == (self.reports_outcomes, self.reports_queue))
 
     # ---- replies ----
 
