@@ -167,15 +167,10 @@ class Several(Case):
 
 
 class OnATerminal(Case):
-    def explain(self, *words, **listers):
-        """listers: what postqueue and exim print; the others fail."""
-        for name in ("postqueue", "exim"):
-            script = f"cat <<'END'\n{listers[name]}\nEND\n" if name in listers else "exit 1\n"
-            os.chmod(self.write(name, "#!/bin/sh\n" + script), 0o755)
+    def explain(self, *words):
         ours, theirs = pty.openpty()
-        path = os.path.dirname(self.path("exim")) + os.pathsep + os.environ["PATH"]
         with subprocess.Popen([SLOTSHARE, "explain", *words, "--domain", "a.test", "--host", HOST], stdout=theirs,
-                              env={**self.environment, "PATH": path}), open(ours, "rb", buffering=0) as terminal:
+                              env=self.environment), open(ours, "rb", buffering=0) as terminal:
             os.close(theirs)
             out = b""
             try:
@@ -196,15 +191,10 @@ class OnATerminal(Case):
         self.assertIn(f"    slotshare override set --host {HOST} NUMBER --for 1h", lines)
         self.assertIn("scopes, in order of precedence:", self.explain("--verbose"))
 
-        queue = "\n".join(json.dumps({"queue_name": name, "arrival_time": int(time.time()) - 7 * 86400,
-                                      "recipients": [{"address": f"x@{domain}"}, {"address": f"y@{domain}"}]})
-                          for name, domain in (("active", "a.test"), ("deferred", "A.test"), ("hold", "a.test"), ("active", "b.test")))
-        text = " ".join(" ".join(self.explain(postqueue=queue)).split())
-        self.assertIn("mail WAITS", text)
-        self.assertIn("Postfix on this host has 2 messages for a.test in its queue; the oldest is 7d", text)
-        queue = ("25m  2.9K 1a <s@a.test>\n          x@a.test\n          y@a.test\n\n"
-                 " 3h   1K 1b <s@a.test>\n        D x@a.test\n          y@b.test\n")
-        self.assertIn("Exim on this host has 1 message for a.test in its queue; the oldest is 25m old.", self.explain(exim=queue))
+        with reporting(self.path("slotshare"), {"name": COUNTER, "queued": 2}, tried_only=True):
+            lines = self.explain()
+        self.assertIn("mail WAITS", lines[0])
+        self.assertIn(f"  2 or more queued under {COUNTER}", lines)
 
 
 class FromSegment(Case):

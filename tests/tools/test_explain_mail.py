@@ -14,6 +14,7 @@ from test_senders import EACH, SendersCase
 from holder_report import reporting  # found through support
 
 FAR = '[limit "far"]\ndomains = far.example\nconnections = 2\n'
+RELAY = '[limit "relay"]\nhosts = relay.example\nconnections = 0\n'
 RELAYED = 'mail WAITS: .*"relay".*probably sends it through relay.example'
 
 
@@ -54,6 +55,19 @@ class Mail(SendersCase):
                          "^bob: its mail may WAIT .* 3 queued under limit:far")
         self.assertNotIn("queued", self.answer({"name": "limit:far", "queued": 3}, about=(*bob, "--domain", "near.example")))
 
+    def test_a_sender_needs_no_prefix(self):
+        self.begin(EACH + '[limit "shut"]\nsenders = from:shut@a.example\nmessage_rate = 0/1\n')
+        for name, prefixed in ("news@a.example", "from:news@a.example"), ("root", "uid:0"), ("bob@a.example", "bob@a.example"):
+            self.sends(prefixed)
+            self.assertIn("mail WAITS", self.answer(about=("--sender", name)))
+        self.assertIn("its limit is 0", self.answer(about=("--sender", "Shut@a.example")))
+        for row in "limit:each,sender:from:bob@a.example", "limit:pair,sender:from:eve@a.example,domain:far.example":
+            self.assertIn(f"7 queued under {row}", self.answer({"name": row, "queued": 7}, about=("--sender", re.search(r"\w+@a.example", row)[0])))
+
+    def test_mail_of_a_second_source_address_is_of_this_host(self):
+        self.begin(FAR + "count_per = address\n")
+        self.assertIn("a sender's mail WAITS", self.answer({"name": "limit:far,address:192.0.2.2", "held_by_senders": 5}))
+
     def test_a_queue_has_the_time_of_the_table(self):
         self.begin(FAR)
         self.assertRegex(self.answer({"name": "limit:far", "queued": 60, "pace": 1}),
@@ -89,46 +103,59 @@ class Advice(Case):
 
 
 class Waiting(Case):
-    """Postfix has mail only for far.example."""
-
-    def answers(self, limits, row, postconf=""):
+    def answers(self, limits, row, entry=("none", ""), **settings):
+        """Return those for two domains, and for one that DNS does not know. entry: of transport_maps"""
         self.make_segment(limits)
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
-        for program, text in ("postqueue", '{"recipients": [{"address": "u@far.example"}]}'), ("postconf", postconf):
-            os.chmod(self.write(program, f"#!/bin/sh\necho '{text}'\n"), 0o755)
+        self.environment |= {"transport_maps": "hash:/map", "default_transport": "smtp", **settings}
+        for program, script in (("postconf", 'shift; for name; do printenv "$name" || echo; done'),
+                                ("postmap", f"[ \"$2\" = '{entry[0]}' ] && echo '{entry[1]}'")):
+            os.chmod(self.write(program, f"#!/bin/sh\n{script}\n"), 0o755)
         hosts = {"far.example": ["mx.far.example"], "near.example": ["mx.near.example"]}
         server = serve_dns({"mx": hosts}, self.addCleanup)
         with reporting(self.path("slotshare"), {"name": row, "queued": 9}):
-            return [self.call(SLOTSHARE, "explain", "--server", server, domain)[1].partition("\n")[0] for domain in hosts]
+            return [self.call(SLOTSHARE, "explain", "--server", server, domain)[1].partition("\n")[0] for domain in (*hosts, "no.example")]
 
-    def check_transport(self, section, row):
-        far, near = self.answers(f"{section}\nconnections = 0\n", row)
+    def check_transport(self, section, row, transport=":"):
+        far, near, _ = self.answers(f"{section}\nconnections = 0\n", row, ("far.example", transport))
         self.assertRegex(far, f'^far.example: mail WAITS: .*"slow".*; 9 queued under {row}$')
-        self.assertEqual(near, "near.example: no limit applies")
+        self.assertEqual(near, "near.example: no limit applies" + f"; perhaps unrelated: mail is queued under {row}" * (transport != ":"))
 
     def test_the_row_of_a_domain_reveals_its_transport(self):
         self.check_transport('[limit "slow"]\nbindings = slow\ncount_per = domain', "limit:slow,domain:far.example")
 
-    def test_a_row_for_all_domains_holds_only_those_with_mail(self):
-        self.check_transport('[limit "slow"]\nbindings = slow-*', "limit:slow")
+    def test_a_row_for_all_domains_holds_only_those_of_its_transport(self):
+        self.check_transport('[limit "slow"]\nbindings = slow-*', "limit:slow", "slow-1:")
 
     def test_a_binding_needs_no_counter_on_this_host(self):
-        self.check_transport('[binding "slow"]', "binding:slow")
+        self.check_transport('[binding "slow"]', "binding:slow", "slow:")
+
+    def test_a_transport_that_depends_on_the_sender_is_only_assumed(self):
+        far = self.answers('[binding "slow"]\nconnections = 0\n', "binding:slow", sender_dependent_default_transport_maps="hash:/map")[0]
+        self.assertRegex(far, "^far.example: if it leaves by slow, mail WAITS")
 
     def behind_relay(self, row, key="none", transport=""):
-        os.chmod(self.write("postmap", f"#!/bin/sh\n[ \"$2\" = '{key}' ] && echo '{transport}'\n"), 0o755)
-        return self.answers(FAR + '[limit "relay"]\nhosts = relay.example\nconnections = 0\n', row, "[relay.example]\nhash:/map")
+        return self.answers(FAR + RELAY, row, (key, transport), relayhost="[relay.example]")
+
+    def test_a_relay_of_the_transport_map_needs_no_relayhost(self):
+        far, near, unknown = self.answers(RELAY, "limit:relay", ("far.example", "smtp:[relay.example]:587"))
+        self.assertRegex(far, RELAYED.replace("probably", "Postfix"))
+        self.assertEqual((near, unknown), ("near.example: no limit applies", ""))
+
+    def test_the_default_transport_can_name_the_relay(self):
+        self.assertRegex(self.answers(RELAY, "limit:relay", default_transport="smtp:[relay.example]")[0], RELAYED)
 
     def test_only_domains_of_the_transport_map_bypass_the_relay(self):
-        far, near = self.behind_relay("limit:other", "near.example", "smtp:")
+        far, near, unknown = self.behind_relay("limit:other", "near.example", "smtp:")
         self.assertRegex(far, RELAYED)
+        self.assertRegex(unknown, RELAYED)
         self.assertEqual(near, "near.example: no limit applies")
 
     def test_a_transport_map_covers_subdomains(self):
         self.assertNotIn("relay", self.behind_relay("limit:relay", ".example", "smtp:[inner.example]")[0])
 
     def test_a_transport_map_can_name_the_relay(self):
-        self.assertRegex(self.behind_relay("limit:relay", "*", "slow:[relay.example]:587")[0], RELAYED)
+        self.assertRegex(self.behind_relay("limit:relay", "*", "slow:[relay.example]:587")[0], RELAYED.replace("probably", "Postfix"))
 
     def test_mail_under_the_limit_of_a_domain_has_bypassed_the_relay(self):
         self.assertRegex(self.behind_relay("limit:far")[0], '"far".*through relay.example has other limits')

@@ -78,6 +78,10 @@ static bool read_first_line(const char *const *arguments, char line[LINE_BYTES])
     return subprocess_close(output, child) && line[0] != '\0';
 }
 
+static bool read_setting(const char *name, char value[LINE_BYTES]) {
+    return read_first_line((const char *const[]){"postconf", "-xh", name, NULL}, value);
+}
+
 static bool look_up(const char *map, const char *key, char value[LINE_BYTES]) {
     return read_first_line((const char *const[]){"postmap", "-q", key, map, NULL}, value);
 }
@@ -85,7 +89,7 @@ static bool look_up(const char *map, const char *key, char value[LINE_BYTES]) {
 /* The keys are those of transport(5), in its order. */
 static bool find_transport(const char *domain, char value[LINE_BYTES]) {
     char map[2 * LINE_BYTES], address[LINE_BYTES];
-    if (!read_first_line((const char *const[]){"postconf", "-xh", "transport_maps", NULL}, value)) {
+    if (!read_setting("transport_maps", value)) {
         return false;
     }
     (void)snprintf(map, sizeof map, "unionmap:{%s}", value);
@@ -102,16 +106,35 @@ static bool find_transport(const char *domain, char value[LINE_BYTES]) {
     return look_up(map, "*", value);
 }
 
-bool relay_is_bypassed(const struct relay *relay, const char *domain) {
-    char transport[LINE_BYTES];
-    if (relay->is_certain || !find_transport(domain, transport)) {
-        return false;
+/* entry: "transport:nexthop". Other agents than smtp(8) take a text or a path there. */
+static struct relay parse_transport(char *entry) {
+    struct relay hop = {.name = ""};
+    (void)snprintf(hop.transport, sizeof hop.transport, "%s", strsep(&entry, ":,"));
+    if (entry != NULL && strcmp(hop.transport, "error") != 0 &&
+        (entry[0] == '[' || entry[strcspn(entry, ".: ")] == '.')) {
+        parse_relayhost(entry, &hop);
+    }
+    return hop;
+}
+
+void query_postfix_route(const char *domain, struct relay *out) {
+    char entry[LINE_BYTES];
+    if (find_transport(domain, entry) && strcmp(entry, ":") != 0) {
+        *out = parse_transport(entry);
+        out->is_certain = out->name[0] != '\0';
+        return;
     }
 
-    struct relay hop = {.name = ""};
-    char *colon = strchr(transport, ':');
-    if (colon != NULL) {
-        parse_relayhost(colon + 1, &hop);
+    (void)query_postfix_relayhost(out);
+    if (read_setting("sender_dependent_default_transport_maps", entry) ||
+        !read_setting("default_transport", entry)) {
+        return;
     }
-    return strcmp(transport, ":") != 0 && strcmp(hop.name, relay->name) != 0;
+
+    const struct relay usual = parse_transport(entry);
+    if (usual.name[0] != '\0') {
+        *out = usual;
+    } else {
+        memcpy(out->transport, usual.transport, sizeof out->transport);
+    }
 }

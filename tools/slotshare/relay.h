@@ -6,10 +6,11 @@
 #include <slotshare/slotshare.h>
 
 struct relay {
-    char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< the name of the relay; "": there is none */
-    bool is_host;                        /**< it is in brackets, so it has no MX hosts */
-    bool is_certain;                     /**< no table can choose another route */
-    bool is_of_exim;                     /**< its mail keeps the domain of the recipient */
+    char name[SLOTSHARE_DOMAIN_MAX + 1];       /**< the name of the relay; "": there is none */
+    bool is_host;                              /**< it is in brackets, so it has no MX hosts */
+    bool is_certain;                           /**< no table can choose another route */
+    bool is_of_exim;                           /**< its mail keeps the domain of the recipient */
+    char transport[SLOTSHARE_BINDING_MAX + 1]; /**< also without a relay; "": unknown */
 };
 
 /** @return false: there is no Postfix, or it has no relay */
@@ -18,5 +19,5 @@ bool query_postfix_relayhost(struct relay *out);
 /** @return false: there is no Exim with Debian's router for a smarthost */
 bool query_exim_smarthost(struct relay *out);
 
-/** Return whether transport_maps leads a domain past the relay; false also if it cannot be read. */
-bool relay_is_bypassed(const struct relay *relay, const char *domain);
+/** Find the route of a domain's mail in Postfix. A table that cannot be read has no entry. */
+void query_postfix_route(const char *domain, struct relay *out);

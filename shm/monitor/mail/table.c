@@ -224,6 +224,15 @@ static void remove_address(char name[SLOTSHARE_COUNTER_MAX + 1]) {
     }
 }
 
+bool mail_table_joins(const char *counter, const char *other) {
+    char name[2][SLOTSHARE_COUNTER_MAX + 1];
+    mail_row_name(counter, name[0]);
+    mail_row_name(other, name[1]);
+    remove_address(name[0]);
+    remove_address(name[1]);
+    return strcmp(name[0], name[1]) == 0;
+}
+
 static struct row *find_shown_row(struct rows *rows, const char *name) {
     for (size_t i = 0; i < rows->count; i++) {
         if (strcmp(rows->row[i].shown_as, name) == 0) {

@@ -26,6 +26,9 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts);
 /** Return the part of a row's name that begins with its sender; NULL: it has none. */
 const char *mail_row_sender(const char *name);
 
+/** Return whether two counters or rows are of one limit, apart from their source addresses. */
+bool mail_table_joins(const char *counter, const char *other);
+
 /** Return the row to which a counter belongs; NULL: it has none. */
 const json_t *mail_table_find_row(const json_t *table, const char *counter);
 

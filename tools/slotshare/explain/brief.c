@@ -22,18 +22,6 @@ static void print_verdict(const struct found *found, int columns) {
     free(clauses);
 }
 
-static void print_mail_queue_size(const struct backlog *backlog) {
-    char oldest[64] = "";
-    if (backlog->messages > 0) {
-        (void)snprintf(oldest, sizeof oldest, "; the oldest is %s old",
-                       text_duration_seconds(backlog->oldest_s).text);
-    }
-    print_wrapped(INDENT, "%s on this host has %s%zu message%s for %s in its queue%s.",
-                  backlog->server, backlog->partial ? "at least " : "", backlog->messages,
-                  backlog->messages == 1 ? "" : "s",
-                  *backlog->domain != '\0' ? backlog->domain : "all destinations", oldest);
-}
-
 static void print_waiting_processes(const struct found *found) {
     const struct slotshare_counter_stat *stat =
         found->snapshot.counters > 0 ? &found->snapshot.counter[0].stat : NULL;
@@ -41,7 +29,7 @@ static void print_waiting_processes(const struct found *found) {
         print_wrapped(INDENT, "%d delivery %s here for a slot, the longest for %s.%s",
                       stat->waiting, stat->waiting == 1 ? "process waits" : "processes wait",
                       text_duration_ms(stat->longest_wait_ms).text,
-                      found->backlog.server == NULL
+                      found->queue == NULL
                           ? " The queue of the mail server can hold many more messages."
                           : "");
     }
@@ -76,9 +64,6 @@ void explain_show_brief(const struct found *found, int columns) {
     const struct slotshare_explanation *why = &found->why;
     uint32_t count = 0;
     print_verdict(found, columns);
-    if (found->backlog.server != NULL) {
-        print_mail_queue_size(&found->backlog);
-    }
     print_waiting_processes(found);
     for (uint32_t i = 0; i < why->count; i++) {
         /* Begin with the decisive one. */

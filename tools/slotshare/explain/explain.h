@@ -9,7 +9,6 @@
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/commands.h"
-#include "tools/slotshare/explain/backlog.h"
 #include "tools/slotshare/explain/target.h"
 
 struct found {
@@ -24,8 +23,7 @@ struct found {
     unsigned step_line[SLOTSHARE_STEPS];
     /* The steps of finding the connection's limits; unused when a counter is explained. */
     struct slotshare_step step[SLOTSHARE_STEPS];
-    bool brief;             /* print the short form, for a terminal */
-    struct backlog backlog; /* the mail server's queue; only in the short form */
+    bool brief; /* print the short form, for a terminal */
     /* from a file */
     const char *file; /* NULL: from a segment. `share` of a limit is that of this node before any
                          node has requested a slot */
@@ -35,6 +33,7 @@ struct found {
     json_t *status;           /* the bridge's status; NULL: it does not answer */
     /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
+    const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
     const json_t *held_sender; /* explain_find_sender_at_limit() */
     struct problem obstacle;   /* the worst problem of this host's mail; kind "": none */
     char problem[1024];        /* error of the request to the bridge; "": none */
@@ -75,7 +74,12 @@ const json_t *explain_next_override_of_limit(const struct found *found,
  * receiver. NULL: there is none, or the connection has a sender already. */
 const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle);
 
-/** Return what this host's reports have in the row of a counter. */
+/** A name without a prefix is a login. Replace it by the envelope sender or local user of that
+ * name, if more is known of that one. snapshot: of all counters */
+void explain_choose_sender(const struct snapshot *snapshot, const struct conf *conf,
+                           char identity[SLOTSHARE_BINDING_MAX + 1]);
+
+/** Return what this host's reports have in the row of a counter, for all source addresses. */
 struct mail_figures explain_mail_of_this_host(const struct found *found, const char *counter);
 
 /** Return whether this host has mail for the receiver that another limit holds. */

@@ -132,7 +132,7 @@ void write_why_mail_waits(FILE *line, const struct found *found) {
     bool first = limit->limit > 0 && (detail->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0;
     const json_t *posted =
         status_file_find_problem(found->snapshot.status_file, PROBLEM_WAITS, limit->counter);
-    const bool waits = limit->waiting > 0 || posted != NULL || found->backlog.messages > 0 ||
+    const bool waits = limit->waiting > 0 || posted != NULL || found->queue != NULL ||
                        (stat != NULL && found->snapshot.counter[0].held_since != 0);
     fputs(found->brief && !waits ? "new mail would WAIT" : "mail WAITS", line);
     if (stat != NULL && stat->longest_wait_ms >= 0 && !found->brief) {

@@ -6,12 +6,55 @@
 
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "conf/check/senders.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/explain/explain.h"
 
 enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
+
+enum evidence { UNKNOWN, IS_COUNTED, IS_LISTED, HAS_QUEUE };
+
+static enum evidence find_sender(const struct snapshot *snapshot, const struct conf *conf,
+                                 const char *sender) {
+    size_t i;
+    const json_t *row;
+    json_array_foreach(json_object_get(snapshot->mail, "limits"), i, row) {
+        if (counter_name_has_part(field_text(row, "name"), sender)) {
+            return HAS_QUEUE;
+        }
+    }
+    for (i = 0; conf != NULL && i < conf->selectors; i++) {
+        if (strcmp(conf->selector[i].name, sender) == 0) {
+            return IS_LISTED;
+        }
+    }
+    for (i = 0; i < snapshot->counters; i++) {
+        if (counter_name_has_part(snapshot->counter[i].stat.name, sender)) {
+            return IS_COUNTED;
+        }
+    }
+    return UNKNOWN;
+}
+
+void explain_choose_sender(const struct snapshot *snapshot, const struct conf *conf,
+                           char identity[SLOTSHARE_BINDING_MAX + 1]) {
+    char *login = strchr(identity, ',');
+    if (login == NULL) {
+        return;
+    }
+
+    char prefixed[2 * SLOTSHARE_SENDER_MAX], room[SLOTSHARE_SENDER_MAX + 1];
+    login++;
+    (void)snprintf(prefixed, sizeof prefixed, "%s:%s", strchr(login, '@') != NULL ? "from" : "uid",
+                   login);
+    const char *other = sender_resolve_user(prefixed, room);
+    if (other != NULL && find_sender(snapshot, conf, other) > find_sender(snapshot, conf, login)) {
+        print_line(stderr, "note: this explains the sender %s, and not the login %s", other, login);
+        (void)snprintf(login, SLOTSHARE_BINDING_MAX + 1 - (size_t)(login - identity), "%s", other);
+    }
+}
 
 static bool limit_applies_to_receiver(const struct found *found, const struct conf_limit *limit) {
     const struct slotshare_connection *to = &found->connection;
@@ -44,13 +87,13 @@ static bool row_shows_limit_is_full(const struct found *found, const json_t *ent
 }
 
 struct mail_figures explain_mail_of_this_host(const struct found *found, const char *counter) {
-    char name[SLOTSHARE_COUNTER_MAX + 1];
-    mail_row_name(counter, name);
     struct mail_figures sum = {0};
     for (size_t i = 0; i < found->snapshot.reports.count; i++) {
-        const struct mail_row *row = mail_report_find_row(found->snapshot.reports.report[i], name);
-        if (row != NULL) {
-            mail_figures_add(&sum, &row->mail);
+        const struct mail_report *report = found->snapshot.reports.report[i];
+        for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
+            if (mail_table_joins(row->name, counter)) {
+                mail_figures_add(&sum, &row->mail);
+            }
         }
     }
     return sum;

@@ -24,12 +24,17 @@ struct target {
     struct {
         char row[SLOTSHARE_COUNTER_MAX + 1]; /**< has a binding's queued mail; "": none */
         int64_t queued;                      /**< 0: that mail seems to be for other receivers */
+        bool is_assumed; /**< nothing shows that the domain's mail has that binding */
     } waiting;
     /** The counter to explain, if the text does not name a connection. */
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     /** Another counter that delays the mail of `counter`; "": none. */
     char other[SLOTSHARE_COUNTER_MAX + 1];
 };
+
+/** Does the name consist of parts of which one is this text, or has it as its name? A counter is
+ * named "part:name,part:name". */
+bool counter_name_has_part(const char *counter, const char *text);
 
 /**
  * Find what the text names.

@@ -3,7 +3,6 @@
 
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
-#include "tools/slotshare/explain/backlog.h"
 
 #define ANY_RECEIVER "unlisted.invalid"
 
@@ -49,18 +48,6 @@ static const json_t *longest_queue(json_t *rows, const json_t *except) {
     return longest;
 }
 
-/* Listing the queue can take seconds, so `queue` keeps the result. Without one, any mail may wait.
- */
-static bool has_unaccounted_mail(json_t *plain, const char *domain, struct backlog *queue) {
-    if (field_number(longest_queue(plain, NULL), "queued") > 0) {
-        return false;
-    }
-    if (queue->server == NULL) {
-        backlog_read(domain, queue);
-    }
-    return queue->server == NULL || queue->messages > 0;
-}
-
 /* A counter of such a section need not have the binding in its name, or may not exist here. */
 static void add_bindings_of_file(const struct conf *conf, json_t *bindings) {
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
@@ -78,9 +65,11 @@ static void add_bindings_of_file(const struct conf *conf, json_t *bindings) {
 
 void waiting_choose_bindings(const struct limits *limits, const json_t *table,
                              const struct conf *conf, json_t *bindings, struct target *target) {
-    struct backlog queue = {0};
+    const char *transport = target->relay.transport;
     json_t *plain = rows_of_target(limits, table, "", target);
-    json_t *candidates = json_copy(bindings);
+    const bool has_own_queue = field_number(longest_queue(plain, NULL), "queued") > 0;
+    json_t *candidates = json_pack("{s:b}", transport, true);
+    (void)json_object_update(candidates, bindings);
     add_bindings_of_file(conf, candidates);
 
     const char *binding;
@@ -98,14 +87,15 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
             continue;
         }
 
-        if (is_of_receiver ||
-            has_unaccounted_mail(plain, target->is_relayed ? target->text : target->domain,
-                                 &queue)) {
+        const bool is_certain = is_of_receiver || strcmp(binding, transport) == 0;
+        const bool is_possible = *transport == '\0' || *binding == *ADDRESS_MARK;
+        if (is_certain || (is_possible && !has_own_queue)) {
+            target->waiting.is_assumed = !is_certain;
             target->waiting.queued = field_number(row, "queued");
             (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
             (void)json_object_clear(bindings);
             (void)json_object_set_new_nocheck(bindings, binding, json_true());
-        } else if (target->waiting.queued == 0 && json_object_get(bindings, binding) != NULL) {
+        } else if (target->waiting.queued == 0) {
             (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
             (void)json_object_del(bindings, binding);
         }

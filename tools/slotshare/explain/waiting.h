@@ -5,8 +5,8 @@
  * next hop, but the table of mail shows under which limits it is queued. So a connection is that of
  * waiting mail if it adds a row with a queue to those of the plain connection.
  *
- * Such a row can count mail for any receiver. It then holds this domain's mail only if the mail
- * server has some, which no limit of the domain itself accounts for.
+ * Such a row can count mail for any receiver. It then holds this domain's mail if Postfix's
+ * tables lead the domain to that binding. Where they cannot tell, the answer names its assumption.
  */
 #include "tools/slotshare/explain/target.h"
 
