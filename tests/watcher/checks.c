@@ -107,6 +107,7 @@ void note_deferred_content(const struct message *message, enum host_id host) {
 /* ---- all mail leaves, and none is overtaken for ever ---- */
 
 static int64_t moved_at; /* when a message last left */
+static int64_t passable_until[MESSAGES_MAX];
 
 /* A sender can be behind by its own limit, or because senders take turns. */
 static bool stand_in_one_line(const struct message *one, const struct message *other) {
@@ -114,7 +115,26 @@ static bool stand_in_one_line(const struct message *one, const struct message *o
     return one->domain == other->domain && (one->sender == other->sender || !senders_differ);
 }
 
-/* New mail may pass while a delivery that hangs keeps the room or the processes of retries. */
+static bool share_a_limit(const struct message *one, const struct message *other) {
+    return domains[one->domain].first_host == domains[other->domain].first_host ||
+           (one->sender == other->sender && plan.sender.window_ms != 0);
+}
+
+/* New mail may pass a message while deliveries that hang keep its room, or all processes of
+ * retries. */
+void note_hang(const struct message *hanging, int64_t until) {
+    int retries = 0;
+    for (int i = 0; i < plan.messages; i++) {
+        retries += plan.message[i].hangs && plan.message[i].reason[0] != '\0';
+    }
+
+    for (int i = 0; i < plan.messages; i++) {
+        if (share_a_limit(hanging, &plan.message[i]) || retries >= plan.processes / 2) {
+            passable_until[i] = MAX(passable_until[i], until);
+        }
+    }
+}
+
 void check_order(const struct message *leaving) {
     enum { WINDOWS = 4, SLACK_MS = 60000 };
     const struct domain *domain = &domains[leaving->domain];
@@ -126,7 +146,7 @@ void check_order(const struct message *leaving) {
 
     for (int i = 0; i < plan.messages; i++) {
         const struct message *older = &plan.message[i];
-        const int64_t lead_ms = leaving->born_at - MAX(older->born_at, plan.hangs_until);
+        const int64_t lead_ms = leaving->born_at - MAX(older->born_at, passable_until[i]);
         if (older->place != GONE && !older->had_mishap && stand_in_one_line(older, leaving) &&
             lead_ms > WINDOWS * window_ms + SLACK_MS) {
             fail("starved: M%d with %d recipients is overtaken by M%d, which came %d s later",

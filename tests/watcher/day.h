@@ -84,7 +84,6 @@ extern struct plan {
     int cache_percent, mishap_percent, reload_percent;
     int tick_ms; /**< the resolution of the clock */
     int64_t reloaded_at;
-    int64_t hangs_until; /**< when the last of those deliveries times out */
     struct message message[MESSAGES_MAX];
     int messages;
 } plan;
@@ -157,6 +156,7 @@ void check_rates(const struct message *message, enum host_id host, bool is_attem
 /** The receiver defers that content, so its quotas do not count it. */
 void note_deferred_content(const struct message *message, enum host_id host);
 void check_order(const struct message *leaving);
+void note_hang(const struct message *hanging, int64_t until);
 void check_report(const struct mail_report *report);
 
 /** Has all mail left that can? */

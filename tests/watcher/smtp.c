@@ -242,7 +242,7 @@ static void await_greeting(struct smtp *smtp) {
     if (plan.has_hangs && !message->had_mishap && chance(5 * message->recipients)) {
         message->hangs = message->had_mishap = true;
         after(smtp, pick(60000, HELO_TIMEOUT_MS), time_out);
-        plan.hangs_until = MAX(plan.hangs_until, smtp->next_at);
+        note_hang(message, smtp->next_at);
     } else {
         after(smtp, pick(1, 400), ask_to_send);
     }
