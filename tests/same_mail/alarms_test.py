@@ -86,7 +86,6 @@ class Stage(Trial):
     def expect(self, code=0, kind=""):
         """Wait for this verdict, and return the metrics. A busy machine can cause other problems for a moment."""
         kinds, metrics = {kind} - {""}, {}
-        also = "stuck" if kind == "holder" and not self.is_postfix else ""  # only root can read the queue of Exim
 
         def agrees():
             nonlocal metrics
@@ -94,7 +93,7 @@ class Stage(Trial):
             if metrics and alarms(metrics) != kinds:
                 return False
             found, self.trouble = self.status()
-            return ((found, {entry["kind"] for entry in self.trouble} - {also}) == (code, kinds)
+            return ((found, {entry["kind"] for entry in self.trouble}) == (code, kinds)
                     and set(self.other_levels(metrics).values()) == {code})
 
         self.wait(f"the verdict is {code} {kind}", agrees)

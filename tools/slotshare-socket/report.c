@@ -12,7 +12,8 @@
 
 enum { EVERY_MS = 2000 };
 
-/* A client that hangs keeps its slots and reservations, so those hold no mail then. */
+/* Minutes can pass until a client asks again, so only a new snapshot shows that a refusal still
+ * stands. A client that hangs keeps its slots and reservations, so those hold no mail then. */
 static bool read_what_holds_mail(struct mail_class_view *view, struct slotshare_connection to) {
     (void)limits_read(view->handle, &to, view->recipients, &view->why, &view->limits);
     if (backlog_client_is_silent()) {
@@ -22,7 +23,7 @@ static bool read_what_holds_mail(struct mail_class_view *view, struct slotshare_
     for (unsigned i = 0; i < view->limits.count; i++) {
         booking_add_to_view(&view->limits.bound[i], view->recipients);
     }
-    return limits_find_refusing(&view->limits) != NULL;
+    return limits_would_hold_mail(&view->limits);
 }
 
 static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
@@ -38,32 +39,28 @@ static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
     view.mail.repeated = class->repeated;
     view.mail.retrying = class->retrying;
     view.mail.retrying_recipients = class->retrying_recipients;
-    const int64_t each = class->queued > 0 ? (class->recipients - 1) / class->queued + 1 : 1;
-    view.recipients = (unsigned)each;
+    view.recipients = class->queued > 0 ? class->next_recipients : 1;
 
-    const bool matters = mail_figures_matter(&view.mail);
-    const bool is_held = matters && read_what_holds_mail(&view, to) && class->queued > 0;
-    if (is_held || !class->is_certain || class->due_since == 0) {
+    if (!class->is_certain || class->due_since == 0) {
         class->due_since = now;
     }
-    if (is_held) {
-        backlog_note_wait_explained();
-    }
-    if (!matters) {
+    if (!mail_figures_matter(&view.mail)) {
         return;
+    }
+    if (read_what_holds_mail(&view, to) && class->queued > 0) {
+        class->held_at = now;
     }
 
     class->holding_id = limits_holding_id(&view.limits);
     mail_rows_add_sender(senders, &view, &view.mail);
-    view.mail.stuck_s = mail_stuck_s(class->due_since, delivery_at, now, now);
+    view.mail.stuck_s = mail_stuck_s(MAX(class->due_since, class->held_at), delivery_at, now, now);
     mail_rows_add_mail_class(rows, &view);
 }
 
-static void add_rows(struct mail_report *report, slotshare *handle) {
+static void add_rows(struct mail_report *report, slotshare *handle, int64_t delivery_at) {
     struct backlog_class untried;
     struct backlog_class *classes = backlog_sum_by_class(&untried);
     struct mail_rows *rows = NULL, *senders = NULL;
-    int64_t delivery_at = 0;
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         delivery_at = MAX(delivery_at, classes[i].meter.recorded_at);
     }
@@ -102,7 +99,7 @@ static struct mail_report *build_report(const struct service *service) {
     if (is_listed) {
         report->is_listed = true;
         report->tried_only = strcmp(server, "Exim") == 0;
-        add_rows(report, service->segment.handle);
+        add_rows(report, service->segment.handle, service->delivery_at);
     }
     if (service->knows_outcomes) {
         receiver_health_report(service->segment.handle, report, service_clock() / 1000);
@@ -114,8 +111,8 @@ void backlog_publish_report_if_due(struct service *service) {
     static int64_t due_at;
     if (service_clock() >= due_at) {
         due_at = service_clock() + EVERY_MS;
-        if (service->leases != NULL) {
-            backlog_note_wait_explained();
+        if (service->leases != NULL && !backlog_client_is_silent()) {
+            service->delivery_at = service_clock();
         }
         mail_report_publish(service->segment.handle, build_report(service));
     }

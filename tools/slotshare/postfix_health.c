@@ -57,7 +57,10 @@ static void add_problems_of_mail_server(const char *server, bool lacks_segment,
             .cost = field_text(entry, "cost"),
             .advice = field_text(entry, "advice"),
             .command = field_text(entry, "command")};
-        if (!problem_is_already_reported(out, field_text(entry, "what"))) {
+        const bool has_known_cause =
+            field_is_true(entry, "is_stuck") &&
+            problem_list_find(out, "holder", out->node, "queue-runs") != NULL;
+        if (!has_known_cause && !problem_is_already_reported(out, field_text(entry, "what"))) {
             problem_add(out, &facts, "%s", field_text(entry, "what"));
             is_added = true;
         }

@@ -18,19 +18,21 @@ static bool exists(const char *path) {
     return access(path, F_OK) == 0;
 }
 
-static bool file_has_line(const char *path, const char *pattern) {
+/* Comments and indentation are left out. */
+static int count_lines(const char *path, const char *pattern) {
     char line[1024];
-    bool has_line = false;
+    int count = 0;
     FILE *file = fopen(path, "re");
     if (file == NULL) {
-        return false;
+        return 0;
     }
 
-    while (!has_line && fgets(line, sizeof line, file) != NULL) {
-        has_line = fnmatch(pattern, line, 0) == 0;
+    while (fgets(line, sizeof line, file) != NULL) {
+        const char *text = line + strspn(line, " \t");
+        count += *text != '#' && fnmatch(pattern, text, FNM_CASEFOLD) == 0;
     }
     (void)fclose(file);
-    return has_line;
+    return count;
 }
 
 static bool process_matches(pid_t pid, const char *name, const char *argument) {
@@ -88,7 +90,7 @@ static void add_stopped_server(const struct snapshot *snapshot, const char *name
 
 /* The watcher's directory outlasts a new main.cf. */
 static bool postfix_is_on(void) {
-    return file_has_line("/etc/postfix/main.cf", "slotshare_environment*") ||
+    return count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0 ||
            (exists("/var/spool/postfix/slotshare") && !exists("/var/spool/postfix/slotshare/off") &&
             errno == ENOENT);
 }
@@ -141,15 +143,21 @@ static void check_exim(const struct snapshot *snapshot, const char *program, con
                                   .level = PROBLEM_CRITICAL,
                                   .advice = "this says why",
                                   .command = "slotshare exim check"};
-    const bool needs_service = file_has_line(drop_in, "Wants=slotshare-socket*") ||
-                               file_has_line(config, "Slotshare_each_mail*");
-    if (file_has_line(config, "*driver*=*smtp*") && !file_has_line(config, "*slotshare*") &&
-        !file_has_line(config, "*SLOTSHARE*")) {
+    const bool needs_service = count_lines(drop_in, "Wants=slotshare-socket*") > 0 ||
+                               count_lines(config, "Slotshare_each_mail*") > 0;
+    const int transports =
+        count_lines(config, "driver*=*smtp*") - count_lines(config, "protocol*=*lmtp*");
+    const int limited = count_lines(config, ".include*/slotshare/exim/slotshare.transport*");
+    if (transports > 0 && count_lines(config, "*slotshare*") == 0) {
         facts.cost = "mail leaves without limits";
         problem_add(out, &facts, "Exim runs without slotshare");
     } else if (needs_service && socket_service_is_stopped()) {
         facts.cost = "it defers all outgoing mail";
         problem_add(out, &facts, "slotshare-socket does not answer Exim");
+    } else if (limited > 0 && limited < transports) { /* a setup by hand has only copies */
+        facts.level = PROBLEM_WARNING;
+        facts.cost = "its mail leaves without limits";
+        problem_add(out, &facts, "a transport of Exim runs without slotshare");
     }
 }
 

@@ -22,6 +22,17 @@ struct mail_rows {
     size_t count, room;
 };
 
+bool limits_would_hold_mail(const struct limits_view *limits) {
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        const bool is_unasked =
+            at->share == 0 && at->waiting == 0 && at->cluster_in_use < at->limit;
+        if (at->is_closed || (!at->admits && !is_unasked)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 int64_t mail_stuck_s(int64_t due_since, int64_t delivery_at, int64_t seen_at, int64_t now_ms) {
     const int64_t since = MAX(due_since, delivery_at);
     return (seen_at - since) / 1000 >= STUCK_S ? (now_ms - since) / 1000 : 0;

@@ -33,6 +33,10 @@ uint64_t limits_holding_id(const struct limits_view *limits);
 /** Return whether a class has mail or recent attempts to show. */
 bool mail_figures_matter(const struct mail_figures *mail);
 
+/** Return whether a limit would make mail wait. A host gets a share when it asks, so the lack of
+ * one that nobody waits for is no such reason. */
+bool limits_would_hold_mail(const struct limits_view *limits);
+
 /** Return for how long mail is stuck; 0: it is not. Times are in ms.
  * @param due_since    since when it has been queued, and not held
  * @param delivery_at  when its mail server last had a delivery

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/macros.h"
 #include "shm/monitor/mail/rows.h"
 #include "tools/lib/service/service.h"
 
@@ -30,7 +31,6 @@ static struct waiting {
 
 static struct backlog_class classes[BACKLOG_CLASSES];
 static bool any_has_waited; /* until then, the pages of `messages` need no memory */
-static int64_t active_at;   /* the last delivery, or the last time that mail was held */
 static int32_t reported_s;  /* the last call of backlog_replace(); 0: none */
 
 static int32_t now_s(void) {
@@ -95,9 +95,10 @@ static struct waiting *note_waits(struct service *service, const struct request 
 }
 
 void backlog_note_message_waiting(struct service *service, const struct request *request) {
-    const struct backlog_class *class =
+    struct backlog_class *class =
         request->message != NULL ? backlog_class_of_request(service, request) : NULL;
     if (class != NULL) {
+        class->held_at = service_clock();
         (void)note_waits(service, request, class->cached.key, 1);
     }
 }
@@ -174,17 +175,29 @@ void backlog_note_sent(struct service *service, const struct request *request) {
     }
 }
 
-void backlog_note_wait_explained(void) {
-    active_at = service_clock();
-}
-
-int64_t backlog_unexplained_s(const struct service *service) {
-    return (service_clock() - (active_at != 0 ? active_at : service->started_at)) / 1000;
+int64_t backlog_stuck_s(const struct service *service) {
+    enum { QUEUE_RUN_MS = 45000 }; /* with the rule's own time, a minute and a half */
+    const int64_t now = service_clock();
+    int64_t held_at = service->started_at;
+    for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
+        held_at = MAX(held_at, classes[i].held_at);
+    }
+    return mail_stuck_s(held_at, service->delivery_at, now - QUEUE_RUN_MS, now);
 }
 
 static bool is_forgotten(const struct waiting *message, int64_t now) {
     return message->forget_s != 0 ? now - message->cached.used_at > message->forget_s
                                   : reported_s - message->cached.used_at > REPORTED_S;
+}
+
+bool backlog_has_mail_since(int64_t at) {
+    for (const struct waiting *message = messages; message < messages + MESSAGES; message++) {
+        if (message->cached.key != 0 && !message->is_retrying &&
+            !is_forgotten(message, at / 1000)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Has another domain of this message been counted under the same limit?
@@ -214,7 +227,8 @@ static void add_to_class(struct backlog_class *class, const struct waiting *mess
     class->is_certain |= message->forget_s == 0;
     class->queued += message->count;
     class->recipients += (int64_t)message->count * message->recipients;
-    if (now - message->arrived_s > class->oldest_s) {
+    if (now - message->arrived_s >= class->oldest_s) {
+        class->next_recipients = message->recipients;
         class->oldest_s = now - message->arrived_s;
     }
 }

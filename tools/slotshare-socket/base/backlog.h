@@ -5,7 +5,7 @@
  * message that it makes wait, again at each of its attempts. So a message of a client that sends
  * message= counts from its first wait until it gets a slot, or until it has not come back for some
  * minutes, because it was deleted. That looks the same as a client that has stopped asking, so
- * `slotshare exim` compares backlog_unexplained_s() with Exim's queue before it calls mail stuck.
+ * `slotshare exim` looks into Exim's queue before it believes backlog_stuck_s().
  *
  * Haraka's plugin counts its waiting mail itself, and repeats the numbers. They are forgotten only
  * while the plugin still reports, so the mail of a Haraka that hangs or has ended stays.
@@ -22,10 +22,12 @@ struct backlog_class {
     /** The names of one connection that has these limits. */
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
     struct sent_meter meter; /**< the messages sent lately, timed by service_clock() */
-    int64_t due_since;       /**< for mail_stuck_s(); 0: no report has had it */
+    int64_t held_at;   /**< when its mail was last refused, or its limits would have done that */
+    int64_t due_since; /**< for mail_stuck_s(); 0: no report has had it */
     /** Queued messages, their recipients, and the age of the oldest; set by
      * backlog_sum_by_class(). */
     int64_t queued, recipients, oldest_s;
+    unsigned next_recipients;                        /**< those with which the oldest was refused */
     int64_t repeated, retrying, retrying_recipients; /**< as in struct mail_figures */
     uint64_t holding_id;                             /**< limits_holding_id() at its last use */
     bool is_certain; /**< its client has counted some of them, so they were not deleted */
@@ -59,11 +61,12 @@ void backlog_note_slot_granted(struct service *service, const struct request *re
 /** It is being sent, by a client that will not tell the outcome. */
 void backlog_note_sent(struct service *service, const struct request *request);
 
-/** A delivery is under way, or a limit holds mail back. */
-void backlog_note_wait_explained(void);
+/** Was a message waiting at that time of service_clock(), or since, that still has had no slot? */
+bool backlog_has_mail_since(int64_t at);
 
-/** @return the seconds since either was the case, or since the service has started */
-int64_t backlog_unexplained_s(const struct service *service);
+/** Return mail_stuck_s() for any mail that Exim may have queued. Its class is unknown, so it counts
+ * as held while any class is. */
+int64_t backlog_stuck_s(const struct service *service);
 
 /** Add up the waiting mail.
  * @param untried  gets the mail without a class

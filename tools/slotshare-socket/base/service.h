@@ -79,6 +79,7 @@ struct service {
     struct recipient_counts looks;
     struct refusals reported; /**< not refusals, but replies that clients have reported */
     int64_t started_at;       /**< when the service started, in ms */
+    int64_t delivery_at;      /**< when a client last had a delivery */
     int64_t try_at; /**< when waiters outside the library's queue try again for a slot, in ms */
     struct kumomta *kumomta; /**< see kumomta/kumomta.h */
 };

@@ -2,7 +2,7 @@
 #include "tools/slotshare-socket/exim/queue_runs.h"
 
 #include "shm/monitor/health/host.h"
-#include "tools/slotshare-socket/base/service.h"
+#include "tools/slotshare-socket/base/backlog.h"
 
 enum { OVERDUE_MS = 90000 /* the minute between two queue runs, and some more */ };
 
@@ -23,11 +23,12 @@ void queue_runs_report(struct mail_report *report) {
         return;
     }
 
-    if (!host_lacks_process("exim*", "-q*")) {
+    if (!host_lacks_process("exim*", "-q*") || !backlog_has_mail_since(overdue_at - OVERDUE_MS)) {
         overdue_at = 0;
     } else if (!host_lacks_process("exim*", "*")) { /* a stopped Exim has an alarm of its own */
-        mail_report_add_warning(report, "queue-runs",
-                                "no queue run retries the mail that has had no slot: start Exim's "
-                                "daemon with -q1m");
+        mail_report_add_warning(
+            report, "queue-runs",
+            "no queue run retries the mail that has had no slot: start Exim's "
+            "daemon with -q1m. If you have deleted that mail, restart slotshare-socket");
     }
 }

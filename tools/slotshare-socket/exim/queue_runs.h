@@ -2,8 +2,9 @@
 #pragma once
 /**
  * Warn if nothing retries the mail that we have deferred. Only root can read Exim's queue, so this
- * takes two signs together: no queue runner has asked since a deferral, which is also true if the
- * mail was deleted; and no daemon has a -q option, which is also true if cron starts the runners.
+ * takes two signs together: deferred mail has had no slot since, and no queue runner has asked,
+ * which is also true if the mail was deleted; and no daemon has a -q option, which is also true if
+ * cron starts the runners.
  */
 #include "shm/monitor/mail/report.h"
 

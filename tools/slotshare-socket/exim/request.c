@@ -136,7 +136,7 @@ static void answer_settings_check(struct service *service, struct client *client
         client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n", wrong);
     } else {
         ensure_retry_rule_socket_listens(service);
-        client_append(client, "ok unexplained=%" PRId64 "\n", backlog_unexplained_s(service));
+        client_append(client, "ok unexplained=%" PRId64 "\n", backlog_stuck_s(service));
     }
 }
 
@@ -232,7 +232,8 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
         ensure_retry_rule_socket_listens(service);
         exim_answer_after_routing(service, client, facts, &process->exim->parent);
     } else if (strcmp(facts->event, "host") == 0) {
-        backlog_note_wait_explained(); /* also if Exim skips the host, because it is down */
+        service->delivery_at =
+            service_clock(); /* also if Exim skips the host, because it is down */
         exim_answer_before_trying_host(service, client, facts, process);
     } else if (strcmp(facts->event, "tcp:connect") == 0) {
         exim_answer_tcp_connect_event(service, client, facts, process);

@@ -489,7 +489,6 @@ void answer_take_slot(struct service *service, struct client *client) {
     if (client->counting == COUNT_REFUSED ||
         (client->counting == COUNT_APART &&
          limits_find_futile(&client->limits, ms_until_deadline(client)) != NULL)) {
-        backlog_note_wait_explained();
         refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
         return;
     }

@@ -103,7 +103,7 @@ static bool add_hold_to_view(struct mail_class_view *view, const struct mail_cla
             bound->reserved = hold.reserved;
         }
     }
-    return hold.at != 0 || limits_find_refusing(&view->limits) != NULL;
+    return hold.at != 0 || limits_would_hold_mail(&view->limits);
 }
 
 static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **senders,
