@@ -106,10 +106,11 @@ class ReportTest(test_watcher.WatcherCase):
         eventually("it has the mail", lambda: self.rows("queued").get("limit:all") == 1)
 
     def test_a_reload_frees_mail_behind_other_mail_that_stays_held(self):
-        shut = '[limit "shut"]\nconnections = 0\ndomains = a.example'
-        self.begin(f"{shut} b.example\n")
-        self.queue(("deferred", "A1", 9, refusal(), "a.example"), ("deferred", "B1", 5, refusal(domain="b.example"), "b.example"))
-        self.await_listings(3)
+        """With a limit for senders, so long a queue is otherwise listed less often than the test waits."""
+        count = 250 * PATIENCE
+        shut = '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n[limit "shut"]\nconnections = 0\ndomains = a.example'
+        self.begin(f"{shut} b.example\n", deferred=[*((f"A{n}", refusal()) for n in range(count)), ("B1", refusal(domain="b.example"))])
+        eventually("all wait", lambda: self.rows("queued") == {"limit:shut": count + 1})
         self.assertEqual(self.call(SLOTSHARE, "reload", self.config(f"[node]\n{SIZES}{shut}\n"))[0], 0)
         self.assertEqual(set(eventually("a retry", self.retried)), {"B1"})
 

@@ -147,9 +147,9 @@ struct hold backlog_find_hold(const struct route *route) {
 }
 
 void backlog_leave_former_limit(const struct route *route) {
-    const uint64_t limit = backlog_find_hold(route).limit;
-    if (limit != 0 && limits_find(&route->limits, limit) == NULL) {
-        struct destination *destination = destination_of(route);
+    struct destination *destination = destination_of(route);
+    const struct line *line = destination != NULL ? lanes_find_line(destination->line) : NULL;
+    if (line != NULL && line->limit != 0 && limits_find(&route->limits, line->limit) == NULL) {
         destination->line = 0;
         lanes_update(destination);
     }

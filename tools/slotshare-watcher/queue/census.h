@@ -2,7 +2,8 @@
 #pragma once
 /**
  * The census counts the mail that waits in Postfix's queue, and the mail that leaves, for the
- * watcher's report (report.c). It only observes: no mail waits because of it.
+ * watcher's report (report.c). No mail waits because of it. As it reads the limits of each listed
+ * route, it also tells the backlog of mail that has left a limit.
  *
  * Mail is counted by *class*: all mail under the same set of limits. A message that the watcher has
  * deferred names its route. One that waits in the active or incoming queue does not, and only

@@ -5,6 +5,8 @@
 #include <string.h>
 #include <sys/stat.h>
 
+#include <slotshare/stat.h>
+
 #include "base/macros.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/child.h"
@@ -28,6 +30,7 @@ static struct listing {
     int64_t began_at, ended_at;
     int64_t messages, active;
     uint64_t stamp; /* read_queue_stamp() before it; 0: unknown, or it has failed */
+    uint64_t loads; /* count_loads() before it */
     bool is_running;
 } listing;
 
@@ -158,7 +161,22 @@ static int64_t ms_until_active_queue_can_fill(void) {
     return pressure == PRESSURE_NONE ? MAX(ms, SOON_MS) : SOON_MS;
 }
 
+/* Return how often limits were loaded, as of the last second. */
+static uint64_t count_loads(void) {
+    static struct slotshare_segment_stat stat;
+    static int64_t read_at;
+    if (now - read_at >= SOON_MS) {
+        read_at = now;
+        (void)slotshare_stat_segment(segment.handle, &stat);
+    }
+    return stat.rules;
+}
+
 static bool listing_is_due(void) {
+    if (backlog_count() > 0 && listing.loads != count_loads()) {
+        return true; /* for backlog_leave_former_limit() */
+    }
+
     const int64_t took = listing.ended_at - listing.began_at;
     const int64_t rested = now - listing.ended_at;
     const bool may_clog = !segment_limits_depend_on_sender() &&
@@ -179,7 +197,8 @@ void listing_start_if_due(void) {
         return;
     }
 
-    listing = (struct listing){.began_at = now, .stamp = read_queue_stamp(), .is_running = true};
+    listing = (struct listing){
+        .began_at = now, .stamp = read_queue_stamp(), .loads = count_loads(), .is_running = true};
     backlog_begin_listing();
     if (!queue_scan_start(&handlers, on_end)) {
         on_end(false);
