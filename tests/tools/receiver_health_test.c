@@ -324,7 +324,7 @@ static void a_relay_whose_probe_bounces_is_failing_and_not_stuck(void **state) {
     struct slotshare_explanation why;
     struct limits_view limits;
     assert_int_equal(limits_read(handle, &to, 1, &why, &limits), SLOTSHARE_OK);
-    assert_non_null(limits_find_refusing(&limits));
+    assert_true(limits_would_hold_mail(&limits));
 }
 
 static void block(const char *binding, const char *host) {

@@ -68,6 +68,11 @@ class Mail(SendersCase):
         self.begin(FAR + "count_per = address\n")
         self.assertIn("a sender's mail WAITS", self.answer({"name": "limit:far,address:192.0.2.2", "held_by_senders": 5}))
 
+    def test_the_mail_of_a_limit_can_be_under_a_tighter_one(self):
+        self.begin(FAR)
+        rows = {"name": "limit:day", "queued": 5}, {"name": "limit:far", "queued": 5, "repeated": 5, "rank": 2}
+        self.assertIn("queued under another limit", self.answer(*rows, about=("far",)))
+
     def test_a_queue_has_the_time_of_the_table(self):
         self.begin(FAR)
         self.assertRegex(self.answer({"name": "limit:far", "queued": 60, "pace": 1}),

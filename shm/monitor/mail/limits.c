@@ -141,17 +141,6 @@ const struct bound *limits_find(const struct limits_view *limits, uint64_t id) {
     return NULL;
 }
 
-const struct bound *limits_find_refusing(const struct limits_view *limits) {
-    const struct bound *found = NULL;
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (!at->admits && (found == NULL || at->retry_ms > found->retry_ms ||
-                            (at->retry_ms == found->retry_ms && at->limit < found->limit))) {
-            found = at;
-        }
-    }
-    return found;
-}
-
 bool limits_any_enforced_with_unit(const struct limits_view *limits, enum slotshare_unit unit) {
     for (unsigned i = 0; i < limits->count; i++) {
         if (limits->bound[i].unit == unit) {

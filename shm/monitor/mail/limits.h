@@ -62,9 +62,6 @@ int limits_read(slotshare *handle, struct slotshare_connection *to, unsigned rec
 /** @return the bound with this id; NULL: none */
 const struct bound *limits_find(const struct limits_view *limits, uint64_t id);
 
-/** Find the limit that refuses for longest, or else the lowest one that does. @return NULL: none */
-const struct bound *limits_find_refusing(const struct limits_view *limits);
-
 /** Is a limit with this unit enforced? */
 bool limits_any_enforced_with_unit(const struct limits_view *limits, enum slotshare_unit unit);
 

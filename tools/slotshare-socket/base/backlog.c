@@ -59,7 +59,7 @@ struct backlog_class *backlog_class_of_request(struct service *service,
     }
 
     /* A pace holds single streams, so only their names show why mail waits. */
-    if (is_new || limits_find_refusing(&limits) != NULL) {
+    if (is_new || !why.would_admit) {
         const struct slotshare_connection to = names_for_limits(service, request);
         (void)snprintf(class->binding, sizeof class->binding, "%s", empty_if_null(to.binding));
         (void)snprintf(class->domain, sizeof class->domain, "%s", empty_if_null(to.domain));

@@ -44,7 +44,6 @@
 #include "tools/slotshare-watcher/deliveries/job.h"
 #include "tools/slotshare-watcher/deliveries/rates.h"
 #include "tools/slotshare-watcher/deliveries/scheduler.h"
-#include "tools/slotshare-watcher/queue/census.h"
 #include "tools/slotshare-watcher/queue/queue.h"
 
 enum {
@@ -243,7 +242,6 @@ static void queue_job_for_limit(struct job *job, struct candidate *candidate,
     const struct slotshare_connection names = route_connection_names(&candidate->route);
     job_enter_state(job, JOB_WAITING);
     job->standing = STANDING_WAITER;
-    census_note_hold(&candidate->route, lack, job->recipients);
     if (lack != NULL) {
         if (candidate->is_queued) {
             job_cancel_slot_requests(job);

@@ -296,20 +296,6 @@ static const struct route *route_of_job(const struct job *job) {
     return job->candidates > 0 ? &job->candidate[0].route : NULL;
 }
 
-void census_note_hold(const struct route *route, const struct bound *lack, unsigned recipients) {
-    struct mail_class *class = census_class_of(route);
-    if (class == NULL || class->hold.at == now) {
-        return;
-    }
-
-    class->hold = (struct hold){.at = now};
-    if (lack != NULL) {
-        struct bound rate = *lack;
-        booking_add_to_view(&rate, recipients);
-        class->hold = hold_by_limit(&rate, recipients, now);
-    }
-}
-
 static void learn_class_from_running_jobs(const char *queue_id) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {

@@ -13,7 +13,6 @@
 #include <sys/types.h>
 
 #include "shm/monitor/mail/sent_meter.h"
-#include "tools/slotshare-watcher/base/hold.h"
 #include "tools/slotshare-watcher/base/route.h"
 #include "tools/slotshare-watcher/queue/table.h"
 
@@ -35,7 +34,6 @@ struct mail_class {
      * is sent. */
     bool is_draining;
     struct sent_meter meter;
-    struct hold hold;  /**< of the first of its jobs that has waited in a pass */
     int64_t due_since; /**< for mail_stuck_s(); 0: it has no mail, or that is held */
     int64_t used_at;
 };
@@ -58,9 +56,6 @@ void census_note_sent(const struct route *route);
 /** Note that a receiver has deferred a message. Its sender's quota does not count it, and no
  * listing names its login, so only this shows a flood that is greylisted. */
 void census_note_retry(const struct route *route, const char *queue_id);
-
-/** Note that a job waits. lack: the rate limit that holds it; NULL: it waits for a slot */
-void census_note_hold(const struct route *route, const struct bound *lack, unsigned recipients);
 
 /** Return the longest pause between two listings that keeps the figures useful.
  * @param took_ms  the time of the last listing */

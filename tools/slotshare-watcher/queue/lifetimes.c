@@ -9,6 +9,7 @@
 #include <signal.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "shm/util/text.h"
 #include "tools/lib/service/children.h"
 #include "tools/lib/service/events.h"
@@ -21,16 +22,18 @@ static struct queue_manager {
     int64_t lifetime_s, notice_lifetime_s;
 } manager;
 
-/* @return 0: none runs, or /proc hides it */
-static pid_t find_queue_manager(pid_t master) {
+pid_t postfix_find_daemon(pid_t master, const char *const *names) {
     static pid_t children[32768];
     char name[64];
     size_t count = 0;
     (void)add_children_of_process(master, children, &count, sizeof children / sizeof *children);
     for (size_t i = 0; i < count; i++) {
-        if (read_proc_pid_file(children[i], "comm", name, sizeof name) &&
-            (strcmp(name, "qmgr\n") == 0 || strcmp(name, "oqmgr\n") == 0)) {
-            return children[i];
+        (void)read_proc_pid_file(children[i], "comm", name, sizeof name);
+        name[strcspn(name, "\n")] = '\0';
+        for (const char *const *wanted = names; *wanted != NULL; wanted++) {
+            if (strcmp(name, *wanted) == 0) {
+                return children[i];
+            }
         }
     }
     return 0;
@@ -38,6 +41,7 @@ static pid_t find_queue_manager(pid_t master) {
 
 void lifetimes_detect_qmgr_restart(pid_t master) {
     enum { EVERY_MS = 1000 };
+    static const char *const names[] = {"qmgr", "oqmgr", NULL};
     static int64_t next;
     if (now < next) {
         return;
@@ -50,22 +54,18 @@ void lifetimes_detect_qmgr_restart(pid_t master) {
     }
     if (manager.pid == 0 || has_ended) {
         /* A new one can have read a main.cf that the watcher is still to load. */
-        manager = (struct queue_manager){settings_have_changed() ? 0 : find_queue_manager(master),
-                                         settings->lifetime_s, settings->notice_lifetime_s};
+        manager =
+            (struct queue_manager){settings_have_changed() ? 0 : postfix_find_daemon(master, names),
+                                   settings->lifetime_s, settings->notice_lifetime_s};
     }
 }
 
-static int64_t shorter(int64_t one, int64_t other) {
-    return one < other ? one : other;
-}
-
 int64_t lifetime_of_mail_s(void) {
-    return manager.pid != 0 ? shorter(settings->lifetime_s, manager.lifetime_s)
-                            : settings->lifetime_s;
+    return manager.pid != 0 ? MIN(settings->lifetime_s, manager.lifetime_s) : settings->lifetime_s;
 }
 
 /* Postfix cuts it to that of other mail. */
 int64_t lifetime_of_bounces_s(void) {
-    const int64_t configured = shorter(settings->notice_lifetime_s, lifetime_of_mail_s());
-    return manager.pid != 0 ? shorter(configured, manager.notice_lifetime_s) : configured;
+    const int64_t configured = MIN(settings->notice_lifetime_s, lifetime_of_mail_s());
+    return manager.pid != 0 ? MIN(configured, manager.notice_lifetime_s) : configured;
 }

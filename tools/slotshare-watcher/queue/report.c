@@ -3,15 +3,12 @@
  * Publish the watcher's warnings and its census for `slotshare status`, as a report
  * (shm/monitor/mail/report.h).
  */
-#include <string.h>
 #include <time.h>
 
 #include "base/macros.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/monitor/mail/rows.h"
 #include "shm/system/clock.h"
-#include "shm/util/text.h"
-#include "tools/lib/service/children.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/route.h"
@@ -31,32 +28,15 @@ enum {
 
 /* ---- stuck mail (shm/monitor/mail/rows.h) ---- */
 
-static bool delivers_locally(pid_t master) {
-    static const char *const agents[] = {"local\n", "virtual\n", "lmtp\n", "pipe\n"};
-    static pid_t children[32768];
-    char name[64];
-    size_t count = 0;
-    (void)add_children_of_process(master, children, &count, ARRAY_SIZE(children));
-
-    for (size_t i = 0; i < count; i++) {
-        (void)read_proc_pid_file(children[i], "comm", name, sizeof name);
-        for (size_t j = 0; j < ARRAY_SIZE(agents); j++) {
-            if (strcmp(name, agents[j]) == 0) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
 /* Of local deliveries, only the agents show. If the queue manager hangs, they end after max_idle.
  */
 static void note_deliveries(pid_t master) {
+    static const char *const agents[] = {"local", "virtual", "lmtp", "pipe", NULL};
     static int64_t look_at;
     bool delivers = !TAILQ_EMPTY(&jobs);
     if (!delivers && now >= look_at) {
         look_at = now + AGENTS_MS;
-        delivers = delivers_locally(master);
+        delivers = postfix_find_daemon(master, agents) != 0;
     }
     if (delivers) {
         census.delivery_at = now;
@@ -86,14 +66,9 @@ static struct mail_figures queue_statistics_of_class(const struct mail_class *cl
     return mail;
 }
 
-/* Let the limit refuse that holds the deferred mail, or else a job. @return its mail is held */
+/* Let the limit refuse that holds the deferred mail. @return its mail is held */
 static bool add_hold_to_view(struct mail_class_view *view, const struct mail_class *class) {
-    enum { JOB_MS = 500 }; /* a job that waits renews its record in each pass */
-    struct hold hold = backlog_find_hold(&class->route);
-    if (hold.at == 0 && now - class->hold.at < JOB_MS) {
-        hold = class->hold;
-    }
-
+    const struct hold hold = backlog_find_hold(&class->route);
     view->recipients = MAX(hold.recipients, 1U);
     for (unsigned i = 0; i < view->limits.count; i++) {
         struct bound *bound = &view->limits.bound[i];

@@ -22,19 +22,6 @@ static void print_verdict(const struct found *found, int columns) {
     free(clauses);
 }
 
-static void print_waiting_processes(const struct found *found) {
-    const struct slotshare_counter_stat *stat =
-        found->snapshot.counters > 0 ? &found->snapshot.counter[0].stat : NULL;
-    if (stat != NULL && stat->waiting > 0) {
-        print_wrapped(INDENT, "%d delivery %s here for a slot, the longest for %s.%s",
-                      stat->waiting, stat->waiting == 1 ? "process waits" : "processes wait",
-                      text_duration_ms(stat->longest_wait_ms).text,
-                      found->queue == NULL
-                          ? " The queue of the mail server can hold many more messages."
-                          : "");
-    }
-}
-
 static void print_limit_usage(const struct found *found, const struct slotshare_limit *limit,
                               int columns) {
     const char *unit = name_option[find_limit_option_by_name(limit->option)].unit;
@@ -64,7 +51,6 @@ void explain_show_brief(const struct found *found, int columns) {
     const struct slotshare_explanation *why = &found->why;
     uint32_t count = 0;
     print_verdict(found, columns);
-    print_waiting_processes(found);
     for (uint32_t i = 0; i < why->count; i++) {
         /* Begin with the decisive one. */
         const struct slotshare_limit *limit = &why->counter[(why->decisive + i) % why->count];

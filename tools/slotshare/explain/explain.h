@@ -34,6 +34,7 @@ struct found {
     /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
+    struct mail_figures own;   /* this host's mail, added up over the limits of `why` */
     const json_t *held_sender; /* explain_find_sender_at_limit() */
     struct problem obstacle;   /* the worst problem of this host's mail; kind "": none */
     char problem[1024];        /* error of the request to the bridge; "": none */
@@ -81,9 +82,6 @@ void explain_choose_sender(const struct snapshot *snapshot, const struct conf *c
 
 /** Return what this host's reports have in the row of a counter, for all source addresses. */
 struct mail_figures explain_mail_of_this_host(const struct found *found, const char *counter);
-
-/** Return whether this host has mail for the receiver that another limit holds. */
-bool explain_mail_is_held_elsewhere(const struct found *found);
 
 /** Write a clause about a limit that has the receiver's name in the wrong place, if there is one.
  */

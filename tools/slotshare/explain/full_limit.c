@@ -135,7 +135,7 @@ void write_why_mail_waits(FILE *line, const struct found *found) {
     const bool waits = limit->waiting > 0 || posted != NULL || found->queue != NULL ||
                        (stat != NULL && found->snapshot.counter[0].held_since != 0);
     fputs(found->brief && !waits ? "new mail would WAIT" : "mail WAITS", line);
-    if (stat != NULL && stat->longest_wait_ms >= 0 && !found->brief) {
+    if (stat != NULL && stat->longest_wait_ms >= 0 && (!found->brief || found->queue == NULL)) {
         fprintf(line, " for %s", text_duration_ms(stat->longest_wait_ms).text);
     }
     if (drained) {

@@ -74,8 +74,7 @@ static bool row_shows_limit_is_full(const struct found *found, const json_t *ent
     if (strncmp(row, counter, length) != 0 || row[length] != (is_per_sender ? ',' : '\0')) {
         return false;
     }
-    if ((is_per_sender || explain_mail_is_held_elsewhere(found)) &&
-        field_number(entry, "queued") > 0) {
+    if ((is_per_sender || found->own.held_by_senders > 0) && field_number(entry, "queued") > 0) {
         return true;
     }
     (void)snprintf(counter, sizeof counter, "%s%s", row, name_option[limit->option].suffix);
@@ -99,15 +98,6 @@ struct mail_figures explain_mail_of_this_host(const struct found *found, const c
     return sum;
 }
 
-bool explain_mail_is_held_elsewhere(const struct found *found) {
-    for (uint32_t i = 0; i < found->why.count; i++) {
-        if (explain_mail_of_this_host(found, found->why.counter[i].counter).held_by_senders > 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Only this host's reports tell that, and only of a receiver that has a limit. */
 static bool has_no_mail_for_receiver(const struct found *found, const json_t *sender) {
     bool has_limit = false;
@@ -115,7 +105,7 @@ static bool has_no_mail_for_receiver(const struct found *found, const json_t *se
         has_limit |= found->why.counter[i].limit >= 0 && !found->why.counter[i].observed;
     }
     return has_limit && explain_mail_of_this_host(found, field_text(sender, "name")).queued > 0 &&
-           !explain_mail_is_held_elsewhere(found);
+           found->own.held_by_senders == 0;
 }
 
 const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle) {
@@ -145,8 +135,7 @@ void explain_write_sender_at_limit(FILE *line, const struct found *found) {
         return;
     }
     fprintf(line, "\n%s%s is full",
-            explain_mail_is_held_elsewhere(found) ? "" : "perhaps unrelated: ",
-            field_text(row, "name"));
+            found->own.held_by_senders > 0 ? "" : "perhaps unrelated: ", field_text(row, "name"));
     if (field_number(row, "queued") > 0) {
         fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));
     }
