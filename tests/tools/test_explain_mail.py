@@ -56,13 +56,14 @@ class Mail(SendersCase):
         self.assertNotIn("queued", self.answer({"name": "limit:far", "queued": 3}, about=(*bob, "--domain", "near.example")))
 
     def test_a_sender_needs_no_prefix(self):
-        self.begin(EACH + '[limit "shut"]\nsenders = from:shut@a.example\nmessage_rate = 0/1\n')
+        self.begin(EACH + '[limit "unused"]\nsenders = from:new@a.example\nmessage_rate = 1/1\n')
         for name, prefixed in ("news@a.example", "from:news@a.example"), ("root", "uid:0"), ("bob@a.example", "bob@a.example"):
             self.sends(prefixed)
             self.assertIn("mail WAITS", self.answer(about=("--sender", name)))
-        self.assertIn("its limit is 0", self.answer(about=("--sender", "Shut@a.example")))
+        self.assertIn('[limit "unused"]', self.answer(about=("--sender", "New@a.example")))
         for row in "limit:each,sender:from:bob@a.example", "limit:pair,sender:from:eve@a.example,domain:far.example":
-            self.assertIn(f"7 queued under {row}", self.answer({"name": row, "queued": 7}, about=("--sender", re.search(r"\w+@a.example", row)[0])))
+            about = "--sender", re.search(r"\w+@a.example", row)[0]
+            self.assertIn(f"7 queued under {row}", self.answer({"name": row, "queued": 7}, about=about))
 
     def test_mail_of_a_second_source_address_is_of_this_host(self):
         self.begin(FAR + "count_per = address\n")

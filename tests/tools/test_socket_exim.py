@@ -112,7 +112,7 @@ class EximTest(Case):
         self.assertEqual({item for item in self.pattern().split(" : ") if item.startswith("*")}, {"*@shut.example", "*@backup.example"})
 
     def test_an_unknown_or_unusual_delivery_gets_the_rule_for_all_hosts(self):
-        self.assertRegex(self.ask("check"), r"^ok unexplained=\d+$")
+        self.assertRegex(self.ask("check"), r"^ok stuck=\d+$")
         self.assertEqual(self.pattern(), "*")
         self.ask("routed", HOST)
         self.ask("host", "a:b", "refused")

@@ -147,14 +147,20 @@ static void check_exim(const struct snapshot *snapshot, const char *program, con
                                count_lines(config, "Slotshare_each_mail*") > 0;
     const int transports =
         count_lines(config, "driver*=*smtp*") - count_lines(config, "protocol*=*lmtp*");
-    const int limited = count_lines(config, ".include*/slotshare/exim/slotshare.transport*");
-    if (transports > 0 && count_lines(config, "*slotshare*") == 0) {
+
+    /* Only `exim on` includes our own files. A setup by hand may leave transports out. */
+    int limited = count_lines(config, "*slotshare*") > 0 ? transports : 0;
+    if (count_lines(config, ".include*/slotshare/exim/slotshare.retry*") > 0) {
+        limited = count_lines(config, ".include*/slotshare.transport*");
+    }
+
+    if (transports > 0 && limited == 0) {
         facts.cost = "mail leaves without limits";
         problem_add(out, &facts, "Exim runs without slotshare");
     } else if (needs_service && socket_service_is_stopped()) {
         facts.cost = "it defers all outgoing mail";
         problem_add(out, &facts, "slotshare-socket does not answer Exim");
-    } else if (limited > 0 && limited < transports) { /* a setup by hand has only copies */
+    } else if (limited < transports) {
         facts.level = PROBLEM_WARNING;
         facts.cost = "its mail leaves without limits";
         problem_add(out, &facts, "a transport of Exim runs without slotshare");

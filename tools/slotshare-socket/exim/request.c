@@ -136,7 +136,7 @@ static void answer_settings_check(struct service *service, struct client *client
         client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n", wrong);
     } else {
         ensure_retry_rule_socket_listens(service);
-        client_append(client, "ok unexplained=%" PRId64 "\n", backlog_stuck_s(service));
+        client_append(client, "ok stuck=%" PRId64 "\n", backlog_stuck_s(service));
     }
 }
 
