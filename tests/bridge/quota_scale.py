@@ -10,6 +10,7 @@ if a turn takes more than 100 ms of CPU. $SLOTSHARE_BUILD names another build th
 """
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import pathlib
@@ -21,7 +22,8 @@ import time
 from collections.abc import Iterator
 
 from paths import BUILD
-from bridges import Cluster, Node, wait_for
+from bridges import Cluster, Node
+from polling import wait_for
 
 EACH = '[limit "each"]\ncount_per = domain\ncluster_outbound_throttle_connections = {}/1d\n'
 STALL_US = 100000
@@ -36,6 +38,13 @@ def cpu_seconds(node: Node) -> float:
 def contains(path: pathlib.Path, text: bytes) -> bool:
     time.sleep(1)  # the file is large
     return text in path.read_bytes()
+
+
+def await_base_shares(node: Node) -> None:
+    """Until a new coordinator knows the usage of all members, a member sends only what it was granted. A domain that was refused soon
+    has a grant, so each attempt needs a new one."""
+    domains = (f"probe{number}.example.net" for number in itertools.count())
+    wait_for("a first message without a wait", lambda: node.ask("run", "--domain", next(domains), "--wait", "0", "true")[0] == 0, pause=0.5)
 
 
 class Measurement:
@@ -91,7 +100,7 @@ class Measurement:
             node.program, node.level = os.path.join(BUILD, "tests", "bridge_turn_meter"), "info"
             node.start()
         sender = self.cluster.worker(0)
-        wait_for("the first message", lambda: sender.ask("names 1").split()[0] == "1")
+        await_base_shares(nodes[0])
         with self.step("a first message to each domain"):
             sent = int(sender.ask(f"names {self.count}").split()[0])
             assert sent == self.count, f"only {sent} first messages needed no wait"
