@@ -3,7 +3,6 @@
 # Labels: quick unsanitized
 """The README and its picture repeat figures of docs/performance.md, and must agree with its tables."""
 import re
-import statistics
 import unittest
 
 from paths import SOURCE
@@ -13,10 +12,10 @@ QUICK, ALONE, TUNED = "slotshare, the quick start", "Postfix alone", "Postfix, t
 
 
 def column(section, title):
-    """Return the mean of each row's figures in this column."""
+    """Return each row's figure in this column, without its range."""
     text = (SOURCE / "docs/performance.md").read_text(encoding="utf-8").partition(f"## {section}\n")[2].partition("\n## ")[0]
     head, _, *rows = ([cell.strip() for cell in line.split("|")] for line in text.splitlines() if line.startswith("|"))
-    return {row[1].replace("`", ""): statistics.fmean(map(float, row[head.index(title)].replace("-", "inf").split(","))) for row in rows}
+    return {row[1].replace("`", ""): float(row[head.index(title)].split()[0].replace("-", "inf")) for row in rows}
 
 
 class Figures(unittest.TestCase):
@@ -41,7 +40,7 @@ class Figures(unittest.TestCase):
     def test_the_picture_shows_the_day(self):
         _, *texts = re.findall(r">([^<]+)</text>", (SOURCE / "docs/day.svg").read_text(encoding="utf-8"))
         self.assertEqual(dict(zip(texts[::2], texts[1::2])),
-                         {name: f"{mean:.1f}%" for name, mean in column("What you gain", "deferred by receivers, %").items()})
+                         {name: f"{percent:.1f}%" for name, percent in column("What you gain", "deferred by receivers, %").items()})
 
 
 if __name__ == "__main__":
