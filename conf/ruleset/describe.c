@@ -44,8 +44,8 @@ void describe_pace(unsigned per_minute, int64_t paused_until, const char *until,
                        CONF_REPLY_MAX, reply);
     } else {
         (void)snprintf(out, DESCRIBE_CAUSE_TEXT,
-                       "slowed to about %u messages a minute after the reply \"%.*s\"", per_minute,
-                       CONF_REPLY_MAX, reply);
+                       "slowed to at most %u messages a minute after the reply \"%.*s\"",
+                       per_minute, CONF_REPLY_MAX, reply);
     }
 }
 

@@ -20,7 +20,7 @@ void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out)
 void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until,
                                 char out[DESCRIBE_CAUSE_TEXT]);
 
-/** Write "slowed to about 60 messages a minute after the reply "421 ..."", or "paused until ...".
+/** Write "slowed to at most 60 messages a minute after the reply "421 ..."", or "paused until ...".
  * @param until  paused_until as text; NULL: write it in ISO 8601 */
 void describe_pace(unsigned per_minute, int64_t paused_until, const char *until, const char *reply,
                    char out[DESCRIBE_CAUSE_TEXT]);

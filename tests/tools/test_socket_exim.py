@@ -79,7 +79,7 @@ class EximTest(Case):
             for event in "tcp:connect", "smtp:connect", "tcp:close":
                 self.assertRegex(self.ask(event, host), "^ok")
         self.ask("msg:defer", "mx3.example", "data=-45:SMTP error from remote mail server after DATA: 451 4.7.1 unusual rate")
-        self.assertIn("slowed to about", self.call(SLOTSHARE, "override", "list")[1])
+        self.assertIn("slowed to at most", self.call(SLOTSHARE, "override", "list")[1])
 
     def test_a_reservation_expires(self):
         self.assertRegex(self.ask("routed", "one.example"), "^ok")
