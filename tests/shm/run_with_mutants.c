@@ -30,7 +30,7 @@ static bool is_caught(enum mutant mutant) {
 
 int run_with_mutants(const char *const *mutant, size_t count, int first) {
     int wrong = test_run();
-#if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)
+#ifdef WITHOUT_MUTANTS
     count = 0; /* the plain build shows that they are caught, in much less time */
 #endif
     for (size_t i = 0; wrong == 0 && i < count; i++) {
