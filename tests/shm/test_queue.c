@@ -193,3 +193,30 @@ PLACE_TEST(arguments, NULL) {
     slotshare_queue_close(queue);
     slotshare_queue_close(NULL);
 }
+
+/* With so many, a wake-up tries only those whose counters have changed. */
+PLACE_TEST(each_of_many_domains_gets_its_slot,
+           NODE_SMALL "[global]\ncount_per = domain\nconnections = 1\n") {
+    enum { DOMAINS = 48 };
+    slotshare *handle = place_open(place);
+    slotshare_queue *queue;
+    slotshare_slot held[DOMAINS];
+    assert_int_equal(slotshare_queue_open(handle, &queue), SLOTSHARE_OK);
+    for (int i = 0; i < DOMAINS; i++) {
+        char domain[16];
+        (void)snprintf(domain, sizeof domain, "d%d", i);
+        const struct slotshare_connection to = to_domain(domain);
+        assert_int_equal(slotshare_acquire(handle, &to, &held[i]), SLOTSHARE_OK);
+        assert_int_equal(slotshare_queue_add(queue, &to, &held[i], -1), SLOTSHARE_OK);
+    }
+
+    for (int i = DOMAINS - 1; i >= 0; i--) {
+        struct slotshare_ready ready;
+        assert_int_equal(slotshare_release(handle, held[i]), SLOTSHARE_OK);
+        assert_true(readable(queue, 60000));
+        assert_int_equal(slotshare_queue_next(queue, &ready), SLOTSHARE_OK);
+        assert_ptr_equal(ready.cookie, &held[i]);
+        assert_int_equal(ready.result, SLOTSHARE_OK);
+    }
+    slotshare_queue_close(queue);
+}

@@ -425,3 +425,17 @@ SMTP_TEST(a_killed_writer_delays_the_reader_by_one_pause, ONE_CONNECTION) {
     assert_string_equal(outcomes(), "A");
     assert_int_equal(cursor.lost, 1);
 }
+
+SMTP_TEST(a_segment_that_is_closed_between_two_connections_is_replaced, ONE_CONNECTION) {
+    assert_goes(dial(a, MAIL(1)));
+    slotshare_smtp_closed(a);
+    atomic_store(&observer->segment.header->closed, 1);
+    assert_int_equal(unlink(place->segment), 0);
+    assert_true(slotshare_must_hold(dial(a, MAIL(1))));
+    slotshare_smtp_closed(a);
+
+    place_close(observer);
+    skipped_ms += 60000;
+    assert_goes(dial(a, MAIL(1)));
+    assert_int_equal(dial(b, MAIL(1)), SLOTSHARE_FULL);
+}
