@@ -148,6 +148,10 @@ class Waiting(Case):
         self.assertRegex(far, RELAYED.replace("probably", "Postfix"))
         self.assertEqual((near, unknown), ("near.example: no limit applies", ""))
 
+    def test_the_next_hop_of_another_agent_is_no_relay(self):
+        for entry in "lmtp:[relay.example]:24", "discard:relay.example":
+            self.assertNotIn("through", self.answers(RELAY, "limit:relay", ("far.example", entry))[0])
+
     def test_the_default_transport_can_name_the_relay(self):
         self.assertRegex(self.answers(RELAY, "limit:relay", default_transport="smtp:[relay.example]")[0], RELAYED)
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare/relay.h"
 
+#include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -110,7 +111,7 @@ static bool find_transport(const char *domain, char value[LINE_BYTES]) {
 static struct relay parse_transport(char *entry) {
     struct relay hop = {.name = ""};
     (void)snprintf(hop.transport, sizeof hop.transport, "%s", strsep(&entry, ":,"));
-    if (entry != NULL && strcmp(hop.transport, "error") != 0 &&
+    if (entry != NULL && fnmatch("@(error|retry|discard|lmtp)", hop.transport, FNM_EXTMATCH) != 0 &&
         (entry[0] == '[' || entry[strcspn(entry, ".: ")] == '.')) {
         parse_relayhost(entry, &hop);
     }

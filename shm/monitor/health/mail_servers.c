@@ -151,7 +151,8 @@ static void check_exim(const struct snapshot *snapshot, const char *program, con
     /* Only `exim on` includes our own files. A setup by hand may leave transports out. */
     int limited = count_lines(config, "*slotshare*") > 0 ? transports : 0;
     if (count_lines(config, ".include*/slotshare/exim/slotshare.retry*") > 0) {
-        limited = count_lines(config, ".include*/slotshare.transport*");
+        limited = count_lines(config, ".include*/slotshare.transport*") +
+                  count_lines(config, "event_action*slotshare*");
     }
 
     if (transports > 0 && limited == 0) {
