@@ -9,7 +9,6 @@
 #include <string.h>
 #include <time.h>
 
-#include "conf/base/hash.h"
 #include "conf/base/sender.h"
 #include "shm/util/text.h"
 
@@ -174,12 +173,21 @@ static bool counter_is_full_in_sample(const struct slotshare_counter_stat *stat,
            (refused > 0 && stat->in_use >= stat->share);
 }
 
+/* Tell a counter from the one that had its index before. */
+static uint32_t hash_counter_name(const char *name) {
+    uint32_t sum = 0;
+    for (; *name != '\0'; name++) {
+        sum = 31 * sum + (unsigned char)*name;
+    }
+    return sum;
+}
+
 /* @return NULL: the counter was not used since the last reading, or the table is full */
 static struct series *add_series(struct history *history,
                                  const struct slotshare_counter_stat *stat) {
     const bool limited = stat->limit >= 0;
-    const struct seen now = {(uint32_t)hash_name(stat->name, strlen(stat->name)),
-                             (uint32_t)stat->takes, (uint32_t)stat->refusals};
+    const struct seen now = {hash_counter_name(stat->name), (uint32_t)stat->takes,
+                             (uint32_t)stat->refusals};
     struct seen *seen = &history->seen[stat->index % SEEN];
     const struct seen before = seen->name == now.name ? *seen : (struct seen){0};
     const bool active = now.takes != before.takes || now.refusals != before.refusals ||
