@@ -120,7 +120,7 @@ class Night(unittest.TestCase):
         rogue = self.enterContext(subprocess.Popen([sys.executable, "-c", ROGUE], stdin=subprocess.PIPE))
 
         # Which node is down, and what does it cost?
-        down = self.everywhere("down", rf"^mta5 is down or cut off since \S+ ?\S* \(.*kept for it, such as 1 of 6 of host:{FULL}.*--dead")
+        down = self.everywhere("down", rf"^mta5 is down or cut off since \S+ ?\S* \(.*kept for it, such as [^;]*1 of 6 of host:{FULL}.*--dead")
         self.assertRegex(down["command"], r"^nc -vz \S+ \d+$")
         cut = self.everywhere("cut-link", "^mta3 and mta4 do not hear each other since ")
         self.assertEqual(cut["command"], "nc -vz " + self.nowhere.removeprefix("tcp://").replace(":", " "))
