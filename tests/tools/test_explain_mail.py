@@ -55,6 +55,18 @@ class Mail(SendersCase):
                          "^bob: its mail may WAIT .* 3 queued under limit:far")
         self.assertNotIn("queued", self.answer({"name": "limit:far", "queued": 3}, about=(*bob, "--domain", "near.example")))
 
+    def test_exims_mail_with_room_waits_for_a_queue_run(self):
+        self.begin(FAR)
+        self.assertIn("exim -q", self.answer({"name": "limit:far", "queued": 3}, tried_only=True))
+        self.assertNotIn("exim -q", self.answer({"name": "limit:far", "queued": 3}))
+
+    def test_the_row_of_all_senders_is_stuck_only_if_no_other_is(self):
+        self.begin(FAR + EACH)
+        senders, far = {"name": "senders", "queued": 13, "stuck_s": 70}, {"name": "limit:far", "queued": 3}
+        self.assertIn("mail under senders is stuck", self.answer(senders, far))
+        with reporting(self.path("slotshare"), senders, far | {"stuck_s": 70}):
+            self.assertEqual(re.findall(r"under (\S+) is stuck", self.call(SLOTSHARE, "status")[1]), ["limit:far"])
+
     def test_a_sender_needs_no_prefix(self):
         self.begin(EACH + '[limit "unused"]\nsenders = from:new@a.example\nmessage_rate = 1/1\n')
         for name, prefixed in ("news@a.example", "from:news@a.example"), ("root", "uid:0"), ("bob@a.example", "bob@a.example"):

@@ -81,6 +81,11 @@ class EximTest(Case):
         self.ask("msg:defer", "mx3.example", "data=-45:SMTP error from remote mail server after DATA: 451 4.7.1 unusual rate")
         self.assertIn("slowed to at most", self.call(SLOTSHARE, "override", "list")[1])
 
+    def test_status_blames_a_pause_and_not_the_idle_limit(self):
+        request(self.path("run/socket"), "report host=one.example reply=550 5.4.5 Daily sending quota exceeded")
+        self.start(SLOTSHARE, "run", "--host", "one.example", "--wait", "forever", "true")
+        eventually("the note names the pace", lambda: "it is paced" in self.call(SLOTSHARE, "status")[1])
+
     def test_a_reservation_expires(self):
         self.assertRegex(self.ask("routed", "one.example"), "^ok")
         eventually("the slot is free", lambda: self.is_free("one.example"))

@@ -83,6 +83,10 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
                               const struct counter_row *row) {
     const struct slotshare_counter_stat *stat = &row->stat;
     char kept[PROBLEM_PART_MAX];
+    if (stat->cluster_in_use < stat->limit && stat->lowered && !row->overridden) {
+        fputs("it is paced, because the receiver has asked for less mail", out);
+        return;
+    }
     if (stat->cluster_in_use < stat->limit && is_full_only_from_normal_load(snapshot, row)) {
         fputs("full", out);
         return;

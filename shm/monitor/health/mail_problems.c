@@ -92,12 +92,17 @@ static void add_report_problems(const struct mail_report *report, struct problem
         problem_add(out, &facts, "%s needs attention", report->server);
     }
 
+    /* The row of all senders repeats the mail of the others, also that which limits hold. */
+    const struct mail_row *senders = mail_report_find_row(report, MAIL_ROW_OF_SENDERS);
     unsigned stuck = 0;
     for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
         const unsigned most = mail_row_is_minor(row->rank, row->mail.queued) ? 1 : STUCK_MAX;
-        if (row->mail.stuck_s > 0 && stuck++ < most) {
+        if (row != senders && row->mail.stuck_s > 0 && stuck++ < most) {
             add_stuck_mail_problem(row->name, row->mail.queued, row->mail.stuck_s, out);
         }
+    }
+    if (stuck == 0 && senders != NULL && senders->mail.stuck_s > 0) {
+        add_stuck_mail_problem(senders->name, senders->mail.queued, senders->mail.stuck_s, out);
     }
     if (report->untried_stuck_s > 0) {
         add_stuck_mail_problem(NULL, report->untried, report->untried_stuck_s, out);
