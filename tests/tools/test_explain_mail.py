@@ -72,6 +72,7 @@ class Mail(SendersCase):
         for name, prefixed in ("news@a.example", "from:news@a.example"), ("root", "uid:0"), ("bob@a.example", "bob@a.example"):
             self.sends(prefixed)
             self.assertIn("mail WAITS", self.answer(about=("--sender", name)))
+        self.assertIn("sender:root", self.call(SLOTSHARE, "explain", "--sender", "root", "--json")[1])
         self.assertIn('[limit "unused"]', self.answer(about=("--sender", "New@a.example")))
         for row in "limit:each,sender:from:bob@a.example", "limit:pair,sender:from:eve@a.example,domain:far.example":
             about = "--sender", re.search(r"\w+@a.example", row)[0]
