@@ -62,6 +62,13 @@ class ReportTest(test_watcher.WatcherCase):
         self.assertNotIn("mallory", self.call(SHMSTAT, "--prometheus")[1])
         self.assertIn('mail_queued{limit="limit:each,sender:mallory"} 3', self.call(SHMSTAT, "--prometheus", "--senders")[1])
 
+    def test_a_drain_blames_no_sender(self):
+        self.begin('[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n' + ONE)
+        self.assertEqual(self.call(SLOTSHARE, "drain")[0], 0)
+        self.queue(*[("deferred", f"A{n}", 5, refusal().replace(">", " sender=bob>"), "a.example") for n in range(3)])
+        eventually("the receiver has the mail", lambda: self.rows("queued") == {COUNTER: 3, "senders": 3})
+        self.assertEqual(self.rows("state")[COUNTER], "closed")
+
     def test_a_sender_closes_no_receiver(self):
         self.begin('[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n' + ONE)
         self.assertEqual(self.call(SLOTSHARE, "override", "set", "0", "--sender", "mallory", "--for", "1d")[0], 0)

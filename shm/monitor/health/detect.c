@@ -114,7 +114,9 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
     fputs(kept, out);
     if (kept[0] == '\0' && snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit) {
         fprintf(out, ", and %s ", snapshot->segment.stat.node);
-        if (stat->share == 0) {
+        if (snapshot->segment.stat.drained) {
+            fputs("is drained", out);
+        } else if (stat->share == 0) {
             fputs("has no share of it now", out);
         } else {
             fprintf(out, "uses %d of its share of %d", stat->in_use, stat->share);
@@ -477,11 +479,12 @@ static void add_quota_needs_bridge_problem(const char *counter, struct problem_l
 }
 
 void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out) {
-    static const struct problem_facts dead = {.kind = "bridge-dead",
-                                              .level = PROBLEM_CRITICAL,
-                                              .cost = "this host sends mail only slowly",
-                                              .advice = "start it",
-                                              .command = "systemctl start slotshare-bridge"};
+    static const struct problem_facts dead = {
+        .kind = "bridge-dead",
+        .level = PROBLEM_CRITICAL,
+        .cost = "this host sends mail only slowly, and soon none under a quota",
+        .advice = "start it",
+        .command = "systemctl start slotshare-bridge"};
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
     problem_list_init(out, stat->clustered ? stat->node : "");
     out->name = snapshot->name;

@@ -186,8 +186,12 @@ static const struct bound *find_tightest(const struct limits_view *limits, bool 
 static const struct bound *find_holding(const struct limits_view *limits) {
     const struct bound *of_sender = find_tightest(limits, true);
     const struct bound *of_receiver = find_tightest(limits, false);
-    return of_receiver == NULL || (of_sender != NULL && is_full(of_sender)) ? of_sender
-                                                                            : of_receiver;
+    if (of_sender == NULL || of_receiver == NULL) {
+        return of_sender != NULL ? of_sender : of_receiver;
+    }
+
+    const bool is_drained = of_sender->is_closed && of_sender->limit > 0;
+    return is_full(of_sender) && !is_drained ? of_sender : of_receiver;
 }
 
 uint64_t limits_holding_id(const struct limits_view *limits) {
@@ -291,7 +295,7 @@ void mail_rows_add_sender(struct mail_rows **rows, const struct mail_class_view 
                           const struct mail_figures *own) {
     const struct bound *bound = find_tightest(&class->limits, true);
     struct mail_figures mail = *own;
-    if (bound == NULL || !is_full(bound)) {
+    if (bound == NULL || !is_full(bound) || bound != find_holding(&class->limits)) {
         mail.queued = mail.recipients = 0;
     }
     if (bound == NULL || !counter_is_of_sender(counter_of(class, bound)) ||
