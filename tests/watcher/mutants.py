@@ -24,7 +24,7 @@ KINDS = [
     (rf"(\(void\))?({CLEAN_UP})", "if (!{}) ", ""),
     (r"backlog_saves_capacity_of\(", "!{} && ", "starved"),
     (r"line->hold = \(struct hold\)\{.at", "if (!{}) ", "mx.dead.example is called stuck"),
-    (r"line->hold = hold_by_limit", "if (!{}) ", "wrong reason"),
+    (r"line->hold = \(struct hold\)\{now, limit", "if (!{}) ", "wrong reason"),
     (r"booking_add_to_view\(bound", "if (!{}) ", "loop"),
     (r"note_deliveries\(", "if (!{}) ", "is called stuck"),
     (r"oldest->destination->was_passed = ", "if (!{}) ", "waits behind new mail"),

@@ -7,7 +7,6 @@
 
 #include "base/macros.h"
 #include "conf/base/sender.h"
-#include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"

@@ -13,7 +13,6 @@
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/health/mail_problems.h"
-#include "shm/monitor/mail/reports.h"
 #include "shm/monitor/snapshot_mail.h"
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/text.h"

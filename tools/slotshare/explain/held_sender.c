@@ -7,7 +7,6 @@
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
 #include "conf/check/senders.h"
-#include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/explain/explain.h"
