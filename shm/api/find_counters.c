@@ -110,6 +110,8 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     if (result != SLOTSHARE_OK) {
         return result;
     }
+    self->counted.quotas = 0;
+
     struct ruleset_matches matches;
     /* acquire: before the rule sets. If they change meanwhile, the limits generation makes the
      * acquire fail. */

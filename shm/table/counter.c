@@ -406,6 +406,13 @@ int counter_name(const struct segment *segment, uint32_t index, char *out) {
     return generation_is_unchanged(counter, generation) && strlen(out) == length ? (int)length : -1;
 }
 
+bool counter_find_limit(const struct segment *segment, uint32_t index, struct ruleset_match *out) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    const struct ruleset rules = segment_rules(segment, NULL);
+    return counter_name(segment, index, name) > 0 &&
+           ruleset_resolve_counter(&rules, name, out) == SLOTSHARE_OK;
+}
+
 void counter_request_larger_share(const struct segment *segment, uint32_t index) {
     _Atomic uint64_t *word = &segment->wanted[index / 64];
     _Atomic uint64_t *summary = &segment->wanted[segment->wanted_words + index / 4096];

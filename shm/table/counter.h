@@ -41,6 +41,9 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
  * @return its length; -1: not live, changed meanwhile, or damaged. */
 int counter_name(const struct segment *segment, uint32_t index, char *out);
 
+/** Find the limit in force of the counter in this entry. @return false: it has none */
+bool counter_find_limit(const struct segment *segment, uint32_t index, struct ruleset_match *out);
+
 /** Return {generation:32, index + 1:32}, which no later counter in this entry has. relaxed: the
  * caller has found the counter, or only compares this */
 static inline uint64_t counter_unique_id(const struct segment *segment, uint32_t index) {

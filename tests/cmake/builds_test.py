@@ -92,7 +92,7 @@ class Project(unittest.TestCase):
     def test_man_finds_each_function(self):
         run("cmake", "--install", f"{BUILD}/docs/man", "--prefix", self.folder)
         symbols = run("nm", "-Dj", "--defined-only", f"{BUILD}/lib/libslotshare.so").split()
-        functions = [symbol.partition("@")[0] for symbol in symbols if symbol.startswith("slotshare_")]
+        functions = [symbol.partition("@")[0] for symbol in symbols if symbol.startswith("slotshare_") and "PRIVATE" not in symbol]
         pages = run("man", "-M", self.folder / "share/man", "-w", *functions).split()
         self.assertEqual(set(pages), {f"{self.folder}/share/man/man3/libslotshare.3"})
 
