@@ -23,7 +23,6 @@
 #include "shm/api/own_config.h"
 #include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
-#include "shm/segment/liveness.h"
 #include "shm/segment/lock.h"
 #include "shm/table/hot.h"
 #include "shm/wait/wait.h"
@@ -183,14 +182,9 @@ static int activate_rule_set(const struct segment *segment, uint32_t me, const s
  * @return false: the time is over */
 static bool lock_limits_for_change(slotshare *handle, int timeout_ms) {
     const struct timespec pause = {.tv_nsec = 1000000};
-    struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= timeout_ms; waited++) {
-        if (pthread_mutex_trylock(&handle->mutex) == 0) {
-            if (liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
-                                                 &segment->header->changing, handle->leader)) {
-                return true;
-            }
-            pthread_mutex_unlock(&handle->mutex);
+        if (handle_try_lock_task(handle, &handle->segment.header->changing)) {
+            return true;
         }
         (void)nanosleep(&pause, NULL);
     }
@@ -225,8 +219,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
         caps_set_ceiling_rules(segment, self->owner, NULL, 0);
     }
     conf_free(change->conf);
-    liveness_unlock_singleton_task(&segment->header->changing);
-    pthread_mutex_unlock(&handle->mutex);
+    handle_unlock_task(handle, &segment->header->changing);
     if (result == SLOTSHARE_OK) {
         struct throttle_entry found;
         for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
@@ -248,8 +241,7 @@ int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, 
     if (size > 0 || segment_has_ceiling_rules(segment)) {
         caps_set_ceiling_rules(segment, me, rules, size);
     }
-    liveness_unlock_singleton_task(&segment->header->changing);
-    pthread_mutex_unlock(&handle->mutex);
+    handle_unlock_task(handle, &segment->header->changing);
     return SLOTSHARE_OK;
 }
 

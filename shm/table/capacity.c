@@ -13,7 +13,6 @@
 
 #include "base/macros.h"
 #include "shm/limits/caps.h"
-#include "shm/segment/liveness.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 #include "shm/table/slot.h"
@@ -84,28 +83,9 @@ static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint3
     return turned;
 }
 
-/* One thread of one process at a time evicts counters. */
-static bool begin_evicting(slotshare *handle) {
-    struct segment *segment = &handle->segment;
-    if (pthread_mutex_trylock(&handle->mutex) != 0) {
-        return false;
-    }
-    if (!liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
-                                          &segment->header->resizing, handle->leader)) {
-        pthread_mutex_unlock(&handle->mutex);
-        return false;
-    }
-    return true;
-}
-
-static void end_evicting(slotshare *handle) {
-    liveness_unlock_singleton_task(&handle->segment.header->resizing);
-    pthread_mutex_unlock(&handle->mutex);
-}
-
 uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t visits) {
     const struct segment *segment = &handle->segment;
-    if (!begin_evicting(handle)) {
+    if (!handle_try_lock_task(handle, &segment->header->resizing)) {
         return 0;
     }
 
@@ -118,7 +98,7 @@ uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t v
     }
     atomic_store_explicit(&segment->header->sweep, (at + visits) % count, memory_order_relaxed);
 
-    end_evicting(handle);
+    handle_unlock_task(handle, &segment->header->resizing);
     return retired;
 }
 
@@ -135,7 +115,8 @@ void capacity_trim_counters(slotshare *handle, uint32_t me, struct trimming *tri
     const struct segment *segment = &handle->segment;
     const uint32_t used =
         atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed);
-    if ((used <= DISPOSABLE_MAX && !trimming->evicts) || !begin_evicting(handle)) {
+    if ((used <= DISPOSABLE_MAX && !trimming->evicts) ||
+        !handle_try_lock_task(handle, &segment->header->resizing)) {
         return;
     }
 
@@ -148,7 +129,7 @@ void capacity_trim_counters(slotshare *handle, uint32_t me, struct trimming *tri
             trimming->disposable += !is_gone;
         }
     }
-    end_evicting(handle);
+    handle_unlock_task(handle, &segment->header->resizing);
 
     trimming->next = end;
     if (end == count) {
