@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "base/macros.h"
+#include "conf/base/parser.h"
 #include "shm/limits/caps.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
@@ -102,6 +103,17 @@ uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t v
     return retired;
 }
 
+/* Monitors ask for such a counter by name, and the configuration bounds their number. */
+static bool is_sole_counter_of_limit(const struct segment *segment, uint32_t index) {
+    struct ruleset_match match;
+    if (!counter_find_limit(segment, index, &match) || match.each) {
+        return false;
+    }
+    const uint8_t named_by_section =
+        match.scope == SLOTSHARE_SCOPE_GLOBAL ? 0 : section_default_count_per(match.scope);
+    return (match.parts & ~named_by_section) == 0;
+}
+
 /* The totals of a counter that was ever full tell why mail waits, or what a trial has found. */
 static bool is_disposable(const struct segment *segment, const struct counter *counter) {
     return counter_is_live(counter) &&
@@ -124,7 +136,8 @@ void capacity_trim_counters(slotshare *handle, uint32_t me, struct trimming *tri
     const uint32_t visits = MIN(count / CALLS_PER_PASS + 1, (uint32_t)VISITS_MAX);
     const uint32_t end = MIN(trimming->next + visits, count);
     for (uint32_t i = trimming->next; i < end; i++) {
-        if (is_disposable(segment, &segment->counters[i])) {
+        if (is_disposable(segment, &segment->counters[i]) &&
+            !is_sole_counter_of_limit(segment, i)) {
             const bool is_gone = trimming->evicts && evict_idle_counter(segment, me, i);
             trimming->disposable += !is_gone;
         }

@@ -32,7 +32,8 @@ struct trimming {
 };
 
 /** Visit the next part of the table. Monitors read every counter, so once a thousand are idle and
- * were never full, evict those. That loses their totals, so it happens in rare batches. */
+ * were never full, evict those. That loses their totals, so it happens in rare batches, and spares
+ * the limits that have only one counter. */
 void capacity_trim_counters(slotshare *handle, uint32_t me, struct trimming *trimming);
 
 /** Return whether the table is so full that insertions should evict counters. */

@@ -452,3 +452,27 @@ PLACE_TEST(the_bridge_evicts_many_idle_counters_unless_they_were_full,
     use_domains(handle, 1000, 3000);
     assert_int_equal(counters_after_a_minute(control, handle), 3);
 }
+
+PLACE_TEST(the_bridge_keeps_the_idle_counters_of_sections_without_count_per,
+           "[node]\nname = mta1\n[global]\nconnections = 20\n"
+           "[limit \"one\"]\ndomains = partner\nconnections = 5\n"
+           "[limit \"many\"]\ndomains = partner\ncount_per = domain\nconnections = 5\n"
+           "[domain \"partner\"]\nconnections = 5\n"
+           "[host \"*.one\"]\nconnections = 5\n"
+           "[host \"*.many\"]\ncount_per = host\nconnections = 5\n") {
+    struct control *control = bridge_open(place);
+    slotshare *handle = place_join(place);
+    slotshare_slot slot[3];
+    assert_int_equal(take_domain(handle, "partner", &slot[0]), SLOTSHARE_OK);
+    assert_int_equal(take_host(handle, "mx.one", &slot[1]), SLOTSHARE_OK);
+    assert_int_equal(take_host(handle, "mx.many", &slot[2]), SLOTSHARE_OK);
+    for (int i = 0; i < 3; i++) {
+        assert_int_equal(slotshare_release(handle, slot[i]), SLOTSHARE_OK);
+    }
+
+    use_domains(handle, 0, 3000);
+    assert_int_equal(counters_after_a_minute(control, handle), 4);
+    assert_int_equal(stat_of(handle, "limit:one").takes, 1);
+    assert_int_equal(stat_of(handle, "domain:partner").takes, 1);
+    assert_int_equal(stat_of(handle, "host:*.one").takes, 1);
+}
