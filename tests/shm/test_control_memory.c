@@ -58,6 +58,7 @@ PLACE_TEST(allocations_fail, NULL) {
     assert_int_equal(slotshare_acquire(worker, &a, &slot[0]), SLOTSHARE_OK);
     assert_int_equal(slotshare_acquire(worker, &a, &slot[1]), SLOTSHARE_OK);
     bridge_close(control);
+    int refused_opens = 0;
     for (int n = 0, done = 0; !done; n++) {
         place->error[0] = '\0';
         alloc_fail(n);
@@ -67,6 +68,7 @@ PLACE_TEST(allocations_fail, NULL) {
             serve(place, control, next);
         }
         done = alloc_all();
+        refused_opens += !done && result != SLOTSHARE_OK;
         assert_true((control != NULL) == (result == SLOTSHARE_OK));
         assert_true(!done || control != NULL);
         bridge_close(control);
@@ -74,6 +76,7 @@ PLACE_TEST(allocations_fail, NULL) {
         assert_int_equal(stat_of(worker, "host:a").in_use, 2);
         bridge_close(control);
     }
+    assert_true(refused_opens > 0);
     assert_int_equal(slotshare_release(worker, slot[0]), SLOTSHARE_OK);
     assert_int_equal(slotshare_release(worker, slot[1]), SLOTSHARE_OK);
     assert_int_equal(stat_of(worker, "host:a").in_use, 0);
