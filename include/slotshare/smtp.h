@@ -120,7 +120,8 @@ SLOTSHARE_STEP int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotsh
 
 /**
  * Ask before the content. Rate limits with a longer window, the *quotas*, count only here, so a
- * refusal of MAIL or RCPT uses none. Waits for at most five seconds.
+ * refusal of MAIL or RCPT uses none. If the receiver defers the content, its quotas get the count
+ * back, but a sender's do not. Waits for at most five seconds.
  *
  * Call it before DATA or the first BDAT. If you pipeline DATA, call it after the reply 354. If the
  * mail is held then, close the socket without a final dot or QUIT.

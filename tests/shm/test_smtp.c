@@ -176,6 +176,55 @@ SMTP_TEST(a_quota_counts_only_accepted_recipients, QUOTA) {
     assert_int_equal(counted(), 4);
 }
 
+/* Send two recipients, with these replies before and after slotshare_smtp_data().
+ * @return by how much the count has risen */
+static int cost_of(const char *before, const char *after) {
+    begin(b, MAIL(1)); /* so that a refund of too much shows */
+    finish(b, 1);
+    slotshare_smtp_closed(b);
+    const int earlier = counted();
+
+    begin(a, MAIL(2));
+    hear(a, before);
+    assert_goes(slotshare_smtp_data(a, 2));
+    hear(a, after);
+    slotshare_smtp_closed(a);
+    return counted() - earlier;
+}
+
+#define TWO_ACCEPTED "250 ok\n250 ok\n250 ok\n"
+
+SMTP_TEST(a_quota_gets_back_deferred_content_once, QUOTA) {
+    assert_int_equal(cost_of(TWO_ACCEPTED, "451 later"), 0);
+    assert_int_equal(cost_of(TWO_ACCEPTED, "354 go on\n451-not\n451 now\n421 bye"), 0);
+    assert_int_equal(cost_of(TWO_ACCEPTED "354 go on", "452 full\n354 go on\n452 full"), 0);
+    assert_int_equal(cost_of("", TWO_ACCEPTED "451 later"), 0);
+}
+
+SMTP_TEST(content_that_is_not_certainly_deferred_stays_counted, QUOTA) {
+    assert_int_equal(cost_of(TWO_ACCEPTED, "354 go on"), 2);
+    assert_int_equal(cost_of(TWO_ACCEPTED, "354 go on\n554 no"), 2);
+    assert_int_equal(cost_of(TWO_ACCEPTED, "354 go on\n250 queued\n421 bye"), 2);
+    assert_int_equal(cost_of("", "250 ok\n250 ok\n450 not this one\n250 queued"), 2);
+    assert_int_equal(cost_of("", "250 ok\n250 ok\n450 not this one"), 2);
+}
+
+SMTP_TEST(a_short_rate_gets_no_refund, RATE) {
+    assert_int_equal(cost_of(TWO_ACCEPTED, "354 go on\n451 later"), 2);
+}
+
+SMTP_TEST(a_refund_is_of_the_own_message_and_not_for_its_sender,
+          QUOTA "[limit \"s\"]\nsenders = ann\nrecipient_rate = 20/3600\n") {
+    begin(a, MAIL(2, .sender = "ann"));
+    assert_goes(slotshare_smtp_data(a, 2));
+    begin(b, MAIL(5));
+    finish(b, 5);
+
+    hear(a, TWO_ACCEPTED "451 later");
+    assert_int_equal(counted(), 5);
+    assert_int_equal(stat_of(observer, "limit:s,recipients").in_use, 2);
+}
+
 SMTP_TEST(a_full_quota_holds_mail_at_each_step_without_an_outcome, QUOTA) {
     begin(a, MAIL(20));
     begin(b, MAIL(1));

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** Count a message, with options that only the library itself has. */
-#include <slotshare/slotshare.h>
+#include "include/private/counted.h"
 
 /** Flags in addition to enum slotshare_counting. */
 enum {
@@ -14,3 +14,6 @@ enum {
 /** As slotshare_count(), for valid arguments. */
 int message_count(slotshare *handle, const struct slotshare_connection *connection,
                   unsigned recipients, unsigned what, uint64_t *retry_ms);
+
+/** Of the receipts in a copy of thread.counted, refund those of receivers' quotas. */
+void message_refund_receiver(slotshare *handle, const struct counted *counted);

@@ -13,7 +13,9 @@
  *
  *  1. Short rate limits count it on the way to ENVELOPE. The first message of a connection is
  *     *prepaid* with the slot instead, or all waiting workers would connect for one free place.
- *  2. Quotas are checked at each step, and count it on the way to CONTENT.
+ *  2. Quotas are checked at each step, and count it on the way to CONTENT. If the content is
+ *     deferred, those of the receiver get a refund. A sender's get none, or a hacked account could
+ *     show any amount of spam to a receiver that defers it.
  *  3. Each attempt has one outcome (outcome_ring.h), unless a limit has held it.
  *
  * connection.c and transaction.c have the steps, step.h lets them wait, and reply.h follows the
@@ -39,6 +41,7 @@ struct smtp_session {
 
     bool owes_outcome;            /**< an attempt is under way */
     unsigned accepted;            /**< recipients of the present message */
+    struct counted counted;       /**< the receipts of the message in CONTENT */
     unsigned replies;             /**< since MAIL FROM */
     int last_code;                /**< of the last whole reply */
     char lines[REPLY_READ + 1];   /**< the lines so far of a refusal that is being read */

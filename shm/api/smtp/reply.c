@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/macros.h"
+#include "shm/api/slots/message.h"
 #include "shm/table/outcome_ring.h"
 
 enum { CODE_DIGITS = 3 };
@@ -92,6 +93,10 @@ static void count_skipped_steps(slotshare_smtp *smtp) {
 }
 
 static void end_message(slotshare_smtp *smtp, int code) {
+    if (smtp->session.stage == SMTP_CONTENT && code / 100 == 4) {
+        message_refund_receiver(smtp->session.handle, &smtp->session.counted);
+    }
+
     if (is_refusal(code)) {
         smtp_record_failure(smtp);
     } else {

@@ -220,6 +220,14 @@ static int try_data(slotshare_smtp *smtp, uint64_t *retry_ms) {
     return smtp_count(smtp, accepted, COUNT_QUOTAS, retry_ms);
 }
 
+static void keep_receipts(struct smtp_session *session) {
+    struct thread *self;
+    session->counted.quotas = 0;
+    if (session->handle != NULL && handle_get_cached_thread_state(session->handle, &self)) {
+        session->counted = self->counted;
+    }
+}
+
 int slotshare_smtp_data(slotshare_smtp *smtp, unsigned accepted) {
     if (!smtp_enter(smtp)) {
         return SLOTSHARE_EINVAL;
@@ -240,6 +248,7 @@ int slotshare_smtp_data(slotshare_smtp *smtp, unsigned accepted) {
     if (result == SLOTSHARE_OK) {
         session->stage = SMTP_CONTENT;
         session->refusal[0] = '\0'; /* of other recipients */
+        keep_receipts(session);
     }
     return result;
 }
