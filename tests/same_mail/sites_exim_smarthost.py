@@ -56,13 +56,13 @@ def smarthost_behind_an_alias(t):
 
 @site(*EXIM)
 def smarthost_after_waiting(t):
-    """A message to several domains stays one, after it has waited for a slot and has been greylisted. Both attempts count."""
+    """A message to several domains stays one, after it has waited for a slot and has been greylisted. It counts once."""
     closed = t.limit(host=RELAY, connections=1, recipients=(100, 3600), closed=True)
     start(t, refuse=defers(1, "451 4.7.1 greylisted"))
     until_refused(t, t.send([spread(8, 4, name) for name in "abc"]))
     t.open(closed)
     finish_with(t, 3)
-    require_used(t, RELAY, 48)
+    require_used(t, RELAY, 24)
 
 
 @site(*EXIM)

@@ -87,20 +87,6 @@ void check_rates(const struct message *message, enum host_id host, bool is_attem
     }
 }
 
-bool would_exceed_sender(const struct message *message) {
-    const struct history *history = &mail_of_sender[message->sender];
-    const int *most = plan.sender.most;
-    int messages = 1, recipients = message->recipients;
-    for (int i = 0; i < history->count; i++) {
-        if (day_ms - history->sent[i].at < plan.sender.window_ms) {
-            messages++;
-            recipients += history->sent[i].recipients;
-        }
-    }
-    return (most[MESSAGES] != 0 && messages > most[MESSAGES]) ||
-           (most[RECIPIENTS] != 0 && recipients > most[RECIPIENTS]);
-}
-
 static void forget_last_content(const struct allowance *allowance, struct history *history,
                                 const struct message *message) {
     for (int i = history->count - 1; i >= 0 && allowance->window_ms > RATE_MAX_MS; i--) {

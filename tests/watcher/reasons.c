@@ -97,7 +97,7 @@ static void observe(void) {
                 continue;
             }
 
-            if (!fits(least, message) || (limit >= HOSTS && would_exceed_sender(message))) {
+            if (!fits(least, message)) {
                 full_at[limit] = day_ms;
             }
             const bool has_choice = limit < HOSTS && domains[message->domain].hosts > 1;
