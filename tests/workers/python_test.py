@@ -16,7 +16,7 @@ from pathlib import Path
 from unittest import mock
 
 from paths import use_python_adapter
-from fake_receiver import Receiver
+from fake_receiver import Dialogue, Receiver
 from polling import poll
 
 use_python_adapter()
@@ -37,10 +37,10 @@ class Case(unittest.TestCase):
     def connect(self, kind=SMTP, wait=0, **options):
         return kind("127.0.0.1", self.receiver.port, "worker.example", config=self.config, wait=wait, **options)
 
-    def offer_tls(self, how):
+    def offer_tls(self, how, name="mx"):
         pem = self.folder / "receiver.pem"
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=mx", "-keyout", pem, "-out", pem],
-                       check=True, capture_output=True)
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", f"/CN={name}", "-keyout", pem, "-out", pem,
+                        "-addext", "subjectAltName=IP:127.0.0.1"], check=True, capture_output=True)
         self.receiver.use_certificate(pem)
         self.receiver.tls = how
         context = ssl.create_default_context(cafile=pem)
@@ -151,31 +151,83 @@ class Batch(Case):
         self.assertEqual((waiter.result()[0], self.receiver.most, len(self.receiver.peers)), (221, 1, 3))
 
     def test_a_receiver_without_starttls_gets_neither_password_nor_mail(self):
-        client = self.logged_in()
+        client = self.logged_in(wait=600)
         self.receiver.tls = "none"
         self.expect_held_after(client, "EHLO")
 
     def test_nor_does_one_with_another_certificate(self):
-        client = self.logged_in()
+        client = self.logged_in(wait=600)
         self.offer_tls("starttls")
         self.expect_held_after(client, "EHLO", "STARTTLS")
 
     def test_nor_does_one_that_refuses_at_the_greeting(self):
-        client = self.logged_in()
+        client = self.logged_in(wait=600)
         self.receiver.greeting = "554 no"
         self.expect_held_after(client)
 
-    def test_a_greeting_of_421_gets_further_tries(self):
+    def test_an_unverified_certificate_must_stay_the_same(self):
+        self.context = None
         client = self.logged_in(wait=600)
-        self.receiver.greeting = "421 4.3.2 Service not available"
-        with mock.patch("slotshare.smtp.time", wraps=time) as clock:
-            clock.sleep = lambda _: setattr(self.receiver, "greeting", "")
-            self.send_in_next_connection(client)
         self.send_in_next_connection(client)
-        self.assertEqual([each.messages for each in self.receiver.ledger.sessions], [1, 0, 1, 1])
+        self.offer_tls("starttls")
+        self.expect_held_after(client, "EHLO", "STARTTLS")
+
+    def test_also_with_tls_from_the_start(self):
+        self.offer_tls("wrapper")
+        with self.connect(SMTP_SSL, wait=600) as client:
+            client.login("me", "secret")
+            self.offer_tls("wrapper")
+            self.expect_held_after(client)
+
+    def renew_certificate(self):
+        self.offer_tls("starttls", "renewed")
+        self.context.load_verify_locations(self.folder / "receiver.pem")
+
+    def test_also_if_only_its_issuer_is_verified(self):
+        client = self.logged_in()
+        self.renew_certificate()
+        self.expect_held_after(client, "EHLO", "STARTTLS")
+
+    def test_a_certificate_with_a_verified_name_can_change(self):
+        self.context.check_hostname = True
+        client = self.logged_in()
+        self.renew_certificate()
+        self.send_in_next_connection(client)
+        self.assertEqual([each.messages for each in self.receiver.ledger.sessions], [1, 1])
+
+    def test_cram_md5_without_tls_never_falls_back_to_plain(self):
+        for offer, verbs in ("CRAM-MD5 PLAIN", ["EHLO", "AUTH"]), ("PLAIN", ["EHLO"]):
+            with (mock.patch.object(Dialogue, "smtp_ehlo", side_effect=["250-mx\r\n250 AUTH CRAM-MD5", f"250-mx\r\n250 AUTH {offer}"]),
+                  mock.patch.object(Dialogue, "smtp_auth", side_effect=["235 welcome", "454 later", "235 welcome"]),
+                  self.connect() as client):
+                client.login("me", "secret")
+                self.expect_held_after(client, *verbs)
+
+    def test_a_temporary_failure_of_any_step_gets_further_tries(self):
+        client = self.logged_in(wait=600)
+        for step, fault in {
+            "greeting": mock.patch.object(self.receiver, "greeting", "421 4.3.2 Service not available"),
+            "no greeting": mock.patch.object(Dialogue, "run"),
+            "EHLO": mock.patch.object(Dialogue, "smtp_ehlo", return_value="451 4.3.0 later"),
+            "STARTTLS": mock.patch.object(Dialogue, "smtp_starttls", return_value="454 4.7.0 later"),
+            "handshake": mock.patch.object(self.receiver, "tls", "broken"),
+            "AUTH": mock.patch.object(Dialogue, "smtp_auth", return_value="454 4.7.0 later"),
+        }.items():
+            with self.subTest(step), mock.patch("slotshare.smtp.time", wraps=time) as clock:
+                fault.start()
+                self.addCleanup(fault.stop)
+                clock.sleep = lambda seconds, fault=fault: seconds == 16 and fault.stop()
+                self.receiver.ledger.sessions.clear()
+                self.send_in_next_connection(client)
+                self.assertEqual([(each.login, each.messages) for each in self.receiver.ledger.sessions], [("", 0)] * 5 + [("me", 1)])
+
+    def test_those_tries_end_after_the_wait(self):
+        client = self.logged_in(wait=0.1)
+        self.receiver.greeting = "421 4.3.2 Service not available"
+        self.expect_held_after(client)
 
     def test_no_mail_follows_a_refused_login(self):
-        client = self.logged_in()
+        client = self.logged_in(wait=600)
         self.receiver.passwords = {}
         self.expect_held_after(client, "EHLO", "STARTTLS", "EHLO", "AUTH")
 

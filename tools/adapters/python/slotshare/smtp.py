@@ -10,8 +10,9 @@
 The classes make the calls of <slotshare/smtp.h>, which says what is counted when.
 
 Frameworks send a batch in one connection, and cannot resume it. So a client records the calls that have opened its session, and
-sendmail() repeats them when the connection has had to make room. Each call must get the same reply code as before. Mail is held
-only before DATA, so no content is sent twice.
+sendmail() repeats them when the connection has had to make room. Each call must get the same reply code as before. The program may have
+checked the first certificate itself, so that is pinned unless the TLS context verifies the host's name. Mail is held only before
+DATA, so no content is sent twice.
 """
 from __future__ import annotations
 
@@ -21,6 +22,7 @@ import os
 import selectors
 import smtplib
 import socket
+import ssl
 import struct
 import time
 import weakref
@@ -34,8 +36,8 @@ __all__ = ["SMTP", "SMTP_SSL", "Held"]
 _AGAIN, _EINVAL = 3, -1
 _RELAY, _BOUNCE = 1, 2
 _WAIT_MAX_MS = 2**31 - 1
-_REOPENINGS = 3  # for one message; a pause can also begin during the greeting of the next connection
-_PAUSES_S = (1, 4, 16)  # within one reopening, after each greeting with 421
+_HOLDS_MAX = 3  # of one message; a pause can also begin during the greeting of the next connection
+_BACKOFF_MAX_S = 16  # between two failed reopenings
 _OPENING_CODES = (220, 235)  # the replies to STARTTLS, XCLIENT and AUTH
 
 
@@ -56,6 +58,7 @@ class _Call(NamedTuple):
     arguments: tuple[Any, ...]
     options: dict[str, Any]
     code: int
+    certificate: bytes | None  # the receiver's after this call, unless its name was verified
 
 
 def _declare(name: str, result: Any, *arguments: Any) -> Callable[..., Any]:
@@ -108,6 +111,13 @@ def _await_close(connection: socket.socket) -> None:
                 return
 
 
+def _unverified_certificate(connection: Any) -> bytes | None:
+    """eventlet and gevent have TLS sockets of their own, so the class says nothing."""
+    if not hasattr(connection, "getpeercert") or connection.context.check_hostname:
+        return None
+    return connection.getpeercert(True) or b""
+
+
 class SMTP(smtplib.SMTP):
     """An smtplib.SMTP whose connections and messages can raise Held. It has these further arguments.
 
@@ -117,11 +127,14 @@ class SMTP(smtplib.SMTP):
     is_relay: the host is a relay for all domains, and not their MX host.
     recipients: how many the first message has. With it, no connection is opened for a message that would be held.
     queue_id, queued_at: the message's name in your queue, and its time.time(). Alarms tell retries by them.
-    wait: how many seconds to wait for each connection, also in sendmail(). `timeout` does not shorten that.
+    wait: how many seconds to wait for each connection, and for how long sendmail() retries a reopening that has failed.
+          `timeout` does not shorten that.
     config: the file with the limits, if it is not this host's.
 
     All but `config` are attributes, which you can change between messages.
     """
+
+    _resumes = False  # sendmail() also reopens a connection that was closed before the call
 
     def __init__(self, *arguments: Any, domain: str | None = None, binding: str | None = None, sender: str | None = None,
                  is_relay: bool = False, recipients: int = 0, queue_id: str | None = None, queued_at: float | None = None,
@@ -139,13 +152,18 @@ class SMTP(smtplib.SMTP):
         self._accepted = 0
         self._opening: list[_Call] | None = None  # None: it cannot be repeated
         self._is_opening = False
+        self._mechanism = ""  # of the last successful AUTH
 
         self._client = _new(os.fsencode(os.path.abspath(config)) if config else None)
         if not self._client:
             raise MemoryError
         weakref.finalize(self, _free, self._client).atexit = False  # at the exit, a daemon thread may still use it
 
-        super().__init__(*arguments, **options)
+        try:
+            super().__init__(*arguments, **options)
+        except BaseException:  # also from a signal handler; the caller gets nothing that it could close
+            self.close()
+            raise
 
     def _describe(self, recipients: int, is_bounce: bool = False) -> _Mail:
         flags = (_RELAY if self.is_relay else 0) | (_BOUNCE if is_bounce else 0)
@@ -201,35 +219,72 @@ class SMTP(smtplib.SMTP):
         finally:
             self._is_opening = is_nested
 
-        call = _Call(method, arguments, options, code)
+        call = _Call(method, arguments, options, code, _unverified_certificate(self.sock))
         if not is_nested and self._opening is not None and call not in self._opening[-1:]:
             self._opening.append(call)
         return code, text
 
     def _repeat(self, call: _Call) -> None:
-        """A receiver that greets with 421 may still count the last connection, so that gets further tries."""
-        pauses = [pause for pause in _PAUSES_S if call.method == "connect" and pause < self.wait]
-        while (reply := self._open(call.method, call.arguments, call.options))[0] != call.code:
-            if reply[0] != 421 or not pauses:
-                raise smtplib.SMTPResponseException(*reply)
-            self.close()
-            self._opening = []
-            time.sleep(pauses.pop(0))
+        if call.method == "login" and self._mechanism == "CRAM-MD5" and not hasattr(self.sock, "getpeercert"):
+            # login() would fall back to a mechanism that sends the password in the clear.
+            self.ehlo_or_helo_if_needed()
+            if "CRAM-MD5" not in self.esmtp_features.get("auth", "").split():
+                raise smtplib.SMTPNotSupportedError("CRAM-MD5 is no longer offered")
+            self.esmtp_features["auth"] = "CRAM-MD5"
 
-    def _reopen(self, opening: list[_Call]) -> None:
+        code, text = getattr(super(), call.method)(*call.arguments, **call.options)
+        if code != call.code:
+            raise smtplib.SMTPResponseException(code, text)
+        if _unverified_certificate(self.sock) != call.certificate:
+            raise Held(f"this message needs a new connection, in which {self._receiver} has another certificate: "
+                       "connect again, or use a TLS context that verifies the host's name", 1)
+
+    def _reopen(self) -> None:
         """Whatever fails, leave no connection that lacks a part of the opening."""
-        self._opening = []
         self.ehlo_resp = self.helo_resp = None
+        self.esmtp_features = {}
         self.does_esmtp = False
+
+        self._is_opening = True
         try:
-            for call in opening:
+            for call in self._opening or ():
                 self._repeat(call)
-        except OSError as error:
-            self.close()
-            raise Held(f"this message needs a new connection, in which {call.method}() has failed: {error}", 1) from error
         except BaseException:
             self.close()
             raise
+        finally:
+            self._is_opening = False
+
+    def _is_temporary(self, error: OSError) -> bool:
+        if isinstance(error, smtplib.SMTPResponseException):
+            return error.smtp_code < 500
+        if isinstance(error, smtplib.SMTPNotSupportedError):
+            return not self.does_esmtp  # after a deferred EHLO, smtplib falls back to HELO
+        return not isinstance(error, ssl.SSLCertVerificationError)
+
+    def _send_with_reopenings(self, *arguments: Any, **options: Any) -> dict[str, tuple[int, bytes]]:
+        must_reopen = self._resumes and not self.sock
+        holds, backoff_s, deadline = 0, 1, None
+        while True:
+            try:
+                if must_reopen:
+                    self._reopen()
+                    must_reopen = False
+                return super().sendmail(*arguments, **options)
+            except Held as held:
+                holds += 1
+                if must_reopen or self._opening is None or held.retry > self.wait or holds > _HOLDS_MAX:
+                    raise
+                must_reopen = True
+            except OSError as error:
+                if not must_reopen:  # the receiver may have the content
+                    raise
+                deadline = deadline or time.monotonic() + self.wait
+                left_s = deadline - time.monotonic()
+                if left_s <= 0 or not self._is_temporary(error):
+                    raise Held(f"this message needs a new connection to {self._receiver}, which has failed: {error}", 1) from error
+                time.sleep(min(backoff_s, left_s))
+                backoff_s = min(2 * backoff_s, _BACKOFF_MAX_S)
 
     def connect(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
         self._opening = []
@@ -247,8 +302,10 @@ class SMTP(smtplib.SMTP):
     def login(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
         return self._open("login", arguments, options)
 
-    def auth(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
-        return self._open("auth", arguments, options)
+    def auth(self, mechanism: str, *arguments: Any, **options: Any) -> tuple[int, bytes]:
+        reply = self._open("auth", (mechanism, *arguments), options)
+        self._mechanism = mechanism.upper()
+        return reply
 
     def getreply(self) -> tuple[int, bytes]:
         code, text = super().getreply()
@@ -263,14 +320,7 @@ class SMTP(smtplib.SMTP):
         addresses = [to_addrs] if isinstance(to_addrs, str) else list(to_addrs)
         announced, self.recipients = self.recipients, len(addresses)
         try:
-            for _ in range(_REOPENINGS):
-                try:
-                    return super().sendmail(from_addr, addresses, *arguments, **options)
-                except Held as held:
-                    if self._opening is None or held.retry > self.wait:
-                        raise
-                self._reopen(self._opening)
-            return super().sendmail(from_addr, addresses, *arguments, **options)
+            return self._send_with_reopenings(from_addr, addresses, *arguments, **options)
         finally:
             self.recipients = announced
 
