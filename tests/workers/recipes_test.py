@@ -40,6 +40,11 @@ def recipe(page, word):
     return block.replace("mx.example.org", MX)
 
 
+def pasted(framework):
+    """Return a recipe of 0.7.0. Users have copies of it, so it must go on working unchanged."""
+    return (SOURCE / f"tests/workers/pasted/{framework}.txt").read_text().replace("mx.example.org", MX)
+
+
 class Recipe(Case):
     def setUp(self):
         super().setUp()
@@ -87,13 +92,13 @@ class Python(Recipe):
 
     def test_django(self):
         self.start_bridge(LIMITS)
-        for program in [self.start(recipe("python", "django") + DJANGO_BATCH, stderr=subprocess.PIPE) for _ in range(3)]:
+        for program in [self.start(pasted("django") + DJANGO_BATCH, stderr=subprocess.PIPE) for _ in range(3)]:
             self.assertIn("slotshare.smtp.Held", program.stderr.read())
         self.expect_both_limits()
 
     def expect_whole_batches(self, hosts):
         self.receiver.message_s = 0.2  # so that a batch outlasts its turn
-        programs = [self.start(recipe("python", "django") + DJANGO_BATCH, host) for host in hosts]
+        programs = [self.start(pasted("django") + DJANGO_BATCH, host) for host in hosts]
         self.assertEqual([program.wait() for program in programs], [0] * 3)
         self.expect(300, 2)
         self.assertEqual(len(set(self.arrived())), 300)
@@ -135,7 +140,7 @@ class Nodemailer6(NodeRecipe):
         folders = list(NODEMAILERS.glob(f"{self.major}.*/node_modules"))
         self.assertTrue(folders, "run tools/setup full")
         options = f"server.auth = {{ user: 'me', pass: 'secret' }}; server.localAddress = '{self.host.second}';"
-        self.start(limits, recipe("node", "nodemailer") + options + NODE_BATCH, folders[0])
+        self.start(limits, pasted("nodemailer") + options + NODE_BATCH, folders[0])
 
     def test_limits(self):
         self.send_batch(LIMITS)
