@@ -5,6 +5,7 @@ import glob
 import json
 import pathlib
 import re
+import signal
 import subprocess
 import unittest
 
@@ -60,6 +61,18 @@ class Quota(unittest.TestCase):
             status, errors = finish(send(cluster.nodes[2], 21))
             self.assertEqual(status, FULL)
             self.assertIn("default_destination_recipient_limit = 20", errors)
+
+    def test_a_shutdown_costs_nothing_although_a_worker_outlives_the_bridge(self) -> None:
+        with Cluster(limit("3000/1d")) as cluster:
+            node = cluster.nodes[0]
+            self.assertEqual(finish(send(node, 499)), (0, ""))
+            with subprocess.Popen(command(node, "run", "--wait", str(PATIENCE), "cat"), stdin=subprocess.PIPE):
+                wait_for("the worker", lambda: in_use(node) == 500)
+                node.process.send_signal(signal.SIGPWR)
+                self.assertEqual(node.kill(signal.SIGTERM), 0)
+            node.reboot()
+            node.start(found=False)
+            self.assertEqual(in_use(node), 500)
 
     def test_a_month_lasts_over_restarts(self) -> None:
         with Cluster(limit("3000/2678400")) as cluster:

@@ -298,7 +298,7 @@ def drop_in_text(server: str, arguments: Iterable[str], needs_socket: bool = Fal
     command = " ".join('"' + re.sub(r'([\\"])', r"\\\1", word).replace("%", "%%").replace("$", "$$") + '"'
                        for word in arguments)  # systemd's quotes
     return (f"# Made by 'slotshare {server} on', removed by 'slotshare {server} off'.\n"
-            + (f"[Unit]\nWants={SOCKET_UNIT}\nAfter={SOCKET_UNIT}\n" if needs_socket else "") +
+            + (f"[Unit]\nWants={SOCKET_UNIT}\nAfter={SOCKET_UNIT}\n" if needs_socket else "[Unit]\nAfter=slotshare-bridge.service\n") +
             "# '+': outside of the sandbox of the unit, where /etc can be read-only.\n"
             f"[Service]\nExecStartPre=-+{BIN}/slotshare-{server} {command}\n")
 
