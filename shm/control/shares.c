@@ -376,6 +376,12 @@ int32_t control_counter_limit(const struct control *control, const char *name) {
     return setup.now.limit;
 }
 
+bool control_counter_is_quota(const struct control *control, const char *name) {
+    struct counter_setup setup;
+    (void)caps_get_counter_setup(&control->handle->segment, name, &setup);
+    return setup.now.seconds > CONF_SECONDS_STORED;
+}
+
 void control_set_cluster_in_use(struct control *control, uint32_t index, int32_t in_use) {
     struct counter *counter = counter_at(&control->handle->segment, index);
     if (counter != NULL) {

@@ -7,6 +7,7 @@ import pathlib
 import re
 import signal
 import subprocess
+import time
 import unittest
 
 from bridges import PATIENCE, SLOTSHARE, Cluster, Node, wait_for
@@ -34,9 +35,9 @@ def finish(sender: "subprocess.Popen[str]") -> tuple[int, str]:
     return sender.returncode, errors
 
 
-def in_use(node: Node) -> int:
+def in_use(node: Node, field: str = "in_use") -> int:
     found = json.loads(subprocess.run(command(node, "explain", "--json"), capture_output=True, check=False).stdout)
-    return int(found["counters"][-1]["in_use"])
+    return int(found["counters"][-1][field])
 
 
 def stored(node: Node) -> list[tuple[int, int]]:
@@ -73,6 +74,20 @@ class Quota(unittest.TestCase):
             node.reboot()
             node.start(found=False)
             self.assertEqual(in_use(node), 500)
+
+    def test_the_sum_has_the_usage_of_a_drained_host_once(self) -> None:
+        """Callers do not wait for a quota that looks full. The host stops before it reports that it has handed over."""
+        with Cluster(limit("1000/1d")) as cluster:
+            leaver, *others = cluster.nodes
+            for node, recipients in zip(cluster.nodes, (499, 1, 1)):
+                self.assertEqual(finish(send(node, recipients)), (0, ""))
+            wait_for("the sum", lambda: all(in_use(node, "cluster_in_use") == 501 for node in others))
+            wait_for("the drain", lambda: leaver.ask("drain", "--wait", str(int(PATIENCE)))[0] == 0)
+            leaver.kill()
+            for node in others * 15:
+                self.assertLessEqual(in_use(node, "cluster_in_use"), 501)
+                time.sleep(0.1)
+            wait_for("the sum", lambda: all(in_use(node, "cluster_in_use") == 501 for node in others))
 
     def test_a_month_lasts_over_restarts(self) -> None:
         with Cluster(limit("3000/2678400")) as cluster:

@@ -11,7 +11,6 @@ import unittest
 import uuid
 
 from bridges import PATIENCE, Cluster, wait_for
-from polling import poll
 from quota_test import FULL, finish, limit, send
 from time_lapse import time_lapse
 from warm_up_test import set_day
@@ -41,18 +40,14 @@ class Year(unittest.TestCase):
         """Repeat the command while the cluster has no coordinator."""
         wait_for(f"{command} of {node.name}", lambda: node.ask(command, "--wait", str(int(PATIENCE)))[0] == 0)
 
-    def sends(self, node):
-        """`run` does not wait while the cluster's sum shows a full quota, and that sum lags behind a drain."""
-        status, errors = finish(send(node, SMALL, 2))
-        self.assertIn(status, (0, FULL), errors)
-        return status == 0
-
     def offer(self, week, due):
         """Send the mail of a week from all nodes. Wait for the first `due` recipients. @return how many were sent"""
         sent = 0
         while sent < OFFERED:
             node = self.cluster.nodes[(week + sent // 300) % 3]
-            if not poll(lambda node=node: self.sends(node), PATIENCE if sent < due else 0, 0.2):
+            status, errors = finish(send(node, SMALL, PATIENCE if sent < due else 2))
+            if status != 0:
+                self.assertEqual(status, FULL, errors)
                 break
             sent += SMALL
         return sent

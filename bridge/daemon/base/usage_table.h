@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The usage table: what each member has in use of each counter. It serves monitoring only, and the
- * protocol does not depend on it. Memory is bounded: names beyond USAGE_COUNTERS_MAX are dropped,
+ * The usage table: what each member has in use of each counter. No limit depends on it, but
+ * callers do not wait for a rate limit whose sum is full, so a sum must not be too high.
+ * Memory is bounded: names beyond USAGE_COUNTERS_MAX are dropped,
  * and a full table for 64 members takes 130 MB. Not thread-safe.
  *
  * A member periodically sends its whole usage in a *sweep* of several messages, and in between only
