@@ -168,9 +168,11 @@ static void print_next_steps(const struct settings *settings) {
         printf("On %s: copy the file, except [node], with the line \"%s %s = %s\".\n"
                "Take it from a host whose file is in force. With TLS, install a key and a "
                "certificate there.\nThen start its bridge, and put its mail server under the "
-               "limits: slotshare postfix on.\n",
+               "limits: slotshare postfix on.\n"
+               "Until that bridge runs, mail under an hourly or daily limit can wait on the other "
+               "hosts.\nIf it will not run soon: slotshare member remove %s\n",
                settings->name, settings->witness ? "witness" : "member", settings->name,
-               settings->url);
+               settings->url, settings->name);
     } else if (!settings->dead) {
         printf("%s holds no slots once this is committed, so its mail under limits waits.\n"
                "To make it a single host, run there: slotshare leave\n",
