@@ -224,6 +224,10 @@ static void replies_about_a_mailbox_never_count(void **state) {
     (void)state;
     attempt("large", 9, MAIL_REJECTED, "550-5.1.1 gone");
     attempt("large", 9, MAIL_REJECTED, "550 User unknown");
+    attempt("large", 9, MAIL_REJECTED, "550 Unknown user");
+    attempt("large", 9, MAIL_REJECTED, "550 5.4.1 Recipient address rejected: Access denied.");
+    attempt("large", 9, MAIL_REJECTED, "552 5.3.4 Message too big");
+    attempt("large", 9, MAIL_REJECTED, "552 Message size exceeds maximum permitted");
     attempt("large", 9, MAIL_DEFERRED, "452 4.2.2 full");
     now_s += 900;
     assert_int_equal(alarms(), 0);

@@ -18,9 +18,13 @@ bool mail_reply_refuses_mailbox(const char *reply) {
     static const char *const patterns[] = {"????[45].2.[1-4] *",
                                            "????[45].1.[1236] *",
                                            "????5.1.10 *",
+                                           "????[45].3.4 *",
+                                           "????5.4.1 *recipient address rejected*",
+                                           "552*size*",
                                            "????5.5.0 *mailbox*",
                                            "*mailbox not found*",
                                            "*user unknown*",
+                                           "*unknown user*",
                                            "*no such user*",
                                            "*recipient address rejected: need fully-qualified*",
                                            "*recipient address must contain a domain*"};

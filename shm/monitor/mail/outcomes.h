@@ -31,7 +31,8 @@ struct mail_outcomes {
 /** Return the sum of one of the arrays. */
 int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]);
 
-/** Return whether a reply is about one mailbox, such as a full or an unknown one (RFC 3463). */
+/** Return whether a reply is about one mailbox, such as a full or an unknown one, or about the size
+ * of one message (RFC 3463). */
 bool mail_reply_refuses_mailbox(const char *reply);
 
 /** Store the beginning of a reply, which can have any bytes. */
