@@ -12,6 +12,7 @@
 
 #include "conf/base/sender.h"
 #include "conf/ruleset/describe.h"
+#include "include/private/detail.h"
 #include "shm/api/find_counters.h"
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
@@ -487,11 +488,19 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
     if (exists && yields_to_priority(segment, &match, index, binding)) {
         out->flags |= SLOTSHARE_DETAIL_YIELDS;
     }
-    if (match.seconds != 0 &&
-        (exists ? rate_peek_wait_ms(segment, index, 1, clock_boot(), &in_use)
-                : rate_wait_ms_of_new_counter(segment, match.seconds, clock_boot())) ==
-            RATE_STORING_MS) {
+    if (match.seconds == 0) {
+        return SLOTSHARE_OK;
+    }
+
+    const uint64_t wait_ms =
+        exists ? rate_peek_wait_ms(segment, index, 1, clock_boot(), &in_use)
+               : rate_wait_ms_of_new_counter(segment, match.seconds, clock_boot());
+    if (wait_ms == RATE_STORING_MS) {
         out->flags |= SLOTSHARE_DETAIL_NOT_STORED;
+    }
+    if (wait_ms <= RATE_STORING_MS && exists &&
+        rate_claimed_capacity(&segment->counters[index]) > 0) {
+        out->flags |= DETAIL_CLAIMED;
     }
     return SLOTSHARE_OK;
 }

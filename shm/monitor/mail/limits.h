@@ -12,6 +12,8 @@
 
 #include <slotshare/slotshare.h>
 
+#include "include/private/detail.h"
+
 /** An enforced limit, or a counter without one that refuses all the same. */
 struct bound {
     uint64_t id;    /**< limits_hash_name() of its counter */
@@ -97,6 +99,12 @@ static inline bool bound_is_by_sender(const struct bound *bound) {
 /** A pace comes and goes with a receiver's replies, so it is in no key of a view. */
 static inline bool bound_is_pace(const struct bound *bound) {
     return (bound->flags & SLOTSHARE_DETAIL_PACE) != 0;
+}
+
+/** Would the message fit, but for the claim of a larger one? A call of the thread that has made the
+ * claim passes it, and would count the message. */
+static inline bool bound_is_claimed(const struct bound *bound, unsigned recipients) {
+    return (bound->flags & DETAIL_CLAIMED) != 0 && bound->in_use + (int)recipients <= bound->share;
 }
 
 /** Return how much of this limit a message uses. */
