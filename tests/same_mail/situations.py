@@ -592,6 +592,19 @@ def queue_manager_hangs_without_a_share(t):
     return lambda: os.kill(manager, signal.SIGCONT)
 
 
+@story(is_long=True)
+def forgotten_drain(t):
+    start(t, EACH_DOMAIN)
+
+
+@row(1, "stuck", TROUBLE, exim=True)
+def slotshare_holds_mail_although_its_limit_has_room(t):
+    t.type("slotshare drain")
+    t.send(to("one.example", 3))
+    t.stays_quiet(240)
+    return lambda: t.type("slotshare resume")
+
+
 @story(nodes=2)
 def cluster(t):
     start(t, EACH_SENDER.replace("3/h", "6/h") + EACH_DOMAIN)

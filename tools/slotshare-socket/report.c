@@ -45,6 +45,7 @@ static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
         class->due_since = now;
     }
     if (!mail_figures_matter(&view.mail)) {
+        class->room_since = 0;
         return;
     }
     if (read_what_holds_mail(&view, to) && class->queued > 0) {
@@ -53,7 +54,12 @@ static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
 
     class->holding_id = limits_holding_id(&view.limits);
     mail_rows_add_sender(senders, &view, &view.mail);
-    view.mail.stuck_s = mail_stuck_s(MAX(class->due_since, class->held_at), delivery_at, now, now);
+    view.mail.stuck_s = mail_held_in_vain_s(&view, &class->room_since, class->meter.recorded_at,
+                                            class->queued > 0 ? class->held_at : 0, now);
+    if (view.mail.stuck_s == 0) {
+        view.mail.stuck_s =
+            mail_stuck_s(MAX(class->due_since, class->held_at), delivery_at, now, now);
+    }
     mail_rows_add_mail_class(rows, &view);
 }
 

@@ -24,9 +24,9 @@ static void add_stuck_mail_problem(const char *limit, int64_t queued, int64_t st
         .since = time(NULL) - stuck_s,
         .cost = cost,
         .advice = "if no other entry names the cause, look in the mail log of that host"};
-    (void)snprintf(cost, sizeof cost, "%" PRId64 " message%s queued and none leaves, %s", queued,
+    (void)snprintf(cost, sizeof cost, "%" PRId64 " message%s queued, %s", queued,
                    queued == 1 ? " is" : "s are",
-                   limit != NULL ? "although no limit is in use, used up or closed"
+                   limit != NULL ? "and mail does not leave although its limits have room"
                                  : "but the mail server asks for no slot");
     if (limit != NULL) {
         problem_add(out, &facts, "mail under %s is stuck", limit);

@@ -13,6 +13,7 @@
 enum {
     MINUTE_MS = 60000,
     STUCK_S = 45, /* with the pause until mail is seen again, this is about a minute */
+    IN_VAIN_S = 300,
     MINOR_MAX = 5 /* rows, for the estimate of mail that shares their rate limits */
 };
 
@@ -50,6 +51,33 @@ static bool is_per_node(const struct bound *bound) {
 static int slots_in_use_of_limit(const struct bound *bound) {
     const bool is_local = is_per_node(bound) || bound->in_use > bound->cluster_in_use;
     return is_local ? bound->in_use : bound->cluster_in_use;
+}
+
+/* The cluster's sum lags, and the last slots are often on their way between hosts. */
+static bool is_nearly_used(const struct bound *bound) {
+    return INT64_C(10) * slots_in_use_of_limit(bound) >= INT64_C(9) * bound->limit;
+}
+
+static bool is_used_up(const struct bound *bound, unsigned recipients) {
+    const int64_t room = (int64_t)bound->limit - slots_in_use_of_limit(bound) - bound->reserved;
+    return bound->limit >= 0 &&
+           (is_nearly_used(bound) || room < bound_cost_of_message(bound, recipients) ||
+            bound_is_claimed(bound, recipients));
+}
+
+int64_t mail_held_in_vain_s(const struct mail_class_view *class, int64_t *room_since,
+                            int64_t tried_at, int64_t held_at, int64_t now_ms) {
+    bool is_in_vain = held_at != 0;
+    for (unsigned i = 0; i < class->limits.count; i++) {
+        is_in_vain &= !is_used_up(&class->limits.bound[i], class->recipients);
+    }
+    if (!is_in_vain) {
+        *room_since = 0;
+        return 0;
+    }
+
+    *room_since = *room_since != 0 ? MAX(*room_since, tried_at) : now_ms;
+    return (held_at - *room_since) / 1000 >= IN_VAIN_S ? (now_ms - *room_since) / 1000 : 0;
 }
 
 static void set_connection_usage_in_row(struct mail_row *row, const struct bound *bound) {
@@ -156,7 +184,7 @@ static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *cou
 static int64_t looseness(const struct bound *bound) {
     enum { CLOSED, REFUSES, USED_UP, ALL_IN_USE, CONNECTIONS, OTHER, PACE };
     const int64_t limit = bound->limit;
-    const bool is_used = INT64_C(10) * slots_in_use_of_limit(bound) >= 9 * limit;
+    const bool is_used = is_nearly_used(bound);
     int64_t kind = is_used ? USED_UP : OTHER;
     if (bound->is_closed) {
         kind = CLOSED;
@@ -246,6 +274,7 @@ static void add_mail_held_elsewhere(struct mail_row *row, const struct mail_clas
     }
     mail.repeated = is_of_receiver ? 0 : mail.queued;
     mail.oldest_s = 0;
+    mail.stuck_s = mail.queued > 0 ? mail.stuck_s : 0;
 
     add_without_retries(row, mail);
     if (is_of_receiver) {

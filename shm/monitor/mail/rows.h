@@ -3,8 +3,10 @@
 /** Build the rows of a holder's report. A holder sorts its mail into *classes* with the same
  * limits. Each class adds to the row of each of its limits.
  *
- * Mail is *stuck* if, for about a minute, slotshare has not held it and its mail server has had no
- * delivery at all. The rule knows no causes, so it also finds those that nobody has thought of. */
+ * Mail is *stuck* in two cases. The mail server is at fault if, for about a minute, slotshare has
+ * not held the mail and the server has had no delivery at all. slotshare is at fault if it has held
+ * a class for five minutes without one attempt, although none of its limits was used up in the
+ * cluster. The rules know no causes, so they also find those that nobody has thought of. */
 #include "shm/monitor/mail/limits.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/monitor/mail/sent_meter.h"
@@ -42,6 +44,14 @@ bool limits_would_hold_mail(const struct limits_view *limits);
  * @param delivery_at  when its mail server last had a delivery
  * @param seen_at      when the mail was last known to be queued */
 int64_t mail_stuck_s(int64_t due_since, int64_t delivery_at, int64_t seen_at, int64_t now_ms);
+
+/** Return for how long slotshare has held a class in vain; 0: it is not stuck. Call it for each
+ * report.
+ * @param room_since  the state of this rule for the class; at first 0
+ * @param tried_at    the last attempt of the class
+ * @param held_at     when slotshare was last known to hold some of its mail; 0: it holds none */
+int64_t mail_held_in_vain_s(const struct mail_class_view *class, int64_t *room_since,
+                            int64_t tried_at, int64_t held_at, int64_t now_ms);
 
 /** Add a row for the sender of a class, if its own limit is full or its mail is retried.
  * @param own  the part of the class that is known to be its mail */

@@ -22,8 +22,9 @@ struct backlog_class {
     /** The names of one connection that has these limits. */
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES];
     struct sent_meter meter; /**< the messages sent lately, timed by service_clock() */
-    int64_t held_at;   /**< when its mail was last refused, or its limits would have done that */
-    int64_t due_since; /**< for mail_stuck_s(); 0: no report has had it */
+    int64_t held_at;    /**< when its mail was last refused, or its limits would have done that */
+    int64_t due_since;  /**< for mail_stuck_s(); 0: no report has had it */
+    int64_t room_since; /**< for mail_held_in_vain_s() */
     /** Queued messages, their recipients, and the age of the oldest; set by
      * backlog_sum_by_class(). */
     int64_t queued, recipients, oldest_s;

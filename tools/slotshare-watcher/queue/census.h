@@ -34,7 +34,8 @@ struct mail_class {
      * is sent. */
     bool is_draining;
     struct sent_meter meter;
-    int64_t due_since; /**< for mail_stuck_s(); 0: it has no mail, or that is held */
+    int64_t due_since;  /**< for mail_stuck_s(); 0: it has no mail, or that is held */
+    int64_t room_since; /**< for mail_held_in_vain_s() */
     int64_t used_at;
 };
 

@@ -92,13 +92,16 @@ static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **s
     class->holding_id = limits_holding_id(&view.limits);
     view.mail = queue_statistics_of_class(class);
 
+    const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
+    const int64_t held_at = class->deferred.messages > 0 ? census.listed_at - rate_delay_ms : 0;
+    view.mail.stuck_s =
+        mail_held_in_vain_s(&view, &class->room_since, class->meter.recorded_at, held_at, now);
     if (is_held || view.mail.queued == 0) {
         class->due_since = 0;
     } else if (class->due_since == 0) {
         class->due_since = now;
-    } else {
-        view.mail.stuck_s =
-            stuck_s(class->due_since, settings_find_service(class->route.service)->rate_delay_ms);
+    } else if (view.mail.stuck_s == 0) {
+        view.mail.stuck_s = stuck_s(class->due_since, rate_delay_ms);
     }
 
     struct mail_figures own = view.mail; /* only deferred mail is known to be of one sender */
@@ -122,7 +125,7 @@ static struct mail_report *build_report(void) {
     struct mail_rows *rows = NULL, *senders = NULL;
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
         const struct mail_figures mail = queue_statistics_of_class(class);
-        if (mail_figures_matter(&mail) || class->due_since != 0 ||
+        if (mail_figures_matter(&mail) || class->due_since != 0 || class->room_since != 0 ||
             now - class->used_at < MINUTE_MS) {
             add_mail_class_to_rows(&rows, &senders, class);
         }
