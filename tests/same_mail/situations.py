@@ -592,6 +592,25 @@ def queue_manager_hangs_without_a_share(t):
     return lambda: os.kill(manager, signal.SIGCONT)
 
 
+@story(nodes=2)
+def forgotten_server(t):
+    start(t, EACH_DOMAIN)
+
+
+@row(1, "postfix", TROUBLE)
+def postfix_was_never_turned_on(t):
+    t.type("postfix stop; slotshare postfix off; rm -rf /var/spool/postfix/slotshare; postfix start")
+    deliver(t, to("one.example", 4))
+    return lambda: (t.follow_advice(), t.servers[-1].restart())  # without systemd, `on` leaves that to the operator
+
+
+@row(1, "exim", TROUBLE, exim=True, postfix=False)
+def exim_is_not_turned_on(t):
+    t.type("slotshare exim off")
+    t.servers[-1].service.terminate()
+    return lambda: (t.servers[-1].start_service(), t.follow_advice())
+
+
 @story(is_long=True)
 def forgotten_drain(t):
     start(t, EACH_DOMAIN)

@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "shm/monitor/bridge_reply.h"
+#include "shm/monitor/health/host.h"
 #include "tools/slotshare/subprocess.h"
 
 /* @return NULL: the command has failed */
@@ -44,7 +45,9 @@ static void add_problems_of_mail_server(const char *server, bool lacks_segment,
     bool is_added = false;
     json_t *entry;
     size_t i;
-    if (found != NULL && geteuid() == 0) { /* it has asked the holder, and so knows better */
+    const bool is_on = problem_list_find(out, server, out->node, PROBLEM_NOT_ON) == NULL;
+    if (found != NULL && is_on &&
+        geteuid() == 0) { /* it has asked the holder, and so knows better */
         problem_remove(out, problem_list_find(out, server, out->node, NULL));
     }
 

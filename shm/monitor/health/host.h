@@ -8,8 +8,11 @@
  */
 #include "shm/monitor/health/list.h"
 
+#define PROBLEM_NOT_ON "off" /**< `about` of a mail server for which slotshare is not turned on */
+
 /** Add each mail server that `slotshare postfix on` or `exim on` has set up, and that has no
- * process or lacks a part of slotshare. Only a segment in the usual directory has such servers. */
+ * process or lacks a part of slotshare, and one for which that command was forgotten. Only a
+ * segment in the usual directory has such servers. */
 void host_check_mail_servers(const char *segment_path, const struct snapshot *snapshot,
                              struct problem_list *out);
 

@@ -88,6 +88,23 @@ static void add_stopped_server(const struct snapshot *snapshot, const char *name
     problem_add(out, &facts, "%s does not run", name);
 }
 
+/* The search for connections without a slot misses short ones. If another program uses slotshare,
+ * the mail server may be behind the gate, or only send the mail of cron. */
+static bool only_the_bridge_uses_slotshare(const struct snapshot *snapshot) {
+    return snapshot->segment.stat.bridge_alive && snapshot->segment.stat.owners_used <= 1;
+}
+
+static void add_forgotten_server(const char *name, const char *kind, const char *command,
+                                 struct problem_list *out) {
+    const struct problem_facts facts = {.kind = kind,
+                                        .level = PROBLEM_WARNING,
+                                        .about = PROBLEM_NOT_ON,
+                                        .cost = "its mail leaves without limits",
+                                        .advice = "put it under the limits",
+                                        .command = command};
+    problem_add(out, &facts, "slotshare is not turned on for %s", name);
+}
+
 /* The watcher's directory outlasts a new main.cf. */
 static bool postfix_is_on(void) {
     return count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0 ||
@@ -113,6 +130,14 @@ static void check_postfix(const struct snapshot *snapshot, struct problem_list *
     }
 }
 
+/* An SMTP client stays for max_idle after its last delivery. `postfix off` leaves the directory. */
+static void check_postfix_that_is_off(const struct snapshot *snapshot, struct problem_list *out) {
+    if (only_the_bridge_uses_slotshare(snapshot) && !exists("/var/spool/postfix/slotshare") &&
+        exists("/proc/1/comm") && !host_lacks_process("smtp", "unix")) {
+        add_forgotten_server("Postfix", "postfix", "slotshare postfix on", out);
+    }
+}
+
 /* It can run in another PID namespace, or with another socket. */
 static bool socket_service_is_stopped(void) {
     const struct sockaddr_un address = {AF_UNIX, USUAL_DIRECTORY "socket"};
@@ -127,13 +152,29 @@ static bool socket_service_is_stopped(void) {
     return is_stopped;
 }
 
+/* Debian installs an Exim for local mail on most hosts. */
+static void check_exim_that_is_off(const struct snapshot *snapshot, const char *config,
+                                   struct problem_list *out) {
+    if (!snapshot->segment.stat.clustered || !only_the_bridge_uses_slotshare(snapshot)) {
+        return;
+    }
+
+    const bool sends = count_lines(config, "DCconfig_internet=*") > 0 ||
+                       count_lines(config, "DCconfig_smarthost=*") > 0;
+    if (sends && count_lines(config, "*slotshare*") == 0 && !host_lacks_process("exim*", "*")) {
+        add_forgotten_server("Exim", "exim", "slotshare exim on", out);
+    }
+}
+
 static void check_exim(const struct snapshot *snapshot, const char *program, const char *config,
                        struct problem_list *out) {
     char drop_in[64];
     (void)snprintf(drop_in, sizeof drop_in, "/etc/systemd/system/%s.service.d/slotshare.conf",
                    program);
+    /* `exim on` leaves one of these files. */
     if (!exists(drop_in) && !exists("/var/lib/slotshare-exim-group")) {
-        return; /* `exim on` leaves one of these files */
+        check_exim_that_is_off(snapshot, config, out);
+        return;
     }
     if (host_lacks_process("exim*", "*")) {
         add_stopped_server(snapshot, "Exim", program, "-bd -q1m", out);
@@ -177,6 +218,8 @@ void host_check_mail_servers(const char *segment_path, const struct snapshot *sn
 
     if (exists("/usr/sbin/postfix") && postfix_is_on()) {
         check_postfix(snapshot, out);
+    } else if (exists("/usr/sbin/postfix")) {
+        check_postfix_that_is_off(snapshot, out);
     }
     if (exists("/usr/sbin/exim4")) {
         check_exim(snapshot, "exim4",
