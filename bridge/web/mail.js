@@ -62,19 +62,22 @@ function rowsOf(mail) {
 }
 
 /**
- * Say what waits under the limit with the longest queue.
+ * Say what waits under the limit with the longest queue, and whether that is all.
  * @param {Mail} mail
  * @param {Entry[]} waits for which deliveries wait, also if no mail server reports its queue
  * @returns {string}
  */
 function mailSentence(mail, waits) { // eslint-disable-line no-unused-vars -- cluster.js calls it
-  const [row] = rowsOf(mail).filter(each => each.queued > 0).sort((a, b) => b.queued - a.queued);
+  const [row, next] = rowsOf(mail).filter(each => each.queued > 0).sort((a, b) => b.queued - a.queued);
+  const all = mail.limits.find(each => each.name === "senders")?.queued ?? 0;
+  if (all > 2 * (row?.queued ?? 0)) return `${counted(all, "message")}${orMore(mail)} ${all === 1 ? "waits" : "wait"}`;
   if (!row) return waits.length > 0 ? `Mail ${nameOf(waits[0].about).mail} waits` : "No mail waits for a limit";
 
   const count = counted(row.queued, "message") + orMore(mail), verb = row.queued === 1 ? "waits" : "wait", {title} = nameOf(row.name);
   const what = row.name.includes(",sender:") ? `${count} of ${title} ${verb}` : `${count} ${verb} for ${title}`;
-  if (row.opens_at) return `${what}, until ${when(row.opens_at)}`;
-  return row.empty_in_ms ? `${what}, about ${roughly(row.empty_in_ms)}${orMore(mail)}` : what;
+  const others = next ? "; more mail waits for other limits" : "";
+  if (row.opens_at) return `${what}, until ${when(row.opens_at)}${others}`;
+  return (row.empty_in_ms ? `${what}, about ${roughly(row.empty_in_ms)}${orMore(mail)}` : what) + others;
 }
 
 /**

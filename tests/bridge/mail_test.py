@@ -39,7 +39,8 @@ class InACluster(page_test.Case):
                 self.assertIn('slotshare_mail_queued{limit="limit:google"} 4210\n', cluster.get("/metrics")[2])
             with report(second, ROW, {"name": "senders", "queued": 9000}, {"name": "limit:each,sender:eve", "queued": 50}):
                 self.see("#queues tbody", "^sender eve limit “each” – 50 .* google ")
-                self.assertNotIn("9,000", self.text("body"))
+                self.assertNotIn("9,000", self.text("#queues"))
+                self.see("h1", "^OK. 9,000 messages wait$")
             with report(second, ROW, tried_only=True):
                 self.see("#queues", "2,105 or more 305 15% 5% 7 min 7 min or more .*Exim has not tried")
             with report(second, ROW | {"stuck_s": 70}, warnings=[{"about": "expiry", "text": page_test.MARKUP}]):

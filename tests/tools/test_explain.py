@@ -204,6 +204,11 @@ class FromSegment(Case):
         self.assertEqual((status, errors), (0, ""))
         return json.loads(out)
 
+    def test_a_named_limit_leads_before_an_idle_default(self):
+        self.make_segment('[global]\nconnections = 20\n[limit "partner"]\ndomains = partner.example\nmessage_rate = 300/1\n')
+        eventually("the rate leads", lambda: re.match('.*have room.* 0 of 300 .*"partner"',
+                                                      self.call(SLOTSHARE, "explain", "--domain", "partner.example")[1]))
+
     def test_what_is_in_force(self):
         self.make_segment()
         found = self.explain("--host", HOST)

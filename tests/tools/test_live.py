@@ -71,6 +71,15 @@ class Display(Live):
         self.assertRegex(text.splitlines()[3], "^COUNTER .* WAITING")
         self.quit(terminal)
 
+    def test_senders_differ_at_80_columns(self):
+        os.unlink(self.segment)
+        self.make_segment('[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n')
+        terminal = self.live("--idle", columns=80)
+        for name in "alice", "bob":
+            self.call(SLOTSHARE, "run", "--host", "h", "--sender", f"from:{name}@the-bakery-on-the-corner.example", "true")
+            terminal.until_matches(f"^limit:.*from:{name}@")
+        self.quit(terminal)
+
     def test_views(self):
         holder = self.hold()
         terminal = self.live()
