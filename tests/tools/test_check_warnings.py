@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Labels: quick
 """Warnings of `slotshare check`, each with the correction that ends it. tests/conf/test_warnings.c has most of the parser's."""
+import os
 import unittest
 
 from support import SLOTSHARE, Case
@@ -35,6 +36,16 @@ class Warnings(Case):
                 self.assertRegex(errors, f"^warning: .*{warning}")
                 self.assertEqual(status, 0)
                 self.assertEqual(self.call(SLOTSHARE, "check", self.config(text.format(correction)))[::2], (0, ""))
+
+    def test_a_rate_for_a_provider_drops_its_connections(self):
+        google = '[limit "google"]\nhosts = *.google.com\n'
+        os.mkdir(self.path("test.ini.d"))
+        self.write("test.ini.d/providers.ini", google + "connections = 5\n")
+        self.assertIn("has no limit of connections", self.call(SLOTSHARE, "check", self.config(google + "message_rate = 9/1\n"))[2])
+        self.assertEqual(self.call(SLOTSHARE, "check", self.config(google + "message_rate = 9/1\nconnections = 5\n"))[::2], (0, ""))
+
+    def test_two_rates_need_two_sections(self):
+        self.assertIn("write a second section", self.call(SLOTSHARE, "check", self.config(SENDER.format("a") + "message_rate = 99/h\n"))[2])
 
 
 if __name__ == "__main__":
