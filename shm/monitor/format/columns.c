@@ -9,7 +9,7 @@
 
 #define IN_COUNTER(member) offsetof(struct counter_row, member)
 static const struct view_column counter_columns[] = {
-    {"name", "COUNTER", VIEW_CHARS, VIEW_PLAIN, VIEW_ALL, IN_COUNTER(stat.name),
+    {"name", "COUNTER", VIEW_CHARS, VIEW_PLAIN, VIEW_SEARCHED, IN_COUNTER(stat.name),
      "name of the counter"},
     {"in_use", "IN USE", VIEW_INT, VIEW_COUNT, VIEW_ALL, IN_COUNTER(stat.in_use),
      "slots held on this host"},
@@ -72,9 +72,9 @@ static const struct view_column counter_columns[] = {
 
 #define IN_OWNER(member) offsetof(struct owner_row, member)
 static const struct view_column owner_columns[] = {
-    {"process", "PROCESS", VIEW_CHARS, VIEW_PLAIN, VIEW_ALL, IN_OWNER(stat.command),
+    {"process", "PROCESS", VIEW_CHARS, VIEW_PLAIN, VIEW_SEARCHED, IN_OWNER(stat.command),
      "name of the process"},
-    {"pid", "PID", VIEW_INT, VIEW_PLAIN, VIEW_ALL, IN_OWNER(stat.pid),
+    {"pid", "PID", VIEW_INT, VIEW_PLAIN, VIEW_SEARCHED, IN_OWNER(stat.pid),
      "process ID, in its own container"},
     {"held", "HELD", VIEW_UINT32, VIEW_COUNT, VIEW_ALL, IN_OWNER(stat.held),
      "slots held by the process"},
@@ -88,7 +88,7 @@ static const struct view_column owner_columns[] = {
      "alive, bridge, or dead (its slots are being reclaimed)"},
     {"waiting", NULL, VIEW_UINT32, VIEW_PLAIN, VIEW_JSON, IN_OWNER(waiting),
      "threads that wait for a slot"},
-    {"waiting_for", "WAITING FOR", VIEW_STRING, VIEW_PLAIN, VIEW_ALL, IN_OWNER(waiting_for),
+    {"waiting_for", "WAITING FOR", VIEW_STRING, VIEW_PLAIN, VIEW_SEARCHED, IN_OWNER(waiting_for),
      "counter that one of them waits for; empty: none"},
     {"waiting_ms", NULL, VIEW_INT64, VIEW_PLAIN, VIEW_JSON, IN_OWNER(stat.waiting_ms),
      "how long that thread has waited; -1: none waits"},
@@ -97,11 +97,11 @@ static const struct view_column owner_columns[] = {
 
 #define IN_SLOT(member) offsetof(struct slot_row, member)
 static const struct view_column slot_columns[] = {
-    {"counter", "COUNTER", VIEW_STRING, VIEW_PLAIN, VIEW_ALL, IN_SLOT(counter),
+    {"counter", "COUNTER", VIEW_STRING, VIEW_PLAIN, VIEW_SEARCHED, IN_SLOT(counter),
      "name of the counter"},
-    {"process", "PROCESS", VIEW_STRING, VIEW_PLAIN, VIEW_ALL, IN_SLOT(command),
+    {"process", "PROCESS", VIEW_STRING, VIEW_PLAIN, VIEW_SEARCHED, IN_SLOT(command),
      "name of the process"},
-    {"pid", "PID", VIEW_INT, VIEW_PLAIN, VIEW_ALL, IN_SLOT(stat.pid), "process ID"},
+    {"pid", "PID", VIEW_INT, VIEW_PLAIN, VIEW_SEARCHED, IN_SLOT(stat.pid), "process ID"},
     {"age_ms", "HELD FOR", VIEW_UINT64, VIEW_AGE, VIEW_ALL, IN_SLOT(stat.age_ms),
      "time since it was acquired"},
     {"owner", NULL, VIEW_UINT32, VIEW_PLAIN, VIEW_JSON, IN_SLOT(stat.owner), "index of the owner"},
@@ -109,7 +109,7 @@ static const struct view_column slot_columns[] = {
 
 #define IN_MEMBER(member) offsetof(struct member_row, member)
 static const struct view_column member_columns[] = {
-    {"name", "MEMBER", VIEW_CHARS, VIEW_PLAIN, VIEW_ALL, IN_MEMBER(stat.name),
+    {"name", "MEMBER", VIEW_CHARS, VIEW_PLAIN, VIEW_SEARCHED, IN_MEMBER(stat.name),
      "name of the member"},
     {"state", "STATE", VIEW_STRING, VIEW_PLAIN, VIEW_ALL, IN_MEMBER(state),
      "this node, connected, silent, or no contact"},
@@ -126,7 +126,7 @@ static const struct view_column member_columns[] = {
 
 /* In the answers of the bridge. */
 static const struct view_column node_columns[] = {
-    {"name", "NODE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0, "name of the member"},
+    {"name", "NODE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0, "name of the member"},
     {"in_use", "IN USE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,
      "slots held, of the chosen counter or of all"},
     {"share", "SHARE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,
@@ -144,11 +144,11 @@ static const struct view_column node_columns[] = {
 };
 
 static const struct view_column event_columns[] = {
-    {"time_ms", "TIME", VIEW_MEMBER_NUMBER, VIEW_TIME, VIEW_ALL, 0, "time since 1970"},
-    {"level", "LEVEL", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0,
+    {"time_ms", "TIME", VIEW_MEMBER_NUMBER, VIEW_TIME, VIEW_SEARCHED, 0, "time since 1970"},
+    {"level", "LEVEL", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0,
      "error, warning, notice, info or debug"},
-    {"event", "EVENT", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0, "name of the event"},
-    {"text", "WHAT", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0, "key=value pairs"},
+    {"event", "EVENT", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0, "name of the event"},
+    {"text", "WHAT", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0, "key=value pairs"},
     {"number", NULL, VIEW_MEMBER_NUMBER, VIEW_PLAIN, VIEW_JSON, 0,
      "number of the event since the bridge started, from 1"},
 };
@@ -210,28 +210,27 @@ static const struct view_column blocked_columns[] = {
 static const struct view views[] = {
     [VIEW_COUNTERS] = {VIEW("counters", counter_columns, struct counter_row,
                             "an array, one object for each counter"),
-                       ROWS(counter, counters), 1U, 1},
+                       ROWS(counter, counters), 1},
     [VIEW_OWNERS] = {VIEW("owners", owner_columns, struct owner_row,
                           "an array, one object for each process"),
-                     ROWS(owner, owners), 0x103U, 2},
+                     ROWS(owner, owners), 2},
     [VIEW_SLOTS] = {VIEW("slots", slot_columns, struct slot_row,
                          "an array, one object for each slot in use"),
-                    ROWS(slot, slots), 7U, 3},
+                    ROWS(slot, slots), 3},
     [VIEW_MEMBERS] = {VIEW("members", member_columns, struct member_row,
                            "an array, one object for each member of the cluster"),
-                      ROWS(member, members), 1U, 0},
+                      ROWS(member, members), 0},
     [VIEW_NODES] = {VIEW("nodes", node_columns, json_t *,
                          "an array, what each member holds, of all counters or of --counter"),
-                    ROWS(node, nodes), 1U, 0},
+                    ROWS(node, nodes), 0},
     [VIEW_EVENTS] = {VIEW("events", event_columns, json_t *,
                           "an array, recent events in the log of the bridge, the oldest first"),
-                     ROWS(event, events), 0xfU, 4},
+                     ROWS(event, events), 4},
     [VIEW_BLOCKED] = {VIEW("blocked", blocked_columns, struct slotshare_blocked_stat,
                            "an array, receivers that refuse all mail of this host, whatever the "
                            "limits are"),
-                      0, 0, 0, 0},
-    [VIEW_SEGMENT] = {VIEW("segment", segment_columns, struct segment_row, "an object"), 0, 0, 0,
-                      0},
+                      0, 0, 0},
+    [VIEW_SEGMENT] = {VIEW("segment", segment_columns, struct segment_row, "an object"), 0, 0, 0},
 };
 
 const struct view *view_table_definition(enum view_name name) {

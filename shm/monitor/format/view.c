@@ -178,7 +178,7 @@ bool view_row_matches_filter(const struct view *view, const void *row, const cha
     char cell[SLOTSHARE_COUNTER_MAX + 1];
 
     for (size_t i = 0; i < view->columns; i++) {
-        if ((view->filter & 1U << i) != 0) {
+        if (view->column[i].where == VIEW_SEARCHED) {
             print_cell(&view->column[i], row, cell, sizeof cell);
             if (strcasestr(cell, text) != NULL) {
                 return true;

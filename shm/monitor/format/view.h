@@ -37,6 +37,7 @@ enum { VIEW_BAR = 8 /**< width of the bar, and of its title */ };
 
 /** Where a column is shown; 0: only in metrics. */
 enum { VIEW_JSON = 1, VIEW_TEXT = 2, VIEW_LIVE = 4, VIEW_ALL = 7 };
+enum { VIEW_SEARCHED = VIEW_ALL | 8 }; /**< shown everywhere, and a filter searches it */
 
 struct view_column {
     const char *field; /**< the column's name in JSON, and for metrics */
@@ -67,7 +68,6 @@ struct view {
     size_t columns;
     size_t row_size;
     size_t rows, count; /**< the offsets of its rows, and of their number, in struct snapshot */
-    unsigned filter;    /**< bits: the columns that a filter searches */
     size_t sort;        /**< the column for the initial order */
 };
 
