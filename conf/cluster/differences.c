@@ -91,35 +91,55 @@ static bool is_quota(const struct conf_limit *limit) {
     return limit->seconds > CONF_SECONDS_STORED && limit->limit > 0;
 }
 
+struct limit_differences {
+    bool number, warm_up, hours, first, enforce, count_per, names;
+};
+
+static struct limit_differences find_differences(const struct conf *from,
+                                                 const struct conf_limit *a, const struct conf *now,
+                                                 const struct conf_limit *b) {
+    return (struct limit_differences){.number = a->limit != b->limit || a->seconds != b->seconds,
+                                      .warm_up = digest_add_warm_up(0, from, a) !=
+                                                 digest_add_warm_up(0, now, b),
+                                      .hours = hours_hash(from, a) != hours_hash(now, b),
+                                      .first = !same_priority_list(from, a->first, now, b->first),
+                                      .enforce = conf_is_observe_only(a) != conf_is_observe_only(b),
+                                      .count_per = a->parts != b->parts || a->each != b->each,
+                                      .names = digest_add_listed_names(0, from, a, true) !=
+                                               digest_add_listed_names(0, now, b, true)};
+}
+
 static void compare_limit(struct differences *to, const struct conf *from,
                           const struct conf_limit *a, const struct conf *now,
                           const struct conf_limit *b) {
     char text[CONF_SECTION_TEXT];
+    const struct limit_differences differs = find_differences(from, a, now, b);
     (void)conf_format_section_and_option(a, text);
-    if (a->limit != b->limit || a->seconds != b->seconds) {
+
+    if (differs.number) {
         add_difference(to, "limit of %s %s -> %s", text, format_limit_value(a).text,
                        format_limit_value(b).text);
     }
-    if (digest_add_warm_up(0, from, a) != digest_add_warm_up(0, now, b)) {
+    if (differs.warm_up) {
         add_difference(to, "warm_up of %s changed", text);
     }
-    if (hours_hash(from, a) != hours_hash(now, b)) {
+    if (differs.hours) {
         add_difference(to, "hours of %s changed, or the limit within them", text);
     }
-    if (!same_priority_list(from, a->first, now, b->first)) {
+    if (differs.first) {
         add_difference(to, "the list 'first' in %s changed", text);
     }
-    if (conf_is_observe_only(a) != conf_is_observe_only(b)) {
+    if (differs.enforce) {
         add_difference(to, "limit of %s %s", text,
                        conf_is_observe_only(b) ? "enforced -> only observed"
                                                : "only observed -> enforced");
     }
-    if (a->parts != b->parts || a->each != b->each) {
+    if (differs.count_per) {
         add_difference(to, "count_per of %s changed", text);
         to->quotas_ended += is_quota(a);
         to->quotas_begun += is_quota(b);
     }
-    if (digest_add_listed_names(0, from, a, true) != digest_add_listed_names(0, now, b, true)) {
+    if (differs.names) {
         add_difference(to, "names in %s changed", text);
     }
 }
@@ -218,12 +238,11 @@ unsigned conf_describe_differences(const struct conf *from, const struct conf *n
 
 bool conf_limits_are_equal(const struct conf *one, const struct conf_limit *a,
                            const struct conf *other, const struct conf_limit *b) {
-    struct differences counted = {.count = SHOWN}; /* so nothing is written */
     if (a == NULL || b == NULL) {
         return a == b;
     }
-    compare_limit(&counted, one, a, other, b);
-    return counted.count == SHOWN;
+    const struct limit_differences none = {0}, found = find_differences(one, a, other, b);
+    return memcmp(&found, &none, sizeof found) == 0;
 }
 
 static void add_reverted_limit(struct differences *to, const struct conf *base,
