@@ -59,22 +59,34 @@ static void format_counter_name(const struct conf_override *override, char *out)
     }
 }
 
-/* A single host has no stamps, so its entries differ by their content. */
+static const char *author_of_override(const struct daemon *daemon,
+                                      const struct conf_override *override) {
+    const bool is_throttle = override->counter[0] != '\0';
+    if (override->last.version == 0 || (is_throttle && override->over)) {
+        return daemon->conf->node;
+    }
+    return is_throttle ? override->lowered.node : override->last.author;
+}
+
+/* A single host has no stamps, so its entries differ by their end and their limit. */
+static uint64_t stamp_of_override(const struct conf_override *override) {
+    enum { LIMIT_BITS = 21 }; /* more than CONF_LIMIT_MAX has */
+    if (override->last.version != 0) {
+        return override->last.version;
+    }
+    return override->until << LIMIT_BITS ^ (uint32_t) override->limit;
+}
+
 json_t *audit_override_entry(const struct daemon *daemon, const struct conf_override *override) {
-    const bool throttle = override->counter[0] != '\0';
     const bool reply = conf_override_is_back_off(override);
     const uint64_t version = override->last.version;
-    const char *node = version == 0 || (throttle && override->over) ? daemon->conf->node
-                       : throttle                                   ? override->lowered.node
-                                                                    : override->last.author;
+    const char *kind = reply ? "reply" : "override";
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    json_t *entry = make_audit_entry(
-        override->over ? "clear"
-        : reply        ? "reply"
-                       : "override",
-        conf_override_format_target(override, of), node,
-        version != 0 ? version : override->until << 21 ^ (uint32_t) override->limit);
+    json_t *entry =
+        make_audit_entry(override->over ? "clear" : kind, conf_override_format_target(override, of),
+                         author_of_override(daemon, override), stamp_of_override(override));
+
     format_counter_name(override, counter);
     set_field(entry, "counter", text_json_if_nonempty(counter));
     set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
@@ -198,13 +210,14 @@ static const char *classify_node_change(const struct conf_node *node,
                                         const struct conf_node *before) {
     const enum conf_listed listed = before != NULL ? before->listed : CONF_LISTED_IN_FILE;
     const bool drained = before != NULL && before->drained;
-    return node->listed == CONF_LISTED_REMOVED &&
-                   (listed != node->listed || drained == node->drained)
-               ? "remove"
-           : node->listed != listed ? "add"
-           : node->drained          ? "drain"
-           : drained                ? "resume"
-                                    : "add";
+    const bool is_removed = node->listed == CONF_LISTED_REMOVED;
+    if (node->listed != listed || (is_removed && drained == node->drained)) {
+        return is_removed ? "remove" : "add";
+    }
+    if (node->drained) {
+        return "drain";
+    }
+    return drained ? "resume" : "add";
 }
 
 void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,

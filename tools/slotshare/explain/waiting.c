@@ -63,6 +63,10 @@ static void add_bindings_of_file(const struct conf *conf, json_t *bindings) {
     }
 }
 
+/* Each candidate is judged by the longest queue that only its limits have. That queue certainly has
+ * the target's mail if its limit names the receiver, or if Postfix's tables name the binding. If
+ * the tables are silent or the candidate is a source address, it is assumed to have it, unless the
+ * target has a queue without any binding. Of these candidates, the longest queue wins. */
 void waiting_choose_bindings(const struct limits *limits, const json_t *table,
                              const struct conf *conf, json_t *bindings, struct target *target) {
     const char *transport = target->relay.transport;
