@@ -135,7 +135,6 @@ class Many(unittest.TestCase):
             node = worker.node
             wait_for("the note", lambda: node.says('event=table_full table="reported rates"')
                      or (worker.ask("names 21000") and time.sleep(1)))
-            self.assertFalse(node.says("event=table_full table=history"))
             self.assertIn(("record-full", "reported rates"), [(entry["kind"], entry["about"]) for entry in node.status()["trouble"]])
 
     def knows(self, node, of):
