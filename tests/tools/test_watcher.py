@@ -479,6 +479,21 @@ class WatcherTest(WatcherCase):
         eventually("the bridge can see the demand", lambda: self.counter(rate)["refusals"] >= 3)
         self.assertNotIn("LARGE", self.retried())
 
+    def test_a_waiting_list_keeps_no_other_sender_from_asking_for_a_share(self):
+        """After a boot, each sender needs a grant."""
+        def mail_of(sender):
+            return refusal().replace(">", f" sender={sender}>")
+
+        def refusals_of(sender):
+            return sum(each["refusals"] for each in self.json("--idle")["counters"] if f"sender:{sender}," in each["name"])
+
+        large = ("LIST", mail_of("club"), mail_of("club"))
+        self.begin('[limit "each"]\ncount_per = sender\nrecipient_rate = 200/h\n', "wait=20", deferred=[large],
+                   shared="limit:each,sender:club,recipients")
+        eventually("the list asks", lambda: refusals_of("club") >= 3)
+        self.list_queue([large, ("NEW", mail_of("anna"))])
+        eventually("the new sender asks", lambda: refusals_of("anna") >= 3)
+
     def test_a_request_for_a_share_counts_no_message(self):
         """Small messages keep passing a large one, so the library claims capacity for it. Deferred mail then seems to lack
         a share, although the limit would admit the watcher's own call."""

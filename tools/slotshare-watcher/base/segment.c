@@ -8,16 +8,11 @@
 
 #include <slotshare/stat.h>
 
-#include "shm/system/clock.h"
 #include "tools/lib/service/events.h"
 #include "tools/slotshare-watcher/base/keeper.h"
 #include "tools/slotshare-watcher/base/problems.h"
 #include "tools/slotshare-watcher/base/segment.h"
 #include "tools/slotshare-watcher/base/settings.h"
-
-enum { CLAIM_MS = 1100 }; /* a claim lapses a second after its message was last refused */
-
-static int64_t claim_lapses_at;
 
 /* The scheduler fetches the results in each pass. */
 static void on_queue_ready(struct event_source *source) {
@@ -98,16 +93,4 @@ int segment_note_result(int result) {
         supervisor_stop_using_segment(&segment, result, now);
     }
     return result;
-}
-
-int segment_note_message_result(int result, unsigned recipients) {
-    if (result == SLOTSHARE_FULL && recipients > 1) {
-        claim_lapses_at = clock_ms() + CLAIM_MS;
-    }
-    return segment_note_result(result);
-}
-
-bool segment_may_refuse_for_our_claim(const struct bound *bound, unsigned recipients) {
-    return now < claim_lapses_at && bound->unit == SLOTSHARE_UNIT_RECIPIENTS &&
-           bound->in_use + (int)recipients <= bound->share;
 }
