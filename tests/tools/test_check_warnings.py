@@ -22,6 +22,7 @@ ROWS = [
     (SENDER, "from:alice", "from:alice@one.example", "write from:USER@DOMAIN"),
     (SENDER, "from:alice+news@one.example", "from:alice@one.example", "end USER before its first"),
     (SENDER, "one.example", "*@one.example", "matches only a login of just that name"),
+    ('[limit "one"]\nbindings = {}\nconnections = 1\n', "x" * 64, "x" * 16 + "*", "has more than 63 bytes"),
     (MEMBERS + hosts(2, "connections = {0}"), "2", "3", r"\(and 1 more\) has fewer slots than there are members"),
     ("[defaults]\nfirst = urgent\n" + hosts(7, "count_per = {0} host\nconnections = 2"), "binding", "address",
      r'treats some bindings differently.* in \[host "mx0.one.example"], .* and 2 more$'),

@@ -260,6 +260,16 @@ class WatcherTest(WatcherCase):
         self.connected(service="bulk")
         self.assertTrue(self.is_waiting(self.job("smtp")))
 
+    def test_a_long_name_of_a_transport_keeps_its_limits(self):
+        named, other = "x" * 70 + "1", "x" * 70 + "2"
+        self.begin(f'[limit "named"]\nbindings = {named}\nconnections = 0\n[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n')
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "0", "--sender", "eve", "--for", "1d")[0], 0)
+        self.list_queue([(name, refusal(service).replace(">", f" sender={sender}>"))
+                         for name, service, sender in (("NAMED", named, "bob"), ("EVE", other, "eve"), ("FREE", other, "bob"))])
+        eventually("a retry", self.retried)
+        self.await_listings(3)
+        self.assertEqual(set(self.retried()), {"FREE"})
+
     def test_half_of_the_processes_stay_free(self):
         self.begin(ONE)
         self.connected()
