@@ -30,6 +30,7 @@ KINDS = [
     (r"oldest->destination->was_passed = ", "if (!{}) ", "waits behind new mail"),
     (r"lets_newest_pass\(", "!{} && ", "waits behind the campaign"),
     (r"(?<=\|\| )route->probe_may_bounce", "!{} && ", "is the probe"),
+    (r"(?<=return )route_find_pace\(route\) != NULL;", "!({} && route->is_paused) && ", "waits behind refused mail"),
     (r"newest->destination == ", "!{} && ", "that does not fit"),
 ]
 
