@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The pattern of the retry rule that keeps a refusal from bouncing or delaying mail: an address
- * list with the hosts and domains that have had no slot in one delivery.
+ * list with the hosts and domains that have had no slot in one delivery, or an excused error.
  *
  * The parent picks retry rules after it has dropped its groups (deliver.c:7286), so it cannot reach
  * the service's socket. A second one is open to all users. It reads nothing, and tells each process
@@ -73,7 +73,7 @@ static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
             }
         } else if (!is_plain_name(name->text)) {
             return false;
-        } else if (name->kind == REFUSED_HOST) {
+        } else if (name->kind == REFUSED_HOST || name->kind == EXCUSED_HOST) {
             (void)fprintf(out, "*@%s : ", name->text);
         } else { /* the key of an unusual recipient is "<SENDER>" */
             (void)fprintf(out, "^(?![*]@).*@%s$ : ^([*]@)?< : ", name->text);

@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Keep an error of a working host from stopping its mail.
+ *
+ * After a 421 greeting, or a refused or lost connection, Exim writes a retry record, and skips that
+ * address for 15 minutes. Alone, it sends the next message through an open connection, which
+ * deletes the record. Our connections carry one message. So the service *excuses* an error if the
+ * address shows that it works: the record gets the retry rule of one second (retry_rule.c).
+ *
+ * Invariant: after an error without an excuse, or after LATELY_MS of errors, the operator's retry
+ * rules apply until the address accepts a message. They always apply to old mail, so that bounces.
+ */
+#include "base/macros.h"
+#include "tools/slotshare-socket/exim/delivery.h"
+
+enum {
+    ADDRESSES = 4096,
+    LATELY_MS = 120000, /* longer than a receiver's window of a minute */
+    SPARE_ERRORS_MAX = 3,
+    OLD_MS = 24 * 60 * 60 * 1000
+};
+
+struct address_notes {
+    struct cached cached;
+    int64_t delivered_at;
+    int64_t excused_until; /* 0: it has had no error since the last delivery */
+    int spare_errors;      /* each delivery adds one, and each error takes one */
+};
+
+static struct address_notes *notes_of(const struct facts *facts) {
+    static struct address_notes addresses[ADDRESSES];
+    const uint64_t key = exim_hash(facts->address, exim_hash(facts->request.to.host, 0));
+    struct address_notes *notes = CACHE_PLACE(addresses, key);
+    if (notes->cached.key != key) {
+        *notes = (struct address_notes){.cached.key = key};
+    }
+    notes->cached.used_at = service_clock();
+    return notes;
+}
+
+void host_errors_note_delivery(const struct facts *facts) {
+    struct address_notes *notes = notes_of(facts);
+    notes->delivered_at = service_clock();
+    notes->excused_until = 0;
+    notes->spare_errors = MIN(notes->spare_errors + 1, SPARE_ERRORS_MAX);
+}
+
+/* One that awaits its greeting counts only if it is older, or time-outs would excuse each other. */
+static bool has_other_connection(const struct service *service, const struct transport *own) {
+    bool is_older = false; /* the newest process comes first */
+    for (const struct process *at = service->processes; at != NULL; at = at->next) {
+        if (at->exim == NULL || at->pidfd < 0 || at->exim->transport.address != own->address) {
+            continue;
+        }
+        const struct transport *other = &at->exim->transport;
+        if (other->step == TRANSPORT_GREETED || (other->step == TRANSPORT_CONNECTING && is_older)) {
+            return true;
+        }
+        is_older |= other == own;
+    }
+    return false;
+}
+
+bool host_errors_excuse(struct service *service, const struct facts *facts,
+                        struct transport *transport) {
+    const struct request *request = &facts->request;
+    struct parent *parent = find_parent_delivery_process(service, request);
+    struct address_notes *notes = notes_of(facts);
+    const int64_t now = service_clock();
+    transport->step = TRANSPORT_CHOOSING;
+
+    const bool is_first = notes->excused_until == 0;
+    const bool has_delivered = notes->spare_errors > 0 && now - notes->delivered_at < LATELY_MS;
+    const bool names_limit = refused_hosts_find_awaited(&service->reported, request->message,
+                                                        empty_if_null(request->to.host)) != NULL;
+    notes->spare_errors = MAX(notes->spare_errors - 1, 0);
+    if (!has_delivered && !names_limit && !has_other_connection(service, transport)) {
+        notes->excused_until = now;
+    } else if (is_first) {
+        notes->excused_until = now + LATELY_MS;
+    }
+    if (now >= notes->excused_until || request->queued_ms >= OLD_MS || parent == NULL) {
+        return false;
+    }
+
+    /* Within that second, a queue runner passes over much mail, or sends it to a backup. That is
+     * wanted only after errors in a row that no throttle or pace slows down. */
+    if (is_first || names_limit) {
+        transport->step = TRANSPORT_HIDING_ERROR;
+    }
+    parent_record_host_or_domain(parent, EXCUSED_HOST, request->to.host);
+    return true;
+}
