@@ -274,9 +274,13 @@ static bool pace_if_none_is_accepted(const struct segment *segment,
     struct conf_override throttle;
     const uint32_t here = (uint32_t)counter_in_use(segment, &segment->counters[index]);
     note->counter = counter_unique_id(segment, index);
-    if (note->reply[0] == '5' || !throttle_read(segment, index, &throttle) ||
-        throttle_count_open_connections(segment, index) > here ||
-        count_local_accepted_connections(segment, index, note, SLOTSHARE_UNLIMITED) > 0 ||
+    if (note->reply[0] == '5' || !throttle_read(segment, index, &throttle)) {
+        return false;
+    }
+
+    const int32_t limit = throttle.over ? SLOTSHARE_UNLIMITED : throttle.limit;
+    if (throttle_count_open_connections(segment, index) > here ||
+        count_local_accepted_connections(segment, index, note, limit) > 0 ||
         pacing_note_refusal(segment, connection, note, whole, false) < STRIKES_OF_A_RATE) {
         return false;
     }

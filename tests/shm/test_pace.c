@@ -199,6 +199,21 @@ PLACE_TEST(refusals_in_flight_together_are_no_pause, NULL) {
     assert_in_range(attempts_within(handle, 5, NULL), 3, 5);
 }
 
+/* Exim reports a reply after the next delivery has taken the slot. */
+PLACE_TEST(late_reports_show_a_rate_of_connections, NULL) {
+    slotshare *handle = open_with(place, "[host \"mx\"]\nconnections = 5\n");
+    slotshare_slot next;
+    int refusals = 0;
+    while (refusals < 100 &&
+           slotshare_acquire_for(handle, &usual, 1, &next, 0, -1) == SLOTSHARE_OK) {
+        assert_int_equal(slotshare_report_closed(handle, &usual, MANY), SLOTSHARE_REPLY_TOO_MANY);
+        assert_int_equal(slotshare_release(handle, next), SLOTSHARE_OK);
+        refusals++;
+        now_ms += 100;
+    }
+    assert_in_range(refusals, 3, 10);
+}
+
 PLACE_TEST(a_quota_that_bounces_is_probed_rarely, NULL) {
     skip_with_mutant();
     static const struct slotshare_section names[] = {{.limit = "r"}, {.host = "mx"}};
