@@ -54,6 +54,27 @@ def blocked_beside_a_limit(t):
                                     "mx.two.example", "421 4.7.0 blocked for now")
 
 
+@site(*POSTFIX)
+def full_for_a_minute(t):
+    """The receiver has accepted mail just before its 421. The untried backlog goes on without waiting for Postfix's retry."""
+    receiver = t.receiver("mx.one.example", "one.example")
+    limit = t.limit(host="mx.one.example", connections=1)
+    t.options.patience += 60
+    t.start(minimal_backoff_time="1h")
+    t.send(to("one.example", 1))
+    t.finish()
+    t.close(limit)
+    receiver.greeting = "421 4.7.0 not now"
+    t.send(to("one.example", 30))
+    until_deferred(t, 30)
+    t.open(limit)
+    t.until("the receiver refuses", lambda: len(t.ledger.sessions) > 1)
+    until_left_alone(t)
+    receiver.greeting = ""
+    t.until("the backlog goes on", lambda: not t.with_slotshare or len(receiver.mails) > 10)
+    t.finish(flush=True)
+
+
 @site(*POSTFIX, short=POSTFIX)
 def list_under_a_quota(t):
     """A list's messages go to a relay without PIPELINING, in parallel sessions. Each is counted once, with all its recipients."""

@@ -7,6 +7,9 @@
  * blocked us would get one connection for each waiting message. The watcher therefore counts the
  * same failures, as smtp(8) reports them to the queue manager, and pauses for the same time.
  *
+ * A receiver that limits the connections in a minute looks the same. So a pause ends once, a minute
+ * after the last session that the next hop has accepted.
+ *
  * Losing an entry costs only a few connections, so a full table drops its oldest one.
  */
 #include "tools/lib/service/events.h"
@@ -16,13 +19,15 @@
 
 enum {
     HOPS_MAX = 8192,
-    FAILURES_MAX = 5 /* Postfix's default for initial_destination_concurrency */
+    WINDOW_MS = 60000, /* the default of anvil_rate_time_unit */
+    FAILURES_MAX = 5   /* Postfix's default for initial_destination_concurrency */
 };
 
-struct failing_hop {
-    struct keyed keyed; /* by next_hop_id() */
-    unsigned failures;  /* the number of failures in a row */
-    int64_t failed_at;  /* when the last one happened */
+struct hop {
+    struct keyed keyed;     /* by next_hop_id() */
+    unsigned failures;      /* the number of failures in a row */
+    int64_t failed_at;      /* when the last one happened */
+    int64_t window_ends_at; /* WINDOW_MS after its last session; 0: it has had none */
 };
 static struct table hops;
 
@@ -30,9 +35,17 @@ uint64_t next_hop_id(const char *service, const char *domain) {
     return limits_hash_name(service) * 3 + limits_hash_name(domain);
 }
 
-static void count_failure(uint64_t id) {
-    struct failing_hop *hop = table_find_or_add(&hops, id, sizeof *hop);
-    if (hop != NULL) {
+void next_hops_note_outcome(uint64_t id, enum outcome outcome) {
+    const bool was_tried = outcome == OUTCOME_FAILED || outcome == OUTCOME_SERVED;
+    struct hop *hop = was_tried ? table_find_or_add(&hops, id, sizeof *hop) : NULL;
+    if (hop == NULL) {
+        return;
+    }
+
+    if (outcome == OUTCOME_SERVED) {
+        hop->failures = 0;
+        hop->window_ends_at = now + WINDOW_MS;
+    } else {
         hop->failures++;
         hop->failed_at = now;
     }
@@ -41,17 +54,12 @@ static void count_failure(uint64_t id) {
     }
 }
 
-void next_hops_note_outcome(uint64_t id, enum outcome outcome) {
-    struct failing_hop *hop = table_find(&hops, id);
-    if (outcome == OUTCOME_FAILED) {
-        count_failure(id);
-    } else if (outcome == OUTCOME_SERVED && hop != NULL) {
-        table_delete(&hops, hop);
-    }
-}
-
 bool next_hop_is_paused(uint64_t id) {
-    const struct failing_hop *hop = table_find(&hops, id);
-    return hop != NULL && hop->failures >= FAILURES_MAX &&
-           now - hop->failed_at < settings->backoff_ms;
+    const struct hop *hop = table_find(&hops, id);
+    if (hop == NULL || hop->failures < FAILURES_MAX) {
+        return false;
+    }
+
+    const bool has_new_window = hop->failed_at < hop->window_ends_at && now >= hop->window_ends_at;
+    return !has_new_window && now - hop->failed_at < settings->backoff_ms;
 }
