@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Rates: a start counts even if its process dies, and ends by the clock. */
+/* Rates: a start counts even if its process dies, and ends by the clock. A refund that is cut off
+ * leaves all other events counted. */
 #include "shm/table/rate_window.h"
 #include "tests/shm/steps/steps.h"
 
@@ -53,7 +54,15 @@ static void prepare_full(struct world *world, struct actor_report *report) {
     }
 }
 
+static struct counted_events receipt; /* an actor inherits it from the controller */
+
+static void run_refund(struct world *world, struct actor_report *report) {
+    slotshare_private_refund(world->handle, world->handle->serial, receipt);
+    report->result = SLOTSHARE_OK;
+}
+
 const struct op rate_ops[] = {
+    {.name = "refund", prepare_warm, run_refund},
     {.name = "start", prepare_warm, run_start, .timeless = true},
     {.name = "start-refused", prepare_full, run_start, .timeless = true, .result = SLOTSHARE_FULL},
 };
@@ -102,4 +111,60 @@ static void rate_point(struct world *world, const struct op *op, int place, int 
 void mode_rate(struct world *world) {
     every_place(world, "start", 3, rate_point);
     every_place(world, "start-refused", 3, rate_point);
+}
+
+/* ---- refunds --------------------------------------------------------------------------------- */
+
+enum { APART_MS = 10000, WINDOW_MS = 60000 };
+
+static struct counted_events count_at(struct world *world, uint64_t time) {
+    const uint32_t generation = world->rated.counter[world->rated.count - 1].generation;
+    struct rate_event event = {0};
+    if (rate_try_acquire(world->segment, world->me, rate_of(world), generation, 1, time, &event) !=
+        SLOTSHARE_OK) {
+        mistake(world, "an event is refused");
+    }
+    rate_write_timestamp(world->segment, rate_of(world), &event, time);
+    return (struct counted_events){event.number - 1, rate_of(world), 1};
+}
+
+/* The victim refunds the third of four events. 0: it dies; 1: another process refunds the fourth
+ * and counts a fifth, and the victim dies; 2: the same, and the victim continues. */
+static void refund_point(struct world *world, const struct op *op, int place, int ending) {
+    uint64_t time[STARTS + 1] = {clock_boot()};
+    struct counted_events event[STARTS];
+    for (int i = 0; i < STARTS; i++) {
+        event[i] = count_at(world, time[i]);
+        time[i + 1] = time[i] + APART_MS;
+    }
+
+    receipt = event[2];
+    walk(world, op, place);
+    if (ending > 0) {
+        rate_refund(world->segment, event[3]);
+        (void)count_at(world, time[4]);
+    }
+    if (ending == 2) {
+        actor_finish(world, 0);
+    }
+    actor_kill(world, 0);
+    world_reap(world);
+
+    const uint64_t kept[] = {time[0], time[1], time[ending > 0 ? 4 : 3]};
+    for (uint32_t i = 0; i < 3; i++) {
+        if (counted(world, kept[i] + WINDOW_MS) < 3 - i) {
+            mistake(world, "event %u expires early", i);
+        }
+    }
+    const bool has_finished = place < 0 || ending == 2;
+    if (counted(world, time[4]) > (has_finished ? 3 : 4)) {
+        mistake(world, "%u count after the refund", counted(world, time[4]));
+    }
+    if (counted(world, time[4] + KEEP_MS) != 0) {
+        mistake(world, "events never come back");
+    }
+}
+
+void mode_refund(struct world *world) {
+    every_place(world, "refund", 3, refund_point);
 }
