@@ -82,6 +82,29 @@ CHECK(take_retired) {
     assert(retired != used && counter_word_count(READ(entries[0].word)) == used);
 }
 
+static void trim(uint32_t me) {
+    retired = world_trim(me);
+}
+
+/* The same if the bridge evicts it from a table that has room. */
+CHECK(take_trimmed) {
+    world_create(1, 1);
+    run_against(trim, take_old);
+    assert(retired != used);
+}
+
+/* The bridge and a worker evict at once. The entry is freed once. */
+static void sweep(uint32_t me) {
+    (void)capacity_evict_idle_counters(&process[me], me, 1);
+}
+
+CHECK(trimmed_once) {
+    world_create(1, 1);
+    (void)world_attach(2);
+    run_against(trim, sweep);
+    assert(READ(header.counters_used) == 0 && READ(entries[0].generation) == GENERATION + 1);
+}
+
 /* A process inserts the name that is being retired. It is never in the table twice. */
 CHECK(insert_retired) {
     world_create(1, 1);

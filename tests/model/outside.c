@@ -177,6 +177,8 @@ int ruleset_resolve_counter(const struct ruleset *rules, const char *name,
     out->option = CONF_OPEN;
     out->seconds = out->line = out->back_off.seconds = 0;
     out->observed = out->overridden = out->has_hours = false;
+    out->parts = CONF_PART_DOMAIN;
+    out->each = false;
     out->opens_at = 0;
     out->utc_offset_min = 0;
     out->length = sizeof(uint32_t);

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "shm/segment/liveness.h"
+#include "shm/table/capacity.h"
 
 struct header header;
 struct owner owners[OWNERS];
@@ -112,6 +113,14 @@ int world_acquire(uint32_t me, slotshare_slot *slot, int timeout_ms) {
     found->count = 1;
     found->counter[0].generation = GENERATION;
     return slotshare_counters_acquire(&process[me], found, slot, timeout_ms);
+}
+
+bool world_trim(uint32_t me) {
+    struct trimming trimming;
+    trimming.next = trimming.disposable = 0;
+    trimming.evicts = true;
+    capacity_trim_counters(&process[me], me, &trimming);
+    return READ(entries[0].generation) != GENERATION;
 }
 
 /* ---- processes ------------------------------------------------------------------------------- */

@@ -59,6 +59,9 @@ bool world_give(uint32_t me, uint32_t slot, uint64_t tag);
 /** Acquire a slot of counter 0 as a program does, with counters from before any change. */
 int world_acquire(uint32_t me, slotshare_slot *slot, int timeout_ms);
 
+/** Visit counter 0 as a bridge that has too many idle counters. @return it is evicted */
+bool world_trim(uint32_t me);
+
 typedef void (*actor)(uint32_t me);
 /** Run processes 1, 2 and 3 at once, and wait for their ends. third: can be NULL */
 void world_run(actor first, actor second, actor third);
