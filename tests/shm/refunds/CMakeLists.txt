@@ -1,3 +1,5 @@
+set_property(DIRECTORY PROPERTY LABELS shm)
+
 # Both programs have their own rate_window.c, which takes the place of the one in slotshare_shm.
 set(window shm/table/rate_window.c)
 set(tests test_exact_list.c exact_list.c)
