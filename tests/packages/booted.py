@@ -5,7 +5,9 @@ Use them inside namespaces.isolated(), after namespaces.become_internet() and co
 
 import argparse
 import contextlib
+import json
 import os
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -27,6 +29,17 @@ def packages_in(directory):
     if len(found) != 2:
         raise argparse.ArgumentTypeError(f"{directory} needs one libslotshare1 and one slotshare for {architecture}")
     return found
+
+
+def dependencies(packages, fields=("Depends",)):
+    """What these packages need from Debian, as an argument of `apt-get satisfy`."""
+    needs = {one.strip() for package in packages for field in fields
+             for one in subprocess.check_output(["dpkg-deb", "-f", package, field], text=True).split(",")}
+    return ",".join(sorted(one for one in needs if one and "slotshare" not in one))
+
+
+def missing_tools(*more):
+    return [tool for tool in ("debootstrap", "systemd-nspawn", *more) if not shutil.which(tool)] + ["root"] * (os.geteuid() != 0)
 
 
 @contextlib.contextmanager
@@ -112,6 +125,16 @@ class BootedHost:
         self.nspawn.wait(PATIENCE)
         shell(f"ip link delete to{self.number}")
         self.init = None
+
+    def install(self, packages):
+        """Install or upgrade. The root must have their dependencies."""
+        for package in packages:
+            shutil.copy(package, self.path("/root"))
+        self.run("cd /root; dpkg --install " + " ".join(package.name for package in packages))
+
+    def status(self):
+        text = self.run("slotshare status --json", check=False)
+        return json.loads(text) if text.startswith("{") else {}
 
     def old_programs(self):
         """List the processes that run a program of slotshare whose file was replaced."""
