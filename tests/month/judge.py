@@ -1,0 +1,193 @@
+# SPDX-License-Identifier: MIT
+"""Did mail wait although its limits had room? The judge counts what the receivers have seen, and never asks slotshare.
+
+It looks at each second between a message's submission and the first attempt for its last recipient. The message is late after
+LATE_S seconds in a row without a reason to wait. The only excuses are a receiver's refusal and the costs in docs/guarantees.md."""
+
+import collections
+import math
+
+from paths import import_from
+
+import_from("tests/same_mail")
+from limits import over_rate  # noqa: E402
+
+LATE_S = 120
+RETRY_S = 300  # for so long, a mail server avoids a receiver that has refused its connection
+TAKE_OVER_S = 60  # "a host dies: its share of each limit stays unused for less than a minute"
+CRASH_COST = 0.02  # "a host crashes and returns: about 2% of each quota counts as sent"
+LONGEST_RATE_S = 60  # a limit with a longer window is a quota
+ALARM_LAG_S = 60  # an alarm can outlast its cause
+IN_FLIGHT_S = 30  # a mail server that goes down repeats its unfinished deliveries
+
+DOWN = ("reboot", "power cut", "off")
+BRIDGE_STARTS = (*DOWN, "upgrade", "join")
+ALARM_CAUSES = {"down": BRIDGE_STARTS, "cut-link": BRIDGE_STARTS, "no-session": BRIDGE_STARTS, "files-differ": ("reload",),
+                "refused": ("outage",), "unreachable": ("outage",)}
+
+Finding = collections.namedtuple("Finding", "at verdict text")
+
+
+def counter(limit, mail):
+    return getattr(mail, limit.per) if limit.per else "all"
+
+
+def weight(limit, recipients):
+    """How much of the limit a message needs for these {address: receiver}."""
+    covered = sum(limit.receiver in ("", receiver) and limit.domain in ("", address.partition("@")[2])
+                  for address, receiver in recipients.items())
+    return covered if limit.unit == "recipients" else min(covered, 1)
+
+
+class Judge:
+    def __init__(self, records):
+        self.records = records
+        self.tried, self.arrivals = {}, collections.defaultdict(list)  # by recipient
+        self.counted = collections.defaultdict(list)  # (limit, counter): [(attempt, weight)]
+        self.refused_connections = [attempt for attempt in records.attempts if not attempt.recipients]
+        for attempt in sorted(records.attempts):
+            for recipient in attempt.recipients:
+                self.tried.setdefault(recipient, attempt.at)
+                if not attempt.refusal:
+                    self.arrivals[recipient].append(attempt.at)
+            for limit in records.limits:
+                if limit.window and (count := weight(limit, dict.fromkeys(attempt.recipients, attempt.receiver))):
+                    self.counted[limit, counter(limit, attempt)].append((attempt, count))
+
+    def events(self, kinds, at, after=0):
+        """Those that go on at this time, or have ended at most `after` seconds before."""
+        return [event for event in self.records.events if event.kind in kinds and event.began <= at <= event.ended + after]
+
+    def has_arrived(self, recipient, at):
+        return any(arrival <= at for arrival in self.arrivals[recipient])
+
+    def allowed(self, limit, at, is_certain=True):
+        """A higher number can apply from the beginning of its reload, and must from the end."""
+        return max([limit.allowed] + [event.about.get(limit.name, 0) for event in self.events(["reload"], at, math.inf)
+                                      if event.ended <= at or not is_certain])
+
+    def used(self, limit, mail, at):
+        if limit.unit == "connections":
+            return sum(one.began <= at < one.ended and one.receiver == limit.receiver and counter(limit, one) == counter(limit, mail)
+                       for one in self.records.connections)
+
+        recent = [(attempt, count) for attempt, count in self.counted[limit, counter(limit, mail)] if at - limit.window < attempt.at <= at]
+        if limit.window <= LONGEST_RATE_S:
+            return sum(count for _, count in recent)
+
+        used = sum(count for attempt, count in recent if not attempt.refusal)
+        if limit.per == "sender":
+            used += weight(limit, {recipient: attempt.receiver for attempt, _ in recent if attempt.refusal
+                                   for recipient in attempt.recipients if not self.has_arrived(recipient, at)})
+        return used
+
+    def cost_of_faults(self, limit, at):
+        allowed, cost = self.allowed(limit, at), 0
+        hosts = self.records.hosts + len(self.events(["join"], at, math.inf))
+        for event in self.events(DOWN, at):
+            if at < event.began + TAKE_OVER_S + limit.window:
+                cost += math.ceil(allowed / hosts)
+        if limit.window > LONGEST_RATE_S:
+            cost += math.ceil(allowed * CRASH_COST) * len(self.events(["power cut"], at, limit.window))
+        return cost
+
+    def lacks_room(self, mail, at):
+        return any(self.used(limit, mail, at) + self.cost_of_faults(limit, at) + needed > self.allowed(limit, at)
+                   for limit in reversed(self.records.limits) if (needed := weight(limit, mail.recipients)))
+
+    def may_wait(self, mail, at):
+        if any(event.about == mail.host for event in self.events((*DOWN, "drain"), at)):
+            return True
+        if any(one.host == mail.host and one.receiver in mail.recipients.values() and one.at <= at < one.at + RETRY_S
+               for one in self.refused_connections):
+            return True
+        return self.lacks_room(mail, at)
+
+    def first_attempt(self, mail):
+        return max(self.tried.get(recipient, self.records.end) for recipient in mail.recipients)
+
+    def late_since(self, mail):
+        """Search each span from its end, so that a reason to wait skips most of it."""
+        since = math.ceil(mail.at)
+        while since + LATE_S < self.first_attempt(mail):
+            excused = next((at for at in range(since + LATE_S, since - 1, -1) if self.may_wait(mail, at)), None)
+            if excused is None:
+                return since
+            since = excused + 1
+        return None
+
+    def late(self):
+        for mail in self.records.submissions:
+            if (since := self.late_since(mail)) is not None:
+                at = since + LATE_S
+                usage = ", ".join(f"{limit.name} {self.used(limit, mail, at)} of {self.allowed(limit, at)}"
+                                  for limit in self.records.limits if weight(limit, mail.recipients))
+                yield Finding(at, "late", f"{describe(mail)} had room from {since} s ({usage}), "
+                                          f"and waited until {self.first_attempt(mail):.0f} s")
+
+    def exceeded_rates(self):
+        ends = [event.began for event in self.records.events if event.kind == "reload"] + [self.records.end]
+        for (limit, name), attempts in self.counted.items():
+            for end in ends:
+                accepted = [(attempt.at, attempt.at, count) for attempt, count in attempts if not attempt.refusal and attempt.at < end]
+                allowed = self.allowed(limit, math.nextafter(end, 0), is_certain=False)
+                if excess := over_rate(accepted, allowed, limit.window, began=0, sliding=True):
+                    yield Finding(end, "exceeded", f"{limit.name} allows {name} {allowed} {limit.unit}, but {excess[0]} have arrived")
+                    break
+
+    def exceeded_connections(self):
+        for limit in self.records.limits:
+            for census in self.records.censuses if limit.unit == "connections" else ():
+                counts = collections.Counter(host if limit.per else "all" for host, receiver in census.open if receiver == limit.receiver)
+                for name, count in counts.items():
+                    if count > self.allowed(limit, census.at, is_certain=False):
+                        yield Finding(census.at, "exceeded", f"{name} had {count} connections under {limit.name}")
+
+    def lost_or_doubled(self):
+        for mail in self.records.submissions:
+            arrivals = [self.arrivals[recipient] for recipient in mail.recipients]
+            downs = [event for event in self.records.events if event.kind in DOWN and event.about == mail.host]
+            if not all(arrivals):
+                yield Finding(self.records.end, "missing", describe(mail))
+            for at in {at for times in arrivals for at in times[:-1]}:
+                if not any(abs(at - event.began) < IN_FLIGHT_S for event in downs):
+                    yield Finding(at, "doubled", describe(mail))
+
+    def has_cause(self, alarm):
+        if alarm.kind != "flood":
+            return bool(self.events(ALARM_CAUSES.get(alarm.kind, ()), alarm.at, ALARM_LAG_S))
+
+        before = alarm.at - ALARM_LAG_S
+        waiting = collections.Counter(mail.sender for mail in self.records.submissions if mail.at <= alarm.at
+                                      for recipient in mail.recipients if not self.has_arrived(recipient, before))
+        return any(max(waiting.values(), default=0) >= self.allowed(limit, before)
+                   for limit in self.records.limits if limit.per == "sender")
+
+    def false_alarms(self):
+        for alarm in self.records.alarms:
+            if not self.has_cause(alarm):
+                yield Finding(alarm.at, f"alarm {alarm.kind}", f"{alarm.host} says: {alarm.text}")
+
+
+def describe(mail):
+    return f"mail from {mail.sender} to {min(mail.recipients)} ({len(mail.recipients)} in all), given to {mail.host} at {mail.at:.0f} s"
+
+
+def findings(records):
+    judge = Judge(records)
+    return sorted([*judge.late(), *judge.exceeded_rates(), *judge.exceeded_connections(), *judge.lost_or_doubled(), *judge.false_alarms()])
+
+
+def report(records, found):
+    """The first findings of each verdict, among the events before them."""
+    counts, lines = collections.Counter(), []
+    for finding in found:
+        counts[finding.verdict] += 1
+        if counts[finding.verdict] <= 3:
+            lines.append((finding.at, f"{finding.verdict.upper()}: {finding.text}"))
+    last = max((at for at, _ in lines), default=-1)
+    lines += [(event.began, f"{event.kind}: {event.about}, until {event.ended:.0f} s") for event in records.events if event.began <= last]
+
+    summary = ", ".join(f"{count} {verdict}" for verdict, count in counts.items()) or "passed"
+    return "\n".join([f"{records.title}: {len(records.submissions)} messages: {summary}",
+                      *(f"{at:7.0f} s  {text}" for at, text in sorted(lines))])

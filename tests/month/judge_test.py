@@ -1,0 +1,159 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: MIT
+# Labels: quick unsanitized
+"""The judge of delay gives each of its verdicts, and each excuse ends where it should."""
+
+import tempfile
+import unittest
+from pathlib import Path
+
+import judge
+import records
+from records import Alarm, Attempt, Census, Connection, Event, Limit, Records, Submission
+
+EACH = Limit("each", "recipients", 200, 3600, per="sender")
+RELAY = Limit("relay", "recipients", 200, 86400, receiver="mx")
+RATE = Limit("rate", "messages", 1, 60, domain="a.example")
+SLOT = Limit("slot", "connections", 1, per="host", receiver="mx")
+
+
+def sent(count, at=1, sender="ann", refusal="", domain="a.example"):
+    return Attempt(at, "mta2", "mx", sender, [f"r{number}@{domain}" for number in range(count)], refusal)
+
+
+def month(*facts, tried=400, size=1):
+    """Ann gives a message to mta1 at 100 s, which arrives at `tried`."""
+    mail = Submission(100, "mta1", "ann", {f"to{number}@a.example": "mx" for number in range(size)})
+    facts += (mail, Attempt(tried, "mta1", "mx", "ann", list(mail.recipients))) if tried else (mail,)
+    return Records("test", 3, 9000, **{name: [fact for fact in facts if type(fact) is row] for name, row in records.TABLES.items()})
+
+
+def verdicts(*facts, tried=101, size=1):
+    return [finding.verdict for finding in judge.findings(month(*facts, tried=tried, size=size))]
+
+
+class Delay(unittest.TestCase):
+    def late(self, *facts, tried=400, size=1):
+        self.assertIn("late", verdicts(*facts, tried=tried, size=size))
+
+    def excused(self, *facts, tried=400, size=1):
+        self.assertNotIn("late", verdicts(*facts, tried=tried, size=size))
+
+    def test_two_minutes(self):
+        self.excused(tried=220)
+        self.late(tried=221)
+
+    def test_each_recipient_needs_one_attempt(self):
+        refusal = Attempt(101, "mta1", "mx", "ann", ["to0@a.example"], "recipient")
+        self.excused(refusal)
+        self.late(refusal, size=2)
+
+    def test_full_quota(self):
+        self.excused(EACH, sent(200))
+        self.excused(EACH, sent(199), size=2)
+        self.late(EACH, sent(199))
+        self.late(EACH, sent(200, sender="bob"))
+        self.late(EACH, sent(200), tried=3800)
+        self.excused(RELAY, sent(200, sender="bob"))
+        self.late(RELAY._replace(receiver="other"), sent(200))
+
+    def test_full_rate(self):
+        self.excused(RATE, sent(1, 220), sent(1, 330))
+        self.late(RATE, sent(1, 221), sent(1, 330))
+        self.late(RATE, sent(1, 220, domain="b.example"), sent(1, 330))
+
+    def test_full_slots(self):
+        self.excused(SLOT, Connection(0, 300, "mta1", "mx"))
+        for other in (0, 250, "mta1", "mx"), (0, 300, "mta2", "mx"), (0, 300, "mta1", "other"):
+            self.late(SLOT, Connection(*other))
+
+    def test_higher_limit(self):
+        self.excused(EACH, sent(200), Event(200, 290, "reload", {"each": 201}))
+        self.late(EACH, sent(200), Event(200, 210, "reload", {"each": 201}))
+
+    def test_own_host_is_out_of_service(self):
+        for kind in "reboot", "power cut", "off", "drain":
+            self.excused(Event(200, 290, kind, "mta1"))
+            self.late(Event(200, 270, kind, "mta1"))
+            self.late(Event(200, 290, kind, "mta2"))
+        self.late(Event(200, 290, "upgrade", "mta1"))
+
+    def test_only_a_crash_costs_two_percent_of_a_quota(self):
+        crash = Event(10, 20, "power cut", "mta2")
+        self.excused(EACH, sent(196), crash)
+        self.late(EACH, sent(195), crash)
+        self.late(RATE, crash)
+        for kind in "reboot", "off", "drain", "upgrade", "join":
+            self.late(EACH, sent(199), crash._replace(kind=kind))
+
+    def test_part_of_a_host_that_is_down(self):
+        off = Event(50, 500, "off", "mta2")
+        self.excused(EACH, sent(133), off)
+        self.late(EACH, sent(132), off)
+        self.late(EACH, sent(133), off, Event(2, 3, "join", "mta4"))
+        self.excused(RATE, off, tried=290)
+        self.late(RATE, off, tried=291)
+
+    def test_refused_connection(self):
+        refusal = Attempt(90, "mta1", "mx", "", [], "greeting")
+        self.excused(refusal, tried=510)
+        self.late(refusal, tried=511)
+        for other in {"host": "mta2"}, {"receiver": "other"}, {"at": 230}, {"recipients": ["other@a.example"]}:
+            self.late(refusal._replace(**other))
+
+    def test_deferred_mail(self):
+        self.excused(EACH, sent(200, refusal="content"))
+        self.late(EACH, sent(100, refusal="content"), sent(100, 2, refusal="content"))
+        self.late(EACH, sent(100, refusal="content"), sent(100, 2))
+        self.late(RELAY, sent(200, refusal="content"))
+        self.excused(RATE, sent(1, 220, refusal="content"))
+
+
+class OtherVerdicts(unittest.TestCase):
+    def test_exceeded_quota(self):
+        self.assertEqual(verdicts(EACH, sent(199), sent(9, refusal="content")), [])
+        self.assertEqual(verdicts(EACH, sent(200)), ["exceeded"])
+        self.assertEqual(verdicts(EACH, sent(200), Event(100, 110, "reload", {"each": 201})), [])
+        self.assertEqual(verdicts(EACH, sent(200), Event(102, 110, "reload", {"each": 201})), ["exceeded"])
+
+    def test_exceeded_rate(self):
+        self.assertEqual(verdicts(RATE, sent(1, 40)), [])
+        self.assertEqual(verdicts(RATE, sent(1, 130)), ["exceeded"])
+
+    def test_exceeded_slots(self):
+        self.assertEqual(verdicts(SLOT, Census(1, [("mta1", "mx"), ("mta2", "mx"), ("mta1", "other")])), [])
+        self.assertEqual(verdicts(SLOT, Census(1, [("mta1", "mx")] * 2)), ["exceeded"])
+
+    def test_missing(self):
+        self.assertEqual(verdicts(tried=None), ["late", "missing"])
+        self.assertEqual(verdicts(Attempt(101, "mta1", "mx", "ann", ["to0@a.example"], "content"), tried=None), ["missing"])
+
+    def test_doubled(self):
+        again = Attempt(300, "mta1", "mx", "ann", ["to0@a.example"])
+        self.assertEqual(verdicts(again, Event(102, 290, "power cut", "mta1")), [])
+        for other in (102, 290, "power cut", "mta2"), (200, 290, "power cut", "mta1"), (102, 290, "upgrade", "mta1"):
+            self.assertEqual(verdicts(again, Event(*other)), ["doubled"])
+
+    def test_alarm(self):
+        off = Event(200, 300, "off", "mta2")
+        self.assertEqual(verdicts(off, Alarm(350, "mta1", "down", "")), [])
+        for at, kind in (190, "down"), (370, "down"), (250, "refused"), (250, "stuck"):
+            self.assertEqual(verdicts(off, Alarm(at, "mta1", kind, "")), [f"alarm {kind}"])
+
+    def test_flood(self):
+        self.assertEqual(verdicts(EACH, Alarm(110, "mta1", "flood", ""), size=200), [])
+        for at, size in (110, 199), (90, 200), (200, 200):
+            self.assertEqual(verdicts(EACH, Alarm(at, "mta1", "flood", ""), size=size), ["alarm flood"])
+
+    def test_report_from_stored_records(self):
+        with tempfile.TemporaryDirectory() as directory:
+            path = Path(directory, "records.json")
+            records.save(month(EACH, Event(10, 20, "reboot", "mta2"), Event(500, 510, "drain", "mta2")), path)
+            stored = records.load(path)
+        report = judge.report(stored, judge.findings(stored))
+        self.assertRegex(report, r"reboot: mta2.*\n.*LATE: mail from ann to to0@a.example.*each 0 of 200")
+        self.assertNotIn("drain", report)
+
+
+if __name__ == "__main__":
+    unittest.main()
