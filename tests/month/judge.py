@@ -71,7 +71,8 @@ class Judge:
             return sum(one.began <= at < one.ended and one.receiver == limit.receiver and counter(limit, one) == counter(limit, mail)
                        for one in self.records.connections)
 
-        recent = [(attempt, count) for attempt, count in self.counted[limit, counter(limit, mail)] if at - limit.window < attempt.at <= at]
+        recent = [(attempt, count) for attempt, count in self.counted.get((limit, counter(limit, mail)), ())
+                  if at - limit.window < attempt.at <= at]
         if limit.window <= LONGEST_RATE_S:
             return sum(count for _, count in recent)
 
@@ -81,18 +82,30 @@ class Judge:
                                    for recipient in attempt.recipients if not self.has_arrived(recipient, at)})
         return used
 
-    def cost_of_faults(self, limit, at):
+    def hosts(self, at):
+        return self.records.hosts + len(self.events(["join"], at, math.inf))
+
+    def cost_of_faults(self, limit, mail, at):
         allowed, cost = self.allowed(limit, at), 0
-        hosts = self.records.hosts + len(self.events(["join"], at, math.inf))
         for event in self.events(DOWN, at):
             if at < event.began + TAKE_OVER_S + limit.window:
-                cost += math.ceil(allowed / hosts)
+                cost += math.ceil(allowed / self.hosts(at))
         if limit.window > LONGEST_RATE_S:
             cost += math.ceil(allowed * CRASH_COST) * len(self.events(["power cut"], at, limit.window))
+        elif any(event.about == mail.host for event in self.events(DOWN, at, limit.window)):
+            cost = allowed  # "a host boots: mail under a rate limit of up to a minute waits for one window"
         return cost
 
+    def is_alone_after_crash(self, host, at):
+        """Guarantees: "one of two hosts crashes while a quota is full, and is later left alone"."""
+        if self.hosts(at) != 2 or not self.events(DOWN, at):
+            return False
+        return any(self.used(limit, attempts[0][0], crash.ended) >= self.allowed(limit, crash.ended) * (1 - CRASH_COST)
+                   for (limit, _), attempts in self.counted.items() if limit.window > LONGEST_RATE_S
+                   for crash in self.events(["power cut"], at, limit.window) if crash.about == host)
+
     def lacks_room(self, mail, at):
-        return any(self.used(limit, mail, at) + self.cost_of_faults(limit, at) + needed > self.allowed(limit, at)
+        return any(self.used(limit, mail, at) + self.cost_of_faults(limit, mail, at) + needed > self.allowed(limit, at)
                    for limit in reversed(self.records.limits) if (needed := weight(limit, mail.recipients)))
 
     def may_wait(self, mail, at):
@@ -101,7 +114,7 @@ class Judge:
         if any(one.host == mail.host and one.receiver in mail.recipients.values() and one.at <= at < one.at + RETRY_S
                for one in self.refused_connections):
             return True
-        return self.lacks_room(mail, at)
+        return self.lacks_room(mail, at) or self.is_alone_after_crash(mail.host, at)
 
     def first_attempt(self, mail):
         return max(self.tried.get(recipient, self.records.end) for recipient in mail.recipients)

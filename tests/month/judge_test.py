@@ -21,23 +21,23 @@ def sent(count, at=1, sender="ann", refusal="", domain="a.example"):
     return Attempt(at, "mta2", "mx", sender, [f"r{number}@{domain}" for number in range(count)], refusal)
 
 
-def month(*facts, tried=400, size=1):
+def month(*facts, tried=400, size=1, hosts=3):
     """Ann gives a message to mta1 at 100 s, which arrives at `tried`."""
     mail = Submission(100, "mta1", "ann", {f"to{number}@a.example": "mx" for number in range(size)})
     facts += (mail, Attempt(tried, "mta1", "mx", "ann", list(mail.recipients))) if tried else (mail,)
-    return Records("test", 3, 9000, **{name: [fact for fact in facts if type(fact) is row] for name, row in records.TABLES.items()})
+    return Records("test", hosts, 9000, **{name: [fact for fact in facts if type(fact) is row] for name, row in records.TABLES.items()})
 
 
-def verdicts(*facts, tried=101, size=1):
-    return [finding.verdict for finding in judge.findings(month(*facts, tried=tried, size=size))]
+def verdicts(*facts, tried=101, **more):
+    return [finding.verdict for finding in judge.findings(month(*facts, tried=tried, **more))]
 
 
 class Delay(unittest.TestCase):
-    def late(self, *facts, tried=400, size=1):
-        self.assertIn("late", verdicts(*facts, tried=tried, size=size))
+    def late(self, *facts, tried=400, **more):
+        self.assertIn("late", verdicts(*facts, tried=tried, **more))
 
-    def excused(self, *facts, tried=400, size=1):
-        self.assertNotIn("late", verdicts(*facts, tried=tried, size=size))
+    def excused(self, *facts, tried=400, **more):
+        self.assertNotIn("late", verdicts(*facts, tried=tried, **more))
 
     def test_two_minutes(self):
         self.excused(tried=220)
@@ -93,6 +93,21 @@ class Delay(unittest.TestCase):
         self.late(EACH, sent(133), off, Event(2, 3, "join", "mta4"))
         self.excused(RATE, off, tried=290)
         self.late(RATE, off, tried=291)
+
+    def test_short_window_after_a_boot(self):
+        self.excused(RATE, Event(200, 220, "reboot", "mta1"))
+        self.late(RATE, Event(200, 210, "reboot", "mta1"))
+        self.late(RATE, Event(200, 220, "reboot", "mta2"))
+        self.late(EACH, Event(200, 220, "reboot", "mta1"))
+
+    def test_alone_after_a_crash(self):
+        full, crash, off = sent(196, sender="bob"), Event(10, 20, "power cut", "mta1"), Event(50, 500, "off", "mta2")
+        self.excused(EACH, full, crash, off, hosts=2)
+        self.late(EACH, full, crash, off, hosts=3)
+        self.late(EACH, sent(195, sender="bob"), crash, off, hosts=2)
+        self.late(EACH, full, crash._replace(kind="reboot"), off, hosts=2)
+        self.late(EACH, full, crash._replace(about="mta2"), off, hosts=2)
+        self.late(EACH, full, crash, off._replace(ended=270), hosts=2)
 
     def test_refused_connection(self):
         refusal = Attempt(90, "mta1", "mx", "", [], "greeting")
