@@ -105,9 +105,7 @@ def refund_with_a_dead_backup(t):
     until_used(t, "one.example", 9)
 
 
-@site(*POSTFIX, *EXIM)
-def refund_gives_a_sender_no_attempts(t):
-    """Two MX hosts defer the content of a sender with 10 a day. Until its retries are due, they see no further messages."""
+def flood_deferring_hosts(t, most):
     def refuse(recipients):
         if recipients[0].startswith("other"):
             return None
@@ -122,7 +120,20 @@ def refund_gives_a_sender_no_attempts(t):
     t.until("the sender has used its quota", lambda: len(seen) >= 10)
     time.sleep(15)  # several queue runs
     t.until_arrived(t.send([("other@sender.example", "other@one.example")], prefix="other"), "other mail has arrived")
-    t.require(sum(seen.values()) <= 20, f"the MX hosts have seen {len(seen)} messages in {sum(seen.values())} attempts")
+    t.require(len(seen) <= most, f"the MX hosts have seen {len(seen)} messages in {sum(seen.values())} attempts")
+
+
+@site(*POSTFIX, *EXIM)
+def refund_gives_a_sender_no_attempts(t):
+    """Two MX hosts defer the content of a sender with 10 a day. Until its retries are due, its other 50 messages wait."""
+    flood_deferring_hosts(t, 15)  # one takes the room of each that is refused the backup while the bridge stores the quota
+
+
+@site(*POSTFIX, *EXIM)
+def no_refund_for_a_closed_backup(t):
+    """The same, but a limit keeps the mail from the second MX host."""
+    t.limit(host="mx2.one.example", messages=(100, DAY), closed=True)
+    flood_deferring_hosts(t, 10)
 
 
 @site(*POSTFIX, *EXIM)
