@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: MIT
-"""slotshare-socket: what quotas get back after each kind of failure. The texts are those of Exim."""
+"""slotshare-socket: what quotas get back after each kind of failure. The texts are those of Exim.
+OTHER_BUILD=DIRECTORY takes the second member and the other senders from another release."""
 import contextlib
 import multiprocessing
 import os
 import unittest
 
-from support import SLOTSHARE, eventually
+from support import BUILD, SIZES, SLOTSHARE, Case, eventually
+from members import cluster_section, free_ports  # found through support
+from test_socket import Client
 from test_socket_exim import request
 from test_socket_quotas import LIMITS, ServiceCase
 
@@ -130,7 +133,8 @@ class EximTest(RefundCase):
 class StagedTest(RefundCase):
     def count(self, recipients):
         client = self.connect()
-        self.assertRegex(client.ask(f"take attempt staged retry send sender=a host=mx.example recipients={recipients} wait=50"), "accepted$")
+        answer = client.ask(f"take attempt staged retry send sender=a host=mx.example recipients={recipients} wait=50")
+        self.assertRegex(answer, "stages=accepted$")
         self.assertEqual(client.ask(f"send stage=accepted recipients={recipients} wait=50"), "ok")
         return client
 
@@ -155,6 +159,73 @@ class StagedTest(RefundCase):
             eventually("it is stated", lambda used=used: self.call(SLOTSHARE, "quota", "set-used", RELAY, str(used))[0] == 0)
             client.ask("outcome result=deferred reply=451 later")
             self.assertEqual(self.relay(), used)
+
+
+class ClusterTest(Case):
+    """Two members share 60 a day. Something happens between a count of 10 and its refund, and then both send all that they can."""
+    other = os.environ.get("OTHER_BUILD", BUILD)
+
+    def write_files(self, rate):
+        for name in "one", "two":
+            os.makedirs(self.path(f"{name}.state"), 0o700, exist_ok=True)
+            with open(self.path(f"{name}.ini"), "w", encoding="ascii") as file:
+                file.write(f"[node]\nname = {name}\nsegment = {name}\ndirectory = {self.folder}\nstate = {self.path(name)}.state\n{SIZES}"
+                           f'{self.cluster}[host "mx.example"]\nrecipient_rate = {rate}\n')
+
+    def start_member(self, name, build=BUILD):
+        return self.start("sh", "-c", 'exec "$0" --config "$1.ini" 2>>"$1.log"', f"{build}/bin/slotshare-bridge", self.path(name))
+
+    def send(self, name):
+        words = "--name", name, "--host", "mx.example", "--recipients", "5", "--wait", "3", "true"
+        has_sent = self.call(f"{self.other}/bin/slotshare", "run", *words)[0] == 0
+        self.sent += 5 * has_sent
+        return has_sent
+
+    def setUp(self):
+        super().setUp()
+        self.cluster = cluster_section({name: f"tcp://127.0.0.1:{port}" for name, port in zip(("one", "two"), free_ports(2), strict=True)})
+        self.sent = 0
+        self.write_files("60/1d")
+        self.bridge = self.start_member("one")
+        self.start_member("two", self.other)
+        self.start(f"{BUILD}/bin/slotshare-socket", "--name", "one", "--socket", self.path("socket"), "--redis", self.path("redis"))
+        eventually("it sends", lambda: self.send("one"))
+        eventually("the service runs", lambda: request(self.path("socket"), "hello"))
+
+        self.client = Client(self.path("socket"))
+        self.addCleanup(self.client.close)
+        self.assertRegex(self.client.ask("take host=mx.example wait=50"), "^ok")
+        eventually("it is counted", lambda: self.client.ask("send stage=accepted recipients=10 wait=5") == "ok")
+        eventually("it sends more", lambda: self.send("one"))
+
+    def refund_and_fill(self, least):
+        self.assertEqual(self.client.ask("outcome result=deferred reply=451 later"), "ok")
+        self.client.close()  # a drain waits for its slot
+        eventually("the quota is full", lambda: self.send("two") + self.send("one") == 0 and self.sent >= least)
+        self.assertLessEqual(self.sent, 60)
+
+    def test_a_killed_bridge(self):
+        self.bridge.kill()
+        self.bridge.wait()
+        self.start_member("one")
+        eventually("it sends again", lambda: self.send("one"))
+        self.refund_and_fill(40)
+
+    def test_a_reload(self):
+        self.write_files("60/12h")
+        self.call(SLOTSHARE, "reload", self.path("two.ini"))
+        eventually("it is in force", lambda: self.call(SLOTSHARE, "reload", self.path("one.ini"))[0] == 0)
+        self.refund_and_fill(55)
+
+    def test_a_drain(self):
+        self.call(SLOTSHARE, "drain", "--name", "one", "--wait", "1")
+        eventually("it is drained", lambda: not self.send("one"))
+        self.refund_and_fill(40)
+
+    def test_set_used(self):
+        eventually("it is stated", lambda: self.call(SLOTSHARE, "quota", "set-used", "--name", "one", RELAY, "30")[0] == 0)
+        self.sent = 30
+        self.refund_and_fill(50)
 
 
 if __name__ == "__main__":
