@@ -140,6 +140,13 @@ class Nodemailer6(Case):
             return send(mailer, 'a@example.org', { auth: { user: 'ann' } });""", 1)
         self.assertEqual(self.relay.verbs.count("AUTH"), 2)
 
+    def test_oauth2_for_a_pool(self):
+        self.enterContext(mock.patch.object(Dialogue, "smtp_auth", lambda _, text: "235 ok" if text.startswith("XOAUTH2") else "535 no"))
+        self.compare("""
+            const mailer = create({ ...server, pool: true, auth: { type: 'OAuth2', user: 'ann' } });
+            mailer.set('oauth2_provision_cb', (user, renew, done) => done(null, 'token'));
+            return send(mailer).finally(() => mailer.close());""", 1)
+
     def test_a_pool_that_is_fed_when_it_is_idle(self):
         self.compare("""
             const mailer = create({ ...server, pool: true, maxConnections: 2 }), sent = [];

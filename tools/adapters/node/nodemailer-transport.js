@@ -121,6 +121,8 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
             signal?.throwIfAborted();
             const socket = opened = await connect({ ...options, host });
             slot?.tie(socket.connection).catch(ignore);
+            const oauth2 = options.pool && smtp.auth && smtp.auth.oauth2; // a pool also takes a callback that was set after its creation
+            if (oauth2) oauth2.provisionCallback = smtp.mailer?.get('oauth2_provision_cb') || oauth2.provisionCallback;
             /** @type {SMTPTransport['getSocket']} */
             const getSocket = (_, done) => done(null, socket);
             return await talk(Object.assign(Object.create(smtp), { getSocket })); // shares the token of OAuth2
