@@ -148,6 +148,17 @@ class PatchDay(Steps):
             self.override(node, None)
             self.sends(node, 557)
 
+    def test_a_crash_does_not_count_a_list_that_has_waited(self):
+        with Cluster(QUOTA) as cluster:
+            first, crashed, _ = self.started(cluster)
+            self.sends(first, 450)
+            self.assertEqual(finish(send(crashed, 200, 2))[0], FULL)
+            crashed.kill()
+            crashed.reboot()
+            crashed.start(found=False)
+            self.assertLessEqual(wait_for("its usage", lambda: in_use(crashed)), 13)
+            self.sends(crashed, 137)
+
     def test_a_cluster_is_founded_with_a_member_missing(self):
         """Only its reserve is kept, also after the founder's restart that the manual asks for."""
         with Cluster(QUOTA, start=False) as cluster:
