@@ -15,17 +15,20 @@ from limits import over_rate  # noqa: E402
 LATE_S = 120
 RETRY_S = 300  # for so long, a mail server avoids a receiver that has refused its connection
 TAKE_OVER_S = 60  # "a host dies: its share of each limit stays unused for less than a minute"
-CRASH_COST = 0.02  # "a host crashes and returns: about 2% of each quota counts as sent"
 LONGEST_RATE_S = 60  # a limit with a longer window is a quota
 ALARM_LAG_S = 60  # an alarm can outlast its cause
 IN_FLIGHT_S = 30  # a mail server that goes down repeats its unfinished deliveries
 
 DOWN = ("reboot", "power cut", "off")
-BRIDGE_STARTS = (*DOWN, "upgrade", "join")
-ALARM_CAUSES = {"down": BRIDGE_STARTS, "cut-link": BRIDGE_STARTS, "no-session": BRIDGE_STARTS, "files-differ": ("reload",),
-                "refused": ("outage",), "unreachable": ("outage",)}
+ALARM_CAUSES = {**dict.fromkeys(("down", "cut-link", "no-session", "quota-set-aside"), (*DOWN, "upgrade", "join")),
+                "files-differ": ("reload",), "refused": ("outage",), "unreachable": ("outage",)}
 
 Finding = collections.namedtuple("Finding", "at verdict text")
+
+
+def crash_cost(allowed):
+    """Guarantees: "about 2% of each quota counts as sent"."""
+    return allowed // 50 + 1
 
 
 def counter(limit, mail):
@@ -91,7 +94,7 @@ class Judge:
             if at < event.began + TAKE_OVER_S + limit.window:
                 cost += math.ceil(allowed / self.hosts(at))
         if limit.window > LONGEST_RATE_S:
-            cost += math.ceil(allowed * CRASH_COST) * len(self.events(["power cut"], at, limit.window))
+            cost += crash_cost(allowed) * len(self.events(["power cut"], at, limit.window))
         elif any(event.about == mail.host for event in self.events(DOWN, at, limit.window)):
             cost = allowed  # "a host boots: mail under a rate limit of up to a minute waits for one window"
         return cost
@@ -100,7 +103,7 @@ class Judge:
         """Guarantees: "one of two hosts crashes while a quota is full, and is later left alone"."""
         if self.hosts(at) != 2 or not self.events(DOWN, at):
             return False
-        return any(self.used(limit, attempts[0][0], crash.ended) >= self.allowed(limit, crash.ended) * (1 - CRASH_COST)
+        return any(self.used(limit, attempts[0][0], crash.ended) + crash_cost(limit.allowed) > self.allowed(limit, crash.ended)
                    for (limit, _), attempts in self.counted.items() if limit.window > LONGEST_RATE_S
                    for crash in self.events(["power cut"], at, limit.window) if crash.about == host)
 

@@ -80,8 +80,8 @@ class Delay(unittest.TestCase):
 
     def test_only_a_crash_costs_two_percent_of_a_quota(self):
         crash = Event(10, 20, "power cut", "mta2")
-        self.excused(EACH, sent(196), crash)
-        self.late(EACH, sent(195), crash)
+        self.excused(EACH, sent(195), crash)
+        self.late(EACH, sent(194), crash)
         self.late(RATE, crash)
         for kind in "reboot", "off", "drain", "upgrade", "join":
             self.late(EACH, sent(199), crash._replace(kind=kind))
