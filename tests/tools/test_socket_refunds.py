@@ -130,6 +130,16 @@ class EximTest(RefundCase):
         self.assertEqual(self.used(), 200)
 
 
+class ShortRateTest(RefundCase):
+    watches, process, deliver = EximTest.watches, EximTest.process, EximTest.deliver
+
+    def limits(self):
+        return '[host "mx.example"]\nrecipient_rate = 9000/60\n'
+
+    def test_a_batch_at_its_second_address_makes_no_other_batch_cheaper(self):
+        self.assertEqual(self.deliver(250, session(1, LATER) + session(2), session()), 300)
+
+
 class StagedTest(RefundCase):
     def count(self, recipients):
         client = self.connect()
