@@ -24,7 +24,6 @@ struct bound {
     /** No released slot would open it: its limit is 0, its hours are closed, this host is drained,
      * or a counter without a limit finds a table full. */
     bool is_closed;
-    bool is_withheld; /**< the holder keeps its room unused, and the library does not know that */
     int limit, share, in_use, cluster_in_use, waiting; /**< as in struct slotshare_limit */
     int reserved;      /**< what the holder has reserved, if the message would fit without that */
     int64_t window_ms; /**< the window of a rate limit; 0: it is none */

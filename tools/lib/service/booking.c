@@ -50,7 +50,6 @@ void booking_add_to_view(struct bound *bound, unsigned recipients) {
     if (bound->admits && taken > 0 && !bound_is_pace(bound) &&
         taken + bound_cost_of_message(bound, recipients) > bound->share - bound->in_use) {
         bound->admits = false;
-        bound->is_withheld = true;
         bound->reserved = taken;
         bound->retry_ms = bound->window_ms;
     }
