@@ -147,6 +147,21 @@ class Nodemailer6(Case):
             mailer.set('oauth2_provision_cb', (user, renew, done) => done(null, 'token'));
             return send(mailer).finally(() => mailer.close());""", 1)
 
+    def test_a_pool_repeats_a_failed_opening_but_no_content(self):
+        def hang_up_after_content(dialogue):
+            dialogue.text = lambda: (Dialogue.text(dialogue), dialogue.socket.close(), dialogue.line())
+            run(dialogue)
+
+        run = Dialogue.run
+        sessions = iter([run, lambda dialogue: dialogue.say("421 busy"), lambda _: None, run, hang_up_after_content])
+        self.enterContext(mock.patch.object(Dialogue, "run", lambda dialogue: next(sessions, run)(dialogue)))
+        self.start_services()
+        results = self.result(self.begin("""
+            const alive = setInterval(() => {}, 1000); // nodemailer reports a silent close from a timer that Node does not wait for
+            return batch(create({ ...server, pool: true, maxConnections: 1 }), 3).finally(() => clearInterval(alive));"""))
+        self.assertEqual(["accepted" in result for result in results], [True, True, False])
+        self.assertEqual(self.relay.verbs.count("DATA"), 3)
+
     def test_a_pool_that_is_fed_when_it_is_idle(self):
         self.compare("""
             const mailer = create({ ...server, pool: true, maxConnections: 2 }), sent = [];

@@ -18,6 +18,7 @@ const { Slots } = require('./slotshare');
 const MAX_CONNECTIONS = 10;
 const WAIT_MAX_S = 600; // of one request
 const RETRY_MS = 1000, CLOSE_MS = 2000, REPLY_MAX = 1000;
+const REPEAT_MS = 90000; // after the last success, because a pool's open connections would outlast a relay that refuses new ones
 const TOO_MANY_RECIPIENTS = 60000; // as retryMs, with a reason
 const UNSUPPORTED = ['proxy', 'getSocket', 'socket', 'connection', 'rateLimit', 'sendmail', 'SES', 'jsonTransport', 'streamTransport'];
 
@@ -62,6 +63,12 @@ async function awaitClose(socket) {
     clearTimeout(timer);
 }
 
+/** Is this a temporary failure before the message was offered? @param {NodemailerError} error @param {net.Socket} [socket] */
+function failedToOpen({ command = '', responseCode }, socket) {
+    if (responseCode && /^(EHLO|HELO|STARTTLS|AUTH)/.test(command)) return responseCode < 500;
+    return socket ? socket.bytesWritten === 0 && (responseCode || 0) < 500 : command === 'CONN';
+}
+
 /** @type {typeof import('./nodemailer-transport').slotshareTransport} */
 function slotshareTransport(given, { binding, sender, domain, wait = 600, path } = {}) {
     const nodemailer = loadNodemailer();
@@ -76,7 +83,7 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
 
     const smtp = /** @type {SMTPTransport} */ (nodemailer.createTransport({ ...options, pool: false }).transporter).removeAllListeners();
     const slots = new Slots(path);
-    let movedAt = 0, hasWarned = false; // movedAt: when this transport has last got or released a slot
+    let movedAt = 0, workedAt = -Infinity, hasWarned = false; // movedAt: when this transport has last got or released a slot
 
     // A semaphore, so that a batch neither fills the service, nor starts so many handshakes that mail arrives long after it was counted.
     let places = Number(options.maxConnections) || MAX_CONNECTIONS;
@@ -110,11 +117,8 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
     }
 
     /** Let `talk` use one connection. @template T @param {(smtp: SMTPTransport) => Promise<T>} talk
-     * @param {number} [recipients] @param {AbortSignal} [signal] */
-    async function withSlot(talk, recipients, signal) {
-        const since = performance.now();
-        if (--places < 0) await new Promise((resolve) => waiters.push(resolve));
-
+     * @param {number} since @param {number} [recipients] @param {AbortSignal} [signal] @returns {Promise<T>} */
+    async function attempt(talk, since, recipients, signal, backoffMs = RETRY_MS) {
         let slot, opened;
         try {
             slot = await acquire(since, recipients, signal);
@@ -125,15 +129,30 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
             if (oauth2) oauth2.provisionCallback = smtp.mailer?.get('oauth2_provision_cb') || oauth2.provisionCallback;
             /** @type {SMTPTransport['getSocket']} */
             const getSocket = (_, done) => done(null, socket);
-            return await talk(Object.assign(Object.create(smtp), { getSocket })); // shares the token of OAuth2
+            const result = await talk(Object.assign(Object.create(smtp), { getSocket })); // shares the token of OAuth2
+            workedAt = performance.now();
+            return result;
         } catch (error) {
             const { response } = /** @type {NodemailerError} */ (error);
             if (response) await slot?.report(response.slice(0, REPLY_MAX), domain ? undefined : host).catch(ignore);
-            throw error;
+            const mayRepeat = options.pool && recipients && (backoffMs === RETRY_MS || performance.now() + backoffMs < workedAt + REPEAT_MS);
+            if (!mayRepeat || !failedToOpen(/** @type {NodemailerError} */ (error), opened?.connection)) throw error;
         } finally {
             await awaitClose(opened?.connection);
             await slot?.give().catch(ignore);
             if (slot) movedAt = performance.now();
+        }
+        await sleep(backoffMs);
+        return attempt(talk, since, recipients, signal, 2 * backoffMs);
+    }
+
+    /** @template T @param {(smtp: SMTPTransport) => Promise<T>} talk @param {number} [recipients] @param {AbortSignal} [signal] */
+    async function withSlot(talk, recipients, signal) {
+        const since = performance.now();
+        if (--places < 0) await new Promise((resolve) => waiters.push(resolve));
+        try {
+            return await attempt(talk, since, recipients, signal);
+        } finally {
             places++;
             waiters.shift()?.();
             announceIdle();
