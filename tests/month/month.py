@@ -28,6 +28,7 @@ class Month:
         self.plan, self.options, self.directory, self.groups = plan, options, directory, groups
         self.server, self.receivers = servers.SERVERS[plan.server], Receivers(plan.seed)
         self.packages = options.old if options.old and plan.has("upgrade") else options.packages
+        self.receivers.defers = self.packages is options.packages  # an earlier release may count retries
         self.allowed = {limit.name: limit.allowed for limit in plan.limits}
         self.hosts, self.submissions, self.events, self.alarms = [], [], [], []
         self.up = []  # the hosts that get mail and are monitored. To remove one, hold both locks
@@ -152,6 +153,7 @@ class Month:
                     with self.event("upgrade", host.name), self.monitoring:
                         host.install(self.packages)
                     time.sleep(10)
+                self.receivers.defers = True
             case "outage":
                 name = self.plan.receiver("anybody@office.example")
                 with self.event("outage", name):

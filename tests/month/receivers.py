@@ -23,6 +23,7 @@ def host_at(address):
 class Receivers:
     def __init__(self, seed):
         self.seed, self.ledger, self.by_name = seed, Ledger(), {}
+        self.defers = True
         self.broken = None  # (receiver, stage)
         self.closures = []  # (receiver, began, ended)
         self.refusals, self.refused = [], set()
@@ -38,7 +39,7 @@ class Receivers:
 
     def refuse(self, name, stage, recipients):
         is_unlucky = recipients[0] not in self.refused and random.Random(f"{self.seed}{stage}{recipients[0]}").random() < DEFERRED
-        if not is_unlucky and self.broken != (name, stage):
+        if not (self.defers and is_unlucky) and self.broken != (name, stage):
             return None
         self.refused.update(recipients)
         self.refusals.append((time.monotonic(), name, recipients[:], stage))
