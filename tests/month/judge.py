@@ -13,7 +13,8 @@ import_from("tests/same_mail")
 from limits import over_rate  # noqa: E402
 
 LATE_S = 120
-RETRY_S = 300  # for so long, a mail server avoids a receiver that has refused its connection
+AVOID_S = 300  # for so long, a mail server defers new mail for a receiver that has refused its connection
+RETRY_S = 600  # Postfix's first back-off, and the wait for its next queue run
 TAKE_OVER_S = 60  # "a host dies: its share of each limit stays unused for less than a minute"
 LONGEST_RATE_S = 60  # a limit with a longer window is a quota
 ALARM_LAG_S = 60  # an alarm can outlast its cause
@@ -88,13 +89,21 @@ class Judge:
     def hosts(self, at):
         return self.records.hosts + len(self.events(["join"], at, math.inf))
 
+    def largest_waiting(self, limit, mail, crash):
+        """Guarantees: a crash can cost "one larger waiting message for which that quota had room"."""
+        room = self.allowed(limit, crash.began) - self.used(limit, mail, crash.began)
+        sizes = [weight(limit, other.recipients) for other in self.records.submissions if other.host == crash.about
+                 and counter(limit, other) == counter(limit, mail) and other.at < crash.began < self.first_attempt(other)]
+        return max((size for size in sizes if size <= room), default=0)
+
     def cost_of_faults(self, limit, mail, at):
         allowed, cost = self.allowed(limit, at), 0
         for event in self.events(DOWN, at):
             if at < event.began + TAKE_OVER_S + limit.window:
                 cost += math.ceil(allowed / self.hosts(at))
         if limit.window > LONGEST_RATE_S:
-            cost += crash_cost(allowed) * len(self.events(["power cut"], at, limit.window))
+            for crash in self.events(["power cut"], at, limit.window):
+                cost += max(crash_cost(allowed), self.largest_waiting(limit, mail, crash))
         elif any(event.about == mail.host for event in self.events(DOWN, at, limit.window)):
             cost = allowed  # "a host boots: mail under a rate limit of up to a minute waits for one window"
         return cost
@@ -114,8 +123,8 @@ class Judge:
     def may_wait(self, mail, at):
         if any(event.about == mail.host for event in self.events((*DOWN, "drain"), at)):
             return True
-        if any(one.host == mail.host and one.receiver in mail.recipients.values() and one.at <= at < one.at + RETRY_S
-               for one in self.refused_connections):
+        if any(one.host == mail.host and one.receiver in mail.recipients.values() and mail.at < one.at + AVOID_S
+               and one.at <= at < max(one.at, mail.at) + RETRY_S for one in self.refused_connections):
             return True
         return self.lacks_room(mail, at) or self.is_alone_after_crash(mail.host, at)
 
@@ -176,6 +185,8 @@ class Judge:
         before = alarm.at - ALARM_LAG_S
         waiting = collections.Counter(mail.sender for mail in self.records.submissions if mail.at <= alarm.at
                                       for recipient in mail.recipients if not self.has_arrived(recipient, before))
+        if self.events(["upgrade"], alarm.at, ALARM_LAG_S):  # until the queue is known again, refusals stand for waiting mail
+            waiting = collections.Counter(mail.sender for mail in self.records.submissions if mail.at <= alarm.at for _ in mail.recipients)
         return any(max(waiting.values(), default=0) >= self.allowed(limit, before)
                    for limit in self.records.limits if limit.per == "sender")
 

@@ -86,6 +86,14 @@ class Delay(unittest.TestCase):
         for kind in "reboot", "off", "drain", "upgrade", "join":
             self.late(EACH, sent(199), crash._replace(kind=kind))
 
+    def test_crash_while_a_list_waits(self):
+        crash = Event(150, 160, "power cut", "mta1")
+        self.excused(EACH, sent(150), crash, size=30)
+        self.late(EACH, sent(140), crash, size=30)
+        self.late(EACH, sent(150), crash._replace(about="mta2"), size=30)
+        self.late(EACH, sent(150), crash._replace(began=90), size=30)
+        self.late(EACH, sent(180), crash, Event(170, 171, "reload", {"each": 220}), size=30)
+
     def test_part_of_a_host_that_is_down(self):
         off = Event(50, 500, "off", "mta2")
         self.excused(EACH, sent(133), off)
@@ -111,9 +119,10 @@ class Delay(unittest.TestCase):
 
     def test_refused_connection(self):
         refusal = Attempt(90, "mta1", "mx", "", [], "greeting")
-        self.excused(refusal, tried=510)
-        self.late(refusal, tried=511)
-        for other in {"host": "mta2"}, {"receiver": "other"}, {"at": 230}, {"recipients": ["other@a.example"]}:
+        self.excused(refusal, tried=820)
+        self.late(refusal, tried=821)
+        self.excused(refusal._replace(at=-199))
+        for other in {"host": "mta2"}, {"receiver": "other"}, {"at": 230}, {"at": -200}, {"recipients": ["other@a.example"]}:
             self.late(refusal._replace(**other))
 
     def test_deferred_mail(self):
@@ -159,6 +168,9 @@ class OtherVerdicts(unittest.TestCase):
         self.assertEqual(verdicts(EACH, Alarm(110, "mta1", "flood", ""), size=200), [])
         for at, size in (110, 199), (90, 200), (200, 200):
             self.assertEqual(verdicts(EACH, Alarm(at, "mta1", "flood", ""), size=size), ["alarm flood"])
+        after_upgrade = Event(180, 190, "upgrade", "mta1"), Alarm(200, "mta1", "flood", "")
+        self.assertEqual(verdicts(EACH, *after_upgrade, size=200), [])
+        self.assertEqual(verdicts(EACH, *after_upgrade, size=199), ["alarm flood"])
 
     def test_report_from_stored_records(self):
         with tempfile.TemporaryDirectory() as directory:
