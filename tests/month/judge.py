@@ -22,7 +22,8 @@ IN_FLIGHT_S = 30  # a mail server that goes down repeats its unfinished deliveri
 
 DOWN = ("reboot", "power cut", "off")
 ALARM_CAUSES = {**dict.fromkeys(("down", "cut-link", "no-session", "quota-set-aside"), (*DOWN, "upgrade", "join")),
-                "files-differ": ("reload",), "refused": ("outage",), "unreachable": ("outage",)}
+                "files-differ": ("reload",), "refused": ("outage",), "unreachable": ("outage",),
+                **dict.fromkeys(("file-refused", "postfix", "exim"), ("join",))}  # between the operator's commands
 
 Finding = collections.namedtuple("Finding", "at verdict text")
 
