@@ -107,8 +107,10 @@ struct actor {
     struct place *place;
     slotshare_smtp *smtp;
     uint32_t random;
-    int64_t bit;    /* in OPEN */
-    bool has_quota; /* its present message */
+    int64_t bit;         /* in OPEN */
+    bool has_quota;      /* its present message */
+    uint32_t unanswered; /* recipients in QUOTA_SENT whose content has had no reply yet */
+    uint32_t replies;    /* since MAIL FROM; that and each recipient get one before the content */
 };
 
 static uint32_t seed(void) {
@@ -131,6 +133,7 @@ static struct slotshare_mail random_mail(struct actor *actor) {
 static bool call_connect(struct actor *actor) {
     const struct slotshare_mail mail = random_mail(actor);
     if (slotshare_smtp_connect(actor->smtp, &mail, below(actor, 10)) == SLOTSHARE_OK) {
+        actor->unanswered = 0;
         const int64_t others = atomic_fetch_or(&actor->place->board->number[OPEN], actor->bit);
         const int open = 1 + __builtin_popcountll((uint64_t)others);
         CHECK((others & actor->bit) == 0 && open <= CONNECTIONS);
@@ -144,6 +147,7 @@ static bool call_mail(struct actor *actor) {
     if (slotshare_smtp_mail(actor->smtp, &mail) == SLOTSHARE_OK) {
         CHECK((board_get(actor->place, OPEN) & actor->bit) != 0);
         actor->has_quota = strcmp(mail.domain, "quota") == 0;
+        actor->unanswered = actor->replies = 0;
     }
     return true;
 }
@@ -152,14 +156,31 @@ static bool call_data(struct actor *actor) {
     const uint32_t accepted = below(actor, 4);
     if (slotshare_smtp_data(actor->smtp, accepted) == SLOTSHARE_OK) {
         (void)board_add(actor->place, actor->has_quota ? QUOTA_SENT : SENT, accepted);
+        actor->unanswered = actor->has_quota ? accepted : 0;
     }
     return true;
+}
+
+/* A receiver has not kept content that it defers. */
+static void note_whole_reply(struct actor *actor, const char *reply) {
+    actor->replies += strchr(reply, '\n') != NULL ? 2 : 1;
+    if (actor->replies <= 1 + actor->unanswered || strcmp(reply, "221") == 0) {
+        return;
+    }
+
+    if (reply[0] == '4' && (board_get(actor->place, OPEN) & actor->bit) != 0) {
+        (void)board_add(actor->place, QUOTA_SENT, -(int64_t)actor->unanswered);
+    }
+    actor->unanswered = 0;
 }
 
 static bool call_reply(struct actor *actor) {
     static const char *const replies[] = {
         "220", "250 a\r\n250 b\r\n", "250-", "250", "450 x", "550-y", "421", "221", "2", ""};
     const char *reply = replies[below(actor, ARRAY_SIZE(replies))];
+    if (strlen(reply) >= 3 && reply[3] != '-') {
+        note_whole_reply(actor, reply);
+    }
     slotshare_smtp_reply(actor->smtp, reply, strlen(reply));
     return true;
 }
