@@ -15,10 +15,11 @@ struct counted_events {
 
 /** The receipts of one message. */
 struct counted {
-    uint64_t handle;    /**< the serial number of the handle that has counted it */
-    uint32_t quotas;    /**< the entries of `in` */
-    uint32_t by_sender; /**< bit i: in[i] is of a sender's quota */
+    uint64_t handle; /**< the serial number of the handle that has counted it */
+    uint32_t quotas; /**< the entries of `in` */
     struct counted_events in[SLOTSHARE_LIMITS_MAX];
+    /** The window of in[i] if that is of a sender's quota, and otherwise 0. */
+    uint32_t sender_seconds[SLOTSHARE_LIMITS_MAX];
 };
 
 /** Return what becomes of an event's number when other events of its counter are refunded. */

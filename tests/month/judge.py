@@ -97,6 +97,13 @@ class Judge:
                  and counter(limit, other) == counter(limit, mail) and other.at < crash.began < self.first_attempt(other)]
         return max((size for size in sizes if size <= room), default=0)
 
+    def lost_refunds(self, limit, mail, crash, at):
+        """Guarantees: after a crash, "its deferred mail counts once more for its sender". Until it arrives, used() has it."""
+        return weight(limit, {recipient: attempt.receiver for attempt, _ in self.counted.get((limit, mail.sender), ())
+                              if attempt.refusal and attempt.host == crash.about and attempt.at < crash.began
+                              for recipient in attempt.recipients
+                              if not self.has_arrived(recipient, crash.began) and self.has_arrived(recipient, at)})
+
     def cost_of_faults(self, limit, mail, at):
         allowed, cost = self.allowed(limit, at), 0
         for event in self.events(DOWN, at):
@@ -104,7 +111,7 @@ class Judge:
                 cost += math.ceil(allowed / self.hosts(at))
         if limit.window > LONGEST_RATE_S:
             for crash in self.events(["power cut"], at, limit.window):
-                cost += max(crash_cost(allowed), self.largest_waiting(limit, mail, crash))
+                cost += max(crash_cost(allowed), self.largest_waiting(limit, mail, crash)) + self.lost_refunds(limit, mail, crash, at)
         elif any(event.about == mail.host for event in self.events(DOWN, at, limit.window)):
             cost = allowed  # "a host boots: mail under a rate limit of up to a minute waits for one window"
         return cost

@@ -94,6 +94,15 @@ class Delay(unittest.TestCase):
         self.late(EACH, sent(150), crash._replace(began=90), size=30)
         self.late(EACH, sent(180), crash, Event(170, 171, "reload", {"each": 220}), size=30)
 
+    def test_crash_while_mail_is_deferred(self):
+        crash, deferred = Event(10, 20, "power cut", "mta2"), sent(100, refusal="content")
+        self.excused(EACH, deferred, crash, sent(100, 30))
+        self.late(EACH, deferred, crash, sent(100, 5))
+        self.late(EACH, deferred, crash)
+        self.late(RELAY, deferred, crash, sent(100, 30))
+        for other in {"about": "mta3"}, {"kind": "reboot"}, {"kind": "drain"}:
+            self.late(EACH, deferred, crash._replace(**other), sent(100, 30))
+
     def test_part_of_a_host_that_is_down(self):
         off = Event(50, 500, "off", "mta2")
         self.excused(EACH, sent(133), off)

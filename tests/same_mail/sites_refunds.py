@@ -105,6 +105,35 @@ def refund_with_a_dead_backup(t):
     until_used(t, "one.example", 9)
 
 
+def interrupt_deferred_mail(t, interrupt):
+    seen = set()
+    receiver = t.receiver("mx1.one.example", "one.example", refuse_text=lambda recipients: seen.update(recipients) or LATER)
+    t.limit(per="sender", scope=False, recipients=(20, DAY))
+    t.start(bridge=True)
+    t.send(to("one.example", 16))
+    t.until("all is deferred", lambda: len(seen) == 16 and t.log().count(LATER) >= 16)
+    interrupt()
+    receiver.refuse_text = None
+    t.finish(flush=True)
+    until_used(t, SENDER, 16)
+
+
+@site(*POSTFIX, *EXIM, nodes=3)
+def refund_before_a_drain(t):
+    """A host is drained and resumed while deferred mail fills most of its sender's quota. That mail counts once."""
+    def drain_and_resume():
+        for verb in ("drain", "resume") * t.with_slotshare:
+            t.servers[1].host.run("slotshare", verb, "--wait", "100")
+
+    interrupt_deferred_mail(t, drain_and_resume)
+
+
+@site(*POSTFIX)
+def refund_before_a_restart(t):
+    """The same with a restart of Postfix."""
+    interrupt_deferred_mail(t, lambda: t.each("restart"))
+
+
 def flood_deferring_hosts(t, most):
     def refuse(recipients):
         if recipients[0].startswith("other"):

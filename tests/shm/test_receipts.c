@@ -33,7 +33,8 @@ PLACE_TEST(only_quotas_of_mail_get_a_refund, limits) {
     assert_int_equal(slotshare_acquire_for(handle, &from_ann, 3, &slot, 0, -1), SLOTSHARE_OK);
     const struct counted counted = take(handle);
     assert_int_equal(counted.quotas, 2);
-    assert_int_equal(counted.by_sender, 1 << 1);
+    assert_int_equal(counted.sender_seconds[0], 0);
+    assert_int_equal(counted.sender_seconds[1], 3600);
 
     slotshare_private_refund(handle, counted.handle, counted.in[1]);
     assert_int_equal(stat_of(handle, "limit:sender,messages").in_use, 0);

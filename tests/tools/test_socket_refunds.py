@@ -129,6 +129,13 @@ class EximTest(RefundCase):
         self.assertEqual(self.deliver(100, session(), then=["msg:delivery"] * 100), 100)
         self.assertEqual(self.used(), 200)
 
+    def test_a_service_that_stops_refunds_its_senders(self):
+        self.deliver(100, session(1, LATER))
+        self.assertEqual(self.used(), 100)
+        self.service.terminate()
+        self.service.wait()
+        self.assertEqual(self.used(), 0)
+
 
 class ShortRateTest(RefundCase):
     watches, process, deliver = EximTest.watches, EximTest.process, EximTest.deliver

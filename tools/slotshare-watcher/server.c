@@ -232,6 +232,7 @@ static int run_pass(void) {
         stop_listening();
     }
 
+    receipts_tick(segment.handle, now);
     lifetimes_detect_qmgr_restart(master_group);
     if (listener < 0) {
         drop_clients_without_connection();
@@ -326,6 +327,7 @@ int server_run(int fd, pid_t master, int starter) {
     }
 
     serve_until_retired();
+    receipts_refund_postponed(segment.handle);
 
     /* Nothing is held, so the slots need not wait for the keeper. */
     keeper_end();

@@ -4,7 +4,8 @@
  * Refund what quotas have counted for mail that a receiver then defers.
  *
  * A sender's quota gets its refund only when that mail is tried again. Otherwise, a hacked sender
- * could show any amount of spam to a receiver that defers it.
+ * could show any amount of spam to a receiver that defers it. That holds only for one window after
+ * the first deferral, or retries would keep the sender's other mail waiting for days.
  *
  * A refund renumbers the older events (rate_window.h), so it updates the other receipts of
  * this process, which must use them from one thread. Those of other processes keep a number that is
@@ -38,3 +39,10 @@ bool receipts_await_retry(uint64_t mail);
 
 /** This mail is about to be counted again, so refund its sender. */
 void receipts_note_retry(slotshare *handle, uint64_t mail);
+
+/** Refund all senders now, because this process is about to end. */
+void receipts_refund_postponed(slotshare *handle);
+
+/** Call it at least once a second. It refunds all senders of a drained host, before the bridge
+ * hands their usage over to another member. */
+void receipts_tick(slotshare *handle, int64_t now_ms);
