@@ -29,7 +29,7 @@ struct address_notes {
 
 static struct address_notes *notes_of(const struct facts *facts) {
     static struct address_notes addresses[ADDRESSES];
-    const uint64_t key = exim_hash(facts->address, exim_hash(facts->request.to.host, 0));
+    const uint64_t key = facts->address_key;
     struct address_notes *notes = CACHE_PLACE(addresses, key);
     if (notes->cached.key != key) {
         *notes = (struct address_notes){.cached.key = key};
