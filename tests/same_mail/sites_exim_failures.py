@@ -5,6 +5,7 @@ connection happens to be open, so its operator flushes the queue. With slotshare
 import contextlib
 import functools
 import socket
+import threading
 import time
 
 from sites import EXIM
@@ -106,6 +107,26 @@ def refused_beside_open_connection(t):
             until_deferred(t, t.send(to(DOMAIN, 1)))
             time.sleep(1)
     receiver.flowing.set()
+    finish(t)
+
+
+@site(*EXIM)
+def first_connection_fails(t):
+    """The very first connection is dropped while further messages wait for its slot."""
+    def drop_first(recipient):
+        if recipient.startswith("first") and not has_more_mail.is_set():
+            has_more_mail.wait()
+            drop(recipient)
+
+    has_more_mail = threading.Event()
+    receiver = t.receiver(HOST, DOMAIN, tls="none", refuse=drop_first)
+    t.limit(host=HOST, connections=1)
+    t.start(macros=AT_ONCE, queue_runs=False)
+    t.send([(SENDER, f"first@{DOMAIN}")])
+    t.until("it has a connection", lambda: receiver.peers)
+    t.send(to(DOMAIN, 8))
+    t.until("further mail is tried", lambda: receiver.mails or "mail waits" in t.log())
+    has_more_mail.set()
     finish(t)
 
 

@@ -6,6 +6,8 @@
  * address for 15 minutes. Alone, it sends the next message through an open connection, which
  * deletes the record. Our connections carry one message. So the service *excuses* an error if the
  * address shows that it works: the record gets the retry rule of one second (retry_rule.c).
+ * If later mail has come for it before its first error, Exim alone would have tried that, too. So
+ * the next attempt decides.
  *
  * Invariant: after an error without an excuse, or after LATELY_MS of errors, the operator's retry
  * rules apply until the address accepts a message. They always apply to old mail, so that bounces.
@@ -73,8 +75,12 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     const bool has_delivered = notes->spare_errors > 0 && now - notes->delivered_at < LATELY_MS;
     const bool names_limit = refused_hosts_find_awaited(&service->reported, request->message,
                                                         empty_if_null(request->to.host)) != NULL;
+    const bool works = has_delivered || names_limit || has_other_connection(service, transport);
+    const bool later_mail_decides =
+        is_first && parent != NULL &&
+        find_or_add_mx_host_state(request->to.host)->routed_at > parent->routed_at;
     notes->spare_errors = MAX(notes->spare_errors - 1, 0);
-    if (!has_delivered && !names_limit && !has_other_connection(service, transport)) {
+    if (!works && !later_mail_decides) {
         notes->excused_until = now;
     } else if (is_first) {
         notes->excused_until = now + LATELY_MS;
