@@ -111,6 +111,12 @@ static inline int bound_cost_of_message(const struct bound *bound, unsigned reci
     return bound->unit == SLOTSHARE_UNIT_RECIPIENTS ? (int)recipients : 1;
 }
 
+/** Unlike `admits`, this also holds while the bridge stores more of a quota on the disk. */
+static inline bool bound_has_room(const struct bound *bound, unsigned recipients) {
+    return !bound->is_closed &&
+           bound_cost_of_message(bound, recipients) <= bound->share - bound->in_use;
+}
+
 /**
  * After SLOTSHARE_ENAME, leave out a host or domain that no configuration can have, because the
  * other names still count.
