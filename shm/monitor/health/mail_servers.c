@@ -161,7 +161,8 @@ static void check_exim_that_is_off(const struct snapshot *snapshot, const char *
 
     const bool sends = count_lines(config, "DCconfig_internet=*") > 0 ||
                        count_lines(config, "DCconfig_smarthost=*") > 0;
-    if (sends && count_lines(config, "*slotshare*") == 0 && !host_lacks_process("exim*", "*")) {
+    if (sends && count_lines(config, "*slotshare*") == 0 && exists("/proc/1/comm") &&
+        !host_lacks_process("exim*", "*")) {
         add_forgotten_server("Exim", "exim", "slotshare exim on", out);
     }
 }
