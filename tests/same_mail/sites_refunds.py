@@ -118,13 +118,14 @@ def interrupt_deferred_mail(t, interrupt):
     until_used(t, SENDER, 16)
 
 
-@site(*POSTFIX, *EXIM, nodes=3)
+@site(*POSTFIX, *EXIM)
 def refund_before_a_drain(t):
     """A host is drained and resumed while deferred mail fills most of its sender's quota. That mail counts once."""
     def drain_and_resume():
         for verb in ("drain", "resume") * t.with_slotshare:
             t.servers[1].host.run("slotshare", verb, "--wait", "100")
 
+    t.options.nodes = 3
     interrupt_deferred_mail(t, drain_and_resume)
 
 

@@ -239,6 +239,14 @@ class ClusterTest(Case):
         eventually("it is drained", lambda: not self.send("one"))
         self.refund_and_fill(40)
 
+    def test_exim_waits_only_once_for_a_share_that_does_not_come(self):
+        for wait in 1, 600:
+            words = f"exim message=m{wait} domain=d.example host=mx.example address=192.0.2.1 recipients=50 max_rcpt=100 wait={wait}"
+            with multiprocessing.get_context("fork").Pool(1) as parent:
+                for event in *["address"] * 50, "routed":
+                    answer = parent.apply(request, (self.path("socket"), f"{words} event={event}"))
+            self.assertRegex(answer, "^no mail waits")
+
     def test_set_used(self):
         eventually("it is stated", lambda: self.call(SLOTSHARE, "quota", "set-used", "--name", "one", RELAY, "30")[0] == 0)
         self.sent = 30
