@@ -90,6 +90,28 @@ def hosting_with_exim(t):
         t.require("max_rcpt of the" in server.host.run("slotshare", "exim", "check", check=False), "check misses that parts have grown")
 
 
+@site(*POSTFIX, *EXIM, short=("postfix",))
+def small_mail_behind_lists(t):
+    """A relay's daily quota has no room for a further list. Single messages that were deferred after those lists use the rest."""
+    t.receiver("relay.example", message_s=0)
+    quota = t.limit(host="relay.example", recipients=(39, 86400))
+    pause = t.limit(domain="one.example", connections=9)
+    t.start(bridge=True, relay="relay.example:25")
+    t.until_arrived(t.send([(SENDER, people(10))] * 3), "three lists have arrived")
+    t.close_in_use(pause)
+    lists = t.send([(SENDER, people(10))] * 3)
+    time.sleep(1)  # queues know the age of mail in seconds
+    singles = [t.send(to("one.example", 1, sender))[0] for sender in (SENDER, "other@sender.example") * 3]
+    time.sleep(3)
+
+    t.open(pause)
+    t.until_arrived(singles, "the single messages have arrived")
+    t.require(t.missing(lists) == 30, "a list has passed the quota")
+    quota.recipients = 100, 86400
+    t.reload_limits()
+    t.finish()
+
+
 def limit_each_sender(t):
     t.limit(per="sender", scope=False, recipients=(10, 86400))
 

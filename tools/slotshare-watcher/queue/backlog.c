@@ -174,6 +174,12 @@ void backlog_remove(struct deferred *message) {
     table_delete(&messages, message);
 }
 
+void backlog_visit(void (*visit)(struct deferred *message)) {
+    TABLE_FOREACH(struct deferred, message, &messages) {
+        visit(message);
+    }
+}
+
 static void forget_message(uint64_t key) {
     struct deferred *message = table_find(&messages, key);
     if (message != NULL) {

@@ -36,6 +36,9 @@ int64_t backlog_expected_more_at(void);
 /** Put the messages into their lanes that Postfix has had the time to defer. */
 void backlog_settle(void);
 
+/** Visit the messages, which `visit` may remove. */
+void backlog_visit(void (*visit)(struct deferred *message));
+
 void backlog_remove(struct deferred *message);
 
 /** Note that Postfix tries a message for a next hop. */
