@@ -95,7 +95,7 @@ def small_mail_behind_lists(t):
     """A relay's daily quota has no room for a further list. Single messages that were deferred after those lists use the rest."""
     t.receiver("relay.example", message_s=0)
     quota = t.limit(host="relay.example", recipients=(39, 86400))
-    pause = t.limit(domain="one.example", connections=9)
+    pause = t.limit(connections=9)
     t.start(bridge=True, relay="relay.example:25")
     t.until_arrived(t.send([(SENDER, people(10))] * 3), "three lists have arrived")
     t.close_in_use(pause)
@@ -103,6 +103,7 @@ def small_mail_behind_lists(t):
     time.sleep(1)  # queues know the age of mail in seconds
     singles = [t.send(to("one.example", 1, sender))[0] for sender in (SENDER, "other@sender.example") * 3]
     time.sleep(3)
+    t.require(t.missing(singles) == 6, "the pause has not deferred the single messages")
 
     t.open(pause)
     t.until_arrived(singles, "the single messages have arrived")
