@@ -93,6 +93,7 @@ class Receiver:
     sending_hosts: int = 1  # behind one address
 
 
+# anvil-100 has ISPConfig's default, and rspamd-60 the bucket that rspamd's manual explains. The others are common in guides.
 RECEIVERS = {
     "exim-5": Receiver("Exim, 5 connections", ReceivingExim, {"option": "smtp_accept_max_per_host = 5"}),
     "postscreen-10": Receiver("postscreen, 10 connections", ReceivingPostfix, {
