@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """slotshare-socket: what quotas get back after each kind of failure. The texts are those of Exim.
 OTHER_BUILD=DIRECTORY takes the second member and the other senders from another release."""
+import concurrent.futures
 import contextlib
 import multiprocessing
 import os
@@ -145,6 +146,22 @@ class ShortRateTest(RefundCase):
 
     def test_a_batch_at_its_second_address_makes_no_other_batch_cheaper(self):
         self.assertEqual(self.deliver(250, session(1, LATER) + session(2), session()), 300)
+
+
+class FullRateTest(RefundCase):
+    watches, process, deliver = EximTest.watches, EximTest.process, EximTest.deliver
+
+    def limits(self):
+        return LIMITS + '[host "mx.example"]\nconnections = 1\nmessage_rate = 1/15\n'
+
+    def test_a_second_address_waits_for_a_rate_without_a_slot(self):
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            delivery = pool.submit(self.deliver, 1, session(1, LATER) + session(2))
+            eventually("it waits", lambda: (self.counter("host:mx.example,messages") or {}).get("refusals", 0) > 3)
+            slots, attempts = self.in_use("host:mx.example"), self.counter("host:mx.example,messages")["takes"]
+            self.assertLess(slots, attempts)
+            delivery.result()
+        self.assertEqual(self.counter("host:mx.example,messages")["takes"], 2)
 
 
 class StagedTest(RefundCase):
