@@ -18,6 +18,7 @@ RETRY_S = 600  # Postfix's first back-off, and the wait for its next queue run
 TAKE_OVER_S = 60  # "a host dies: its share of each limit stays unused for less than a minute"
 LONGEST_RATE_S = 60  # a limit with a longer window is a quota
 ALARM_LAG_S = 60  # an alarm can outlast its cause
+RUNNER_S, RUNNER_MESSAGES = 60, 20  # a busy queue runner tries at least so many messages in that time
 IN_FLIGHT_S = 30  # a mail server that goes down repeats its unfinished deliveries
 
 DOWN = ("reboot", "power cut", "off")
@@ -58,6 +59,11 @@ class Judge:
             for limit in records.limits:
                 if limit.window and (count := weight(limit, dict.fromkeys(attempt.recipients, attempt.receiver))):
                     self.counted[limit, counter(limit, attempt)].append((attempt, count))
+
+        self.tried_from_queue = collections.defaultdict(list)  # by host
+        for mail in records.submissions:
+            if mail.at + RUNNER_S < self.first_attempt(mail) < records.end:
+                self.tried_from_queue[mail.host].append(self.first_attempt(mail))
 
     def events(self, kinds, at, after=0):
         """Those that go on at this time, or have ended at most `after` seconds before."""
@@ -124,6 +130,11 @@ class Judge:
                    for (limit, _), attempts in self.counted.items() if limit.window > LONGEST_RATE_S
                    for crash in self.events(["power cut"], at, limit.window) if crash.about == host)
 
+    def awaits_queue_runner(self, host, at):
+        """Guarantees: Exim's queue runners send "one message at a time". That excuses nothing while they send little."""
+        tried = sum(at - RUNNER_S < time <= at for time in self.tried_from_queue[host])
+        return " exim " in self.records.title and tried >= RUNNER_MESSAGES
+
     def lacks_room(self, mail, at):
         return any(self.used(limit, mail, at) + self.cost_of_faults(limit, mail, at) + needed > self.allowed(limit, at)
                    for limit in reversed(self.records.limits) if (needed := weight(limit, mail.recipients)))
@@ -134,7 +145,7 @@ class Judge:
         if any(one.host == mail.host and one.receiver in mail.recipients.values() and mail.at < one.at + AVOID_S
                and one.at <= at < max(one.at, mail.at) + RETRY_S for one in self.refused_connections):
             return True
-        return self.lacks_room(mail, at) or self.is_alone_after_crash(mail.host, at)
+        return self.lacks_room(mail, at) or self.is_alone_after_crash(mail.host, at) or self.awaits_queue_runner(mail.host, at)
 
     def first_attempt(self, mail):
         return max(self.tried.get(recipient, self.records.end) for recipient in mail.recipients)

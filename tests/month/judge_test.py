@@ -126,6 +126,16 @@ class Delay(unittest.TestCase):
         self.late(EACH, full, crash._replace(about="mta2"), off, hosts=2)
         self.late(EACH, full, crash, off._replace(ended=270), hosts=2)
 
+    def test_busy_queue_runner(self):
+        def is_late(count=20, host="mta1", given=130, server="exim", tried=370):
+            backlog = [Submission(given, host, "bob", {address: "mx"}) for address in sent(count).recipients]
+            facts = month(*backlog, sent(count, 200, "bob"), tried=tried)._replace(title=f"1 x {server} on trixie")
+            return bool(judge.findings(facts))
+
+        self.assertFalse(is_late())
+        for other in {"count": 19}, {"host": "mta2"}, {"given": 150}, {"server": "postfix"}, {"tried": 390}:
+            self.assertTrue(is_late(**other), other)
+
     def test_refused_connection(self):
         refusal = Attempt(90, "mta1", "mx", "", [], "greeting")
         self.excused(refusal, tried=820)
