@@ -93,7 +93,10 @@ static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **s
     view.mail = queue_statistics_of_class(class);
 
     const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
-    const int64_t held_at = class->deferred.messages > 0 ? census.listed_at - rate_delay_ms : 0;
+    const bool is_failing =
+        next_hop_is_paused(next_hop_id(class->route.service, class->route.domain));
+    const int64_t held_at =
+        class->deferred.messages > 0 && !is_failing ? census.listed_at - rate_delay_ms : 0;
     view.mail.stuck_s =
         mail_held_in_vain_s(&view, &class->room_since, class->meter.recorded_at, held_at, now);
     if (is_held || view.mail.queued == 0) {
