@@ -130,6 +130,18 @@ def first_connection_fails(t):
     finish(t)
 
 
+@site(*EXIM)
+def first_connection_after_a_pause_fails(t):
+    """The same for mail that a closed limit has left in the queue."""
+    errors = [drop]
+    t.receiver(HOST, DOMAIN, tls="none", refuse=lambda recipient: errors.pop()(recipient) if errors else None)
+    limit = t.limit(host=HOST, connections=3, closed=True)
+    t.start(macros=AT_ONCE, queue_runs=False)
+    deliver(t, 4)
+    t.open(limit)
+    finish(t)
+
+
 def down_after(t, delivered, attempts):
     receiver = t.receiver(HOST, DOMAIN, tls="none")
     t.limit(host=HOST, connections=3)

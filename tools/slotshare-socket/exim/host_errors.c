@@ -6,8 +6,8 @@
  * address for 15 minutes. Alone, it sends the next message through an open connection, which
  * deletes the record. Our connections carry one message. So the service *excuses* an error if the
  * address shows that it works: the record gets the retry rule of one second (retry_rule.c).
- * If later mail has come for it before its first error, Exim alone would have tried that, too. So
- * the next attempt decides.
+ * Exim alone would also have tried all mail that stands in line for a limit. So after the first
+ * error in such a line, the next attempt decides.
  *
  * Invariant: after an error without an excuse, or after LATELY_MS of errors, the operator's retry
  * rules apply until the address accepts a message. They always apply to old mail, so that bounces.
@@ -63,6 +63,13 @@ static bool has_other_connection(const struct service *service, const struct tra
     return false;
 }
 
+/* Has a limit deferred this message, or has later mail come for its host? */
+static bool is_in_a_line(const struct request *request, const struct parent *parent) {
+    return part_of(request)->held_until != 0 ||
+           (parent != NULL &&
+            find_or_add_mx_host_state(request->to.host)->routed_at > parent->routed_at);
+}
+
 bool host_errors_excuse(struct service *service, const struct facts *facts,
                         struct transport *transport) {
     const struct request *request = &facts->request;
@@ -76,11 +83,8 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     const bool names_limit = refused_hosts_find_awaited(&service->reported, request->message,
                                                         empty_if_null(request->to.host)) != NULL;
     const bool works = has_delivered || names_limit || has_other_connection(service, transport);
-    const bool later_mail_decides =
-        is_first && parent != NULL &&
-        find_or_add_mx_host_state(request->to.host)->routed_at > parent->routed_at;
     notes->spare_errors = MAX(notes->spare_errors - 1, 0);
-    if (!works && !later_mail_decides) {
+    if (!works && !(is_first && is_in_a_line(request, parent))) {
         notes->excused_until = now;
     } else if (is_first) {
         notes->excused_until = now + LATELY_MS;
