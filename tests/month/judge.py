@@ -24,7 +24,7 @@ IN_FLIGHT_S = 30  # a mail server that goes down repeats its unfinished deliveri
 DOWN = ("reboot", "power cut", "off")
 ALARM_CAUSES = {**dict.fromkeys(("down", "cut-link", "no-session", "quota-set-aside"), (*DOWN, "upgrade", "join")),
                 "files-differ": ("reload",), "refused": ("outage",), "unreachable": ("outage",),
-                **dict.fromkeys(("file-refused", "postfix", "exim"), ("join",))}  # between the operator's commands
+                **dict.fromkeys(("file-refused", "no-limits", "postfix", "exim"), ("join",))}  # between the operator's commands
 
 Finding = collections.namedtuple("Finding", "at verdict text")
 
@@ -130,6 +130,11 @@ class Judge:
                    for (limit, _), attempts in self.counted.items() if limit.window > LONGEST_RATE_S
                    for crash in self.events(["power cut"], at, limit.window) if crash.about == host)
 
+    def is_alone_too_soon(self, host, at):
+        """Guarantees: "one of two hosts is left alone within a minute of its join or resume"."""
+        return self.hosts(at) == 2 and any(start.about == host for down in self.events(DOWN, at, LONGEST_RATE_S)
+                                           for start in self.events(["join", "drain"], down.began, LONGEST_RATE_S))
+
     def awaits_queue_runner(self, host, at):
         """Guarantees: Exim's queue runners send "one message at a time". That excuses nothing while they send little."""
         tried = sum(at - RUNNER_S < time <= at for time in self.tried_from_queue[host])
@@ -145,7 +150,8 @@ class Judge:
         if any(one.host == mail.host and one.receiver in mail.recipients.values() and mail.at < one.at + AVOID_S
                and one.at <= at < max(one.at, mail.at) + RETRY_S for one in self.refused_connections):
             return True
-        return self.lacks_room(mail, at) or self.is_alone_after_crash(mail.host, at) or self.awaits_queue_runner(mail.host, at)
+        excuses = self.is_alone_after_crash, self.is_alone_too_soon, self.awaits_queue_runner
+        return self.lacks_room(mail, at) or any(excuse(mail.host, at) for excuse in excuses)
 
     def first_attempt(self, mail):
         return max(self.tried.get(recipient, self.records.end) for recipient in mail.recipients)

@@ -126,6 +126,15 @@ class Delay(unittest.TestCase):
         self.late(EACH, full, crash._replace(about="mta2"), off, hosts=2)
         self.late(EACH, full, crash, off._replace(ended=270), hosts=2)
 
+    def test_alone_too_soon(self):
+        drain, off = Event(1, 10, "drain", "mta1"), Event(70, 220, "off", "mta2")
+        self.excused(drain, off, hosts=2)
+        self.excused(drain._replace(kind="join"), off, hosts=1)
+        self.late(drain, off, hosts=3)
+        self.late(drain._replace(about="mta2"), off, hosts=2)
+        for other in {"began": 71}, {"ended": 210}:
+            self.late(drain, off._replace(**other), hosts=2)
+
     def test_busy_queue_runner(self):
         def is_late(count=20, host="mta1", given=130, server="exim", tried=370):
             backlog = [Submission(given, host, "bob", {address: "mx"}) for address in sent(count).recipients]
