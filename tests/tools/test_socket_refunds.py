@@ -5,13 +5,14 @@ import concurrent.futures
 import contextlib
 import multiprocessing
 import os
+import time
 import unittest
 
 from support import BUILD, SIZES, SLOTSHARE, Case, eventually
 from members import cluster_section, free_ports  # found through support
 from test_socket import Client
 from test_socket_exim import request
-from test_socket_quotas import LIMITS, ServiceCase
+from test_socket_quotas import LIMITS, SENDER_QUOTA, ServiceCase
 
 RELAY = "host:mx.example,recipients"
 ERROR, CLOSED = "SMTP error from remote mail server after", "Remote host closed connection in response to"
@@ -204,7 +205,7 @@ class ClusterTest(Case):
             os.makedirs(self.path(f"{name}.state"), 0o700, exist_ok=True)
             with open(self.path(f"{name}.ini"), "w", encoding="ascii") as file:
                 file.write(f"[node]\nname = {name}\nsegment = {name}\ndirectory = {self.folder}\nstate = {self.path(name)}.state\n{SIZES}"
-                           f'{self.cluster}[host "mx.example"]\nrecipient_rate = {rate}\n')
+                           f'{self.cluster}[host "mx.example"]\nrecipient_rate = {rate}\n{SENDER_QUOTA}')
 
     def start_member(self, name, build=BUILD):
         return self.start("sh", "-c", 'exec "$0" --config "$1.ini" 2>>"$1.log"', f"{build}/bin/slotshare-bridge", self.path(name))
@@ -257,12 +258,20 @@ class ClusterTest(Case):
         self.refund_and_fill(40)
 
     def test_exim_waits_only_once_for_a_share_that_does_not_come(self):
-        for wait in 1, 600:
-            words = f"exim message=m{wait} domain=d.example host=mx.example address=192.0.2.1 recipients=50 max_rcpt=100 wait={wait}"
+        def waits(sender, size, seconds):
+            words = (f"exim message={sender}{size}-{seconds} sender={sender} domain=d.example host=mx.example address=192.0.2.1 "
+                     f"recipients={size} max_rcpt=100 wait={seconds}")
+            began = time.monotonic()
             with multiprocessing.get_context("fork").Pool(1) as parent:
-                for event in *["address"] * 50, "routed":
+                for event in *["address"] * size, "routed":
                     answer = parent.apply(request, (self.path("socket"), f"{words} event={event}"))
             self.assertRegex(answer, "^no mail waits")
+            return time.monotonic() - began > seconds - 1
+
+        self.assertTrue(waits("ann", 50, 3))
+        self.assertFalse(waits("ann", 50, 200))
+        self.assertTrue(waits("bob", 50, 3))
+        self.assertTrue(waits("ann", 49, 3))
 
     def test_set_used(self):
         eventually("it is stated", lambda: self.call(SLOTSHARE, "quota", "set-used", "--name", "one", RELAY, "30")[0] == 0)
