@@ -129,14 +129,15 @@ static void add_burst(enum domain_id domain, int count) {
 
 /* Single messages use three quarters of a rate, so a large one never fits by chance. */
 static void add_large_message_in_steady_stream(void) {
-    enum { WINDOW_MS = 30000, WINDOWS = 12 };
+    enum { WINDOWS = 12 };
+    const int window_ms = plan.has_steady_quota ? 61000 : 30000;
     plan.host[HOST_STEADY] =
-        (struct allowance){.most[RECIPIENTS] = LARGEST, .window_ms = WINDOW_MS};
+        (struct allowance){.most[RECIPIENTS] = LARGEST, .window_ms = window_ms};
 
-    for (int at = WINDOW_MS; at < WINDOWS * WINDOW_MS; at += WINDOW_MS / (LARGEST * 3 / 4)) {
+    for (int at = window_ms; at < WINDOWS * window_ms; at += window_ms / (LARGEST * 3 / 4)) {
         add_message(at, DOMAIN_STEADY, 1, 1);
     }
-    const int at = 2 * WINDOW_MS + pick(0, WINDOW_MS);
+    const int at = 2 * window_ms + pick(0, window_ms);
     add_message(at, DOMAIN_STEADY, pick(1, 2), LARGEST - 1);
 }
 
@@ -181,6 +182,7 @@ void plan_choose(unsigned seed) {
     plan.has_first = chance(20);
     plan.has_neighbour = chance(50);
     plan.has_hangs = seed % 3 == 0 && seed < PART_FIRST_SEED;
+    plan.has_steady_quota = seed % 5 == 0 && seed < PART_FIRST_SEED;
     plan.has_old_shim = chance(20);
     trace("%d processes, %d for a destination, wait=%d, first=%d", plan.processes, plan.concurrency,
           plan.wait_s, plan.has_first);
