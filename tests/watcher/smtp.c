@@ -216,6 +216,7 @@ static void on_send_answer(struct smtp *smtp) {
     } else if (is_unlucky(smtp)) {
         after(smtp, pick(1, 300), be_greylisted);
     } else if (is_unlucky(smtp)) {
+        smtp->message->had_mishap = true;
         after(smtp, pick(5000, 30000), time_out);
     } else {
         after(smtp, pick(1, 1000), may_go(smtp) ? hear_last_reply : ask_for_content);
