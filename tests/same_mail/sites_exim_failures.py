@@ -16,6 +16,7 @@ from trial import SENDER, site, to
 HOST, DOMAIN = "mx1.one.example", "one.example"
 AT_ONCE = "smtp_accept_queue_per_connection = 0\n"
 CROWDED = "421 4.7.0 Too many concurrent connections from your address"
+LATELY_S = 120  # of host_errors.c
 
 
 def drop(_recipient):
@@ -94,12 +95,17 @@ def crowded_from_the_start(t):
     finish(t)
 
 
-@site(*EXIM)
-def refused_beside_open_connection(t):
-    """A firewall refuses each further connection while the first message is still on its way."""
+def refuse_beside_open_connection(t, after_outage):
     receiver = t.receiver(HOST, DOMAIN)
     t.limit(host=HOST, connections=3)
     t.start(queue_runs=False)
+    if after_outage:
+        with failing(t, receiver, "busy"):
+            deliver(t)
+        time.sleep(LATELY_S + 1)
+        for server in t.servers:
+            server.host.run("sh", "-c", "rm /var/spool/exim4/db/retry*")  # as if its time had come
+
     receiver.flowing.clear()
     t.until_arrived(t.send(to(DOMAIN, 1)), "a connection is open")
     with failing(t, receiver, "refused"):
@@ -108,6 +114,18 @@ def refused_beside_open_connection(t):
             time.sleep(1)
     receiver.flowing.set()
     finish(t)
+
+
+@site(*EXIM)
+def refused_beside_open_connection(t):
+    """A firewall refuses each further connection while the first message is still on its way."""
+    refuse_beside_open_connection(t, after_outage=False)
+
+
+@site(*EXIM)
+def refused_long_after_an_outage(t):
+    """The same at a host that was down when it was last tried."""
+    refuse_beside_open_connection(t, after_outage=True)
 
 
 @site(*EXIM)

@@ -10,7 +10,8 @@
  * error in such a line, the next attempt decides.
  *
  * Invariant: after an error without an excuse, or after LATELY_MS of errors, the operator's retry
- * rules apply until the address accepts a message. They always apply to old mail, so that bounces.
+ * rules apply until the address accepts a message, or is connected again LATELY_MS later. They
+ * always apply to old mail, so that bounces.
  */
 #include "base/macros.h"
 #include "tools/slotshare-socket/exim/delivery.h"
@@ -78,11 +79,13 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     const int64_t now = service_clock();
     transport->step = TRANSPORT_CHOOSING;
 
-    const bool is_first = notes->excused_until == 0;
+    const bool is_connected = has_other_connection(service, transport);
+    const bool is_back = is_connected && now - notes->excused_until > LATELY_MS;
+    const bool is_first = notes->excused_until == 0 || is_back;
     const bool has_delivered = notes->spare_errors > 0 && now - notes->delivered_at < LATELY_MS;
     const bool names_limit = refused_hosts_find_awaited(&service->reported, request->message,
                                                         empty_if_null(request->to.host)) != NULL;
-    const bool works = has_delivered || names_limit || has_other_connection(service, transport);
+    const bool works = has_delivered || names_limit || is_connected;
     notes->spare_errors = MAX(notes->spare_errors - 1, 0);
     if (!works && !(is_first && is_in_a_line(request, parent))) {
         notes->excused_until = now;
