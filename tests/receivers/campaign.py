@@ -37,6 +37,11 @@ class Figures:
     load: float  # of this machine, on average
 
 
+def idle_s(options, sender):
+    """Return how long a sender runs before its campaign begins."""
+    return HALF_A_QUEUE_RUN_S if sender == "postfix" and not options.at_once else 0
+
+
 class Campaign(Trial):
     def write_limits(self):
         urls = {server.host.name: f"tcp://{server.host.addresses[0]}:7946" for server in self.servers}
@@ -79,7 +84,7 @@ class Campaign(Trial):
         return [self.arrivals.get(name, math.inf) - at for name, at in self.submitted.items() if name.startswith(prefix)]
 
     def measure(self):
-        time.sleep(HALF_A_QUEUE_RUN_S if self.options.server == "postfix" and not self.options.at_once else 0)
+        time.sleep(idle_s(self.options, self.options.server))
         self.began = time.monotonic()
         end = self.began + 60 * self.options.minutes
         mail, loads = to(DOMAIN, self.options.messages), []
