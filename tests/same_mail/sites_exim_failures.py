@@ -16,7 +16,7 @@ from trial import SENDER, site, to
 HOST, DOMAIN = "mx1.one.example", "one.example"
 AT_ONCE = "smtp_accept_queue_per_connection = 0\n"
 CROWDED = "421 4.7.0 Too many concurrent connections from your address"
-LATELY_S = 120  # of host_errors.c
+FORGOTTEN_S = 180  # of host_errors.c
 
 
 def drop(_recipient):
@@ -95,16 +95,33 @@ def crowded_from_the_start(t):
     finish(t)
 
 
+def fail_without_record(t, receiver):
+    """Cause an error without an excuse, after which Exim tries again: as it does after failed TLS, or when a retry is due."""
+    with failing(t, receiver, "busy"):
+        deliver(t)
+    for server in t.servers:
+        server.host.run("sh", "-c", "rm -f /var/spool/exim4/db/retry*")
+
+
+@site(*EXIM)
+def crowded_after_another_error(t):
+    """An earlier error does not turn "too many connections" into that of a host which is down."""
+    receiver = t.receiver(HOST, DOMAIN)
+    t.limit(host=HOST, connections=3)
+    t.start(queue_runs=False)
+    fail_without_record(t, receiver)
+    with failing(t, receiver, "crowded"):
+        deliver(t)
+    finish(t)
+
+
 def refuse_beside_open_connection(t, after_outage):
     receiver = t.receiver(HOST, DOMAIN)
     t.limit(host=HOST, connections=3)
     t.start(queue_runs=False)
     if after_outage:
-        with failing(t, receiver, "busy"):
-            deliver(t)
-        time.sleep(LATELY_S + 1)
-        for server in t.servers:
-            server.host.run("sh", "-c", "rm /var/spool/exim4/db/retry*")  # as if its time had come
+        fail_without_record(t, receiver)
+        time.sleep(FORGOTTEN_S + 1)
 
     receiver.flowing.clear()
     t.until_arrived(t.send(to(DOMAIN, 1)), "a connection is open")

@@ -9,9 +9,9 @@
  * Exim alone would also have tried all mail that stands in line for a limit. So after the first
  * error in such a line, the next attempt decides.
  *
- * Invariant: after an error without an excuse, or after LATELY_MS of errors, the operator's retry
- * rules apply until the address accepts a message, or is connected again LATELY_MS later. They
- * always apply to old mail, so that bounces.
+ * Invariant: only the first LATELY_MS of a series of errors can be excused. A delivery ends the
+ * series, and so does an open connection after FORGOTTEN_MS. The operator's retry rules always
+ * apply to old mail, so that bounces.
  */
 #include "base/macros.h"
 #include "tools/slotshare-socket/exim/delivery.h"
@@ -19,6 +19,7 @@
 enum {
     ADDRESSES = 4096,
     LATELY_MS = 120000, /* longer than a receiver's window of a minute */
+    FORGOTTEN_MS = 180000,
     SPARE_ERRORS_MAX = 3,
     OLD_MS = 24 * 60 * 60 * 1000
 };
@@ -26,7 +27,7 @@ enum {
 struct address_notes {
     struct cached cached;
     int64_t delivered_at;
-    int64_t excused_until; /* 0: it has had no error since the last delivery */
+    int64_t failing_since; /* 0: it has had no error since the last delivery */
     int spare_errors;      /* each delivery adds one, and each error takes one */
 };
 
@@ -44,7 +45,7 @@ static struct address_notes *notes_of(const struct facts *facts) {
 void host_errors_note_delivery(const struct facts *facts) {
     struct address_notes *notes = notes_of(facts);
     notes->delivered_at = service_clock();
-    notes->excused_until = 0;
+    notes->failing_since = 0;
     notes->spare_errors = MIN(notes->spare_errors + 1, SPARE_ERRORS_MAX);
 }
 
@@ -80,19 +81,18 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     transport->step = TRANSPORT_CHOOSING;
 
     const bool is_connected = has_other_connection(service, transport);
-    const bool is_back = is_connected && now - notes->excused_until > LATELY_MS;
-    const bool is_first = notes->excused_until == 0 || is_back;
+    const bool is_first =
+        notes->failing_since == 0 || (is_connected && now - notes->failing_since > FORGOTTEN_MS);
     const bool has_delivered = notes->spare_errors > 0 && now - notes->delivered_at < LATELY_MS;
     const bool names_limit = refused_hosts_find_awaited(&service->reported, request->message,
                                                         empty_if_null(request->to.host)) != NULL;
-    const bool works = has_delivered || names_limit || is_connected;
     notes->spare_errors = MAX(notes->spare_errors - 1, 0);
-    if (!works && !(is_first && is_in_a_line(request, parent))) {
-        notes->excused_until = now;
-    } else if (is_first) {
-        notes->excused_until = now + LATELY_MS;
-    }
-    if (now >= notes->excused_until || request->queued_ms >= OLD_MS || parent == NULL) {
+    notes->failing_since = is_first ? now : notes->failing_since;
+
+    const bool may_work =
+        has_delivered || names_limit || is_connected || (is_first && is_in_a_line(request, parent));
+    if (!may_work || now - notes->failing_since >= LATELY_MS || request->queued_ms >= OLD_MS ||
+        parent == NULL) {
         return false;
     }
 
