@@ -66,6 +66,7 @@ static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back
  * Score one limit of a refused connection as the one to throttle. In order of weight:
  * - An enforced limit comes before one that is only observed.
  * - "Too many" is about open connections, so it lowers a rate limit only if there is nothing else.
+ * - At a relay, a limit of hosts comes before one of domains, because it serves all of those.
  * - A limit of the refused address comes before one of all. If the receiver does count all
  *   addresses together, it refuses the others, too.
  * - "Too fast" is about rate limits.
@@ -75,7 +76,8 @@ static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back
  *         depend on the receiver, or because of its window
  */
 unsigned back_off_score_limit_to_throttle(const struct ruleset *rules,
-                                          const struct ruleset_match *match, bool fast);
+                                          const struct ruleset_match *match, bool fast,
+                                          bool is_relay);
 
 /**
  * Score one limit of a connection as the one that its pace belongs to. As above, but a limit of

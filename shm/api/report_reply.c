@@ -241,7 +241,8 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
  * @return its rank; 0: none fits */
 static unsigned choose_limit_to_throttle(const struct ruleset *rules,
                                          const struct ruleset_matches *matches, bool fast,
-                                         bool *limited, const struct ruleset_match **best) {
+                                         bool is_relay, bool *limited,
+                                         const struct ruleset_match **best) {
     unsigned most = 0;
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
@@ -252,7 +253,8 @@ static unsigned choose_limit_to_throttle(const struct ruleset *rules,
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
         const bool may = match->limit >= 0 || (!*limited && match->option == CONF_OPEN);
-        const unsigned rank = may ? back_off_score_limit_to_throttle(rules, match, fast) : 0;
+        const unsigned rank =
+            may ? back_off_score_limit_to_throttle(rules, match, fast, is_relay) : 0;
         const bool shorter = rank == most && rank > 0 && match->seconds < (*best)->seconds;
         *best = rank > most || shorter ? match : *best;
         most = rank > most ? rank : most;
@@ -311,8 +313,8 @@ static int throttle_for_reply(const struct segment *segment,
             return result;
         }
         rules = segment_rules_of_generation(segment, generation);
-        rank[message] =
-            choose_limit_to_throttle(&rules, &matches[message], fast, &limited, &best[message]);
+        rank[message] = choose_limit_to_throttle(&rules, &matches[message], fast, whole.is_relay,
+                                                 &limited, &best[message]);
     }
 
     bool needs_pace = fast || best[0] != NULL || best[1] != NULL;
@@ -455,7 +457,7 @@ void back_off_add_reported_reply(const struct segment *segment, uint32_t index, 
                           .in_use = report->in_use};
     back_off_sanitize_reply(note.reply, report->reply);
     if (ruleset_resolve_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
-        back_off_score_limit_to_throttle(&rules, &match, true) > 0) {
+        back_off_score_limit_to_throttle(&rules, &match, true, false) > 0) {
         /* Only the beginning of the reply is known here. If that does not tell "too many" from "too
          * fast", nothing is learned from it, and the host that got it decides. */
         const enum reply_meaning means = reply_classify(&rules, note.reply, NULL);

@@ -58,7 +58,7 @@ TEST(sections) {
             k++;
         }
         assert_int_not_equal(k, all.count);
-        if (back_off_score_limit_to_throttle(&rules, &all.match[k], false) > 0) {
+        if (back_off_score_limit_to_throttle(&rules, &all.match[k], false, false) > 0) {
             assert_true(conf_override_set_counter(&override, rows[i].counter));
             conf_override_format_target(&override, section);
             assert_int_equal(all.match[k].back_off.percent, 30);
