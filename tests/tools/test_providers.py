@@ -33,6 +33,15 @@ class Providers(Case):
     def most(self, host, **options):
         return min(self.limits(host, **options).values(), default=None)
 
+    def test_on_prints_a_limit_for_exims_smarthost(self):
+        self.environment.update(PATH=f"{self.folder}:{os.environ['PATH']}", MAIL_CONFIG=self.folder)
+        os.chmod(self.write("exim4", "#!/bin/sh\necho 'route_list = * relay.example::587 byname'\n"), 0o755)
+        warning, _, *section = self.call(SLOTSHARE, "providers", "--config", self.file, "on")[2].splitlines()
+        self.assertIn("Exim sends mail through relay.example", warning)
+        self.write("test.ini", "\n".join(map(str.strip, section)))
+        self.providers("on")
+        self.assertEqual(self.most("relay.example"), 5)
+
     def test_on_needs_no_file_and_off_undoes_it(self):
         self.assertIn("are off; 'slotshare providers on' makes these changes", self.providers())
         self.assertFalse(os.path.exists(self.file))

@@ -13,8 +13,8 @@
 
 enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
 
-/* A segment in a private directory is not that of the host's Postfix. */
-static bool concerns_postfix(void) {
+/* A segment in a private directory is not that of the host's mail server. */
+static bool concerns_mail_server(void) {
     return getenv("SLOTSHARE_DIR") == NULL || getenv("MAIL_CONFIG") != NULL;
 }
 
@@ -38,6 +38,15 @@ static bool misses_relay(const struct conf *conf, const struct conf_limit *limit
     return !section_matches_name(conf, limit, DOMAIN, relay->name);
 }
 
+static void suggest_limit_for_relay(const struct relay *relay) {
+    fputs("  To limit the relay, add this to slotshare.ini, with the numbers that it allows:\n"
+          "    [limit \"relay\"]\n",
+          stderr);
+    print_line(stderr, "    %s = %s", relay->is_host || relay->is_of_exim ? "hosts" : "domains",
+               relay->name);
+    fputs("    connections = 5\n", stderr);
+}
+
 static void warn_of_relay(const struct conf *conf, const struct relay *relay, const char *what) {
     char header[CONF_SECTION_TEXT];
     print_line(stderr,
@@ -57,11 +66,26 @@ static void warn_of_relay(const struct conf *conf, const struct relay *relay, co
     if (!relay->is_host) {
         fputs("  Limits of the relay's own MX hosts do apply.\n", stderr);
     }
-    fputs("  To limit the relay, add this to slotshare.ini, with the numbers that it allows:\n"
-          "    [limit \"relay\"]\n",
-          stderr);
-    print_line(stderr, "    %s = %s", relay->is_host ? "hosts" : "domains", relay->name);
-    fputs("    connections = 5\n", stderr);
+    suggest_limit_for_relay(relay);
+}
+
+/* Exim's mail keeps its domains, so only a limit of the smarthost can learn what that accepts. */
+static void warn_of_unlimited_smarthost(const struct conf *conf, const struct relay *relay) {
+    bool has_providers = false, is_limited = false;
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        has_providers |= conf_line_is_in_provider_list(conf, limit->line);
+        is_limited |= limit->option == CONF_OPEN &&
+                      !section_matches_name(conf, limit, HOST, NULL) &&
+                      section_matches_name(conf, limit, HOST, relay->name);
+    }
+
+    if (has_providers && !is_limited) {
+        print_line(stderr,
+                   "warning: Exim sends mail through %s. The providers' limits do not apply to it.",
+                   relay->name);
+        suggest_limit_for_relay(relay);
+    }
 }
 
 static void warn_of_limits_behind_relay(const struct conf *conf, const struct relay *relay) {
@@ -90,7 +114,7 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
 void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
                                   const struct slotshare_section *names) {
     struct relay relay;
-    if (conf == NULL || !concerns_postfix() || !query_postfix_relayhost(&relay)) {
+    if (conf == NULL || !concerns_mail_server() || !query_postfix_relayhost(&relay)) {
         return;
     }
 
@@ -166,14 +190,16 @@ void warn_of_ineffective_limits(const struct conf *conf) {
 
     (void)fflush(stdout);
     warn_of_limit_above_default(conf);
-    if (concerns_postfix() && query_postfix_relayhost(&relay)) {
+    if (concerns_mail_server() && query_postfix_relayhost(&relay)) {
         warn_of_limits_behind_relay(conf, &relay);
+    } else if (concerns_mail_server() && query_exim_smarthost(&relay)) {
+        warn_of_unlimited_smarthost(conf, &relay);
     }
 }
 
 void warn_of_rate_delays(void) {
     static const char ending[] = "_rate_delay = ";
-    if (!concerns_postfix()) {
+    if (!concerns_mail_server()) {
         return;
     }
 
