@@ -35,15 +35,22 @@ static struct sockaddr_in loopback(uint16_t port) {
                                 .sin_addr = {.s_addr = htonl(INADDR_LOOPBACK)}};
 }
 
-int listen_port(uint16_t *port) {
+/* While it is open, the kernel gives its port to nobody else, but a bridge can listen there. */
+static int reserve_port(uint16_t *port) {
     struct sockaddr_in address = loopback(0);
     socklen_t size = sizeof address;
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     assert_true(fd >= 0);
     assert_return_code(bind(fd, (struct sockaddr *)&address, size), 0);
-    assert_return_code(listen(fd, 16), 0);
+    assert_return_code(setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int)), 0);
     assert_return_code(getsockname(fd, (struct sockaddr *)&address, &size), 0);
     *port = ntohs(address.sin_port);
+    return fd;
+}
+
+int listen_port(uint16_t *port) {
+    const int fd = reserve_port(port);
+    assert_return_code(listen(fd, 16), 0);
     return fd;
 }
 
@@ -129,16 +136,12 @@ int cluster_make(void **state) {
     enum { MEMBERS = 3 };
     const char *scheme = *state;
     struct cluster *cluster = calloc(1, sizeof *cluster);
-    int fd[MEMBERS];
     assert_non_null(cluster);
     assert_true(signal(SIGPIPE, SIG_IGN) != SIG_ERR); /* as the bridge does */
     *cluster = (struct cluster){.members = MEMBERS, .directory = "/tmp/slotshare-net-XXXXXX"};
     assert_non_null(mkdtemp(cluster->directory));
     for (uint32_t i = 0; i < MEMBERS; i++) {
-        fd[i] = listen_port(&cluster->port[i]); /* all open at the same time, so that they differ */
-    }
-    for (uint32_t i = 0; i < MEMBERS; i++) {
-        close(fd[i]);
+        cluster->reservation[i] = reserve_port(&cluster->port[i]);
     }
     if (strcmp(scheme, "tcp") != 0) {
         make_ca(cluster, "ca");
@@ -164,6 +167,7 @@ int cluster_remove(void **state) {
     for (uint32_t i = 0; i < cluster->members; i++) {
         net_close(cluster->net[i]);
         close(cluster->log[i].fd);
+        close(cluster->reservation[i]);
     }
     run("rm -r %s", cluster->directory);
     free(cluster);
