@@ -157,6 +157,7 @@ def equal_mx_recovers(t):
     t.send(to("one.example", 3))
     time.sleep(3)
     t.receiver("mx2.one.example", address=address)
+    t.options.patience = max(t.options.patience, 600)  # Exim draws a host each time, and is asked at growing intervals
     t.finish()
 
 
