@@ -175,6 +175,8 @@ def next_address_under_a_rate(t):
     t.limit(per="sender", scope=False, recipients=(30, DAY))
     t.start(bridge=True)
     t.send(to("one.example", 30))
-    t.finish()
+    # A delivery of Postfix that may not wait can still find room for its first attempt. It then keeps Postfix's back-off.
+    t.until("all other mail has left", lambda: sum(server.queued() for server in t.servers) <= t.log().count(" no-retry>)") <= 3)
+    t.finish(flush=True)
     t.require(all(count < 4 * (1 + (at - t.began) // 2) for count, at in enumerate(sorted(attempts))), "the attempts exceed the rate")
     until_used(t, SENDER, 30)
