@@ -196,6 +196,7 @@ static void *run_probe_thread(void *arg) {
         probe->result.addresses = resolve_member_address(probe, AF_UNSPEC, 0);
     } else {
         try_addresses(probe);
+        mbedtls_net_free(&probe->socket); /* a connected owner does not fetch the result */
     }
     if (atomic_exchange(&probe->state, FINISHED) == ABANDONED) {
         destroy_probe(probe);

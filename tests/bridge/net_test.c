@@ -14,6 +14,7 @@
 
 #include <cmocka.h>
 
+#include "bridge/net/probe.h"
 #include "bridge/net/publisher_conn.h"
 #include "tests/bridge/net_support.h"
 
@@ -494,6 +495,25 @@ static void too_much_at_once(void **state) {
     close(fd);
 }
 
+/* A probe closes its connection even if nobody fetches its result. */
+static void forgotten_probe(void **state) {
+    (void)state;
+    uint16_t port;
+    const int listener = listen_port(&port);
+    struct conf_member member = {.name = "m0"};
+    (void)snprintf(member.url, sizeof member.url, "tcp://127.0.0.1:%u", port);
+    struct net_probe *probe = net_probe_start(&member, NULL);
+    assert_non_null(probe);
+
+    const int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
+    assert_int_equal(send(fd, connection_publisher, CONNECTION_HEADER, MSG_NOSIGNAL),
+                     CONNECTION_HEADER);
+    assert_int_equal(poll(&(struct pollfd){.fd = fd, .events = POLLRDHUP}, 1, 30000), 1);
+    net_probe_free(probe);
+    close(fd);
+    close(listener);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         CLUSTER_TEST(everybody_is_heard, "tcp"),
@@ -511,6 +531,7 @@ int main(void) {
         CLUSTER_TEST(strangers, "tcp"),
         CLUSTER_TEST(too_much_at_once, "tcp"),
         CLUSTER_TEST(many_names, "tcp"),
+        cmocka_unit_test(forgotten_probe),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
