@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Sites with settings that only Exim has."""
 
+import contextlib
 import json
 import math
 import os
@@ -214,7 +215,8 @@ def unknown_cause(t):
     def signal_daemons(number):
         for server in t.servers:
             for pid in server.host.processes(lambda name: name == "exim4"):
-                os.kill(pid, number)
+                with contextlib.suppress(ProcessLookupError):  # a delivery has just ended
+                    os.kill(pid, number)
 
     t.receiver("mx.one.example", "one.example")
     closed = t.limit(host="mx.one.example", connections=2, closed=True)

@@ -678,7 +678,8 @@ def beside_backlog(t, **settings):
         send_other_mail(step)
     t.ignored += [sent.identity for sent in backlog]
     arrived = len(t.ledger.messages)
-    t.require(arrived < count / 2, f"mail without a limit waited until {arrived} messages had left")
+    left = arrived - 2 * steps * len(t.servers)
+    t.require(left < count / 2, f"mail without a limit waited until {left} messages of the backlog had left")
     t.until("the backlog flows", lambda: not backlog or len(t.ledger.messages) > arrived + 24)
 
 
