@@ -120,12 +120,17 @@ static bool share_a_limit(const struct message *one, const struct message *other
            (one->sender == other->sender && plan.sender.window_ms != 0);
 }
 
+static int64_t retries_blocked_until; /* hanging retries have all processes that one line may use */
+
 /* New mail may pass a message while deliveries that hang keep its room, or all processes of
  * retries. */
 void note_hang(const struct message *hanging, int64_t until) {
     int retries = 0;
     for (int i = 0; i < plan.messages; i++) {
         retries += plan.message[i].hangs && plan.message[i].reason[0] != '\0';
+    }
+    if (retries >= MAX(plan.processes / 4, 1)) {
+        retries_blocked_until = MAX(retries_blocked_until, until);
     }
 
     for (int i = 0; i < plan.messages; i++) {
@@ -174,8 +179,9 @@ bool check_progress(void) {
 /* ---- no false alarm ---- */
 
 void check_report(const struct mail_report *report) {
+    enum { SLACK_MS = 10000 };
     for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
-        if (row->mail.stuck_s > 0) {
+        if (row->mail.stuck_s > 0 && day_ms > retries_blocked_until + SLACK_MS) {
             fail("false alarm: mail under %s is called stuck", row->name);
         }
     }
