@@ -43,9 +43,11 @@ def denials():
 def submit(receiver):
     receiver.most = 0
     receiver.mails.clear()
+    receiver.flowing.clear()  # or a slow machine would deliver as fast as it submits, and never fill the limit
     with smtplib.SMTP("127.0.0.1", local_hostname="client.example") as client:
         for number in range(BATCH):
             client.sendmail("news@sender.example", f"u{number}@gmail.com", "Subject: news\r\n\r\nHello.\r\n")
+    receiver.flowing.set()
 
 
 def most_connections(receiver):
