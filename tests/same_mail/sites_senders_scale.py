@@ -80,7 +80,8 @@ def flood_under_a_quota(t, count):
     servers, t.servers = t.servers, t.servers[:1]
     flood = send_uncompared(t, to("one.example", count, "forged@sender.example"), login="mallory")
     t.servers = servers
-    t.until_arrived(t.send(to("one.example", 10, "alice@sender.example"), login="alice"), "other mail has arrived")
+    other = t.send(to("one.example", 10, "alice@sender.example"), login="alice")
+    t.until("other mail has arrived", lambda: not t.missing(other))  # the flood's quota may leave first, so that is progress, too
     if t.with_slotshare:
         t.until("the quota is used, and the rest is deferred",
                 lambda: len(arrivals(t, "x")) >= 200 and (not is_postfix(t) or deferred(t) >= count - len(arrivals(t, "x"))),
