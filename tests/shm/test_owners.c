@@ -486,7 +486,8 @@ static bool close_beside_ending_threads(struct place *place, int rounds) {
 }
 
 PLACE_TEST(a_close_meets_threads_that_end, limits) {
-    assert_int_equal(child_end(place, child_start(place, close_beside_ending_threads, 500)), 0);
+    const int rounds = is_under_valgrind() ? 20 : 500; /* there, each takes a second */
+    assert_int_equal(child_end(place, child_start(place, close_beside_ending_threads, rounds)), 0);
 }
 
 /* In the child, another thread uses the handle first, and then the thread that forked. */
