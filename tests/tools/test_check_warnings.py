@@ -46,7 +46,8 @@ class Warnings(Case):
         self.assertEqual(self.call(SLOTSHARE, "check", self.config(google + "message_rate = 9/1\nconnections = 5\n"))[::2], (0, ""))
 
     def test_two_rates_need_two_sections(self):
-        self.assertIn("write a second section", self.call(SLOTSHARE, "check", self.config(SENDER.format("a") + "message_rate = 99/h\n"))[2])
+        advice = self.call(SLOTSHARE, "check", self.config(SENDER.format("a") + "message_rate = 99/h\n"))[2]
+        self.assertRegex(advice, "write a second section.* the same domains, hosts and count_per")
 
 
 if __name__ == "__main__":
