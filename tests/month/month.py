@@ -12,7 +12,7 @@ import time
 from paths import SOURCE
 import servers
 from booted import BootedHost, wait_for
-from judge import LATE_S
+from judge import LATE_S, LONGEST_RATE_S
 from plan import RELAY
 from polling import poll
 from receivers import REFUSALS, Receivers
@@ -180,6 +180,7 @@ class Month:
     def live(self):
         for _ in range(self.plan.hosts):
             self.add_host()
+        time.sleep(LONGEST_RATE_S)  # these boots and joins are in no record, so their costs must be over
 
         self.zero = time.monotonic()
         with concurrent.futures.ThreadPoolExecutor() as threads:
