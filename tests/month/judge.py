@@ -110,6 +110,13 @@ class Judge:
                               for recipient in attempt.recipients
                               if not self.has_arrived(recipient, crash.began) and self.has_arrived(recipient, at)})
 
+    def largest_interrupted(self, limit, mail, upgrade):
+        """Guarantees: when slotshare restarts, "a message that Exim is just beginning to deliver can count twice"."""
+        sizes = [weight(limit, other.recipients) for other in self.records.submissions if other.host == upgrade.about
+                 and counter(limit, other) == counter(limit, mail)
+                 and upgrade.began <= other.at <= upgrade.ended < self.first_attempt(other)]
+        return max(sizes, default=0) if " exim " in self.records.title else 0
+
     def cost_of_faults(self, limit, mail, at):
         allowed, cost = self.allowed(limit, at), 0
         for event in self.events(DOWN, at):
@@ -118,6 +125,7 @@ class Judge:
         if limit.window > LONGEST_RATE_S:
             for crash in self.events(["power cut"], at, limit.window):
                 cost += max(crash_cost(allowed), self.largest_waiting(limit, mail, crash)) + self.lost_refunds(limit, mail, crash, at)
+            cost += sum(self.largest_interrupted(limit, mail, upgrade) for upgrade in self.events(["upgrade"], at, limit.window))
         elif any(event.about == mail.host for event in self.events(DOWN, at, limit.window)):
             cost = allowed  # "a host boots: mail under a rate limit of up to a minute waits for one window"
         return cost
@@ -131,7 +139,7 @@ class Judge:
                    for crash in self.events(["power cut"], at, limit.window) if crash.about == host)
 
     def is_alone_too_soon(self, host, at):
-        """Guarantees: "one of two hosts is left alone within a minute of its join or resume"."""
+        """Guarantees: "a host goes down within a minute of another's join or resume". Only two hosts have this excuse."""
         return self.hosts(at) == 2 and any(start.about == host for down in self.events(DOWN, at, LONGEST_RATE_S)
                                            for start in self.events(["join", "drain"], down.began, LONGEST_RATE_S))
 

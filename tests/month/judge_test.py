@@ -103,6 +103,15 @@ class Delay(unittest.TestCase):
         for other in {"about": "mta3"}, {"kind": "reboot"}, {"kind": "drain"}:
             self.late(EACH, deferred, crash._replace(**other), sent(100, 30))
 
+    def test_upgrade_while_exim_begins_a_delivery(self):
+        def is_late(used=199, server="exim", **other):
+            facts = month(EACH, sent(used), Event(95, 105, "upgrade", "mta1")._replace(**other))
+            return "late" in [finding.verdict for finding in judge.findings(facts._replace(title=f"3 x {server} on trixie"))]
+
+        self.assertFalse(is_late())
+        for other in {"used": 198}, {"server": "postfix"}, {"about": "mta2"}, {"began": 101}, {"ended": 99}:
+            self.assertTrue(is_late(**other), other)
+
     def test_part_of_a_host_that_is_down(self):
         off = Event(50, 500, "off", "mta2")
         self.excused(EACH, sent(133), off)
