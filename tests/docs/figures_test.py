@@ -23,7 +23,8 @@ class Figures(unittest.TestCase):
         deferred, seconds = column("What you gain", "deferred by receivers, %"), column("What you gain", "90%, s")
         self.assertIn(f"deferred {deferred[QUICK]:.0f}% of the mail", README)
         self.assertIn(f" {deferred[ALONE]:.0f}% with Postfix alone", README)
-        self.assertIn(f"came to {deferred[TUNED]:.0f}%, but took {seconds[TUNED] / seconds[QUICK]:.1f} times", README)
+        self.assertIn(f"had {deferred[TUNED]:.0f}% deferred", README)
+        self.assertIn(f"needed {seconds[TUNED] / 60:.0f} minutes instead of {seconds[QUICK] / 60:.0f} to deliver 90%", README)
 
     def test_the_headline_has_the_time_for_95_percent(self):
         seconds = column("What you gain", "95%, s")
