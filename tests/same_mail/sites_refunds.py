@@ -7,7 +7,7 @@ import time
 
 from sites import EXIM, HARAKA, POSTFIX
 from sites_quotas import defers, people
-from trial import SENDER, site, to
+from trial import SENDER, Stuck, site, to
 
 RELAY, LATER, DAY = "relay.example", "451 4.3.0 the scanner is down", 86400
 
@@ -20,7 +20,10 @@ def used(t, counter):
 
 def until_used(t, counter, wanted):
     if t.with_slotshare:
-        t.until(f"{counter} has used {wanted}", lambda: used(t, counter) == wanted)
+        try:
+            t.until(f"{counter} has used {wanted}", lambda: used(t, counter) == wanted)
+        except Stuck as stuck:
+            raise Stuck(f"{stuck}; it has used {used(t, counter)}") from None
 
 
 def defers_content(times):
