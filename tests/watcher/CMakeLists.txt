@@ -6,7 +6,7 @@ endif()
 add_library(watcher_world OBJECT checks.c holdings.c machine.c main.c part.c plan.c postfix.c reasons.c smtp.c wires.c)
 target_link_libraries(watcher_world PUBLIC slotshare_watcher_parts slotshare_shm slotshare_dep::urcu)
 foreach(function child_run_and_capture_output child_start clock_gettime connection_tcp_state keeper_ensure_running
-        mail_report_publish pthread_create queues_sleep time waitpid)
+        mail_report_publish pthread_create queues_sleep scheduler_run slotshare_explain_for time waitpid)
     target_link_options(watcher_world INTERFACE LINKER:--wrap=${function})
 endforeach()
 
@@ -22,12 +22,15 @@ add_test(NAME watcher_day COMMAND watcher_day 1 9)
 add_test(NAME watcher_bystanders COMMAND watcher_day 1000001 1000016)
 # On this day, a quota has room for the average message, but not for the oldest.
 add_test(NAME watcher_large_first COMMAND watcher_day 974)
-set_tests_properties(watcher_day watcher_bystanders watcher_large_first PROPERTIES TIMEOUT 1200)
-slotshare_label(quick watcher_day watcher_bystanders watcher_large_first)
+# On this day, a quota gets capacity just after the watcher has found it full.
+add_test(NAME watcher_races COMMAND watcher_day 69)
+set_tests_properties(watcher_day watcher_bystanders watcher_large_first watcher_races PROPERTIES TIMEOUT 1200)
+slotshare_label(quick watcher_day watcher_bystanders watcher_large_first watcher_races)
 
 # The copies take the place of their originals in slotshare_watcher_parts.
 if(NOT SLOTSHARE_SANITIZE)
-    set(files base/connection.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c queue/report.c queue/backlog_retry.c)
+    set(files base/connection.c base/route.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c
+              queue/report.c queue/backlog_retry.c)
     set(script ${CMAKE_CURRENT_SOURCE_DIR}/mutants.py)
     list(TRANSFORM files PREPEND ${PROJECT_SOURCE_DIR}/tools/slotshare-watcher/ OUTPUT_VARIABLE originals)
     list(TRANSFORM files PREPEND ${CMAKE_CURRENT_BINARY_DIR}/mutants/ OUTPUT_VARIABLE copies)

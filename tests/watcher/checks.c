@@ -6,6 +6,7 @@
 
 #include "base/macros.h"
 #include "tests/watcher/day.h"
+#include "tools/slotshare-watcher/base/segment.h"
 
 enum { RATE_MAX_MS = 60000 }; /* a limit with a longer window is a quota */
 
@@ -102,6 +103,34 @@ static void forget_last_content(const struct allowance *allowance, struct histor
 void note_deferred_content(const struct message *message, enum host_id host) {
     forget_last_content(&plan.host[host], &mail_of_host[host], message);
     forget_last_content(&plan.sender, &mail_of_sender[message->sender], message);
+}
+
+/* ---- a quota counts only content that was not deferred ---- */
+
+static int check_usage(const struct slotshare_counter_stat *counter, void *unused) {
+    (void)unused;
+    for (enum host_id host = 0; host < HOSTS && counter->seconds > RATE_MAX_MS / 1000; host++) {
+        const struct history *history = &mail_of_host[host];
+        const bool by_recipient = strstr(counter->name, ",recipients") != NULL;
+        int sent = 0;
+        for (int i = 0; i < history->count; i++) {
+            sent += by_recipient ? history->sent[i].recipients : 1;
+        }
+
+        if ((by_recipient || strstr(counter->name, ",messages") != NULL) &&
+            strstr(counter->name, host_names[host]) != NULL && counter->in_use > sent) {
+            fail("overcounted: %s has used %d for %d", counter->name, counter->in_use, sent);
+        }
+    }
+    return 0;
+}
+
+/* A killed delivery stays counted. After the first window, expiry would hide a surplus. */
+void check_quota_usage(void) {
+    if (!plan.has_old_shim && !plan.has_neighbour && plan.mishap_percent == 0 &&
+        day_ms < RATE_MAX_MS && segment.handle != NULL) {
+        NEED(slotshare_stat_counters(segment.handle, check_usage, NULL) == SLOTSHARE_OK);
+    }
 }
 
 /* ---- all mail leaves, and none is overtaken for ever ---- */

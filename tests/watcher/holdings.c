@@ -25,7 +25,7 @@ static void check_counted_message(const struct job *job) {
 /* A job waits either for a rate, with nothing, or for a slot, with its booking. */
 static void check_wait_for_turn(const struct job *job) {
     const struct candidate *only = &job->candidate[0];
-    if (job->candidates == 1 && job->prepaid == 0 && route_has_message_rate_limit(&only->route) &&
+    if (job->candidates == 1 && route_has_message_rate_limit(&only->route) &&
         only->is_queued != booking_is_reserved(&job->booking)) {
         fail("waste: %s waits for a rate with its %s", job->queue_id,
              only->is_queued ? "place" : "booking");
@@ -46,7 +46,7 @@ static void check_names_of_slot(const struct job *job) {
 void check_holdings(void) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
-        if (job->has_slot && job->prepaid == 0 && job->candidate[0].is_queued) {
+        if (job->has_slot && job->candidate[0].is_queued) {
             fail("waste: %s keeps a slot while it waits for another", job->queue_id);
         }
 

@@ -47,6 +47,35 @@ WRAP(time_t, time, time_t *out) {
     return wall_time(day_ms);
 }
 
+/* ---- the watcher's looks at the limits ---- */
+
+bool __real_scheduler_run(void);
+int __real_slotshare_explain_for(slotshare *handle, const struct slotshare_connection *to,
+                                 unsigned recipients, struct slotshare_explanation *out);
+
+static bool is_racing;
+
+WRAP(bool, scheduler_run, void) {
+    is_racing = plan.has_races;
+    const bool remains = __real_scheduler_run();
+    is_racing = false;
+    return remains;
+}
+
+/* The bridge stores more of a quota, or an event expires, between a look and the next call. */
+WRAP(int, slotshare_explain_for, slotshare *handle, const struct slotshare_connection *to,
+     unsigned recipients, struct slotshare_explanation *out) {
+    const int result = __real_slotshare_explain_for(handle, to, recipients, out);
+    for (uint32_t i = 0; is_racing && result == SLOTSHARE_OK && i < out->count; i++) {
+        struct slotshare_limit *limit = &out->counter[i];
+        if (limit->seconds != 0 && limit->would_admit && chance(10)) {
+            limit->would_admit = 0;
+            limit->retry_ms = 1;
+        }
+    }
+    return result;
+}
+
 /* ---- the thread of the slot queue ---- */
 
 /* It holds nothing while it sleeps, so each of its passes can be a call that ends there. */
@@ -95,6 +124,7 @@ static int wait_for_event(int epoll, struct epoll_event *event, int timeout_ms) 
         if (epoll_wait(epoll, event, 1, 0) == 1) {
             return 1;
         }
+        check_quota_usage();
         day_ms += plan.tick_ms;
     } while (day_ms < end);
     return 0;

@@ -285,7 +285,7 @@ static void fetch_granted_slots(void) {
         candidate->is_queued = false;
         if (segment_note_result(ready.result) == SLOTSHARE_OK) {
             struct job *job = find_job_for_slot(candidate);
-            INVARIANT(!job->has_slot || job->prepaid > 0); /* else a slot was acquired in vain */
+            INVARIANT(!job->has_slot); /* else a slot was acquired in vain */
             job_hold_slot(job, ready.slot, &candidate->route);
         }
     }
@@ -610,9 +610,7 @@ static void try_to_admit_connect(struct job *job) {
     if (lack != NULL && (job->recipients == 1 || bound_is_by_sender(lack))) {
         rates_register_demand(job, route, lack);
     }
-    if (!job->has_slot) {
-        job_refuse(job, route);
-    }
+    job_refuse(job, route);
 }
 
 /* ---- a pass ---- */
