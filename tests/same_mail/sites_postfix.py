@@ -424,7 +424,8 @@ def status_filter_beside_deferring_mx(t):
     """A filter turns each deferral into a bounce, and one of two equal MX hosts says "later". Postfix then tries the other
     one, so mail that was sent on from that one must not bounce. Each of Postfix's own retries can ask the first one again, so
     they keep their usual times."""
-    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 temporary lookup failure")
+    first = t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 temporary lookup failure")
+    t.uncompared.append(first)  # Postfix shuffles the hosts, so each of 60 attempts asks this one with a chance of a half
     t.receiver("mx2.one.example", "one.example")
     closed = t.limit(host="mx2.one.example", connections=2, closed=True)
     t.start(default_delivery_status_filter="regexp:/etc/postfix/no_retries")
@@ -434,6 +435,7 @@ def status_filter_beside_deferring_mx(t):
     time.sleep(4)
     t.open(closed)
     t.finish(flush=True)
+    t.require(len(first.peers) <= 45, f"{first.name} was asked {len(first.peers)} times")
 
 
 @site(*POSTFIX)
