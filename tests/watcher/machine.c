@@ -20,6 +20,7 @@
 #define WRAP(type, name, ...)                                                                      \
     __attribute__((visibility("default"))) type __wrap_##name(__VA_ARGS__);                        \
     type __wrap_##name(__VA_ARGS__)
+#define REAL(type, name, ...) type __real_##name(__VA_ARGS__)
 
 enum { UPTIME_MS = 864000000, COMMAND_PID = 1 << 30 };
 
@@ -49,9 +50,9 @@ WRAP(time_t, time, time_t *out) {
 
 /* ---- the watcher's looks at the limits ---- */
 
-bool __real_scheduler_run(void);
-int __real_slotshare_explain_for(slotshare *handle, const struct slotshare_connection *to,
-                                 unsigned recipients, struct slotshare_explanation *out);
+REAL(bool, scheduler_run, void);
+REAL(int, slotshare_explain_for, slotshare *handle, const struct slotshare_connection *to,
+     unsigned recipients, struct slotshare_explanation *out);
 
 static bool is_racing;
 
