@@ -123,6 +123,13 @@ class EximTest(Case):
         self.ask("host", "a:b", "refused")
         self.assertEqual(self.pattern(), "*")
 
+    def test_each_error_of_a_short_outage_gets_the_retry_rule_unless_the_mail_is_old(self):
+        for message, age_s, pattern in *((number, 0, f"*@{HOST} : ") for number in range(6)), ("old", 86400, ""):
+            with multiprocessing.get_context("fork").Pool(1) as self.delivery:
+                for event in "routed", "host", "tcp:connect", "tcp:close", "msg:host:defer":
+                    self.ask(event, HOST, f"queued={age_s}", message)
+                self.assertEqual(self.pattern(), pattern, message)
+
     def test_a_connection_from_before_a_restart_sends_no_message(self):
         self.assertRegex(self.ask("smtp:connect", HOST), "^no .*restarted")
 
