@@ -26,6 +26,11 @@ int read_limits_of_request(struct service *service, const struct request *reques
                               limits);
 }
 
+static bool is_learned_or_written_pace(const struct bound *bound) {
+    return bound_is_pace(bound) ||
+           (bound->window_ms > 0 && bound->window_ms <= WRITTEN_PACE_MAX_MS && !bound->is_closed);
+}
+
 bool request_waits_only_for_pace(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
@@ -33,10 +38,12 @@ bool request_waits_only_for_pace(struct service *service, const struct request *
         return false;
     }
 
-    for (unsigned i = 0; i < limits.count; i++) {
-        if (!limits.bound[i].admits) {
-            return bound_is_pace(&limits.bound[i]); /* it comes last */
+    bool waits = false;
+    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
+        if (!at->admits && !is_learned_or_written_pace(at)) {
+            return false;
         }
+        waits |= !at->admits;
     }
-    return false;
+    return waits;
 }

@@ -52,5 +52,9 @@ int explain_connection(struct service *service, struct slotshare_connection *to,
                        unsigned recipients, struct slotshare_explanation *why,
                        struct limits_view *limits);
 
-/** Does a pace delay this request now, while all its limits admit it? */
+/** A rate with a window up to this is a pace that the operator has written. It lets mail through
+ * at least twice between two of Exim's queue runs, so a runner that does not wait loses half. */
+enum { WRITTEN_PACE_MAX_MS = 30000 };
+
+/** Does a learned or written pace delay this request now, while all other limits admit it? */
 bool request_waits_only_for_pace(struct service *service, const struct request *request);
