@@ -108,6 +108,17 @@ class Providers(Case):
                 self.assertEqual(self.call(SLOTSHARE, "check", self.file)[::2], (0, ""))
             self.write(name, "")
 
+    def test_a_name_in_another_case_replaces_no_entry_and_is_named(self):
+        self.providers("on")
+        for text, warning in (('[limit "Google"]\nconnections = 9', 'applies to all receivers, .* name it "google" .* copy'),
+                              ('[limit "YAHOO"]\nmessage_rate = 9/s', 'applies to all receivers, .* name it "yahoo"'),
+                              ('[limit "Google"]\nhosts = *.google.com\nconnections = 9', 'limit of 5 .* name it "google"'),
+                              ('[limit "Google"]\nhosts = *.google.com\nconnections = 2', "^$"),
+                              ('[limit "Google"]\nhosts = *.google.com\nmessage_rate = 9/s', "^$"),
+                              ('[binding "Google"]\nmessage_rate = 9/s', "^$"),
+                              ('[limit "own"]\nconnections = 9\n[limit "Own"]\nconnections = 9', "^$")):
+            self.assertRegex(self.call(SLOTSHARE, "check", self.config(text + "\n"))[2], warning, text)
+
     def test_notes(self):
         notes = "is not in force yet", "the former file is now", "changes no limit", "on each member", "connections at once:"
 
