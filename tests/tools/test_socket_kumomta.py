@@ -218,6 +218,23 @@ class NameTest(KumoCase):
         self.serve(limit(2, 'limit "each"') + "count_per = host\ncluster_outbound_throttle_connections = 1000\n")
         self.assert_limited(f"host={GOOGLE}", "limit:each,host:alt1.aspmx.l.google.com", 2)
 
+    def serve_hosts_with_message_limits(self, count: int) -> str:
+        """Return their site."""
+        self.serve("".join(limit(1000, f'host "m{n}.example"', "outbound_throttle_messages") for n in range(count)))
+        return f"host=({'|'.join(f'm{n}' for n in range(count))}).example"
+
+    def test_a_message_counts_for_each_of_many_hosts(self) -> None:
+        self.receiver.flows.set()
+        self.send(1, self.serve_hosts_with_message_limits(64))
+        eventually("it has arrived", lambda: self.receiver.mail)
+        self.assertEqual([n for n in range(64) if not self.counter(f"host:m{n}.example,messages")], [])
+
+    def test_too_many_limits_for_messages_are_an_error(self) -> None:
+        self.receiver.flows.set()
+        queue = self.send(1, self.serve_hosts_with_message_limits(65))
+        eventually("an answer", lambda: queue.errors or self.receiver.mail)
+        self.assertIn("too many hosts or limits for one site", str(queue.errors))
+
     def test_domains_with_the_same_hosts(self) -> None:
         """KumoMTA has named the site after a domain without a limit. Then mail for another one comes."""
         self.serve(limit(2, 'domain "b.example"'))
