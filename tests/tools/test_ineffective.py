@@ -34,6 +34,12 @@ class Ineffective(Case):
                       ("override", "set", "partner", "1", "--for", "1h"), ("override", "set", "1", "--host", "mx.example", "--for", "1h")):
             self.assertRegex(self.warnings(*words), f"all mail through {RELAY}.* do not apply", words)
 
+    def test_the_next_hop_of_the_default_transport_is_a_relay(self):
+        for route, warning in (f"smtp:[{RELAY}]:587", f"without another route through {RELAY}"), ("smtp", "^$"), ("error:no mail", "^$"):
+            self.postconf("")
+            self.write("postconf", f"#!/bin/sh\ntest $2 != default_transport || echo '{route}'\n")
+            self.assertRegex(self.warnings("check", self.config(PARTNER)), warning)
+
     def test_the_advised_limit_counts_the_relay(self):
         self.postconf(RELAY)
         limit = advised(self.warnings("check", self.config(PARTNER)))

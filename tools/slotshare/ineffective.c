@@ -20,6 +20,15 @@ static bool concerns_mail_server(void) {
 
 /* ---- behind a relay ---- */
 
+/* The relay is relayhost, or else the next hop of default_transport or of "*" in a table. */
+static bool find_postfix_relay(struct relay *out) {
+    if (!query_postfix_relayhost(out)) {
+        query_postfix_route("unlisted.invalid", out);
+        out->is_certain = false; /* a table can have routes for other domains */
+    }
+    return out->name[0] != '\0';
+}
+
 /* name: NULL: any receiver */
 static bool covers(const struct conf *conf, const struct conf_limit *limit, const char *name) {
     return section_matches_name(conf, limit, DOMAIN, name) &&
@@ -114,7 +123,7 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
 void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
                                   const struct slotshare_section *names) {
     struct relay relay;
-    if (conf == NULL || !concerns_mail_server() || !query_postfix_relayhost(&relay)) {
+    if (conf == NULL || !concerns_mail_server() || !find_postfix_relay(&relay)) {
         return;
     }
 
@@ -190,7 +199,7 @@ void warn_of_ineffective_limits(const struct conf *conf) {
 
     (void)fflush(stdout);
     warn_of_limit_above_default(conf);
-    if (concerns_mail_server() && query_postfix_relayhost(&relay)) {
+    if (concerns_mail_server() && find_postfix_relay(&relay)) {
         warn_of_limits_behind_relay(conf, &relay);
     } else if (concerns_mail_server() && query_exim_smarthost(&relay)) {
         warn_of_unlimited_smarthost(conf, &relay);
