@@ -69,7 +69,7 @@ class Docs(unittest.TestCase):
     def test_no_recipe_multiplies_the_limit_of_an_address(self):
         """The recipes for customers and for priority, together. With count_per = binding instead, `check` warns."""
         blocks = dict(re.findall(r"<!-- file: (\S+) -->\n```ini\n(.*?)```", read("recipes.md"), re.S))
-        text = blocks["orange.ini"] + "[node]\nfollow = yes\n" + blocks["customers.ini"] + blocks["first.ini"]
+        text = blocks["orange.ini"] + "[node]\nfollow = yes\n" + blocks["customers.ini"] + blocks["first.ini"] + "first = password-*\n"
         with tempfile.NamedTemporaryFile("w", suffix=".ini") as file:
             def run(text, command, *words):
                 file.truncate(0), file.seek(0), file.write(text), file.flush()

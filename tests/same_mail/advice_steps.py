@@ -172,6 +172,30 @@ POSTFIX_SENDERS = [
         r'warning: Postfix sends all mail through .* those of the providers, .* The limit for the relay is \[host "mx.relay.example"]']),
 ]
 
+POSTFIX_GAPS = [
+    Step("a binding and a login that no mail has", """
+         lines '[binding "bulk"]' 'connections = 2' 'first = sender:bob' >$LIMITS
+         postconf -e smtp_tls_security_level=none
+         """, POSTFIX_ON, [
+        r'warning: no mail of Postfix has these bindings, .* \[binding "bulk"]: bulk .* sudo postconf -M',
+        r'warning: no client logs in to Postfix, .* \[binding "bulk"]: bob ']),
+    Step("the transport has no route", """
+         follow_advice
+         lines '[binding "bulk"]' 'connections = 2' >$LIMITS
+         """, POSTFIX_CHECK, [STOPPED, "warning: Postfix routes no mail to these transports, .*: bulk "]),
+    Step("it shares a count, and hides a domain", """
+         lines '[limit "one"]' 'domains = one.example' 'count_per = binding' 'connections = 2' >$LIMITS
+         postconf -e 'transport_maps=inline:{one.example=bulk:[mx.one.example]}'
+         """, POSTFIX_CHECK, [
+        STOPPED,
+        r"warning: under count_per = binding, .*: smtp \+ bulk ",
+        "warning: Postfix counts mail under its next hop .* one.example goes to mx.one.example "]),
+    Step("that advice is followed", """
+         lines '[limit "one"]' 'bindings = bulk' 'domains = mx.one.example' 'connections = 2' >$LIMITS
+         slotshare providers on
+         """, POSTFIX_CHECK, [STOPPED]),
+]
+
 EXIM_ON, EXIM_CHECK = "slotshare exim on", "slotshare exim check"
 RESTART = "To apply the limits, restart the daemon of Exim"
 
@@ -209,6 +233,32 @@ EXIM_ROUTES = [
         "advice: vmail has one count"]),
 ]
 
+EXIM_GAPS = [
+    Step("limits that the mail of a smarthost cannot meet", """
+         lines '[limit "bulk"]' 'bindings = bulk' 'senders = bob' 'hosts = mx.two.example' 'recipient_rate = 200/h' \
+               'count_per = address' >$LIMITS
+         start_service --group slotshare --config $LIMITS
+         sed -i "s/'internet'/'smarthost'/; s/smarthost=''/smarthost='mx.one.example::587'/" /etc/exim4/update-exim4.conf.conf
+         lines 'SLOTSHARE_REUSE = 5' >/etc/exim4/conf.d/main/001_own
+         lines 'interface = ${if def:sender_address{192.0.2.1}{192.0.2.2}}' \
+               >>/etc/exim4/conf.d/transport/30_exim4-config_remote_smtp_smarthost
+         update-exim4.conf
+         """, EXIM_ON, [
+        RESTART,
+        "Exim obeys the limits",
+        "warning: no mail of Exim has these bindings, .*: bulk Its mail has the binding exim",
+        "warning: no client logs in to Exim, .*: bob ",
+        "warning: Exim does not tell which interface",
+        "warning: Exim sends its mail through mx.one.example, .*: mx.two.example ",
+        "warning: with SLOTSHARE_REUSE, a quota of recipients"]),
+    Step("that advice is followed", """
+         sed -i 's/mx.two/mx.one/; s/= bob/= from:bob@one.example/' $LIMITS
+         lines 'SLOTSHARE_BINDING = ${if eq{$sender_address}{news@shop.example}{bulk}{exim}}' \
+               'SLOTSHARE_SETTINGS = source=${if def:sender_address{192.0.2.1}{192.0.2.2}}' >/etc/exim4/conf.d/main/001_own
+         update-exim4.conf
+         """, EXIM_CHECK, ["Exim obeys the limits"]),
+]
+
 EXIM_SERVICE = [
     Step("at first", "", EXIM_CHECK, ["Exim does not use slotshare"]),
     Step("no service starts", """
@@ -220,6 +270,7 @@ EXIM_SERVICE = [
         RESTART,
         "warning: slotshare-socket does not answer: let your service manager start"]),
     Step("no way to the open socket", """
+         sed -i s/gmail.com/mx.two.example/ $LIMITS
          start_service --group slotshare
          chmod 700 /run/slotshare-open
          """, EXIM_CHECK, ["Exim cannot reach /run/slotshare-open/socket"]),
@@ -294,7 +345,11 @@ HARAKA = [
          await "grep sleep /proc/$!/comm"
          lines $! >/run/unit/MainPID
          """, HARAKA_ON, ["warning: .*slotshare.ini:2: unknown option", "Haraka obeys the limits"]),
+    *(Step("a binding that no mail has", """lines '[binding "bulk"]' 'connections = 2' >$LIMITS""", command,
+           ["Haraka obeys the limits", "warning: no mail of Haraka has these bindings, .* ADDRESS = bulk$"])
+      for command in (HARAKA_ON, HARAKA_CHECK)),
 ]
 
 # By the mail server that their host has.
-STORIES = {"postfix": [POSTFIX_SETTINGS, POSTFIX_DAEMONS, POSTFIX_SENDERS], "exim-light": [EXIM_ROUTES, EXIM_SERVICE, HARAKA]}
+STORIES = {"postfix": [POSTFIX_SETTINGS, POSTFIX_DAEMONS, POSTFIX_SENDERS, POSTFIX_GAPS],
+           "exim-light": [EXIM_ROUTES, EXIM_GAPS, EXIM_SERVICE, HARAKA]}

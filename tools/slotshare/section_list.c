@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: MIT */
+/* slotshare __sections FILE: list as JSON which mail each limit selects, and how it counts that.
+ * It is private to limit_gaps.py, which compares this with the mail that a server can have. */
+#include <sysexits.h>
+
+#include "conf/base/parser.h"
+#include "tools/slotshare/commands.h"
+
+enum { BINDINGS, DOMAINS, HOSTS, SENDERS }; /* the parts of section_name() */
+
+/* Return the names and patterns of one part, without its exceptions. */
+static json_t *list_names(const struct conf *conf, const struct conf_limit *limit, int part) {
+    json_t *names = json_array();
+    const char *own = section_name(limit, part);
+    if (*own != '\0') {
+        (void)json_array_append_new(names, text_to_json_string(own));
+    }
+
+    for (uint32_t i = 0; i < limit->selectors; i++) {
+        const struct conf_selector *selector = &conf->selector[limit->selector + i];
+        if ((selector->part & section_listed[part].names) != 0 && !selector->is_alias) {
+            (void)json_array_append_new(names, text_to_json_string(selector->name));
+        }
+    }
+    return names;
+}
+
+/* Append the words of a line, each of which follows a space. Text before the first is skipped. */
+static void append_words(json_t *words, const char *line) {
+    char word[SLOTSHARE_DOMAIN_MAX + 1];
+    for (const char *at = line + strcspn(line, " \n"); *at == ' ';) {
+        const size_t length = strcspn(++at, " \n");
+        (void)snprintf(word, sizeof word, "%.*s", (int)length, at);
+        (void)json_array_append_new(words, text_to_json_string(word));
+        at += length;
+    }
+}
+
+/* first: as conf_limit.first */
+static json_t *list_priority_names(const struct conf *conf, uint32_t first) {
+    json_t *names = json_array();
+    if (first != 0) {
+        append_words(names, conf->first + first - 1);
+    }
+    return names;
+}
+
+/* Return the names after the "for" of all lines of source_address. */
+static json_t *list_source_names(const struct conf *conf) {
+    json_t *names = json_array();
+    for (const char *at = conf->source_addresses; (at = strchr(at, '\n')) != NULL;) {
+        append_words(names, ++at);
+    }
+    return names;
+}
+
+static json_t *describe_limit(const struct conf *conf, const struct conf_limit *limit) {
+    char header[CONF_SECTION_TEXT];
+    const unsigned count_per = limit->parts & ~section_default_count_per(limit->scope);
+    const struct {
+        const char *key;
+        json_t *value;
+    } fields[] = {
+        {"header", text_to_json_string(section_format_header(limit, header))},
+        {"bindings", list_names(conf, limit, BINDINGS)},
+        {"domains", list_names(conf, limit, DOMAINS)},
+        {"hosts", list_names(conf, limit, HOSTS)},
+        {"senders", list_names(conf, limit, SENDERS)},
+        {"first", list_priority_names(conf, limit->first)},
+        {"is_provider", json_boolean(conf_line_is_in_provider_list(conf, limit->line))},
+        {"is_unlimited", json_boolean(limit->limit < 0 && limit->hours == 0)},
+        {"per_binding", json_boolean((count_per & CONF_PART_BINDING) != 0)},
+        {"per_address", json_boolean(conf_counts_per_address(limit))},
+        {"counts_messages", json_boolean(conf_counts_messages(limit->option))},
+        {"is_recipient_quota", json_boolean(conf_counts_recipients(limit->option) &&
+                                            limit->seconds > CONF_SECONDS_STORED)},
+    };
+
+    json_t *object = json_object();
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
+        (void)json_object_set_new(object, fields[i].key, fields[i].value);
+    }
+    return object;
+}
+
+int list_sections(const char *path) {
+    struct conf *conf = load_file(path);
+    if (conf == NULL) {
+        return EX_CONFIG;
+    }
+
+    json_t *sections = json_array();
+    for (size_t i = 0; i < conf->limits; i++) {
+        (void)json_array_append_new(sections, describe_limit(conf, &conf->limit[i]));
+    }
+    json_t *all = json_pack("{s:o, s:o, s:o, s:b}", "sections", sections, "first",
+                            list_priority_names(conf, conf->first_all), "source_names",
+                            list_source_names(conf), "is_cluster", conf->clustered);
+
+    const int status = json_dumpf(all, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;
+    json_decref(all);
+    conf_free(conf);
+    return command_flush_stdout("slotshare", status);
+}
