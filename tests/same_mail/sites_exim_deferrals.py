@@ -254,3 +254,39 @@ def refused_before_dead_address(t):
     t.address("mx1.one.example")
     t.receiver("mx2.one.example", "one.example", preference=20)
     close_during_first_connection(t, "mx1.one.example")
+
+
+def past_deferring_hosts(t, deferring, mail, quota=False, **limit):
+    """The attempts at the first hosts use up a limit that the last one needs, too. No message has to begin again."""
+    for number in range(deferring):
+        t.receiver(f"mx{number}.one.example", "one.example", preference=number, refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("last.one.example", "one.example", preference=50)
+    t.receiver("mx.two.example", "two.example")
+    t.limit(domain="one.example", **limit)
+    if quota:
+        t.limit(scope=False, per="sender", recipients=(1000, 86400))
+    t.options.patience = max(t.options.patience, 240)
+    t.start(bridge=True)
+    t.send(mail)
+    t.until_arrived(t.send(to("two.example", 2)), "other mail has arrived")
+    t.finish()
+    recipients = sum(len(sent.recipients) for sent in t.sent) - 2
+    t.require(len(t.ledger.refusals) == deferring * recipients, f"{recipients} recipients were deferred {len(t.ledger.refusals)} times")
+
+
+@site(*EXIM)
+def third_host_under_a_rate_of_recipients(t):
+    """Each attempt takes most of a minute's recipients."""
+    past_deferring_hosts(t, 2, [(SENDER, [f"u{n}@one.example" for n in range(40)])], recipients=(60, 60))
+
+
+@site(*EXIM)
+def next_host_under_a_slow_rate_of_connections(t):
+    """One connection in more than a minute."""
+    past_deferring_hosts(t, 1, to("one.example", 1), connects=(1, 80))
+
+
+@site(*EXIM)
+def backlog_for_the_third_host(t):
+    """Untried mail competes for the rate, and the sender has a quota."""
+    past_deferring_hosts(t, 2, to("one.example", 20), quota=True, messages=(4, 8))

@@ -16,7 +16,7 @@ from trial import SENDER, site, to
 HOST, DOMAIN = "mx1.one.example", "one.example"
 AT_ONCE = "smtp_accept_queue_per_connection = 0\n"
 CROWDED = "421 4.7.0 Too many concurrent connections from your address"
-FORGOTTEN_S = 180  # of host_errors.c
+SHORT_OUTAGE_S = 120  # of host_errors.c
 
 
 def drop(_recipient):
@@ -95,34 +95,24 @@ def crowded_from_the_start(t):
     finish(t)
 
 
-def fail_without_record(t, receiver):
-    """Cause an error without an excuse, after which Exim tries again: as it does after failed TLS, or when a retry is due."""
-    with failing(t, receiver, "busy"):
-        deliver(t)
-    for server in t.servers:
-        server.host.run("sh", "-c", "rm -f /var/spool/exim4/db/retry*")
-
-
 @site(*EXIM)
 def crowded_after_another_error(t):
     """An earlier error does not turn "too many connections" into that of a host which is down."""
     receiver = t.receiver(HOST, DOMAIN)
     t.limit(host=HOST, connections=3)
     t.start(queue_runs=False)
-    fail_without_record(t, receiver)
-    with failing(t, receiver, "crowded"):
-        deliver(t)
+    for error in "busy", "crowded":
+        with failing(t, receiver, error):
+            deliver(t)
     finish(t)
 
 
-def refuse_beside_open_connection(t, after_outage):
+@site(*EXIM)
+def refused_beside_open_connection(t):
+    """A firewall refuses each further connection while the first message is still on its way."""
     receiver = t.receiver(HOST, DOMAIN)
     t.limit(host=HOST, connections=3)
     t.start(queue_runs=False)
-    if after_outage:
-        fail_without_record(t, receiver)
-        time.sleep(FORGOTTEN_S + 1)
-
     receiver.flowing.clear()
     t.until_arrived(t.send(to(DOMAIN, 1)), "a connection is open")
     with failing(t, receiver, "refused"):
@@ -134,15 +124,16 @@ def refuse_beside_open_connection(t, after_outage):
 
 
 @site(*EXIM)
-def refused_beside_open_connection(t):
-    """A firewall refuses each further connection while the first message is still on its way."""
-    refuse_beside_open_connection(t, after_outage=False)
-
-
-@site(*EXIM)
-def refused_long_after_an_outage(t):
-    """The same at a host that was down when it was last tried."""
-    refuse_beside_open_connection(t, after_outage=True)
+def many_errors_in_a_short_outage(t):
+    """A host restarts, and each of several messages meets that."""
+    receiver = t.receiver(HOST, DOMAIN, tls="none")
+    t.limit(host=HOST, connections=3)
+    t.start(queue_runs=False)
+    with failing(t, receiver, "busy"):
+        for _ in range(6):
+            deliver(t)
+            time.sleep(1)
+    finish(t)
 
 
 @site(*EXIM)
@@ -177,42 +168,49 @@ def first_connection_after_a_pause_fails(t):
     finish(t)
 
 
-def down_after(t, delivered, attempts):
+def outlast_short_outage(t, receiver):
+    """Send mail to an address that is down. After a short outage, one more error must be its last attempt."""
+    deliver(t)
+    time.sleep(SHORT_OUTAGE_S * t.with_slotshare)
+    before = len(receiver.peers)
+    for _ in range(3):
+        deliver(t)
+        time.sleep(1)
+    vain = len(receiver.peers) - before
+    t.require(vain == 1, f"the address was asked {vain} times after two minutes of errors")
+
+
+def down_after(t, delivered):
     receiver = t.receiver(HOST, DOMAIN, tls="none")
     t.limit(host=HOST, connections=3)
     t.start(queue_runs=False)
     deliver(t, delivered)
     with failing(t, receiver, "busy"):
-        for _ in range(attempts + 2):
-            deliver(t)
-            time.sleep(1)
+        outlast_short_outage(t, receiver)
         t.facts["retry interval"] = retry_interval(t, t.dns.addresses[HOST][0])
-    vain = len(t.ledger.sessions) - delivered
-    t.require(vain <= attempts, f"the host was asked {vain} times in vain")
     t.finish(flush=True)
 
 
 @site(*EXIM)
 def down_from_the_start(t):
-    """A host that is down gets one attempt, as from Exim alone."""
-    down_after(t, delivered=0, attempts=1)
+    """A host that stays down gets the operator's retry rule."""
+    down_after(t, delivered=0)
 
 
 @site(*EXIM)
 def down_amid_mail(t):
-    """A host goes down after it has accepted mail. Its fourth error gets the operator's retry rule."""
-    down_after(t, delivered=6, attempts=4)
+    """The same after it has accepted mail."""
+    down_after(t, delivered=6)
 
 
 @site(*EXIM)
 def dead_address_of_working_host(t):
-    """Mail that a host accepts over IPv4 is no reason to try its IPv6 address again."""
+    """Mail that a host accepts over IPv4 does not end the outage of its IPv6 address."""
     dead = t.receiver(HOST, address=t.address(HOST, ipv6=True), greeting="421 4.3.2 try again later")
     t.receiver(HOST, DOMAIN, tls="none")
     t.limit(host=HOST, connections=3)
     t.start(ipv6=True, queue_runs=False)
-    deliver(t, 5)
-    t.facts["attempts over IPv6"] = len(dead.peers)
+    outlast_short_outage(t, dead)
 
 
 @site(*EXIM)

@@ -5,8 +5,10 @@ import concurrent.futures
 import contextlib
 import multiprocessing
 import os
+import re
 import time
 import unittest
+import uuid
 
 from support import BUILD, SIZES, SLOTSHARE, Case, eventually
 from members import cluster_section, free_ports  # found through support
@@ -14,10 +16,12 @@ from test_socket import Client
 from test_socket_exim import request
 from test_socket_quotas import LIMITS, SENDER_QUOTA, ServiceCase
 
+SKIP_TIME = os.path.join(BUILD, "tests", "skip_time.so")
 RELAY = "host:mx.example,recipients"
 ERROR, CLOSED = "SMTP error from remote mail server after", "Remote host closed connection in response to"
 LATER, SILENCE = f"{ERROR} end of data: 451 local problem", f"{CLOSED} end of data"
 FULL = f"{ERROR} RCPT TO:<u@d.example>: 452 mailbox full"
+UNREACHABLE = "mx.example [192.0.2.1]: No route to host"
 ONE_DEFERRED = f"msg:rcpt:host:defer data={FULL}"
 
 
@@ -51,11 +55,15 @@ class EximTest(RefundCase):
 
     @contextlib.contextmanager
     def process(self, message="m"):
-        """Yield a function that sends events from a new process, and returns the last answer."""
+        """Yield a function that sends events from a new process, and returns the last answer. "pattern" asks for the retry rule."""
+        def ask(event):
+            asked = (self.path("run-open/socket"), "") if event == "pattern" else (self.socket, f"{facts} event={event}")
+            return pool.apply(request, asked)
+
         facts = f"exim message={message} sender=a domain=d.example host=mx.example address=192.0.2.1 wait=50 outcomes max_rcpt=100"
         with multiprocessing.get_context("fork").Pool(1) as pool:
             pid = pool.apply(os.getpid)
-            yield lambda *events: [pool.apply(request, (self.socket, f"{facts} event={event}")) for event in events][-1]
+            yield lambda *events: [ask(event) for event in events][-1]
         eventually("the service has seen its end", lambda: not self.watches(pid))
         request(self.socket, "hello")
 
@@ -76,13 +84,21 @@ class EximTest(RefundCase):
         for text in (LATER, "Connection refused", "No route to host", f"{ERROR} initial connection: 421 busy", f"{CLOSED} EHLO a.example",
                      "TLS session: (gnutls_handshake): timed out", "authentication required but authentication attempt(s) failed",
                      f"{CLOSED} pipelined MAIL FROM:<a@b.example>", f"{CLOSED} RCPT TO:<u@d.example>", f"{CLOSED} pipelined DATA",
-                     f"{ERROR} RCPT TO:<u@d.example>: 421 closing"):
+                     f"{ERROR} RCPT TO:<u@d.example>: 421 closing", "bad first read from TLS conn"):
             self.assertEqual(self.deliver(5, [*session(), f"msg:host:defer data={text}", f"msg:defer data={text}"]), 0, text)
         self.assertEqual((self.in_use("host:mx.example,messages"), self.used()), (0, 5))
 
+    def test_each_failure_before_the_greeting_is_refunded(self):
+        def fails(text, *before):
+            return ["host", *before, "tcp:connect port=465", "tcp:close", f"msg:host:defer data={text}"]
+
+        for text in UNREACHABLE, "mx.example [192.0.2.1]: Network is unreachable", "":
+            self.assertEqual(self.deliver(5, fails(text) + session(2, LATER)), 0, text)
+        self.assertEqual(self.deliver(5, fails(UNREACHABLE, "smtp:connect")), 5, "it has sent the content ahead")
+
     def test_in_doubt_mail_stays_counted(self):
         for text in (SILENCE, "SMTP timeout after end of data (9 bytes written): Connection timed out", FULL, "", "new words",
-                     "Malformed SMTP reply in response to end of data: EHLO first", "mx.example [192.0.2.1]: No route to host"):
+                     "Malformed SMTP reply in response to end of data: EHLO first", UNREACHABLE):
             self.assertEqual(self.deliver(5, [*session(), f"msg:defer data={text}"]), 5, text)
         self.assertEqual(self.deliver(5, session()[:-1]), 5, "the transport is killed")
 
@@ -116,6 +132,17 @@ class EximTest(RefundCase):
     def test_batches_for_hosts_with_different_limits(self):
         self.deliver(130, session(), [*session(2, host="other.example"), f"msg:defer data={LATER}"], then=["msg:delivery"] * 100)
         self.assertEqual(self.relay(), 100)
+
+    def test_a_list_that_fills_its_senders_quota_gets_to_a_host_with_other_limits(self):
+        with self.process() as parent, self.process() as first, self.process() as second:
+            parent(*["address"] * 180)
+            for batch in first, second:
+                parent("routed")
+                batch(*session(1, LATER))
+            for batch in first, second:
+                self.assertRegex(batch(*session(2, host="other.example")[:2]), "^ok")
+        self.assertEqual(self.relay(), 0)
+        self.assertGreaterEqual(min(self.in_use("host:other.example,recipients"), self.used()), 180)
 
     def test_a_line_of_the_log_can_be_that_of_another_batch(self):
         self.assertEqual(self.deliver(200, [*session(1, LATER), f"msg:defer data={LATER}"], session(1, LATER)), 100)
@@ -153,7 +180,8 @@ class FullRateTest(RefundCase):
     watches, process, deliver = EximTest.watches, EximTest.process, EximTest.deliver
 
     def limits(self):
-        return LIMITS + '[host "mx.example"]\nconnections = 1\nmessage_rate = 1/15\n'
+        """The quota has no room for another message, so this one keeps its count while it waits."""
+        return LIMITS + '[host "mx.example"]\nconnections = 1\nmessage_rate = 1/15\nrecipient_rate = 2/1d\n'
 
     def test_a_second_address_waits_for_a_rate_without_a_slot(self):
         with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -163,6 +191,103 @@ class FullRateTest(RefundCase):
             self.assertLess(slots, attempts)
             delivery.result()
         self.assertEqual(self.counter("host:mx.example,messages")["takes"], 2)
+
+
+@unittest.skipUnless(os.path.exists(SKIP_TIME) and not os.environ.get("SLOTSHARE_SANITIZE"), "needs a plain build")
+class LongTimeTest(ServiceCase):
+    """Exim's waits and outages of minutes, which the clocks of all programs skip."""
+    watches, process = EximTest.watches, EximTest.process
+    RATES = {"messages": "message_rate = 1/60", "recipients": "recipient_rate = 1/60", "connects": "connection_rate = 1/5m",
+             "slow": "message_rate = 1/30"}
+
+    def limits(self):
+        return (LIMITS + "".join(f'[domain "{name}.example"]\n{rate}\n' for name, rate in self.RATES.items())
+                + '[domain "one.example"]\nconnections = 1\n[host "rare.example"]\nconnection_rate = 1/5m\n')
+
+    def start(self, *command, **options):
+        self.environment.update(LD_PRELOAD=SKIP_TIME, SKIPPED=self.path("skipped"))
+        return super().start(*command, **options)
+
+    def setUp(self):
+        super().setUp()
+        self.threads = concurrent.futures.ThreadPoolExecutor()
+        self.addCleanup(self.threads.shutdown, wait=False)
+        self.skip(310)  # a new segment waits for one window
+
+    def skip(self, seconds):
+        with open(self.path("skipped"), "ab") as file:
+            file.write(b"." * seconds)
+
+    def begin_wait(self, process, event, counter):
+        answer = self.threads.submit(process, event)
+        eventually("it waits", lambda: answer.done() or (self.counter(counter) or {}).get("waiting"))
+        self.assertFalse(answer.done() and answer.result())
+        return answer
+
+    def put_off(self, process, domain):
+        """Let the first host defer a message. Return the event that asks for the second."""
+        eventually("it has room", lambda: request(self.socket, f"look sender=a domain={domain}") == "yes")
+        events = ["address", "routed", *session(1, LATER), *session(2, host="mx2.example")[:2]]
+        *first, last = (re.sub("( |$)", f" domain={domain} single ", event, count=1) for event in events)
+        process(*first)
+        return last
+
+    def test_the_next_host_outwaits_a_rate_that_the_first_has_used_up(self):
+        for name, unit, window_s in ("messages", "messages", 60), ("recipients", "recipients", 60), ("connects", "starts", 300):
+            with self.subTest(name), self.process(name) as exim:
+                answer = self.begin_wait(exim, self.put_off(exim, f"{name}.example"), f"domain:{name}.example,{unit}")
+                self.skip(window_s * 102 // 100 + 1)
+                self.assertRegex(answer.result(), "^ok")
+
+    def test_the_next_host_outwaits_the_connection_that_has_taken_its_slot(self):
+        with self.process() as exim:
+            event, other = self.put_off(exim, "one.example"), self.connect()
+            self.assertRegex(other.ask("take domain=one.example"), "^ok")
+            answer = self.begin_wait(exim, event, "domain:one.example")
+            self.skip(300)
+            self.assertEqual(self.connect().ask("take domain=one.example wait=1"), "full")  # so the queue has seen the time
+            other.close()
+            self.assertRegex(answer.result(), "^ok")
+
+    def test_a_limit_of_the_next_host_alone_keeps_no_process_for_long(self):
+        eventually("it is used up", lambda: self.connect().ask("take host=rare.example").startswith("ok"))
+        with self.process() as exim:
+            self.assertRegex(exim("routed", *session(1, LATER), *session(2, host="rare.example")[:2]), "^no mail waits")
+
+    def test_later_mail_does_not_overtake_it_under_a_quota(self):
+        with self.process() as exim:
+            answer = self.begin_wait(exim, self.put_off(exim, "messages.example"), "domain:messages.example,messages")
+            self.connect().send("take sender=a domain=messages.example host=mx2.example send wait=600")
+            request(self.socket, "hello")
+            self.skip(62)
+            self.assertRegex(answer.result(), "^ok")
+            self.assertEqual(self.used(), 1)
+
+    def test_a_queue_runner_waits_for_a_slow_rate(self):
+        with self.process("second") as second, self.process() as exim:
+            self.put_off(exim, "slow.example")
+            answer = self.begin_wait(second, "routed domain=slow.example single runner wait=5", "domain:slow.example,messages")
+            self.skip(31)
+            self.assertRegex(answer.result(), "^ok")
+
+    def is_excused(self, hangs_s=0, meanwhile=()):
+        with self.process(uuid.uuid4().hex) as exim:
+            exim("routed", "host", "tcp:connect")
+            self.skip(hangs_s)
+            for event in meanwhile:
+                request(self.socket, f"exim message=other host=mx.example address=192.0.2.1 event={event}")
+            exim("msg:host:defer")
+            return exim("pattern") != ""
+
+    def test_only_a_short_outage_is_excused(self):
+        self.assertTrue(self.is_excused())
+        self.skip(121)
+        self.assertFalse(self.is_excused())
+        self.assertTrue(self.is_excused(meanwhile=["msg:delivery"]))
+
+    def test_a_host_that_hangs_is_excused_only_if_it_takes_other_mail(self):
+        self.assertFalse(self.is_excused(hangs_s=300))
+        self.assertTrue(self.is_excused(hangs_s=300, meanwhile=["msg:delivery"]))
 
 
 class StagedTest(RefundCase):
