@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: MIT
 """Sites in which a smarthost counts the messages that Exim sends to several domains at once."""
 
+import re
+
 from sites import EXIM
 from sites_exim import until_refused
 from sites_quotas import defers, require_used
@@ -108,6 +110,40 @@ def smarthost_takes_few_recipients(t):
     t.require(len(t.ledger.sessions) <= 30, "Exim connects again and again while it waits")
     if t.with_slotshare:
         t.require("can exceed" not in t.servers[0].host.run("sh", "-c", "slotshare exim check 2>&1", check=False), "check doubts that")
+
+
+def crowd(t, relay, *hosts):
+    """Each of these hosts takes two connections. Only they get a throttle, and all mail arrives."""
+    for name in hosts:
+        t.uncompared.append(t.receiver(name, "relays.example", port=587, message_s=0.5, accepts=2))
+    t.alike("host", *hosts)
+    t.limit(per="domain", connections=20)  # as in the providers' list
+    t.options.nodes = 1
+    t.start(relay=relay, bridge=True, quick_retries=True, macros="smtp_accept_queue_per_connection = 0\n")
+    t.until_arrived(t.send([spread(1, 1, "first")]), "the smarthost works")
+    t.send([(SENDER, f"u{n}@d{n % 6}.example") for n in range(30)])
+    t.finish()
+    if t.with_slotshare:
+        throttled = re.findall(r"domain:([\w.]+)", t.servers[0].host.run("slotshare", "override", "list", "--json"))
+        t.require(throttled and all("relay" in name for name in throttled), f"these domains have a throttle: {set(throttled)}")
+
+
+@site(*EXIM)
+def crowded_smarthost(t):
+    """A smarthost without a limit refuses connections."""
+    crowd(t, f"{RELAY}:587", RELAY)
+
+
+@site(*EXIM)
+def crowded_smarthost_with_mx_hosts(t):
+    """The same if Exim finds it by MX records."""
+    crowd(t, "relays.example/MX:587", RELAY)
+
+
+@site(*EXIM)
+def two_crowded_smarthosts(t):
+    """The same with a second smarthost."""
+    crowd(t, f"{RELAY}:587;second-{RELAY}:587", RELAY, f"second-{RELAY}")
 
 
 @site(*EXIM, short=["exim-light"])

@@ -6,6 +6,7 @@ import glob
 import json
 import multiprocessing
 import os
+import re
 import socket
 import unittest
 
@@ -13,6 +14,7 @@ from support import BUILD, CONFIG, HOST, SLOTSHARE, Case, eventually
 
 LIMITS = CONFIG + '[host "shut.example"]\nconnections = 0\n[host "one.example"]\nconnections = 1\n'
 LIMITS += '[host "few.example"]\nrecipient_rate = 2/1\n'
+CROWDED = "421 4.7.0 Too many concurrent connections"
 CLOSED = 'no mail waits for [host "shut.example"]: the limit is 0: closed'
 
 
@@ -80,6 +82,30 @@ class EximTest(Case):
                 self.assertRegex(self.ask(event, host), "^ok")
         self.ask("msg:defer", "mx3.example", "data=-45:SMTP error from remote mail server after DATA: 451 4.7.1 unusual rate")
         self.assertIn("slowed to at most", self.call(SLOTSHARE, "override", "list")[1])
+
+    def refuse_connections_of_smarthost(self, domains):
+        """Return the counters that are throttled then."""
+        for number, domain in enumerate(domains):
+            for event in "routed", "host", "tcp:connect", "tcp:close", "msg:host:defer":
+                self.ask(event, "cname.example", f"alias=relay.example domain={domain} data=initial connection: {CROWDED}", f"m{number}")
+        return self.throttled()
+
+    def throttled(self):
+        return set(re.findall(r"domain:[\w.]+", self.call(SLOTSHARE, "override", "list", "--json")[1]))
+
+    def test_a_smarthosts_refusals_throttle_it_and_not_the_recipients_domains(self):
+        self.assertEqual(self.refuse_connections_of_smarthost(["a.example", "b.example"] * 3), {"domain:relay.example"})
+
+    def test_a_domain_with_a_limit_keeps_it_behind_a_smarthost(self):
+        self.ask("tcp:connect", "cname.example", "alias=relay.example")
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "--domain", "d.example", "0", "--for", "1h")[0], 0)
+        self.assertRegex(self.ask("routed", "cname.example", "alias=relay.example"), "^no mail waits")
+
+    def test_an_alias_in_the_line_protocol_is_no_domain(self):
+        for _ in range(3):
+            request(self.path("run/socket"), "take domain=d.example host=cname.example alias=relay.example")
+            request(self.path("run/socket"), f"report domain=d.example host=cname.example alias=relay.example reply={CROWDED}")
+        self.assertEqual(self.throttled(), {"domain:d.example"})
 
     def test_status_blames_a_pause_and_not_the_idle_limit(self):
         request(self.path("run/socket"), "report host=one.example reply=550 5.4.5 Daily sending quota exceeded")

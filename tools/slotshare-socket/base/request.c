@@ -1,11 +1,26 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare-socket/base/request.h"
 
+#include <string.h>
+
+#include "tools/lib/smarthost.h"
+
+/* In the line protocol, an alias is only another name of the host. */
+static bool is_of_exim(const struct request *request) {
+    return strcmp(empty_if_null(request->verb), "exim") == 0;
+}
+
 struct slotshare_connection names_for_limits(struct service *service,
                                              const struct request *request) {
     struct slotshare_connection to = request->to;
-    if (request->alias != NULL && service_ensure_segment_open(service) == SLOTSHARE_OK) {
-        use_host_alias_if_it_has_limits(service->segment.handle, &to, request->alias);
+    if (request->alias == NULL || service_ensure_segment_open(service) != SLOTSHARE_OK) {
+        return to;
+    }
+
+    slotshare *handle = service->segment.handle;
+    use_host_alias_if_it_has_limits(handle, &to, request->alias);
+    if (is_of_exim(request) && smarthost_counts_as_domain(handle, to, request->alias)) {
+        to.domain = request->alias;
     }
     return to;
 }
