@@ -44,24 +44,63 @@ bool query_postfix_relayhost(struct relay *out) {
     return out->name[0] != '\0';
 }
 
-bool query_exim_smarthost(struct relay *out) {
+/* Cut the first item off a list of Exim, in which "::" is the colon before a port. */
+static char *take_item(char **list) {
+    char *item = *list;
+    char *colon = strchr(item, ':');
+    while (colon != NULL && colon[1] == ':') {
+        colon = strchr(colon + 2, ':');
+    }
+
+    *list = NULL;
+    if (colon != NULL) {
+        *colon = '\0';
+        *list = colon + 1;
+    }
+    return item;
+}
+
+/* list: "name::port:name/MX options". Limits know a name with MX hosts only if it is alone. */
+static size_t parse_smarthosts(char *list, struct relay *out, size_t most) {
+    size_t count = 0;
+    list[strcspn(list, " \n")] = '\0';
+    for (bool is_first = true; list != NULL && count < most; is_first = false) {
+        char *item = take_item(&list);
+        if (is_first && list == NULL) {
+            item[strcspn(item, "/")] = '\0';
+        }
+        if (strchr(item, '/') == NULL) {
+            out[count] = (struct relay){.is_of_exim = true};
+            parse_relayhost(item, &out[count]);
+            count += out[count].name[0] != '\0';
+        }
+    }
+    return count;
+}
+
+size_t query_exim_smarthosts(struct relay *out, size_t most) {
     static const char route[] = "route_list = * ";
     char line[LINE_BYTES];
-    *out = (struct relay){.is_of_exim = true};
+    size_t count = 0;
 
     pid_t child;
     FILE *options =
         subprocess_open((const char *const[]){"exim4", "-bP", "router", "smarthost", NULL}, &child);
     if (options == NULL) {
-        return false;
+        return 0;
     }
     while (fgets(line, sizeof line, options) != NULL) {
         if (strncmp(line, route, strlen(route)) == 0) {
-            parse_relayhost(line + strlen(route), out);
+            count = parse_smarthosts(line + strlen(route), out, most);
         }
     }
     (void)subprocess_close(options, child);
-    return out->name[0] != '\0';
+    return count;
+}
+
+bool query_exim_smarthost(struct relay *out) {
+    *out = (struct relay){.is_of_exim = true};
+    return query_exim_smarthosts(out, 1) > 0;
 }
 
 /* @return false: the program has failed, or printed nothing */

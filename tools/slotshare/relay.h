@@ -2,6 +2,7 @@
 #pragma once
 /** Find the relay through which a server sends its mail, because limits count the next hop. */
 #include <stdbool.h>
+#include <stddef.h>
 
 #include <slotshare/slotshare.h>
 
@@ -9,14 +10,17 @@ struct relay {
     char name[SLOTSHARE_DOMAIN_MAX + 1];       /**< the name of the relay; "": there is none */
     bool is_host;                              /**< it is in brackets, so it has no MX hosts */
     bool is_certain;                           /**< no table can choose another route */
-    bool is_of_exim;                           /**< its mail keeps the domain of the recipient */
+    bool is_of_exim;                           /**< limits of the recipients' domains still apply */
     char transport[SLOTSHARE_BINDING_MAX + 1]; /**< also without a relay; "": unknown */
 };
 
 /** @return false: there is no Postfix, or it has no relay */
 bool query_postfix_relayhost(struct relay *out);
 
-/** @return false: there is no Exim with Debian's router for a smarthost */
+/** Find the smarthosts of Debian's router for Exim. @return how many, at most `most` */
+size_t query_exim_smarthosts(struct relay *out, size_t most);
+
+/** Find the first of them. @return false: there is none */
 bool query_exim_smarthost(struct relay *out);
 
 /** Find the route of a domain's mail in Postfix. A table that cannot be read has no entry. */
