@@ -191,6 +191,11 @@ def status_of_outcomes(t):
             return None
         return {row["name"]: row.get("outcomes", {}).get("total") for row in rows}
 
+    def has_all_outcomes():
+        """In a short outage, each of Exim's queue runs makes an attempt, and logs it before the report has it."""
+        found, most = totals(), max(1, t.log().count("defer (111)"))
+        return found in [{"host:mx.one.example": [2, 1, 2, 0], "host:mx.down.example": [0, 0, 0, n]} for n in range(1, most + 1)]
+
     t.receiver("mx.one.example", "one.example", message_s=0,
                refuse=lambda recipient: {"g": "450 4.2.0 greylisted", "x": "550 5.1.1 no such user"}.get(recipient[0]),
                refuse_text=lambda recipients: "554 5.7.1 spam" if recipients[0][0] == "s" else None)
@@ -202,8 +207,7 @@ def status_of_outcomes(t):
     t.start()
     t.send([(SENDER, people(3, name=name)) for name in "ugxs"] + [(SENDER, ["x@one.example", "u@one.example"])] + to("down.example", 1))
     if t.with_slotshare:
-        wanted = {"host:mx.one.example": [2, 1, 2, 0], "host:mx.down.example": [0, 0, 0, 1]}
-        t.until("the report has all outcomes", lambda: totals() == wanted)
+        t.until("the report has all outcomes", has_all_outcomes)
     t.finish(stays=2)
 
 
