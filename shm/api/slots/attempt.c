@@ -86,8 +86,8 @@ static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thre
             !wait_may_bypass_waiters(entry, &self->pass));
 }
 
-static int check_each_rate_limit(const slotshare *handle, const struct thread *self,
-                                 const slotshare_counters *counters, struct waiter *waiter) {
+static int check_each_limit(const slotshare *handle, const struct thread *self,
+                            const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; i < counters->count; i++) {
         if (!counter_admits_now(handle, self, counters, i, waiter->recipients)) {
             waiter->refused = i;
@@ -117,7 +117,7 @@ static int try_acquire_under_current_limits(slotshare *handle, struct thread *se
         }
     }
     if (waiter->only_checks) {
-        return check_each_rate_limit(handle, self, counters, waiter);
+        return check_each_limit(handle, self, counters, waiter);
     }
     if (!ensure_free_slot_records(handle, self,
                                   count_connection_limits(counters) - waiter->acquired.count)) {
