@@ -560,18 +560,51 @@ class WatcherTest(WatcherCase):
         deliveries = [self.job(name="Q1 0 1 1 list", domain=f"d{n}.example") for n in range(3)]
         self.assertTrue(all(map(self.is_waiting, deliveries)))
 
-    def test_a_backlog_defers_no_delivery_that_a_receiver_has_put_off(self):
-        """It would wait for Postfix's next retry, although its other host soon has a slot."""
-        self.begin(ONE + "[defaults]\nfirst = sender:app\n")
-        self.connected()
-        self.assertTrue(self.is_waiting(self.job(name=f"Q1 0 1 {int(time.time()) + 3600} news")))
-        overdue = self.job(name="Q2 0 1 1 news", hosts=f"10:other.example 20:{MX}")
-        self.assertEqual([overdue.recv(9), overdue.recv(9)], [b"s", b"y"])
-        for request in f"connect 1 127.0.0.1 {self.port} a.example 10:other.example", "send 1":
-            self.assertEqual([self.ask(overdue, request), overdue.recv(9)], ["s", b"y"])
-        for request in "reply 451 4.3.0 try again later", "left quit", f"connect 2 127.0.0.1 {self.port} a.example 20:{MX}":
-            overdue.send(request.encode())
-        self.assertTrue(self.is_waiting(overdue))
+    def ask_address(self, client, number):
+        """Ask to connect to the MX host with this number. It never really connects."""
+        return self.ask(client, f"connect {number} 127.0.0.{number} {self.port} a.example {number}:mx{number}.example")[0]
+
+    def be_put_off(self, client, number):
+        self.assertEqual(self.ask_address(client, number), "y")
+        self.assertEqual(self.ask(client, "send 1"), "y")
+        client.send(b"reply 451 4.3.0 try again later")
+        client.send(b"left quit")
+
+    def begin_with_three_hosts(self):
+        client = self.job(name="Q1", hosts="1:mx1.example 2:mx2.example 3:mx3.example")
+        self.assertEqual(client.recv(9), b"y")
+        return client
+
+    def stop_at_the_second_host(self):
+        """Return the job that has the only slot of that host."""
+        self.begin('[host "mx2.example"]\nconnections = 1\n', settings="wait=0", main_cf="smtp_mx_session_limit = 2\n")
+        holder = self.job(hosts="10:mx2.example", domain="own.example")
+        self.assertEqual(holder.recv(9), b"y")
+        self.assertEqual(self.connect(holder, "10:mx2.example", "own.example")[0], "y")
+        self.list_queue([("Q1", refusal(host="mx2.example"))])
+        stopped = self.begin_with_three_hosts()
+        self.be_put_off(stopped, 1)
+        self.assertEqual(self.ask_address(stopped, 2), "d")
+        stopped.send(b"done refused")
+        return holder
+
+    def test_a_retry_continues_at_the_next_host_and_ends_where_postfix_would(self):
+        holder = self.stop_at_the_second_host()
+        holder.send(b"left failed")
+        holder.send(b"done")
+        eventually("it is retried", lambda: "Q1" in self.retried())
+
+        resumed = self.begin_with_three_hosts()
+        self.assertEqual(self.ask_address(resumed, 1), "x")
+        self.be_put_off(resumed, 2)
+        self.assertEqual(self.ask_address(resumed, 3), "x")
+        resumed.send(b"done served")
+        self.assertEqual(self.ask(resumed, "status"), "y")
+        self.assertEqual(self.ask_address(self.begin_with_three_hosts(), 1), "y")
+
+    def test_a_retry_of_postfix_begins_at_the_first_host(self):
+        self.stop_at_the_second_host()
+        self.assertEqual(self.ask_address(self.begin_with_three_hosts(), 1), "y")
 
     def test_one_message_of_each_sender_may_wait_while_a_campaign_has_half_of_the_processes(self):
         """But a quarter of them stays free."""

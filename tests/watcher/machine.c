@@ -146,7 +146,8 @@ WRAP(char *, child_run_and_capture_output, const char *const *arguments) {
                   "config_directory = .\n"
                   "default_process_limit = %d\n"
                   "minimal_backoff_time = %ds\n"
-                  "smtp_destination_recipient_limit = 50\n",
+                  "smtp_destination_recipient_limit = 50\n"
+                  "smtp_mx_session_limit = 2\n",
                   plan.wait_s, plan.processes, BACKOFF_MS / 1000) > 0);
     return text;
 }

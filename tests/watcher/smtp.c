@@ -27,7 +27,7 @@ static struct smtp {
     int64_t next_at; /* NEVER: it awaits an answer */
     int64_t killed_at;
     enum verdict verdict;
-    bool is_by_sender, was_sent_on, was_put_off;
+    bool is_by_sender, was_sent_on, was_put_off, has_had_transaction;
     int shuffle, tried; /* where it has begun among the addresses, and how many it has tried */
     enum host_id host;
     int address, port;
@@ -94,14 +94,15 @@ static void note_mishap(const struct smtp *smtp, const char *what) {
 }
 
 static void note_refusal(const struct smtp *smtp) {
+    const bool is_final = smtp->verdict == VERDICT_NEVER ||
+                          (smtp->verdict == VERDICT_NOT_THIS && smtp->has_had_transaction);
     char sender[32] = "";
     if (smtp->is_by_sender) {
         snprintf(sender, sizeof sender, SENDER_FIELD "s%d", smtp->message->sender);
     }
     snprintf(smtp->message->reason, REASON_MAX,
              "connect to mx[192.0.2.1]:25: " DEFERRAL_MARK "full <smtp %s %s%s%s>",
-             domain_of(smtp)->name, host_names[smtp->host], sender,
-             smtp->verdict == VERDICT_NEVER || smtp->was_put_off ? NO_RETRY : "");
+             domain_of(smtp)->name, host_names[smtp->host], sender, is_final ? NO_RETRY : "");
 }
 
 static void defer(struct smtp *smtp, enum outcome outcome) {
@@ -224,7 +225,7 @@ static void on_send_answer(struct smtp *smtp) {
 }
 
 static void ask_to_send(struct smtp *smtp) {
-    smtp->is_attempt = true;
+    smtp->is_attempt = smtp->has_had_transaction = true;
     tell(smtp, -1, "send %d %s", smtp->message->recipients,
          stage_name(plan.has_old_shim ? STAGE_ONLY : STAGE_ATTEMPT));
     after_answer(smtp, on_send_answer);

@@ -127,6 +127,8 @@ static void read_main_cf(const char *lines, struct settings *out) {
         find_postconf_value(lines, "smtp_destination_recipient_limit"), RECIPIENTS_MAX);
     out->address_limit =
         parse_positive_number(find_postconf_value(lines, "smtp_mx_address_limit"), INT_MAX);
+    out->session_limit =
+        parse_positive_number(find_postconf_value(lines, "smtp_mx_session_limit"), INT_MAX);
     out->process_limit =
         parse_positive_number(find_postconf_value(lines, "default_process_limit"), INT_MAX);
     out->active_limit =
@@ -259,6 +261,7 @@ static bool load_settings(bool *has_moved) {
                                                            "content_filter",
                                                            "connection_cache_ttl_limit",
                                                            "smtp_mx_address_limit",
+                                                           "smtp_mx_session_limit",
                                                            "smtp_bind_address",
                                                            "smtp_bind_address6",
                                                            "inet_interfaces",

@@ -31,6 +31,7 @@ struct settings {
     struct segment_location place;
     int64_t wait_ms, hold, port;
     int64_t address_limit; /**< smtp_mx_address_limit */
+    int64_t session_limit; /**< smtp_mx_session_limit */
     int64_t smtp_port, kept_ms, backoff_ms, recipient_limit, process_limit, active_limit;
     int64_t longest_wait_ms; /**< the longest wait that Postfix allows a delivery */
     /** Postfix's maximal_queue_lifetime and bounce_queue_lifetime. */

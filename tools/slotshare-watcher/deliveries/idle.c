@@ -262,6 +262,10 @@ void idle_close_unwanted_connections(void) {
  * if the same counters apply to both. route: set to the job's own names */
 static bool job_may_reuse_connection(struct job *job, struct connection *connection,
                                      struct route *route) {
+    if (resume_passes_over(job, job->domain, &connection->path)) {
+        return false;
+    }
+
     const bool knows_host = job->hosts == 0 || job_has_mx_host(job, connection->host);
     route_refresh_limits(&connection->route, job->recipients, 0);
     *route = connection->route;

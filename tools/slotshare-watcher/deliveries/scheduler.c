@@ -118,11 +118,6 @@ static bool may_defer_early(const struct job *job) {
     return job->retried_for[0] == '\0';
 }
 
-/* Has the watcher retried the message, perhaps for another next hop? */
-static bool job_was_retried_by_watcher(const struct job *job) {
-    return !may_defer_early(job) || recent_facts_contain(RECENT_RETRIED, job->queue_id);
-}
-
 /* A few deferrals of any mail make Postfix suspend the destination, and defer all its mail. */
 static bool deferral_could_bounce(const struct job *job) {
     const struct job *other;
@@ -177,7 +172,7 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
 /* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
 static bool job_would_block_other_senders(const struct job *job, const struct route *route) {
     enum { OVERDUE_S = 1 };
-    if (job->was_put_off || service_is_in_defer_transports(job->service)) {
+    if (job_is_left_to_back_off(job, route) || service_is_in_defer_transports(job->service)) {
         return false; /* the watcher would not retry it */
     }
 
@@ -367,8 +362,9 @@ static void try_to_admit_job(struct job *job) {
             job->standing = STANDING_BEHIND;
             job->deadline = now;
         }
-        /* After slow lookups it waits in connect(), so that no slot is idle during them. */
-        if (job->standing == STANDING_BEHIND ||
+        /* After slow lookups it waits in connect(), so that no slot is idle during them. A resumed
+         * delivery does, because it needs no slot for the first hosts. */
+        if (job->standing == STANDING_BEHIND || job->visits.inherited > 0 ||
             recent_facts_contain(RECENT_SLOW_LOOKUPS, job->domain)) {
             job_send_verdict(job, VERDICT_GO, "");
             return;
@@ -544,6 +540,7 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
     job->deadline = now + settings->wait_ms; /* this is no wait for a limit */
     if (recent_facts_contain(RECENT_DEAD, path.text) && !deferral_could_bounce(job)) {
         job->detour = *route;
+        job->is_on_detour = true;
         result_note(job, route, PROGRESS_UNREACHABLE);
         job_send_verdict(job, VERDICT_NOT_THIS, "not tried: other connections to it time out");
     }
@@ -560,6 +557,13 @@ static void try_to_admit_connect(struct job *job) {
     if (job->state == JOB_ASKING) {
         prepare_connect(job);
     }
+    const struct path path = network_path_of_job(job);
+    if (resume_passes_over(job, job->request.domain, &path)) {
+        job_send_verdict(job, VERDICT_NOT_THIS,
+                         "not tried: this delivery continues an earlier one");
+        return;
+    }
+
     refresh_candidate_limits(job);
     const bool stands_back = job->standing == STANDING_BEHIND && route->limits.count > 0;
     if (job->announced > 1 && rates_refuse_oversized_message(job, route, job->announced)) {
@@ -597,6 +601,7 @@ static void try_to_admit_connect(struct job *job) {
         char reason[768];
         route_explain_refusal(route, job->recipients, reason, sizeof reason);
         job->detour = *route;
+        job->is_on_detour = true;
         job_send_verdict(job, detour, reason);
         return;
     }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The mail that slotshare has deferred. Mail that a receiver has deferred is not part of it, and
+ * The mail that slotshare has deferred. Mail that has had all its attempts is not part of it, and
  * keeps Postfix's own back-off.
  *
  * The watcher knows the messages that it has refused. But after a few refusals, Postfix suspends
