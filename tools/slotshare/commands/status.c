@@ -2,7 +2,6 @@
 /* slotshare status: show what the bridge knows about the cluster and its configurations. */
 #include <inttypes.h>
 #include <limits.h>
-#include <poll.h>
 #include <stddef.h>
 #include <string.h>
 #include <sysexits.h>
@@ -12,9 +11,8 @@
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
-#include "shm/monitor/health/host.h"
 #include "tools/slotshare/commands.h"
-#include "tools/slotshare/postfix_health.h"
+#include "tools/slotshare/problems.h"
 #include "tools/slotshare/quota_breakdown.h"
 #include "tools/slotshare/status_brief.h"
 
@@ -38,7 +36,6 @@ static const struct option_row option_rows[] = {
 enum {
     SHORT = 8,        /* digits of a digest that are enough for comparisons */
     EXIT_UNKNOWN = 3, /* of monitoring plugins */
-    WATCH_MS = 1000,  /* between two readings of the segment */
 };
 
 static void print_uncommitted_config(const json_t *status) {
@@ -175,77 +172,6 @@ static void print_member(const json_t *status, const json_t *member, int name_wi
     printf("%s%s\n", member_role(member), down ? ", down" : "");
 }
 
-static bool bypassing_process_is_unknown(const json_t *found) {
-    const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
-    return field_number(found, "count") > 0 && field_number(first, "pid") == 0;
-}
-
-/* Look for connections without a slot if the bridge does not do it, or if it may not see whose they
- * are, and this process may. */
-static void find_bypassing_connections(const struct settings *settings, json_t *status) {
-    const json_t *known = json_object_get(status, "without_slot");
-    const bool some = bypassing_process_is_unknown(known) ||
-                      bypassing_process_is_unknown(json_object_get(known, "idle"));
-    if (known != NULL && (!some || geteuid() != 0)) {
-        return;
-    }
-    struct conf *conf = load_active_config_file(&settings->ask);
-    json_t *found = bypass_detect_once(settings->ask.name, settings->ask.directory, conf);
-    conf_free(conf);
-    if (known == NULL || bypass_connection_count(found) > 0 ||
-        json_object_get(found, "idle") != NULL) {
-        (void)json_object_set(status, "without_slot", found);
-    }
-    json_decref(found);
-}
-
-/* host_check_files() warns of this, too, but cannot tell it from other errors in the file. */
-static void warn_if_file_has_cluster(const struct ask *ask, struct problem_list *out) {
-    const struct problem_facts facts = {
-        .kind = "file-refused",
-        .level = PROBLEM_WARNING,
-        .cost = "it keeps its limits alone, until the bridges of all members run",
-        .advice = "start the bridge with that file, here and on the other members",
-        .command = "systemctl restart slotshare-bridge"};
-    struct conf *file = load_active_config_file(ask);
-
-    if (file != NULL && file->clustered) {
-        problem_add(out, &facts, "%s has a [cluster], but this host is no member yet", file->file);
-    }
-    conf_free(file);
-}
-
-/* The bridge makes the same checks, but after a change or a repair, the operator looks at once. */
-static void repeat_host_checks(const struct ask *ask, const struct snapshot *snapshot,
-                               struct problem_list *out) {
-    static const char *const kinds[] = {"stopped", "postfix", "exim", "two-files"};
-
-    /* Other users can see less than the bridge. */
-    for (size_t i = 0; i < sizeof kinds / sizeof *kinds && geteuid() == 0; i++) {
-        problem_remove(out, problem_list_find(out, kinds[i], out->node, NULL));
-    }
-    host_check_mail_servers(ask->path, snapshot, out);
-
-    if (ask->single && snapshot->handle != NULL) {
-        problem_remove(out, problem_list_find(out, "file-refused", NULL, PROBLEM_EDITED));
-        warn_if_file_has_cluster(ask, out);
-        host_check_files(snapshot, false, out);
-    }
-}
-
-/* Add the overrides whose mail has not had a counter yet, as a bridge would. */
-static void add_override_notes(const struct segment_reader *source, struct problem_list *out) {
-    struct conf_changes changes = {0};
-    const bool known = changes_read(source->handle, &changes) == SLOTSHARE_OK;
-    for (size_t i = 0; known && i < changes.overrides && i < PROBLEMS_MAX; i++) {
-        const struct conf_override *override = &changes.override[i];
-        if (override->counter[0] == '\0' && (int64_t) override->until > time(NULL)) {
-            problem_add_section_override_note(out, override);
-        }
-    }
-    conf_changes_free(&changes);
-}
-
 /* Members record only their own files, so the last one of another member is the one that it sent.
  */
 static void add_node_that_pushed_config(const struct ask *ask, json_t *status) {
@@ -311,8 +237,7 @@ static void print_status(const json_t *status, const json_t *mail,
 }
 
 /* reading: the result of snapshot_read() */
-static int show_status(const struct settings *settings, const struct segment_reader *source,
-                       struct snapshot *snapshot, int reading) {
+static int show_status(const struct settings *settings, struct snapshot *snapshot, int reading) {
     const struct ask *ask = &settings->ask;
     bool known = reading == SLOTSHARE_OK;
     const bool single = known && ask->single;
@@ -331,16 +256,8 @@ static int show_status(const struct settings *settings, const struct segment_rea
     }
     if (result == EX_OK && known) {
         (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(ask));
-        find_bypassing_connections(settings, status);
-        snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
     }
-    /* The bridge has updated it for the request. One that has no segment yet says why. */
-    json_decref(snapshot->status_file);
-    snapshot->status_file = status_file_read(ask->path);
-    problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-    repeat_host_checks(ask, snapshot, &problems);
-    postfix_health_add_problems(reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE,
-                                &problems);
+    problems_collect(ask, snapshot, reading, result == EX_OK ? status : NULL, &problems);
     if (result != EX_OK) {
         tables_print_problem_list(settings->check ? stdout : stderr, &problems);
         if (result == EX_UNAVAILABLE && problems.count == 0 &&
@@ -352,9 +269,6 @@ static int show_status(const struct settings *settings, const struct segment_rea
                        ask->program);
         }
         return settings->check ? monitoring_exit_status(&problems, problems.count > 0) : result;
-    }
-    if (single && snapshot->status_file == NULL) {
-        add_override_notes(source, &problems);
     }
     known = known || problems.count > 0;
     if (settings->json) {
@@ -374,26 +288,6 @@ static int show_status(const struct settings *settings, const struct segment_rea
     return settings->check && result == EX_OK ? monitoring_exit_status(&problems, known) : result;
 }
 
-static void detect_refusing_counter(const struct slotshare_counter_stat *stat, void *arg) {
-    bool *found = arg;
-    *found = *found || (stat->refusals > 0 && stat->waiting == 0 && stat->share >= 0 &&
-                        stat->in_use >= stat->share);
-}
-
-/* A mail server that defers its mail leaves no waiting process, and only a growing number of
- * refusals. So unless a bridge watches that number, read a full limit twice. */
-static int read_segment(struct segment_reader *source, struct snapshot *out) {
-    bool refuses = false;
-    const struct snapshot_choice choice = {
-        .problem = true, .visit = detect_refusing_counter, .arg = &refuses};
-    int result = snapshot_read(source, &choice, out);
-    if (result == SLOTSHARE_OK && refuses && out->status_file == NULL) {
-        (void)poll(NULL, 0, WATCH_MS);
-        result = snapshot_read(source, &choice, out);
-    }
-    return result;
-}
-
 static int run_status(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct snapshot snapshot = {0};
@@ -404,8 +298,8 @@ static int run_status(const struct command *self, int argc, char **argv) {
     }
     init_bridge_client(&settings.ask, self);
     struct segment_reader source = {.name = settings.ask.name, .directory = settings.ask.directory};
-    const int reading = read_segment(&source, &snapshot);
-    result = show_status(&settings, &source, &snapshot, reading);
+    const int reading = problems_read_segment(&source, &snapshot);
+    result = show_status(&settings, &snapshot, reading);
     snapshot_free(&snapshot);
     segment_reader_close(&source);
     return result;

@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/problems.h"
+
+#include <poll.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "shm/monitor/bypass/detect_bypass.h"
+#include "shm/monitor/health/host.h"
+#include "tools/slotshare/postfix_health.h"
+
+enum { WATCH_MS = 1000 /* between two readings of the segment */ };
+
+static void detect_refusing_counter(const struct slotshare_counter_stat *stat, void *arg) {
+    bool *found = arg;
+    *found = *found || (stat->refusals > 0 && stat->waiting == 0 && stat->share >= 0 &&
+                        stat->in_use >= stat->share);
+}
+
+/* A mail server that defers its mail leaves no waiting process, and only a growing number of
+ * refusals. So unless a bridge watches that number, read a full limit twice. */
+int problems_read_segment(struct segment_reader *source, struct snapshot *out) {
+    bool refuses = false;
+    const struct snapshot_choice choice = {
+        .problem = true, .visit = detect_refusing_counter, .arg = &refuses};
+    int result = snapshot_read(source, &choice, out);
+    if (result == SLOTSHARE_OK && refuses && out->status_file == NULL) {
+        (void)poll(NULL, 0, WATCH_MS);
+        result = snapshot_read(source, &choice, out);
+    }
+    return result;
+}
+
+static bool bypassing_process_is_unknown(const json_t *found) {
+    const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
+    return field_number(found, "count") > 0 && field_number(first, "pid") == 0;
+}
+
+/* Look for connections without a slot if the bridge does not do it, or if it may not see whose they
+ * are, and this process may. */
+static void find_bypassing_connections(const struct ask *ask, json_t *status) {
+    const json_t *known = json_object_get(status, "without_slot");
+    const bool some = bypassing_process_is_unknown(known) ||
+                      bypassing_process_is_unknown(json_object_get(known, "idle"));
+    if (known != NULL && (!some || geteuid() != 0)) {
+        return;
+    }
+    struct conf *conf = load_active_config_file(ask);
+    json_t *found = bypass_detect_once(ask->name, ask->directory, conf);
+    conf_free(conf);
+    if (known == NULL || bypass_connection_count(found) > 0 ||
+        json_object_get(found, "idle") != NULL) {
+        (void)json_object_set(status, "without_slot", found);
+    }
+    json_decref(found);
+}
+
+/* host_check_files() warns of this, too, but cannot tell it from other errors in the file. */
+static void warn_if_file_has_cluster(const struct ask *ask, struct problem_list *out) {
+    const struct problem_facts facts = {
+        .kind = "file-refused",
+        .level = PROBLEM_WARNING,
+        .cost = "it keeps its limits alone, until the bridges of all members run",
+        .advice = "start the bridge with that file, here and on the other members",
+        .command = "systemctl restart slotshare-bridge"};
+    struct conf *file = load_active_config_file(ask);
+
+    if (file != NULL && file->clustered) {
+        problem_add(out, &facts, "%s has a [cluster], but this host is no member yet", file->file);
+    }
+    conf_free(file);
+}
+
+/* The bridge makes the same checks, but after a change or a repair, the operator looks at once. */
+static void repeat_host_checks(const struct ask *ask, const struct snapshot *snapshot,
+                               struct problem_list *out) {
+    static const char *const kinds[] = {"stopped", "postfix", "exim", "two-files"};
+
+    /* Other users can see less than the bridge. */
+    for (size_t i = 0; i < sizeof kinds / sizeof *kinds && geteuid() == 0; i++) {
+        problem_remove(out, problem_list_find(out, kinds[i], out->node, NULL));
+    }
+    host_check_mail_servers(ask->path, snapshot, out);
+
+    if (ask->single && snapshot->handle != NULL) {
+        problem_remove(out, problem_list_find(out, "file-refused", NULL, PROBLEM_EDITED));
+        warn_if_file_has_cluster(ask, out);
+        host_check_files(snapshot, false, out);
+    }
+}
+
+/* Add the overrides whose mail has not had a counter yet, as a bridge would. */
+static void add_override_notes(slotshare *handle, struct problem_list *out) {
+    struct conf_changes changes = {0};
+    const bool known = changes_read(handle, &changes) == SLOTSHARE_OK;
+    for (size_t i = 0; known && i < changes.overrides && i < PROBLEMS_MAX; i++) {
+        const struct conf_override *override = &changes.override[i];
+        if (override->counter[0] == '\0' && (int64_t) override->until > time(NULL)) {
+            problem_add_section_override_note(out, override);
+        }
+    }
+    conf_changes_free(&changes);
+}
+
+void problems_collect(const struct ask *ask, struct snapshot *snapshot, int reading, json_t *status,
+                      struct problem_list *out) {
+    const bool has_segment = reading == SLOTSHARE_OK;
+    if (has_segment && status != NULL) {
+        find_bypassing_connections(ask, status);
+        snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
+    }
+
+    /* The bridge has updated it for the request. One that has no segment yet says why. */
+    json_decref(snapshot->status_file);
+    snapshot->status_file = status_file_read(ask->path);
+    problems_detect(snapshot, PROBLEM_WAIT_MS, out);
+    repeat_host_checks(ask, snapshot, out);
+    postfix_health_add_problems(reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE, out);
+    if (has_segment && ask->single && snapshot->status_file == NULL) {
+        add_override_notes(snapshot->handle, out);
+    }
+}

@@ -1,0 +1,21 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Collect the list of problems for a command: that of the bridge, and what only a command can see,
+ * because it may run as root, and must show a repair at once. `status` and `explain` both take
+ * their list from here, so that they cannot disagree.
+ */
+#include "shm/monitor/health/list.h"
+#include "tools/slotshare/commands.h"
+
+/** Read the counters that delay mail or are overridden. @return as snapshot_read() */
+int problems_read_segment(struct segment_reader *source, struct snapshot *out);
+
+/**
+ * @param snapshot  from problems_read_segment(), also if that has failed
+ * @param reading   the result of that call
+ * @param status    the bridge's answer to "status", or an object that stands for it on a single
+ *                  host. It gets the field `without_slot`. NULL: no bridge answers
+ */
+void problems_collect(const struct ask *ask, struct snapshot *snapshot, int reading, json_t *status,
+                      struct problem_list *out);
