@@ -197,6 +197,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     bool busy = compute_rates(reading, stat, &compared) || stat->in_use > 0 || stat->waiting > 0 ||
                 stat->cluster_in_use > 0;
 
+    out->has_taken_slots |= stat->takes > 0;
     if (stat->refusals > 0 && stat->in_use < stat->limit && stat->seconds != 0) {
         snapshot_flag_quota_without_bridge(out, reading->source->handle, stat->name, stat->seconds);
     }
@@ -470,7 +471,7 @@ static void clear_rows(struct snapshot *out) {
     out->counters = out->owners = out->slots = out->members = out->idle = out->left_out = 0;
     out->nodes = out->events = out->waits = out->blocked_count = out->paces = 0;
     out->from = NULL;
-    out->answered = false;
+    out->answered = out->has_taken_slots = false;
     json_decref(out->answer);
     json_decref(out->without_slot);
     json_decref(out->mail);

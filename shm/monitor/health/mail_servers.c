@@ -11,6 +11,7 @@
 
 #include "shm/monitor/health/host.h"
 #include "shm/monitor/suggested_command.h"
+#include "shm/util/json_fields.h"
 
 #define USUAL_DIRECTORY "/run/slotshare/"
 
@@ -88,10 +89,16 @@ static void add_stopped_server(const struct snapshot *snapshot, const char *name
     problem_add(out, &facts, "%s does not run", name);
 }
 
-/* The search for connections without a slot misses short ones. If another program uses slotshare,
- * the mail server may be behind the gate, or only send the mail of cron. */
-static bool only_the_bridge_uses_slotshare(const struct snapshot *snapshot) {
-    return snapshot->segment.stat.bridge_alive && snapshot->segment.stat.owners_used <= 1;
+/* The search for connections without a slot misses short ones, so a host that should send under the
+ * limits and never does is suspect. On any other host, the mail server may be behind the gate, or
+ * only send the mail of cron. A program such as `slotshare run` leaves only its count behind. */
+static bool should_use_limits_but_does_not(const struct snapshot *snapshot) {
+    const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+    const json_t *self = status_file_find_node(snapshot->status_file, stat->node);
+    if (!stat->bridge_alive || field_equals(self, "role", "witness")) {
+        return false;
+    }
+    return stat->owners_used <= 1 && !snapshot->has_taken_slots;
 }
 
 static void add_forgotten_server(const char *name, const char *kind, const char *command,
@@ -132,7 +139,7 @@ static void check_postfix(const struct snapshot *snapshot, struct problem_list *
 
 /* An SMTP client stays for max_idle after its last delivery. `postfix off` leaves the directory. */
 static void check_postfix_that_is_off(const struct snapshot *snapshot, struct problem_list *out) {
-    if (only_the_bridge_uses_slotshare(snapshot) && !exists("/var/spool/postfix/slotshare") &&
+    if (should_use_limits_but_does_not(snapshot) && !exists("/var/spool/postfix/slotshare") &&
         exists("/proc/1/comm") && !host_lacks_process("smtp", "unix")) {
         add_forgotten_server("Postfix", "postfix", "slotshare postfix on", out);
     }
@@ -155,7 +162,7 @@ static bool socket_service_is_stopped(void) {
 /* Debian installs an Exim for local mail on most hosts. */
 static void check_exim_that_is_off(const struct snapshot *snapshot, const char *config,
                                    struct problem_list *out) {
-    if (!snapshot->segment.stat.clustered || !only_the_bridge_uses_slotshare(snapshot)) {
+    if (!snapshot->segment.stat.clustered || !should_use_limits_but_does_not(snapshot)) {
         return;
     }
 
