@@ -44,6 +44,18 @@ enum {
 #define PROBLEM_TABLE "table-full"
 #define PROBLEM_RECORD "record-full"
 
+/** The mail that a problem concerns, on its node or in the cluster. */
+enum problem_mail {
+    PROBLEM_MAIL_ALL,
+    PROBLEM_MAIL_OF_LIMIT,  /**< `about` is a counter, a row or a section */
+    PROBLEM_MAIL_OF_QUOTAS, /**< under a rate limit whose usage is stored */
+    PROBLEM_MAIL_OF_CLOSED_LIMITS,
+    PROBLEM_MAIL_TO_RECEIVER,      /**< `about` is a row, a host or a domain */
+    PROBLEM_MAIL_TO_RELAY,         /**< `about` is a host. Other nodes see it as a receiver */
+    PROBLEM_MAIL_TO_OTHER_DOMAINS, /**< that no limit names */
+    PROBLEM_MAIL_NONE              /**< it is about a record */
+};
+
 /** An entry to add. NULL is "", except for `node`. Kind, node and `about` identify the entry. */
 struct problem_facts {
     const char *kind; /**< a word for programs; docs/reference/messages.md lists all */
@@ -53,6 +65,7 @@ struct problem_facts {
     int64_t since;     /**< seconds since 1970; 0: unknown */
     int64_t wait_ms;   /**< for PROBLEM_WAITS: the longest wait of a process */
     bool closed;       /**< for PROBLEM_WAITS: the mail waits for the hours of its limit */
+    bool is_relay;     /**< `about` is the relay of the mail server */
     const char *cost, *advice, *command;
 };
 
@@ -63,6 +76,7 @@ struct problem_list {
     size_t count;
     struct problem {
         enum problem_level level;
+        enum problem_mail mail;
         int64_t since, wait_ms;
         bool closed;
         char kind[32], node[SLOTSHARE_BINDING_MAX + 1], about[SLOTSHARE_COUNTER_MAX + 1];
@@ -115,6 +129,16 @@ json_t *problems_to_json_array(const struct problem_list *problems, bool lines);
 static inline json_t *problems_json(const struct problem_list *problems) {
     return problems_to_json_array(problems, true);
 }
+
+/** Return whether a problem is that a receiver takes no mail. */
+static inline bool problem_is_of_receiver(const struct problem *problem) {
+    return problem->mail == PROBLEM_MAIL_TO_RECEIVER || problem->mail == PROBLEM_MAIL_TO_RELAY ||
+           problem->mail == PROBLEM_MAIL_TO_OTHER_DOMAINS;
+}
+
+/* ---- affected_mail.c ---- */
+
+enum problem_mail problem_mail_of_kind(const char *kind, const char *about);
 
 /* ---- detect.c ---- */
 

@@ -62,6 +62,7 @@ static void add_failing_receiver(const char *server, const struct mail_failing *
                                  struct problem_list *out) {
     struct problem_facts facts = facts_of_unreachable(receiver->for_s);
     facts.about = receiver->name;
+    facts.is_relay = receiver->is_relay;
     if (receiver->is_unreachable) {
         facts.cost = "its mail stays in the queue, unless another MX host takes it";
         problem_add(out, &facts, "%s cannot reach %s", server, receiver->name);

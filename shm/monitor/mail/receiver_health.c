@@ -73,6 +73,7 @@ static void note_at(struct receiver *receiver, const char *name, size_t needed,
     run->firm += *result->reply != '4';
     count_once(run, result->message);
 
+    run->shown.is_relay = receiver == &relay;
     run->shown.is_unreachable = result->outcome == MAIL_UNREACHABLE;
     (void)snprintf(run->shown.name, sizeof run->shown.name, "%s", name);
     (void)snprintf(run->shown.reply, sizeof run->shown.reply, "%.*s",
@@ -156,7 +157,7 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
     attempt.message = text_or(result->message, "");
     const bool is_accepted = attempt.outcome == MAIL_ACCEPTED;
     if (attempt.is_filter) {
-        note_at(&filter, "the content filter", FAILURES, &attempt, now_s);
+        note_at(&filter, MAIL_CONTENT_FILTER, FAILURES, &attempt, now_s);
         return;
     }
     if (is_accepted && handle != NULL) {

@@ -134,6 +134,7 @@ static const struct field failing_fields[] = {
     {"reply", TEXT, AT(mail_failing, reply)},
     {"for_s", COUNT, AT(mail_failing, for_s)},
     {"unreachable", FLAG, AT(mail_failing, is_unreachable)},
+    {"relay", FLAG, AT(mail_failing, is_relay)},
     {0},
 };
 

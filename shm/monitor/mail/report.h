@@ -17,7 +17,8 @@
 
 #include "shm/monitor/mail/outcomes.h"
 
-#define MAIL_ROW_OF_SENDERS "senders" /**< one name for the counters of all of them */
+#define MAIL_ROW_OF_SENDERS "senders"            /**< one name for the counters of all of them */
+#define MAIL_CONTENT_FILTER "the content filter" /**< its name as a receiver */
 
 enum {
     MAIL_REPORT_FORMAT = 1,
@@ -88,6 +89,7 @@ struct mail_failing {
     char reply[MAIL_REPLY_BYTES];         /**< the last one; "": there was none */
     int64_t for_s;
     bool is_unreachable; /**< the last attempt got no connection */
+    bool is_relay;
 };
 
 struct mail_report {
