@@ -306,7 +306,7 @@ class FullTables(HostTest):
         """What to do comes first, and no other limit would help."""
         done = self.run_program(os.path.join(BUILD, "bin", "slotshare"), "explain", "--directory",
                                 self.directory, "--host", "other", "--domain", "new.example")
-        self.assertRegex(done.stdout, rf"\Anew.example: mail WAITS: [^;\n]*raise {option} in \[node\], which [^;\n]*boot\n")
+        self.assertRegex(done.stdout, rf"\Anew.example: mail WAITS: [^;\n]*raise {option} in \[node\], which [^;\n]*boot; besides, the table of ")
 
     def ask(self, path, line):
         end = time.monotonic() + WAIT

@@ -7,11 +7,10 @@ import subprocess
 import time
 import re
 import sys
-import time
 import unittest
 
 from support import (BAD_CONFIG, CONFIG, COUNTER, FULL, HOST, LIMIT_LINE, NO_HOST, SHMSTAT, SLOTSHARE,
-                     UNAVAILABLE, USAGE, Case, eventually, serve_dns)
+                     UNAVAILABLE, USAGE, Case, eventually, own_network, serve_dns)
 from holder_report import reporting  # found through support
 
 # All six scopes, each of which would apply to (bulk, yahoo.com, mx.yahoo.com).
@@ -186,8 +185,8 @@ class OnATerminal(Case):
         self.hold()
         lines = self.explain()
         self.assertLess(len(lines), 12)
-        self.assertLessEqual(max(len(line) for line in lines if not line.startswith("    slotshare ")), 80)
-        self.assertIn("new mail would WAIT", lines[0])
+        self.assertLessEqual(max(map(len, lines)), 80)
+        self.assertEqual(lines[:2], ["a.test: new mail would WAIT", f'  [host "{HOST}"] is full: 2 of 2 in use (slotshare 2)'])
         self.assertIn(f"    slotshare override set --host {HOST} NUMBER --for 1h", lines)
         self.assertIn("scopes, in order of precedence:", self.explain("--verbose"))
 
@@ -313,7 +312,7 @@ class FromSegment(Case):
                                       f"host='{HOST}').report(b'554 5.7.1 Service unavailable; Client host [192.0.2.7] blocked using zen.spamhaus.org')")
         self.assertEqual((status, errors), (0, ""))
         for words in (["--host", HOST], [COUNTER]):
-            self.assertIn(f"mail is REFUSED by the receiver: {HOST} blocks this host for",
+            self.assertIn(f"the receiver has REFUSED mail: {HOST} blocks this host since",
                           self.call(SLOTSHARE, "explain", *words)[1])
         self.assertIn(" blocked using zen.spamhaus.org; ", self.call(SLOTSHARE, "status")[1])
 
@@ -515,4 +514,5 @@ class Usage(Case):
 
 
 if __name__ == "__main__":
+    own_network()  # the connections of other programs would be problems
     unittest.main()

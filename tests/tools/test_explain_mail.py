@@ -7,7 +7,7 @@ import shlex
 import time
 import unittest
 
-from support import COUNTER, FULL, HOST, SLOTSHARE, Case, eventually, serve_dns
+from support import COUNTER, FULL, HOST, SLOTSHARE, Case, eventually, own_network, serve_dns
 from test_senders import EACH, SendersCase
 
 # isort: split
@@ -137,7 +137,7 @@ class Waiting(Case):
 
     def check_transport(self, section, row, transport=":"):
         far, near, _ = self.answers(f"{section}\nconnections = 0\n", row, ("far.example", transport))
-        self.assertRegex(far, f'^far.example: mail WAITS: .*"slow".*; 9 queued under {row}$')
+        self.assertRegex(far, f'^far.example: mail WAITS: .*"slow".*; 9 queued under {row}; allow more')
         self.assertEqual(near, "near.example: no limit applies" + f"; perhaps unrelated: mail is queued under {row}" * (transport != ":"))
 
     def test_the_row_of_a_domain_reveals_its_transport(self):
@@ -216,4 +216,5 @@ class NearMiss(Case):
 
 
 if __name__ == "__main__":
+    own_network()  # the connections of other programs would be problems
     unittest.main()

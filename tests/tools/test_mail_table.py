@@ -232,7 +232,7 @@ class MailTableTest(Case):
         with self.report(GOOGLE | {"name": COUNTER}):
             self.assertNotIn("mail waits since", typed("status"), "the table has said so")
             self.assertIn("Single host. Postfix: on.", typed("status"))
-            self.assertRegex(typed(f"explain --host {HOST}"), "mail is sending at its limit, .*: 2 of 2 connections")
+            self.assertRegex(typed(f"explain --host {HOST}"), "mail is sending at its limit .*: 2 of 2 connections")
             self.assertIn("mail WAITS", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
         self.assertRegex(typed(f"check {self.config()}"), r"^OK: \d+ limits?, single host ")
         self.assertIn(HOST, typed("explain").partition("The limits are:")[2])

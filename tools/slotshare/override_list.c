@@ -121,10 +121,12 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
     return result;
 }
 
+enum { NUMBER_WIDTH = 10, CHANGE_TEXT = 2048 };
+
 /* Print why a reply of a receiver has set a throttle. NULL: print nothing. */
-static void print_throttle_cause(const char *before, const json_t *lowered) {
+static void print_throttle_cause(FILE *out, const char *before, const json_t *lowered) {
     if (lowered != NULL) {
-        print_line(stdout, "%s%s %s; at %s a receiver replied to %s: %s", before,
+        print_line(out, "%s%s %s; at %s a receiver replied to %s: %s", before,
                    field_is_true(lowered, "climbs") ? "climbs back to" : "was",
                    text_format_limit(field_number(lowered, "from")).text,
                    text_day_and_time(field_number(lowered, "at")).text, field_text(lowered, "node"),
@@ -132,21 +134,36 @@ static void print_throttle_cause(const char *before, const json_t *lowered) {
     }
 }
 
-/* Print the user and the reason of a change, and the members that have not confirmed it. */
-static void print_change_footer(const json_t *change, const char *before) {
+/* Print a change with its user and reason, and the members that have not confirmed it. */
+static void print_change(FILE *out, const char *what, const json_t *change, const char *below) {
     const char *user = field_text(change, "user");
     const char *reason = field_text(change, "reason");
     const char *waits = field_text(change, "waits_for");
     if (*user != '\0' || *reason != '\0') {
-        fputs(", by ", stdout);
-        print_text(*user != '\0' ? user : "an operator");
-        fputs(*reason != '\0' ? ": " : "", stdout);
-        print_text(reason);
+        print_line(out, "%s, by %s%s%s", what, *user != '\0' ? user : "an operator",
+                   *reason != '\0' ? ": " : "", reason);
+    } else {
+        print_line(out, "%s", what);
     }
-    putchar('\n');
     if (*waits != '\0') {
-        print_line(stdout, "%snot yet confirmed by %s", before, waits);
+        print_line(out, "%snot yet confirmed by %s", below, waits);
     }
+}
+
+void print_override(FILE *out, const char *before, const json_t *override) {
+    char below[40], until[128] = ", whose end is overdue", what[CHANGE_TEXT];
+    const int64_t end = field_number(override, "until");
+    (void)snprintf(below, sizeof below, "%*s", (int)strlen(before) + NUMBER_WIDTH, "");
+    if (end > time(NULL)) {
+        (void)snprintf(until, sizeof until, " until %s, %s left", text_day_and_time(end).text,
+                       text_duration_seconds(end - time(NULL)).text);
+    }
+
+    (void)snprintf(what, sizeof what, "%s%-9s %s%s", before,
+                   text_format_limit(field_number(override, "limit")).text,
+                   field_text(override, "of"), until);
+    print_change(out, what, override, below);
+    print_throttle_cause(out, below, json_object_get(override, "lowered"));
 }
 
 void write_whom_pace_holds(FILE *out, const json_t *pace) {
@@ -192,21 +209,16 @@ bool print_changes(const char *before, const json_t *changes) {
     char below[40];
     size_t i;
     json_t *item;
-    (void)snprintf(below, sizeof below, "%*s", (int)strlen(before) + 10, "");
+    (void)snprintf(below, sizeof below, "%*s", (int)strlen(before) + NUMBER_WIDTH, "");
     json_array_foreach(overrides, i, item) {
-        const int64_t end = field_number(item, "until");
-        printf("%s%-9s ", before, text_format_limit(field_number(item, "limit")).text);
-        print_text(field_text(item, "of"));
-        printf(" until %s, %s left", text_day_and_time(end).text,
-               text_duration_seconds(end - time(NULL)).text);
-        print_change_footer(item, below);
-        print_throttle_cause(below, json_object_get(item, "lowered"));
+        print_override(stdout, before, item);
     }
     json_array_foreach(drained, i, item) {
         const char *node = json_is_string(item) ? json_string_value(item) : "?";
-        printf("%sdrained   ", before);
-        print_text(node);
-        print_change_footer(json_object_get(json_object_get(changes, "drained_by"), node), below);
+        char what[CHANGE_TEXT];
+        (void)snprintf(what, sizeof what, "%sdrained   %s", before, node);
+        print_change(stdout, what, json_object_get(json_object_get(changes, "drained_by"), node),
+                     below);
     }
     json_array_foreach(paces, i, item) {
         print_pace(before, item);

@@ -120,3 +120,21 @@ void problems_collect(const struct ask *ask, struct snapshot *snapshot, int read
         add_override_notes(snapshot->handle, out);
     }
 }
+
+void problems_collect_quickly(const struct ask *ask, const struct conf *conf, json_t *status,
+                              struct problem_list *out) {
+    static const struct snapshot_choice choice = {.problem = true};
+    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
+    struct snapshot snapshot = {0};
+    const int reading = snapshot_read(&source, &choice, &snapshot);
+
+    json_t *of_single_host = NULL;
+    if (ask->single && bypass_is_suspected(ask->name, ask->directory, conf)) {
+        status = of_single_host = json_object();
+    }
+    problems_collect(ask, &snapshot, reading, status, out);
+
+    json_decref(of_single_host);
+    snapshot_free(&snapshot);
+    segment_reader_close(&source);
+}

@@ -8,7 +8,8 @@
 #include "shm/monitor/health/list.h"
 #include "tools/slotshare/commands.h"
 
-/** Read the counters that delay mail or are overridden. @return as snapshot_read() */
+/** Read the counters that delay mail or are overridden, which can take a second.
+ * @return as snapshot_read() */
 int problems_read_segment(struct segment_reader *source, struct snapshot *out);
 
 /**
@@ -19,3 +20,11 @@ int problems_read_segment(struct segment_reader *source, struct snapshot *out);
  */
 void problems_collect(const struct ask *ask, struct snapshot *snapshot, int reading, json_t *status,
                       struct problem_list *out);
+
+/**
+ * Do both, but watch for a second only if a first look finds a connection or slot suspect.
+ * @param conf    the file; can be NULL
+ * @param status  the answer of a cluster's bridge to "status"; NULL: there is none
+ */
+void problems_collect_quickly(const struct ask *ask, const struct conf *conf, json_t *status,
+                              struct problem_list *out);

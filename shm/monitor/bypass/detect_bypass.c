@@ -290,6 +290,19 @@ json_t *bypass_detector_read(struct bypass_detector *detector) {
     return out;
 }
 
+bool bypass_is_suspected(const char *name, const char *directory, const struct conf *conf) {
+    struct bypass_detector *detector = create_detector(name, directory, conf);
+    if (detector == NULL) {
+        return false;
+    }
+
+    run_detector(detector);
+    const bool is_suspected = detector->found[0] > 0 || detector->was_idle > 0 ||
+                              bypass_connection_count(detector->latest) < 0;
+    destroy_detector(detector);
+    return is_suspected;
+}
+
 json_t *bypass_detect_once(const char *name, const char *directory, const struct conf *conf) {
     struct bypass_detector *detector = create_detector(name, directory, conf);
     if (detector == NULL) {

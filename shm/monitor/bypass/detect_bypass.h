@@ -36,6 +36,10 @@
  */
 json_t *bypass_detect_once(const char *name, const char *directory, const struct conf *conf);
 
+/** Return whether one sample shows anything that bypass_detect_once(), which takes a second, could
+ * confirm. */
+bool bypass_is_suspected(const char *name, const char *directory, const struct conf *conf);
+
 /** A thread that samples continuously, with at most 1% of a CPU. */
 struct bypass_detector;
 

@@ -9,11 +9,12 @@
 
 enum { CELL_MAX = 512 };
 
-static void print_table(FILE *out, const struct view *view, const void **list, size_t count) {
+static void print_table(FILE *out, const struct view *view, const void **list, size_t count,
+                        int room) {
     struct view_layout layout;
     char cell[CELL_MAX];
 
-    view_lay_out_columns(view, VIEW_TEXT, list, count, INT_MAX, 0, &layout);
+    view_lay_out_columns(view, VIEW_TEXT, list, count, room, 0, &layout);
     for (size_t line = 0; line <= count; line++) {
         for (size_t i = 0; i < layout.count; i++) {
             const bool last = i + 1 == layout.count;
@@ -25,7 +26,8 @@ static void print_table(FILE *out, const struct view *view, const void **list, s
     }
 }
 
-static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum view_name name) {
+static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum view_name name,
+                                int room) {
     const struct view *view = view_table_definition(name);
     size_t count = 0;
     const void **list = view_list_rows(snapshot, name, &count);
@@ -35,7 +37,7 @@ static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum
     }
     view_sort(view, list, count, view->sort, name == VIEW_EVENTS); /* the newest event last */
     fputc('\n', out);
-    print_table(out, view, list, count);
+    print_table(out, view, list, count, room);
     free(list);
     return true;
 }
@@ -82,7 +84,12 @@ void tables_print_problem_list(FILE *out, const struct problem_list *problems) {
     }
 }
 
-bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned views,
+bool tables_show_nodes(FILE *out, const struct snapshot *snapshot) {
+    const int columns = terminal_width(out);
+    return print_view_as_table(out, snapshot, VIEW_NODES, columns > 0 ? columns : INT_MAX);
+}
+
+static bool show_views(FILE *out, const struct snapshot *snapshot, unsigned views,
                        const char *problem) {
     bool good = true;
 
@@ -91,7 +98,7 @@ bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned view
         if ((views & 1U << name) == 0 || (name == VIEW_MEMBERS && snapshot->members == 0)) {
             continue;
         }
-        good = is_unknown || print_view_as_table(out, snapshot, (enum view_name)name);
+        good = is_unknown || print_view_as_table(out, snapshot, (enum view_name)name, INT_MAX);
         if (is_unknown && problem[0] != '\0' && snapshot->segment.stat.clustered) {
             fprintf(out, "\nhosts are not known: %s\n", problem);
         }
@@ -116,5 +123,5 @@ bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, con
     for (size_t i = 0; i < facts.count; i++) {
         fprintf(out, "%-12s %s\n", facts.fact[i].label, facts.fact[i].text);
     }
-    return tables_show_views(out, snapshot, views, problem);
+    return show_views(out, snapshot, views, problem);
 }

@@ -19,9 +19,8 @@
  */
 bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, const char *problem);
 
-/** Print only the tables, as tables_show() does. */
-bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned views,
-                       const char *problem);
+/** Print the table of nodes, with the columns that fit a terminal. @return false: out of memory */
+bool tables_show_nodes(FILE *out, const struct snapshot *snapshot);
 
 /** Print one line for each problem. */
 void tables_print_problem_list(FILE *out, const struct problem_list *problems);

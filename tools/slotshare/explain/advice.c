@@ -103,8 +103,7 @@ static void write_command_to_raise_limit(FILE *line, const struct found *found,
 
 void write_suggested_command(FILE *line, const struct found *found,
                              const struct slotshare_limit *limit, const json_t *override) {
-    const json_t *differs =
-        status_file_find_problem(found->snapshot.status_file, "files-differ", NULL);
+    const struct problem *differs = problem_list_find(&found->problems, "files-differ", NULL, NULL);
     if (found->snapshot.segment.stat.drained) {
         fprintf(line, "\nend that:\tslotshare resume");
         append_segment_options(line, found);
@@ -117,8 +116,7 @@ void write_suggested_command(FILE *line, const struct found *found,
         append_segment_options(line, found);
     } else if (differs != NULL && json_object_get(override, "counter") == NULL &&
                !limit_is_per_node(limit)) {
-        fprintf(line, "\nno limit can rise while %s:\tslotshare status",
-                field_text(differs, "what"));
+        fprintf(line, "\nno limit can rise while %s:\tslotshare status", differs->what);
         append_segment_options(line, found);
     } else if (override != NULL &&
                !limit_is_lower(limit_without_override(found, limit, override), limit->limit)) {

@@ -11,6 +11,9 @@
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/explain/target.h"
 
+/** Stands between a verdict and its cause: a new line on a terminal, and otherwise a colon. */
+#define CAUSE "\v"
+
 struct found {
     const struct ask *ask; /* says which segment to read */
     struct target target;
@@ -34,10 +37,12 @@ struct found {
     /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
-    struct mail_figures own;   /* this host's mail, added up over the limits of `why` */
-    const json_t *held_sender; /* explain_find_sender_at_limit() */
-    struct problem obstacle;   /* the worst problem of this host's mail; kind "": none */
-    char problem[1024];        /* error of the request to the bridge; "": none */
+    struct mail_figures own;      /* this host's mail, added up over the limits of `why` */
+    const json_t *held_sender;    /* explain_find_sender_at_limit() */
+    struct problem_list problems; /* those of `status` that concern this mail (concern.h) */
+    const json_t *failing;  /* its row with the most failed attempts; NULL: none has attempts */
+    bool failing_is_shared; /* that row also has other mail */
+    char problem[1024];     /* error of the request to the bridge; "": none */
 };
 
 /** Return the limit that the reason is about. */
@@ -96,11 +101,17 @@ void explain_format_reason(const struct found *found, char *out, size_t size);
 /** Return the line that answers whether mail flows. free() it. NULL: out of memory */
 char *explain_summary_line(const struct found *found);
 
-/** As explain_summary_line(), with a newline between clauses and a tab before a command. */
+/** As explain_summary_line(), with a newline between clauses, a tab before a command, and CAUSE. */
 char *explain_summary_for_terminal(const struct found *found);
 
-/** Print the answer and the limits in a few lines of so many columns. */
-void explain_show_brief(const struct found *found, int columns);
+/** Convert such clauses to one sentence. free() it. NULL: out of memory */
+char *explain_join_clauses(const char *clauses);
+
+/** Print the answer in short lines, for a terminal. */
+void explain_show_answer(const struct found *found);
+
+/** Print the answer, and for a file its limits. */
+void explain_show_brief(const struct found *found);
 
 /** Print the full explanation as text. */
 void explain_show(const struct found *found);

@@ -130,8 +130,8 @@ void write_why_mail_waits(FILE *line, const struct found *found) {
     const bool drained = found->snapshot.segment.stat.drained != 0;
     const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
     bool first = limit->limit > 0 && (detail->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0;
-    const json_t *posted =
-        status_file_find_problem(found->snapshot.status_file, PROBLEM_WAITS, limit->counter);
+    const struct problem *posted =
+        problem_list_find(&found->problems, PROBLEM_WAITS, NULL, limit->counter);
     const bool waits = limit->waiting > 0 || posted != NULL || found->queue != NULL ||
                        (stat != NULL && found->snapshot.counter[0].held_since != 0);
     fputs(found->brief && !waits ? "new mail would WAIT" : "mail WAITS", line);
@@ -139,20 +139,20 @@ void write_why_mail_waits(FILE *line, const struct found *found) {
         fprintf(line, " for %s", text_duration_ms(stat->longest_wait_ms).text);
     }
     if (drained) {
-        fprintf(line, ": this host is drained, and gets no new slots");
+        fprintf(line, CAUSE "this host is drained, and gets no new slots");
     } else if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
         char closed[DESCRIBE_CAUSE_TEXT];
         describe_why_limit_differs(detail, NULL, closed);
-        fprintf(line, ": %s is %s", display_name_of_limit(found, limit), closed);
+        fprintf(line, CAUSE "%s is %s", display_name_of_limit(found, limit), closed);
         return;
     } else if (limit->limit == 0) {
-        fprintf(line, ": %s is closed: its limit is 0", display_name_of_limit(found, limit));
+        fprintf(line, CAUSE "%s is closed: its limit is 0", display_name_of_limit(found, limit));
     } else if (limit->seconds == 0 && limit->limit > 0 && limit->cluster_in_use >= limit->limit) {
-        fprintf(line, ": %s is full: %d of %d in use", display_name_of_limit(found, limit),
+        fprintf(line, CAUSE "%s is full: %d of %d in use", display_name_of_limit(found, limit),
                 limit->cluster_in_use, limit->limit);
         write_slot_holders(line, found);
     } else if (limit->seconds != 0 && limit->in_use > 0 && limit->in_use >= limit->share) {
-        fprintf(line, ": %s is used up%s: %d of %d %s within %s",
+        fprintf(line, CAUSE "%s is used up%s: %d of %d %s within %s",
                 display_name_of_limit(found, limit),
                 limit->cluster_in_use < limit->limit ? " here" : "", limit->cluster_in_use,
                 limit->limit, verb_for_rate_limit_usage(found, limit),
@@ -166,21 +166,33 @@ void write_why_mail_waits(FILE *line, const struct found *found) {
     } else if (limit->seconds != 0 && limit->retry_ms == UINT64_MAX && limit->share == 0 &&
                posted != NULL) {
         /* Only the nodes that have sent the mail know when it leaves the window. */
-        fprintf(line, ": %s is exhausted here: %s", display_name_of_limit(found, limit),
-                field_text(posted, "cost"));
+        fprintf(line, CAUSE "%s is exhausted here: %s", display_name_of_limit(found, limit),
+                posted->cost);
     } else {
         char reason[PROBLEM_PART_MAX];
         explain_format_reason(found, reason, sizeof reason);
-        fprintf(line, ": %s: %s", display_name_of_limit(found, limit), reason);
+        fprintf(line, CAUSE "%s: %s", display_name_of_limit(found, limit), reason);
         write_slot_holders(line, found);
         write_slots_kept_for_down_nodes(line, found, limit);
         first = false; /* the reason has it */
     }
     fputs(first ? "\nthis binding goes first" : "", line);
-    const json_t *override = drained ? NULL : write_override_clause(line, found, limit);
-    quota_write_breakdown(line, explain_quota_breakdown_of(found, limit));
     if (!drained) {
-        quota_write_command_suggestion(line, explain_quota_breakdown_of(found, limit), '\t');
+        write_override_clause(line, found, limit);
     }
-    write_suggested_command(line, found, limit, override);
+    quota_write_breakdown(line, explain_quota_breakdown_of(found, limit));
+}
+
+void write_remedy_for_full_limit(FILE *line, const struct found *found) {
+    const struct slotshare_limit *limit = explain_decisive_limit(found);
+    if (found->snapshot.segment.stat.drained) {
+        write_suggested_command(line, found, limit, NULL);
+        return;
+    }
+    if (explain_details_of_limit(found, limit)->cause == SLOTSHARE_CAUSE_HOURS) {
+        return;
+    }
+
+    quota_write_command_suggestion(line, explain_quota_breakdown_of(found, limit), '\t');
+    write_suggested_command(line, found, limit, find_override_of_limit(found, limit));
 }

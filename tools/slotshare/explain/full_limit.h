@@ -10,3 +10,5 @@ const char *verb_for_rate_limit_usage(const struct found *found,
                                       const struct slotshare_limit *limit);
 
 void write_why_mail_waits(FILE *line, const struct found *found);
+
+void write_remedy_for_full_limit(FILE *line, const struct found *found);

@@ -10,6 +10,7 @@
 #include "shm/monitor/mail/table.h"
 #include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/explain/explain.h"
+#include "tools/slotshare/explain/lines.h"
 
 enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
 
@@ -50,7 +51,8 @@ void explain_choose_sender(const struct snapshot *snapshot, const struct conf *c
                    login);
     const char *other = sender_resolve_user(prefixed, room);
     if (other != NULL && find_sender(snapshot, conf, other) > find_sender(snapshot, conf, login)) {
-        print_line(stderr, "note: this explains the sender %s, and not the login %s", other, login);
+        lines_printf(stderr, 2, "note: this explains the sender %s, and not the login %s", other,
+                     login);
         (void)snprintf(login, SLOTSHARE_BINDING_MAX + 1 - (size_t)(login - identity), "%s", other);
     }
 }

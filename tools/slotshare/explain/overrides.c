@@ -91,8 +91,8 @@ bool override_is_in_force(const json_t *override, const struct slotshare_limit *
            field_number(override, "limit") == limit->limit;
 }
 
-/* Return the override that sets this limit, or else the last that is to; NULL: it has none. */
-static const json_t *find_override(const struct found *found, const struct slotshare_limit *limit) {
+const json_t *find_override_of_limit(const struct found *found,
+                                     const struct slotshare_limit *limit) {
     const json_t *chosen = NULL;
     const json_t *next;
     for (size_t at = 0; (next = explain_next_override_of_limit(found, limit, &at)) != NULL;) {
@@ -104,13 +104,13 @@ static const json_t *find_override(const struct found *found, const struct slots
     return chosen;
 }
 
-const json_t *write_override_clause(FILE *line, const struct found *found,
-                                    const struct slotshare_limit *limit) {
-    const json_t *override = find_override(found, limit);
+void write_override_clause(FILE *line, const struct found *found,
+                           const struct slotshare_limit *limit) {
+    const json_t *override = find_override_of_limit(found, limit);
     const json_t *lowered = json_object_get(override, "lowered");
     struct name_parts name;
     if (override == NULL) {
-        return NULL;
+        return;
     }
     const char *waits = field_text(override, "waits_for");
     const char *user = field_text(override, "user");
@@ -140,16 +140,19 @@ const json_t *write_override_clause(FILE *line, const struct found *found,
     if (*why != '\0') {
         fprintf(line, " (%s)", why);
     }
-    fprintf(line, " until %s, %s left", text_day_and_time(end).text,
-            text_duration_seconds(end - time(NULL)).text);
+    if (end > time(NULL)) {
+        fprintf(line, " until %s, %s left", text_day_and_time(end).text,
+                text_duration_seconds(end - time(NULL)).text);
+    } else {
+        fputs(", whose end is overdue", line);
+    }
     if (*waits != '\0') {
         fprintf(line, ", not yet confirmed by %s", waits);
     }
-    return override;
 }
 
 const char *display_name_of_limit(const struct found *found, const struct slotshare_limit *limit) {
-    const json_t *override = find_override(found, limit);
+    const json_t *override = find_override_of_limit(found, limit);
     return override_creates_new_section(override, limit) && override_is_in_force(override, limit)
                ? field_text(override, "of")
            : limit->section[0] != '\0' ? limit->section

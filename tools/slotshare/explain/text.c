@@ -1,20 +1,22 @@
 /* SPDX-License-Identifier: MIT */
 /* slotshare explain: print what was found as text. */
 #include <stdlib.h>
+#include <string.h>
 
 #include "conf/base/sender.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/format/view.h"
 #include "tools/slotshare/explain/explain.h"
+#include "tools/slotshare/explain/lines.h"
 
-enum { HOLDERS_SHOWN = 20 };
+enum { HOLDERS_SHOWN = 20, VALUE_COLUMN = 17 };
 
 static void print_number_field(const char *label, int value) {
     printf("%-16s %s\n", label, text_format_limit(value).text);
 }
 
 static void print_text_field(const char *label, const char *value) {
-    print_line(stdout, "%-16s %s", label, value);
+    lines_printf(stdout, VALUE_COLUMN, "%-16s %s", label, value);
 }
 
 static void print_name_field(const char *label, const char *name) {
@@ -22,16 +24,15 @@ static void print_name_field(const char *label, const char *name) {
 }
 
 static void print_scope_step(const struct slotshare_step *step, bool wins) {
-    printf("  %-15s ", slotshare_scope_name(step->scope));
-    if (!step->applies) {
-        puts("needs a name that was not given");
-    } else if (!step->set) {
-        puts("not set");
-    } else {
-        print_line(stdout, "%s%s at %s%s", text_format_limit(step->limit).text,
-                   step->observed ? ", only observed," : "", step->source,
-                   wins ? "  <- applies" : "  (does not count this connection)");
+    const char *scope = slotshare_scope_name(step->scope);
+    if (!step->applies || !step->set) {
+        lines_printf(stdout, VALUE_COLUMN + 1, "  %-15s %s", scope,
+                     step->applies ? "not set" : "needs a name that was not given");
+        return;
     }
+    lines_printf(stdout, VALUE_COLUMN + 1, "  %-15s %s%s at %s%s", scope,
+                 text_format_limit(step->limit).text, step->observed ? ", only observed," : "",
+                 step->source, wins ? "  <- applies" : "  (does not count this connection)");
 }
 
 /* Does this scope count the connection? Overrides can make that true of several. */
@@ -48,9 +49,9 @@ static bool scope_counts_connection(const struct found *found, enum slotshare_sc
 static void print_slot_holders(const struct snapshot *snapshot) {
     for (size_t i = 0; i < snapshot->slots && i < HOLDERS_SHOWN; i++) {
         const struct slot_row *row = &snapshot->slot[i];
-        print_line(stdout, "%-16s %s, process %d, for %s", i == 0 ? "held here by" : "",
-                   row->command, (int)row->stat.pid,
-                   text_duration_ms((int64_t)row->stat.age_ms).text);
+        lines_printf(stdout, VALUE_COLUMN, "%-16s %s, process %d, for %s",
+                     i == 0 ? "held here by" : "", row->command, (int)row->stat.pid,
+                     text_duration_ms((int64_t)row->stat.age_ms).text);
     }
     if (snapshot->slots > HOLDERS_SHOWN) {
         printf("%-16s and %zu more\n", "", snapshot->slots - HOLDERS_SHOWN);
@@ -59,14 +60,21 @@ static void print_slot_holders(const struct snapshot *snapshot) {
 
 /* Show the overrides of a limit. While one is not confirmed, the lower limit is in force here. */
 static void print_limit_overrides(const struct found *found, const struct slotshare_limit *limit) {
-    json_t *list = json_array();
-    json_t *changes = json_pack("{s:o}", "overrides", list);
+    char *text = NULL;
+    size_t size = 0;
+    FILE *out = open_memstream(&text, &size);
+    if (out == NULL) {
+        return;
+    }
+
     const json_t *override;
     for (size_t at = 0; (override = explain_next_override_of_limit(found, limit, &at)) != NULL;) {
-        (void)json_array_append_new(list, json_copy((json_t *) override));
+        print_override(out, "override         ", override);
     }
-    (void)print_changes("override         ", changes);
-    json_decref(changes);
+    for (char *rest = fclose(out) == 0 ? text : NULL; rest != NULL;) {
+        lines_print(stdout, strsep(&rest, "\n"), 0, VALUE_COLUMN);
+    }
+    free(text);
 }
 
 static void print_limit_details(const struct found *found, const struct slotshare_limit *limit) {
@@ -113,6 +121,24 @@ static void print_limit_details(const struct found *found, const struct slotshar
     }
 }
 
+static void print_nodes(const struct found *found) {
+    const struct snapshot *snapshot = &found->snapshot;
+    if (snapshot->answered && !tables_show_nodes(stdout, snapshot)) {
+        puts("out of memory for the hosts");
+    }
+    if (!snapshot->answered && found->problem[0] != '\0') {
+        putchar('\n');
+        lines_printf(stdout, 2, "hosts are not known: %s", found->problem);
+    }
+
+    for (size_t i = 0; i < snapshot->waits; i++) {
+        char text[PROBLEM_TEXT_MAX];
+        view_format_wait_reason(snapshot->wait[i], text, sizeof text);
+        fputs(i == 0 ? "\n" : "", stdout);
+        lines_printf(stdout, LABEL_WIDTH, "%-12s %s", i == 0 ? "waiting for" : "", text);
+    }
+}
+
 static void print_current_usage(const struct found *found) {
     const struct slotshare_explanation *why = &found->why;
     char reason[sizeof why->reason + 64];
@@ -127,17 +153,19 @@ static void print_current_usage(const struct found *found) {
     explain_format_reason(found, reason, sizeof reason);
     print_text_field("because", reason);
     print_slot_holders(&found->snapshot);
-    if (!tables_show_views(stdout, &found->snapshot, 1U << VIEW_NODES, found->problem)) {
-        puts("out of memory for the hosts");
-    }
+    print_nodes(found);
 }
 
 void explain_show(const struct found *found) {
     const struct slotshare_explanation *why = &found->why;
-    char *answer = explain_summary_line(found);
+    if (terminal_width(stdout) > 0) {
+        explain_show_answer(found);
+    } else {
+        char *answer = explain_summary_line(found);
+        lines_print(stdout, answer != NULL ? answer : "out of memory", 0, 0);
+        free(answer);
+    }
 
-    print_line(stdout, "%s", answer != NULL ? answer : "out of memory");
-    free(answer);
     putchar('\n');
     if (found->target.counter[0] == '\0') {
         const struct identity from = identity_split(found->connection.binding);

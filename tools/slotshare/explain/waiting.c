@@ -4,8 +4,6 @@
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
 
-#define ANY_RECEIVER "unlisted.invalid"
-
 /* Return the rows of a connection's limits, by their names. */
 static json_t *rows_of(const struct limits *limits, const json_t *table,
                        struct slotshare_connection to) {
@@ -48,8 +46,7 @@ static const json_t *longest_queue(json_t *rows, const json_t *except) {
     return longest;
 }
 
-/* A counter of such a section need not have the binding in its name, or may not exist here. */
-static void add_bindings_of_file(const struct conf *conf, json_t *bindings) {
+void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings) {
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
         if (limit->scope != SLOTSHARE_SCOPE_LIMIT) {
@@ -74,7 +71,7 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
     const bool has_own_queue = field_number(longest_queue(plain, NULL), "queued") > 0;
     json_t *candidates = json_pack("{s:b}", transport, true);
     (void)json_object_update(candidates, bindings);
-    add_bindings_of_file(conf, candidates);
+    waiting_add_bindings_of_file(conf, candidates);
 
     const char *binding;
     json_t *unused;

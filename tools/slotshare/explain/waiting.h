@@ -10,6 +10,12 @@
  */
 #include "tools/slotshare/explain/target.h"
 
+#define ANY_RECEIVER "unlisted.invalid" /**< a name that no limit has */
+
+/** Add a key for each binding that a file names. A counter of such a section need not have the
+ * binding in its name, or may not exist here. conf: can be NULL */
+void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings);
+
 /**
  * Narrow the bindings to try to the one with the most waiting mail, and set target->waiting. If
  * there is none, remove those whose mail is for other receivers.

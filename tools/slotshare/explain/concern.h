@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Choose what `status` says about the mail of a question: its problems, and its row in the table.
+ *
+ * A question leaves names open, such as the MX host, the binding or the source address, so its mail
+ * can be under more limits than the one connection that is explained. A limit that is reached by
+ * filling in a binding or a sender counts only if it also names the receiver. Otherwise it would
+ * belong to every question.
+ */
+#include "tools/slotshare/explain/explain.h"
+
+/**
+ * Set found->problems, `failing` and `failing_is_shared`.
+ * @param identity  the binding, address and sender that the options name
+ * @param all       the list of `status`
+ */
+void explain_select_problems(const struct limits *limits, const char *identity,
+                             const struct problem_list *all, struct found *found);
+
+/** Return whether the explained mail goes to this host, domain or relay, as a problem names it. */
+bool explain_goes_to(const struct found *found, const char *receiver);
+
+/** Return whether a problem's `about` is the counter of a limit of found->why, or its section. */
+bool explain_is_about_limit(const struct found *found, const struct slotshare_limit *limit,
+                            const char *about);
+
+/** Return the share of a row's recent attempts that delivered nothing. */
+int64_t explain_failed_percent(const json_t *row);

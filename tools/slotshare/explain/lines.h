@@ -1,0 +1,18 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * slotshare explain: print lines that are never wider than the terminal. A name can be longer than
+ * a line, so unlike text_wrap(), these also break a word. Characters that are not printable become
+ * '?'. Outside a terminal, nothing is broken.
+ */
+#include <stdio.h>
+
+/** Print a text. first, rest: the indents of its lines */
+void lines_print(FILE *out, const char *text, int first, int rest);
+
+/** As lines_print(), but format the text, and do not indent its first line. */
+void lines_printf(FILE *out, int rest, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+
+/** Print a command so that a shell reads its lines, if they are pasted, as the same words. */
+void lines_print_command(FILE *out, const char *command, int indent);

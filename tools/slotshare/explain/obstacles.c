@@ -1,0 +1,137 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/explain/obstacles.h"
+
+#include <string.h>
+
+#include "shm/monitor/mail/table.h"
+#include "tools/slotshare/explain/concern.h"
+
+static bool is_kind(const struct problem *problem, const char *kind) {
+    return strcmp(problem->kind, kind) == 0;
+}
+
+static bool is_of_this_host(const struct found *found, const struct problem *problem) {
+    return *problem->node == '\0' || strcmp(problem->node, found->problems.node) == 0;
+}
+
+static bool stops_mail(const struct problem *problem) {
+    return problem->level == PROBLEM_CRITICAL || is_kind(problem, "holder") ||
+           is_kind(problem, "unreachable") || is_kind(problem, "refused") ||
+           is_kind(problem, "blocked") || is_kind(problem, "stuck");
+}
+
+/* The higher, the more a problem says about why mail does not arrive. */
+static int rank_of_obstacle(const struct problem *problem) {
+    enum { SYMPTOM, OF_HOST, OF_RECEIVER, RANKS };
+    const int rank = problem_is_of_receiver(problem) ? OF_RECEIVER
+                     : is_kind(problem, "stuck")     ? SYMPTOM
+                                                     : OF_HOST;
+    return RANKS * (int)problem->level + rank;
+}
+
+const struct problem *explain_find_obstacle(const struct found *found) {
+    const struct problem_list *problems = &found->problems;
+    const struct problem *obstacle = NULL;
+    for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
+        if (is_of_this_host(found, row) && stops_mail(row) &&
+            (obstacle == NULL || rank_of_obstacle(row) > rank_of_obstacle(obstacle))) {
+            obstacle = row;
+        }
+    }
+    return obstacle;
+}
+
+/* A receiver's reply, or another host's text, must not add clauses or commands. */
+static void write_text(FILE *line, const char *before, const char text[PROBLEM_PART_MAX]) {
+    char copy[PROBLEM_PART_MAX];
+    if (*text != '\0') {
+        memcpy(copy, text, sizeof copy);
+        fprintf(line, "%s%s", before, text_make_printable(copy));
+    }
+}
+
+static void write_cause(FILE *line, const struct problem *problem, bool with_cost) {
+    write_text(line, "", problem->what);
+    if (with_cost && problem->since != 0) {
+        fprintf(line, " since %s", text_day_and_time(problem->since).text);
+    }
+    if (with_cost) {
+        write_text(line, ": ", problem->cost);
+    }
+}
+
+static void write_remedy(FILE *line, const struct problem *problem) {
+    write_text(line, "\n", problem->advice);
+    write_text(line, ":\t", problem->command);
+}
+
+/* Unlike the other alarms, "blocked" can outlast the refusals by a day. */
+static const char *verdict_on_obstacle(const struct problem *obstacle) {
+    if (is_kind(obstacle, "blocked")) {
+        return "the receiver has REFUSED mail";
+    }
+    return problem_is_of_receiver(obstacle) ? "mail is NOT ACCEPTED" : "this host has a PROBLEM";
+}
+
+void explain_write_obstacle(FILE *line, const struct found *found, const struct problem *obstacle) {
+    if (obstacle->mail == PROBLEM_MAIL_TO_RELAY && !explain_goes_to(found, obstacle->about)) {
+        fputs("if it takes the relay, ", line);
+    }
+    fprintf(line, "%s" CAUSE, verdict_on_obstacle(obstacle));
+    write_cause(line, obstacle, true);
+    write_remedy(line, obstacle);
+}
+
+static bool is_told(const struct found *found, const struct told *told,
+                    const struct problem *problem) {
+    const bool is_of_limit =
+        told->limit != NULL && explain_is_about_limit(found, told->limit, problem->about);
+    if (is_kind(problem, PROBLEM_WAITS)) {
+        const json_t *row = mail_table_find_row(found->snapshot.mail, problem->about);
+        return problem->level == PROBLEM_NOTE &&
+               ((is_of_limit && told->waits) || (row != NULL && row == found->queue));
+    }
+    if (is_kind(problem, PROBLEM_OVERRIDE)) {
+        return is_of_limit;
+    }
+    if (is_kind(problem, "paced")) {
+        return told->pace && *problem->advice == '\0';
+    }
+    if (is_kind(problem, "drained")) {
+        return told->waits && is_of_this_host(found, problem);
+    }
+    return problem == told->obstacle;
+}
+
+/* Of notes and other hosts, it is enough to name what concerns all mail. */
+static bool needs_details(const struct found *found, const struct problem *problem) {
+    return problem->mail == PROBLEM_MAIL_OF_LIMIT || problem_is_of_receiver(problem) ||
+           (problem->level > PROBLEM_NOTE && is_of_this_host(found, problem));
+}
+
+/* The remedy of waiting mail is to ask this command, and an override needs none. */
+static bool needs_remedy(const struct found *found, const struct problem *problem) {
+    return needs_details(found, problem) && !is_kind(problem, PROBLEM_WAITS) &&
+           !is_kind(problem, PROBLEM_OVERRIDE);
+}
+
+void explain_write_other_problems(FILE *line, const struct found *found, const struct told *told) {
+    const struct problem_list *problems = &found->problems;
+    const struct problem *first = told->obstacle;
+    for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
+        if (first == NULL && !is_told(found, told, row) && needs_remedy(found, row)) {
+            first = row;
+            fputs("\nbesides, ", line);
+            write_cause(line, row, true);
+            write_remedy(line, row);
+        }
+    }
+
+    for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
+        if (row != first && !is_told(found, told, row)) {
+            const bool repeats = first != NULL && strcmp(row->cost, first->cost) == 0;
+            fputs("\nstatus also lists: ", line);
+            write_cause(line, row, needs_details(found, row) && !repeats);
+        }
+    }
+}

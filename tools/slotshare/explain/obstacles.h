@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * slotshare explain: write the problems that concern the mail. One of them gets its remedy, so that
+ * the answer stays short, and the others are named.
+ */
+#include "tools/slotshare/explain/explain.h"
+
+/** Return the problem that keeps this host's mail from arriving; NULL: there is none. */
+const struct problem *explain_find_obstacle(const struct found *found);
+
+/** Write an obstacle as a verdict, its cause, and what to do. */
+void explain_write_obstacle(FILE *line, const struct found *found, const struct problem *obstacle);
+
+/** What the answer has said so far. */
+struct told {
+    const struct problem *obstacle;      /**< NULL: none */
+    const struct slotshare_limit *limit; /**< with its override; NULL: none */
+    bool waits;                          /**< that mail waits for that limit */
+    bool pace;
+};
+
+/** Write a clause for each problem that the answer lacks. */
+void explain_write_other_problems(FILE *line, const struct found *found, const struct told *told);
