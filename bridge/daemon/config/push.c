@@ -112,6 +112,13 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
         return; /* it was used, or operators have changed or sent another file since */
     }
     const bool good = daemon_parse_member_config(daemon, member, file, &theirs);
+    if (good && daemon->configs.committed.conf == NULL &&
+        daemon->changes.now.version < theirs.conf->changes.version) {
+        /* A new node needs the change that adds it first. The member sends its file again. */
+        config_version_free(&theirs);
+        return;
+    }
+
     const bool stored = good && store_pushed_file(daemon, &theirs, error, sizeof error) == 0;
     const bool again = good && !stored; /* the disk can have room when the member repeats this */
     if (!again) {
