@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Hosts on loopback that 'slotshare init' and 'join' set up, with real bridges."""
 import contextlib
+import io
 import json
 import socket
 import ssl
@@ -14,7 +15,8 @@ from paths import BUILD, import_from
 from bridges import PATIENCE, SLOTSHARE, Cluster, Node, free_ports, wait_for
 
 import_from(BUILD / "share/slotshare")
-from enrollment import renewal  # noqa: E402
+from enrollment import join, renewal  # noqa: E402
+from enrollment.base import Failure  # noqa: E402
 from enrollment.host import Host  # noqa: E402
 
 DAY = 86400
@@ -50,6 +52,20 @@ class Member(Node):
 
     def join(self, invitation, *words):
         return self.command("join", "--port", self.port, *words, *invitation)
+
+    def join_as_service(self, invitation, meanwhile):
+        """Join as on a host with systemd, and call meanwhile() just before the bridge starts. Return the status and the errors."""
+        def systemctl(_, verb, *_units):
+            if verb == "restart":
+                meanwhile()
+                self.launch(found=False)
+
+        with mock.patch.object(Host, "has_units", return_value=True), mock.patch.object(Host, "systemctl", systemctl), \
+                contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()) as errors:
+            try:
+                return join.main(["--config", self.config, "--port", self.port, *invitation]), errors.getvalue()
+            except Failure as failure:
+                return failure.status, f"{errors.getvalue()}{failure}"
 
     def serve(self):
         self.stop_service()

@@ -15,9 +15,15 @@
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/format/override_json.h"
 
-enum { NO_SESSION_MS = 5000 /* an election takes less */ };
+enum {
+    NO_SESSION_MS = 5000, /* an election takes less */
+    PUSH_MS = 6000,       /* a member that pushes its file has sent it three times by then */
+};
 
 /* ---- files ---- */
+
+static const char keep_their_file[] =
+    "to keep that file, run 'slotshare reload --all' there; or correct the file there, then";
 
 /* Return the digest of the configuration of a member; 0: it is not in contact. */
 static uint64_t config_digest_of_member(const struct daemon *daemon, const struct member *member) {
@@ -60,8 +66,7 @@ static void add_config_mismatch_problem(const struct daemon *daemon, struct memb
         "to update it, run 'slotshare reload --all' on %.64s; or correct its own file, then",
         daemon->conf->node);
     if (compared && member->comparison.file == MEMBER_FILE_EDITED) {
-        facts.advice = "to keep that file, run 'slotshare reload --all' there; or correct the file "
-                       "there, then";
+        facts.advice = keep_their_file;
     }
 
     (void)snprintf(cost, sizeof cost,
@@ -93,6 +98,36 @@ static void add_config_mismatch_problems(struct daemon *daemon, struct problem_l
     }
 }
 
+/* Return a member whose file keeps this new node from joining; NULL: none. */
+static const struct member *find_member_with_other_file(struct daemon *daemon) {
+    daemon_each_member(daemon, member) {
+        const enum member_file file = member->comparison.file;
+        if (file != MEMBER_FILE_UNKNOWN && file != MEMBER_FILE_SAME && member->differs_since != 0 &&
+            daemon->now >= member->differs_since + PUSH_MS &&
+            *daemon_version_mismatch_hint(daemon, member) == '\0') {
+            return member;
+        }
+    }
+    return NULL;
+}
+
+/* `slotshare join` stops waiting when this entry is about a member. */
+static void add_no_limits_problem(struct daemon *daemon, struct problem_list *out) {
+    const struct member *other = find_member_with_other_file(daemon);
+    const char *who = daemon->status.waits_for;
+    char cost[PROBLEM_PART_MAX];
+    struct problem_facts facts = {.kind = "no-limits", .level = PROBLEM_CRITICAL, .cost = cost};
+
+    (void)snprintf(cost, sizeof cost, "it waits for %.200s",
+                   *who != '\0' ? who : "the coordinator");
+    if (other != NULL) {
+        facts.about = other->name;
+        facts.advice = keep_their_file;
+        facts.command = "slotshare reload";
+    }
+    problem_add(out, &facts, "mail is held back, because this new node has no limits yet");
+}
+
 /* Add a configuration that is not committed. */
 static void add_uncommitted_config_problem(struct daemon *daemon, struct problem_list *out) {
     const struct configs *configs = &daemon->configs;
@@ -104,11 +139,7 @@ static void add_uncommitted_config_problem(struct daemon *daemon, struct problem
         daemon_condition_has_lasted(daemon, configs->pending.conf != NULL,
                                     &daemon->shown.pending_since, 2 * daemon->timers.session);
     if (!daemon->serving) {
-        (void)snprintf(cost, sizeof cost, "it waits for %.200s",
-                       *who != '\0' ? who : "the coordinator");
-        facts =
-            (struct problem_facts){.kind = "no-limits", .level = PROBLEM_CRITICAL, .cost = cost};
-        problem_add(out, &facts, "mail is held back, because this new node has no limits yet");
+        add_no_limits_problem(daemon, out);
     } else if (lasts) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
                                   sizeof changes);

@@ -24,7 +24,7 @@ from collections.abc import Callable
 
 from . import certificates, config, protocol
 from .base import LATER, REFUSED, Failure, read, sync_directory, write
-from .host import COMMIT_SECONDS, Host, load, store, wait_for, witnesses
+from .host import COMMIT_SECONDS, Host, find_problem, load, store, wait_for, witnesses
 from .protocol import NAME, Channel, Message, field
 
 CONTACT_SECONDS = 5  # for a bridge that is busy, or has just started
@@ -270,8 +270,15 @@ class Authority:
                              f"'slotshare member remove {other}{' --dead' if member['member_now'] else ''}'")
         if lacking := self.lacking(others, "trusts"):
             raise refuse(f"these members do not trust the new CA yet: {', '.join(lacking)}. Run 'slotshare join' there first")
-        if before is None and not wait_for(lambda: "pending" not in self.host.status(), 30):
+        if before is None and not wait_for(self.is_settled, 30):
             raise refuse("the members have not agreed on a change yet; 'slotshare status' says what they wait for")
+
+    def is_settled(self) -> bool:
+        """Return whether no change is pending. Refuse at once if it needs an operator."""
+        status = self.host.status()
+        if "pending" in status and (differs := find_problem(status, "files-differ")):
+            raise refuse(f"{differs['what']}. Run 'slotshare reload --all' on the member whose file is right, and try again")
+        return "pending" not in status
 
     def admit(self, name: str, url: str, replaces: bool) -> None:
         reason = "--reason", "slotshare join"

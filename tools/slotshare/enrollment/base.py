@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: MIT
-"""Errors, command lines, and atomic writes."""
+"""Errors, progress, command lines, and atomic writes."""
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 import tempfile
-from collections.abc import Callable, Iterable
+import threading
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 REFUSED, USAGE, UNAVAILABLE, OS_ERROR, LATER, NO_PERMISSION, BAD_CONFIG = 1, 64, 69, 71, 75, 77, 78
+QUIET_SECONDS = 3  # a shorter wait needs no explanation
 
 
 class Failure(Exception):
@@ -22,6 +25,21 @@ class Failure(Exception):
 def printable(text: str) -> str:
     """Text from the network must not control the terminal or forge lines of the log."""
     return "".join(letter if letter.isprintable() else " " for letter in text)
+
+
+def show_wait(what: str) -> None:
+    print(printable(f"Waiting for {what} ..."), file=sys.stderr, flush=True)
+
+
+@contextlib.contextmanager
+def waiting_for(what: str) -> Iterator[None]:
+    """Say what the block waits for, if it takes long. A log gets that, too, not only a terminal."""
+    timer = threading.Timer(QUIET_SECONDS, show_wait, [what])
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 def run(command: str, usage: str, main: Callable[[list[str]], int]) -> None:

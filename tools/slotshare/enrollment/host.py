@@ -25,7 +25,7 @@ from pathlib import Path
 import usual_file
 
 from . import config
-from .base import BAD_CONFIG, LATER, UNAVAILABLE, USAGE, Failure, read, write
+from .base import BAD_CONFIG, LATER, QUIET_SECONDS, UNAVAILABLE, USAGE, Failure, printable, read, show_wait, waiting_for, write
 from .protocol import BRIDGE_PORT, NAME, Message, is_host, split_address
 
 BIN = Path(__file__).resolve().parents[3] / "bin"
@@ -80,6 +80,10 @@ def files_of(line: bytes) -> config.Files:
     except (ValueError, KeyError, TypeError):
         raise Failure(UNAVAILABLE, "the bridge has not sent its configuration; restart it, and try again") from None
     return files
+
+
+def find_problem(status: Message, kind: str) -> Message:
+    return next((entry for entry in status.get("trouble", []) if entry["kind"] == kind), {})
 
 
 def witnesses(status: Message) -> set[str]:
@@ -233,10 +237,14 @@ class Host:
         directory = config.get(files, "node", "directory")
         return call(BIN / "slotshare", command, "--name", self.segment(files), *(["--directory", directory] if directory else []), *words)
 
-    def status(self) -> Message:
-        """Return 'slotshare status --json', or nothing unless the bridge runs as a member."""
+    def any_status(self) -> Message:
+        """Return 'slotshare status --json', also of a single host and of a new one; nothing if it fails."""
         code, text = self.slotshare("status", "--json")
-        status: Message = json.loads(text) if code == 0 else {}
+        return json.loads(text) if code == 0 else {}
+
+    def status(self) -> Message:
+        """As any_status(), but nothing unless the bridge runs as a member."""
+        status = self.any_status()
         return status if status.get("epoch") else {}
 
     def own_address(self) -> tuple[str, int] | None:
@@ -300,7 +308,8 @@ class Host:
                     + f"    slotshare enroll --config {self.path}")
         units = [BRIDGE_UNIT, ENROLL_UNIT] if bridge else [ENROLL_UNIT]
         self.systemctl("enable", *units)
-        self.systemctl("restart", *units)
+        with waiting_for(f"systemd to start {' and '.join(units)}"):
+            self.systemctl("restart", *units)
         return ""
 
     def stop(self) -> None:
@@ -312,15 +321,43 @@ class Host:
             if process > 0:  # otherwise it is in another container
                 os.kill(process, signal.SIGTERM)
 
-    def await_session(self) -> Message:
-        def takes_part(status: Message) -> bool:
-            needs_none = bool(status) and status["node"] in {*status["changes"]["drained"], *witnesses(status)}
-            return bool(status.get("coordinator" if needs_none else "session"))
+    def awaited(self) -> str:
+        """Say what a bridge without a session waits for. Ask it directly, because the segment can still be that of a single host."""
+        try:
+            status = json.loads(self.ask_bridge(command="status"))
+        except (OSError, ValueError):
+            return "the bridge of this host to answer"
 
-        if not wait_for(lambda: takes_part(self.status()), COMMIT_SECONDS):
-            raise Failure(LATER, f"the bridge runs, but has no session after {COMMIT_SECONDS} s. It goes on trying; "
-                          "'slotshare status' on the CA host says what the cluster waits for")
-        return self.status()
+        if members := status.get("pending", {}).get("waits_for"):
+            return f"the members to agree: {members}"
+        if not status.get("coordinator"):
+            return "the members to elect a coordinator"
+        return f"the coordinator, {status['coordinator']}, to give this host its shares"
+
+    def await_session(self) -> None:
+        """Wait until this host takes part, and say for what. Fail at once if only an operator can end the wait."""
+        began, shown = time.monotonic(), ""
+
+        def takes_part() -> bool:
+            nonlocal shown
+            status = self.any_status()
+            if status.get("epoch"):
+                needs_none = status["node"] in {*status["changes"]["drained"], *witnesses(status)}
+                if status.get("coordinator" if needs_none else "session"):
+                    return True
+
+            if other := printable(find_problem(status, "no-limits").get("about", "")):
+                raise Failure(LATER, f"{other} has loaded other limits during the join, so mail on this host waits. "
+                              f"The join finishes by itself when you run this on {other}:\n"
+                              f"    sudo slotshare reload --all\n{next_step()}")
+            if time.monotonic() >= began + QUIET_SECONDS and (what := self.awaited()) != shown:
+                show_wait(what)
+                shown = what
+            return False
+
+        if not wait_for(takes_part, COMMIT_SECONDS):
+            raise Failure(LATER, printable(f"after {COMMIT_SECONDS} s, this host still waits for {shown}. Its bridge goes on trying; "
+                                           "'slotshare status' on the CA host says more"))
 
 
 def next_step() -> str:

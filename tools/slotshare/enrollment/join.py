@@ -10,7 +10,7 @@ import sys
 
 from . import addresses, certificates, config, leave, protocol, renewal
 from .authority import Authority
-from .base import REFUSED, UNAVAILABLE, USAGE, Failure, number, parse, printable, read
+from .base import REFUSED, UNAVAILABLE, USAGE, Failure, number, parse, printable, read, waiting_for
 from .host import Host, next_step
 from .protocol import BRIDGE_PORT, ENROLL_PORT, Message, field
 
@@ -48,7 +48,7 @@ Exit status:
   64     wrong usage
   69     a host cannot be reached, or openssl or systemctl failed
   71     an error of the operating system
-  75     the files are written, but the members have not agreed yet
+  75     the files are written, but the members have not agreed yet; the reason is printed
   77     no permission: use sudo
   78     the configuration would have errors; nothing was changed
 """
@@ -144,11 +144,6 @@ def save_certificates(host: Host, key: str, answer: Message, /, **record: object
         renewal.renew(host)
 
 
-def show_progress(text: str) -> None:
-    if sys.stderr.isatty():
-        print(f"{text} ...", file=sys.stderr)
-
-
 def main(words: list[str]) -> int:
     options, operands = parse(words, ["config", "node", "address", "port"], ["replace", "replace-limits"])
     if len(operands) != 2:
@@ -175,11 +170,12 @@ def main(words: list[str]) -> int:
     key = keeps_key and read(host.key) or certificates.new_key()
     request = certificates.request(key)
 
-    show_progress(f"Waiting for {server[0]} to accept this host")
-    channel = protocol.connect(*server, pin)
+    with waiting_for(f"a connection to {protocol.join_address(*server)}"):
+        channel = protocol.connect(*server, pin)
     address = options.get("address") or channel.connection.getsockname()[0]
     url = protocol.bridge_url(address, port)
-    with channel.connection, contextlib.nullcontext() if kind is Kind.SAME else open_port(host, address, port):
+    with channel.connection, contextlib.nullcontext() if kind is Kind.SAME else open_port(host, address, port), \
+            waiting_for(f"{server[0]} to accept this host, after any earlier join or change"):
         try:
             answer = channel.ask(command="join", token=token, name=name, host=address, port=port, request=request,
                                  certificate=read(host.certificate), has_state=not is_new, replace="replace" in options,
@@ -209,7 +205,6 @@ def main(words: list[str]) -> int:
     if not is_new:
         follow_ca_host(host, server[0], members)
     if not left and kind is not Kind.SAME:
-        show_progress("Waiting for the other members")
         host.await_session()
     if not is_new:
         moved = f"is at {url} now, and" if kind is Kind.MOVED else "now"
