@@ -28,6 +28,15 @@ function runsOf(series, top) {
 }
 
 /**
+ * @param {MailPast} past
+ * @returns {boolean} whether its chart would show any mail
+ */
+function hasChart(past) { // eslint-disable-line no-unused-vars -- both pages call it
+  const all = [past.queued, past.sent_per_minute, past.deferred_per_minute, past.rejected_per_minute];
+  return past.queued.length > 1 && all.some(series => series.some(n => n > 0));
+}
+
+/**
  * @param {MailPast} past with at least two readings
  * @param {number} interval in ms
  * @returns {Element}

@@ -25,7 +25,7 @@ function showChanges({changes, left_out: unsent, error}) {
   byId("changes").parentNode.hidden = changes.length === 0 && !error;
   show("changes", error ? note(error) : shortened("changes", changes, shown =>
     table("Changes", ["when", "who", "what", "state"], shown.map(change => [keyOfChange(change), when(change.at),
-      authorOf(change), [deedOf(change), line("quiet", reasonOf(change))], stateOf(change)])), unsent));
+      authorOf(change), [deedOf(change), line("quiet", reasonOf(change))], stateOf(change)])), {unsent}));
 }
 
 function showToday({counters, since, error}) {
@@ -49,7 +49,7 @@ function showCounters(status) {
       : shortened("limits", status.counters, shown => table("Limits",
         ["receiver", "remark", "#in use", "#on this host", "#its share", "#processes waiting here"],
         shown.map(c => [c.name, counterLink(c.name), remark(c), usage({...c, in_use: c.cluster_in_use, partial: isPartial(status)}),
-          number(c.in_use), number(c.share), number(c.waiting)])), status.left_out),
+          number(c.in_use), number(c.share), number(c.waiting)])), {unsent: status.left_out}),
     note(status.left_out > 0 && "Type a part of a name to find the others. ",
       status.idle > 0 && `${counted(status.idle, "idle counter")} can be found by name.`));
 }
@@ -67,7 +67,7 @@ function showCluster(facts) {
   const todo = status.trouble.filter(entry => entry.level !== "note");
   const notes = status.trouble.filter(entry => entry.level === "note" && !isAboutLimit(entry));
   byId("alarms").hidden = todo.length === 0;
-  show("tasks", shortened("problems", todo, tasks));
+  show("tasks", tasks(todo));
   show("notes", notes.length > 0 && shortened("notes", notes, tasks));
   showMail(facts);
   showNodes(status);

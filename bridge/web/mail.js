@@ -1,15 +1,19 @@
 // SPDX-License-Identifier: MIT
 /* The table of mail: what waits in the queues of all nodes, and until when. A figure that no node has reported is null. */
-/* global byId, make, note, show, table, number, counted, listed, nameOf, counterLink, usage, line, sentence, shortened, causeOf,
-   figuresOf, isAboutLimit, mailChart, clock */
+/* global byId, make, note, show, table, number, counted, listed, nameOf, counterLink, usage, suffixText, line, sentence,
+   shortened, causeOf, figuresOf, isAboutLimit, isPartial, hasChart, mailChart, clock */
 
 /**
  * @typedef {{name: string, state: string, connections: ?number, connection_limit: ?number, queued: ?number,
  *   sent_per_minute: ?number, oldest_ms: ?number, empty_in_ms: ?number, opens_at: ?number, deferred_percent: ?number,
- *   rejected_percent: ?number, unreachable_percent: ?number, last_reply: ?string, last_reply_at: ?number}} MailRow
- * @typedef {{kind: string, about: string, what: string, cost: string}} Entry of the list of what is wrong
+ *   rejected_percent: ?number, unreachable_percent: ?number, last_reply: ?string, last_reply_at: ?number,
+ *   floods: ?boolean, outlives_queue: ?boolean}} MailRow
+ * @typedef {{kind: string, level: string, about: string, what: string, cost: string}} Entry of the list of what is wrong
  * @typedef {{limits: MailRow[], untried: number, uncounted_on: string[], left_out: boolean, tried_only: boolean}} Mail
  */
+
+/* From this share of the attempts, failures stand out. Ordinary mail has a few. */
+const MANY_PERCENT = 10;
 
 /**
  * Say a time with one unit, because the estimate is not more exact.
@@ -62,6 +66,46 @@ function rowsOf(mail) {
 }
 
 /**
+ * @param {MailRow} row
+ * @param {Entry[]} trouble
+ * @returns {number} 0: all is well; otherwise higher for worse: the share of its attempts that fail, and more for an alarm
+ */
+function troubleOf(row, trouble) {
+  const entries = trouble.filter(entry => rowNameOf(entry.about) === row.name);
+  const hasAlarm = row.state === "stuck" || row.floods || row.outlives_queue || entries.some(entry => entry.level !== "note");
+  const isSlowed = entries.some(entry => entry.kind === "paced" || entry.kind === "blocked");
+  const failed = (row.deferred_percent ?? 0) + (row.rejected_percent ?? 0) + (row.unreachable_percent ?? 0);
+
+  if (hasAlarm) return 100 + failed;
+  if (isSlowed) return Math.max(MANY_PERCENT, failed);
+  return failed >= MANY_PERCENT ? failed : 0;
+}
+
+/**
+ * Find the rate limits of a row. Of those for several source addresses, the fullest one stands for all.
+ * @param {MailRow} row
+ * @param {object} facts as from gather()
+ * @returns {Array} a text and a bar for each
+ */
+function ratesOf(row, facts) {
+  const {counters, needs} = facts.status;
+  /* A limit for which mail waits is in `needs`, also if this host has no counter of it. */
+  const all = [
+    ...counters.filter(counter => !needs.some(need => need.counter === counter.name))
+      .map(counter => ({...counter, counter: counter.name, in_use: counter.cluster_in_use, partial: isPartial(facts.status)})),
+    ...needs.map(need => figuresOf(need, facts))];
+  const rates = all.filter(rate => rate.seconds > 0 && rate.limit >= 0 && !rate.observed && rowNameOf(rate.counter) === row.name);
+
+  const fullest = new Map();
+  for (const rate of rates) {
+    const suffix = rate.counter.split(",").at(-1);
+    if (rate.in_use >= (fullest.get(suffix)?.in_use ?? 0)) fullest.set(suffix, rate);
+  }
+  const unitOf = suffix => suffixText(suffix.replace("node-", "")) + (suffix.startsWith("node-") ? " of this host" : "");
+  return [...fullest.keys()].sort().map(suffix => usage(fullest.get(suffix), unitOf(suffix)));
+}
+
+/**
  * Say what waits under the limit with the longest queue, and whether that is all.
  * @param {Mail} mail
  * @param {Entry[]} waits for which deliveries wait, also if no mail server reports its queue
@@ -89,9 +133,10 @@ function mailSentence(mail, waits) { // eslint-disable-line no-unused-vars -- cl
 function cellsOf(row, entries, facts) {
   const {cluster, mail, needs} = facts.status;
   const figure = (n, text) => typeof n === "number" ? text(n) : "–";
-  const percent = n => make(n >= 10 ? "b" : "span", {class: n >= 10 ? "warning" : ""}, `${n}%`);
+  const percent = n => n >= MANY_PERCENT ? make("b", {class: "warning"}, `${n}%`) : `${n}%`;
   const need = needs.find(each => each.counter === row.name);
-  const connections = need ? usage(figuresOf(need, facts)) : figure(row.connections, n => usage({in_use: n, limit: row.connection_limit}));
+  const open = need ? figuresOf(need, facts) : {in_use: row.connections, limit: row.connection_limit};
+  const limits = [...typeof open.in_use === "number" ? [usage(open, "connections")] : [], ...ratesOf(row, facts)];
   /* That the connections of the file are in use is what the row says anyway. */
   const isPlain = entry => entry.kind === "mail-waits" && cluster.every(node => node.state === "works") &&
     needs.some(each => each.counter === entry.about && each.seconds === 0 && each.cause === "file");
@@ -107,9 +152,9 @@ function cellsOf(row, entries, facts) {
     row.unreachable_percent > 0 && line("warning", `${row.unreachable_percent}% of the attempts could not connect.`),
     row.last_reply && line("quiet", `Last refusal, ${when(row.last_reply_at)}: “${row.last_reply}”`)];
 
-  return [row.name, [counterLink(row.name), remarks], connections, figure(row.queued, n => number(n) + orMore(mail)),
-    figure(row.sent_per_minute, number), figure(row.deferred_percent, percent), figure(row.rejected_percent, percent),
-    figure(row.oldest_ms, roughly), forecastOf(row, mail)];
+  return [row.name, [counterLink(row.name), remarks], limits.length > 0 ? limits : "–",
+    figure(row.queued, n => number(n) + orMore(mail)), figure(row.sent_per_minute, number),
+    figure(row.deferred_percent, percent), figure(row.rejected_percent, percent), figure(row.oldest_ms, roughly), forecastOf(row, mail)];
 }
 
 /** @param {object} facts as from gather() */
@@ -121,12 +166,14 @@ function showMail(facts) { // eslint-disable-line no-unused-vars -- cluster.js c
     const name = rowNameOf(about);
     if (!rows.some(row => row.name === name)) rows.push({name, state: kind === "mail-waits" ? "unknown" : "empty"});
   }
+  rows.sort((a, b) => troubleOf(b, trouble) - troubleOf(a, trouble));
+  const troubled = rows.filter(row => troubleOf(row, trouble) > 0).map(row => row.name);
 
-  const titles = ["receiver or sender", "#connections", "#queued", "#sent/min", "#deferred", "#rejected", "#oldest", "#empty in"];
+  const titles = ["receiver or sender", "#in use", "#queued", "#sent/min", "#deferred", "#rejected", "#oldest", "#empty in"];
   const cells = row => cellsOf(row, entries.filter(entry => rowNameOf(entry.about) === row.name), facts);
   const uncounted = mail.uncounted_on.map(node => node || "this host");
   show("queues",
-    rows.length > 0 && shortened("receivers", rows, shown => table("Mail", titles, shown.map(cells))),
+    rows.length > 0 && shortened("receivers", rows, shown => table("Mail", titles, shown.map(cells)), {always: troubled.length}),
     rows.length + uncounted.length + mail.untried === 0 && !mail.tried_only && note("No mail waits for a limit."),
     mail.tried_only && note("Mail that Exim has not tried yet is not counted."),
     (mail.left_out || rows.length >= 20 || trouble.some(entry => entry.kind === "more")) &&
@@ -134,7 +181,8 @@ function showMail(facts) { // eslint-disable-line no-unused-vars -- cluster.js c
     mail.untried > 0 && note(`Not tried yet, so under no known limit: ${counted(mail.untried, "message")}.`),
     uncounted.length > 0 && note(`Queued mail is not counted on ${listed(uncounted)}: no mail server there reports its queue.`));
 
-  const drawn = past.limits.filter(limit => limit.name !== "senders" && limit.queued.length > 1);
+  const drawn = rows.flatMap(row => past.limits.filter(limit => limit.name === row.name && hasChart(limit)));
   byId("flow").hidden = drawn.length === 0;
-  show("flows", shortened("charts", drawn, shown => make("div", {class: "charts"}, shown.map(one => mailChart(one, past.interval_ms)))));
+  show("flows", shortened("charts", drawn, shown => make("div", {class: "charts"}, shown.map(one => mailChart(one, past.interval_ms))),
+    {always: drawn.filter(one => troubled.includes(one.name)).length}));
 }

@@ -76,9 +76,9 @@ function table(label, titles, rows) {
 /* How many rows the reader has asked for, by list. */
 const lengths = {};
 
-/* Show the first rows of a long list, and a button for more. `unsent` further ones are not on the page. */
-function shortened(name, rows, draw, unsent = 0) {
-  const shown = rows.slice(0, lengths[name] ?? 10);
+/* Show the first rows of a long list, at least `always`, and a button for more. `unsent` further ones are not on the page. */
+function shortened(name, rows, draw, {unsent = 0, always = 0} = {}) {
+  const shown = rows.slice(0, Math.max(always, lengths[name] ?? 10));
   const all = rows.length + unsent;
   const more = shown.length < rows.length;
   return [draw(shown), (all > shown.length || name in lengths) && note(`${shown.length} of ${number(all)}. `,
@@ -146,11 +146,12 @@ function counterLink(counter) {
 const windowText = seconds => !(seconds > 0) ? ""
   : {1: " a second", 60: " a minute", 3600: " an hour", 86400: " a day"}[seconds] ?? ` in ${number(seconds)} s`;
 
-/* Show the use of a limit. `kept` slots are those of nodes that are down. `partial`: the slots of some node are unknown. */
-function usage({in_use: used, limit, seconds, kept = 0, partial = false}) {
+/* Show the use of a limit. `kept` slots are those of nodes that are down. `partial`: the slots of some node are unknown.
+   `unit`: what it counts, if the table does not say that. */
+function usage({in_use: used, limit, seconds, kept = 0, partial = false}, unit = "") {
   if (!(limit >= 0)) return number(used);
   const part = n => make("i", {style: `width: ${Math.min(100, 100 * n / Math.max(limit, 1))}%`});
-  return [`${partial && used < limit ? "at least " : ""}${number(used)} of ${number(limit)}${windowText(seconds)}`,
+  return [`${partial && used < limit ? "at least " : ""}${number(used)} of ${number(limit)}${unit && ` ${unit}`}${windowText(seconds)}`,
     make("span", {class: "bar", "aria-hidden": true}, part(used), part(kept))];
 }
 

@@ -118,10 +118,11 @@ function chart(series, limit, interval, partial) {
 function showPast({status, today, changes}, limit) {
   const series = status.history.counters[limit.counter], day = today.counters.find(c => c.name === limit.counter);
   const own = changes.changes.filter(change => isChangeOf(limit, change));
-  const mail = status.mail_history.limits.find(past => past.name === rowNameOf(limit.counter) && past.queued.length > 1);
+  const mail = status.mail_history.limits.find(past => past.name === rowNameOf(limit.counter) && hasChart(past));
   if (mail) show("chart", mailChart(mail, status.mail_history.interval_ms));
-  else show("chart", series?.cluster_in_use.some(n => n !== null)
-    ? chart(series, limit.limit, status.history.interval_ms, isPartial(status)) : note("This host has no readings of it yet."));
+  else if (!series?.cluster_in_use.some(n => n !== null)) show("chart", note("This host has no readings of it yet."));
+  else if (sum([...series.cluster_in_use, ...series.refused]) === 0) show("chart", note("It was unused in each recent reading."));
+  else show("chart", chart(series, limit.limit, status.history.interval_ms, isPartial(status)));
   show("full", day && make("p", {}, day.full_s > 0 ? `Full for ${duration(day.full_s)} today` : "Not full today",
     day.longest_wait_ms > 0 && `; the longest wait was ${duration(day.longest_wait_ms / 1000)}`, "."));
   show("past", own.length === 0 ? note(changes.error ?? "None is recorded.") : shortened("changes", own, shown =>

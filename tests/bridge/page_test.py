@@ -252,6 +252,40 @@ class OnASingleHost(Case):
         self.go("mx.example.com", "mx.example.com")
         self.see("#why", r"[12] are known to be sent. Only assumed: 1\d, because this host .* just before a boot \(until \S+")
 
+    def test_trouble_comes_first(self) -> None:
+        cluster, node = self.start("[global]\nconnections = 20\n")
+
+        def row(name: str, queued: int = 0, recent: tuple[int, ...] = (50, 1, 0, 0), **more: object) -> dict[str, object]:
+            return {"name": f"domain:{name}", "queued": queued, "outcomes": {"recent": recent, "total": recent}, **more}
+
+        def names(selector: str) -> list[str]:
+            return list(self.page.run(f"[...document.querySelectorAll('{selector} a')].map(link => link.textContent)"))
+
+        failing = [row(f"defers{n}", recent=(10 - n, 10 + n, 0, 0)) for n in range(9)]
+        failing += [row("rejects", recent=(0, 0, 3, 0)), row("unreachable", recent=(4, 0, 0, 1)), row("stuck", 1, stuck_s=90)]
+        self.open(cluster)
+        with reporting(os.path.join(node.directory, node.segment), row("busy", 900), row("idle"), *failing):
+            self.see("#tasks", "stuck")
+            self.see("#queues", "12 of 14. Show more")
+            self.assertEqual(names("#queues"), ["stuck", "rejects", *(f"defers{n}" for n in reversed(range(9))), "unreachable"])
+
+            # The others have had no mail for a minute.
+            self.see("#flows", "busy")
+            self.assertEqual(names("#flows"), ["stuck", "busy"])
+
+    def test_a_rate_has_a_bar(self) -> None:
+        cluster, node = self.start('[limit "relay"]\nhosts = relay.example\nmessage_rate = 4/10s\nconnection_rate = 50/10s\n')
+
+        def send() -> None:
+            node.ask("run", "--host", "relay.example", "--wait", "0", "--", "true")
+        self.open(cluster)
+        with reporting(os.path.join(node.directory, node.segment), {"name": "limit:relay", "queued": 9}):
+            self.see("#queues", r"4 of 4 messages in 10 s \d+ of 50 new connections in 10 s", send)
+            self.assertEqual(self.page.run("document.querySelectorAll('#queues .bar').length"), 2)
+            for width in (320, 820):
+                self.page.resize(width, 900)
+                self.assertLessEqual(self.page.run("document.documentElement.scrollWidth"), width)
+
     def test_many_counters(self) -> None:
         cluster, _ = self.start("[global]\ncluster_max_outbound_connections = 20\n" + limits())
         self.assertEqual(int(cluster.worker(0, "").ask("keep 5000")), 5000)
