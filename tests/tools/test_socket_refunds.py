@@ -198,7 +198,7 @@ class LongTimeTest(ServiceCase):
     """Exim's waits and outages of minutes, which the clocks of all programs skip."""
     watches, process = EximTest.watches, EximTest.process
     RATES = {"messages": "message_rate = 1/60", "recipients": "recipient_rate = 1/60", "connects": "connection_rate = 1/5m",
-             "slow": "message_rate = 1/30"}
+             "slow": "message_rate = 1/30", "list": "recipient_rate = 200/60\nmessage_rate = 9/1d"}
 
     def limits(self):
         return (LIMITS + "".join(f'[domain "{name}.example"]\n{rate}\n' for name, rate in self.RATES.items())
@@ -262,6 +262,23 @@ class LongTimeTest(ServiceCase):
             self.skip(62)
             self.assertRegex(answer.result(), "^ok")
             self.assertEqual(self.used(), 1)
+
+    def test_a_part_of_a_list_counts_in_full_at_the_next_host(self):
+        def for_list(*events):
+            return [re.sub("( |$)", " domain=list.example sender= ", event, count=1) for event in events]
+
+        counter = "domain:list.example,recipients"
+        eventually("it has room", lambda: request(self.socket, "look domain=list.example") == "yes")
+        with self.process() as parent, self.process() as first, self.process() as second:
+            parent(*for_list(*["address"] * 180))
+            for batch in first, second:
+                parent(*for_list("routed"))
+                batch(*for_list(*session(1, LATER)))
+            answer = self.threads.submit(first, *for_list(*session(2, host="mx2.example")[:2]))
+            eventually("it waits", lambda: answer.done() or self.counter(counter)["refusals"])
+            self.skip(62)
+            self.assertRegex(answer.result(), "^ok")
+            self.assertEqual(self.in_use(counter), 100)
 
     def test_a_queue_runner_waits_for_a_slow_rate(self):
         with self.process("second") as second, self.process() as exim:

@@ -56,9 +56,9 @@ int64_t next_host_begin_wait(struct service *service, struct client *client,
     const uint64_t counted = strtoull(transport->counted, NULL, 16);
     const bool was_offered =
         transport->greeted_by != 0 && transport->greeted_by != transport->address;
-    const bool counts_anew =
-        counted != 0 && (counted != limits.message_key ||
-                         (was_offered && needs_place_in_line(&limits, count_recipients(request))));
+    const bool joins_line = was_offered && refund_is_exact(service, client) &&
+                            needs_place_in_line(&limits, count_recipients(request));
+    const bool counts_anew = counted != 0 && (counted != limits.message_key || joins_line);
     const bool is_refunded = counts_anew && refund_before_counting_anew(service, client, counted);
     if (is_refunded) {
         transport->counted[0] = '\0';
