@@ -1,27 +1,29 @@
 # SPDX-License-Identifier: MIT
 """Did mail wait although its limits had room? The judge counts what the receivers have seen, and never asks slotshare.
 
-It looks at each second between a message's submission and the first attempt for its last recipient. The message is late after
-LATE_S seconds in a row without a reason to wait. The only excuses are a receiver's refusal and the costs in docs/guarantees.md."""
+It looks at each second between a message's submission and the first attempt for its last recipient, at the MX host that would
+take it. The message is late after LATE_S seconds in a row without a reason to wait. The only excuses are a receiver's refusal and
+the costs in docs/guarantees.md."""
 
 import collections
 import math
 
 from paths import import_from
+from records import FIRST_HOST
 
 import_from("tests/same_mail")
 from limits import over_rate  # noqa: E402
 
-LATE_S = 120
+LATE_S = 120  # this includes the wait for one of Exim's queue runs, which start each minute
 AVOID_S = 300  # for so long, a mail server defers new mail for a receiver that has refused its connection
 RETRY_S = 600  # Postfix's first back-off, and the wait for its next queue run
 TAKE_OVER_S = 60  # "a host dies: its share of each limit stays unused for less than a minute"
 LONGEST_RATE_S = 60  # a limit with a longer window is a quota
 ALARM_LAG_S = 60  # an alarm can outlast its cause
-RUNNER_S, RUNNER_MESSAGES = 60, 20  # a busy queue runner tries at least so many messages in that time
 IN_FLIGHT_S = 30  # a mail server that goes down repeats its unfinished deliveries
 
 DOWN = ("reboot", "power cut", "off")
+INTERRUPTIONS = (*DOWN, "drain", "upgrade")
 ALARM_CAUSES = {**dict.fromkeys(("down", "cut-link", "no-session", "quota-set-aside"), (*DOWN, "upgrade", "join")),
                 "files-differ": ("reload",), "refused": ("outage",), "unreachable": ("outage",),
                 **dict.fromkeys(("file-refused", "no-limits", "postfix", "exim"), ("join",))}  # between the operator's commands
@@ -49,21 +51,20 @@ class Judge:
     def __init__(self, records):
         self.records = records
         self.tried, self.arrivals = {}, collections.defaultdict(list)  # by recipient
+        self.put_off = collections.defaultdict(list)  # by recipient: the times of its attempts at a first host
         self.counted = collections.defaultdict(list)  # (limit, counter): [(attempt, weight)]
         self.refused_connections = [attempt for attempt in records.attempts if not attempt.recipients]
         for attempt in sorted(records.attempts):
             for recipient in attempt.recipients:
-                self.tried.setdefault(recipient, attempt.at)
+                if attempt.refusal == FIRST_HOST:
+                    self.put_off[recipient].append(attempt.at)
+                else:
+                    self.tried.setdefault(recipient, attempt.at)
                 if not attempt.refusal:
                     self.arrivals[recipient].append(attempt.at)
             for limit in records.limits:
                 if limit.window and (count := weight(limit, dict.fromkeys(attempt.recipients, attempt.receiver))):
                     self.counted[limit, counter(limit, attempt)].append((attempt, count))
-
-        self.tried_from_queue = collections.defaultdict(list)  # by host
-        for mail in records.submissions:
-            if mail.at + RUNNER_S < self.first_attempt(mail) < records.end:
-                self.tried_from_queue[mail.host].append(self.first_attempt(mail))
 
     def events(self, kinds, at, after=0):
         """Those that go on at this time, or have ended at most `after` seconds before."""
@@ -77,6 +78,18 @@ class Judge:
         return max([limit.allowed] + [event.about.get(limit.name, 0) for event in self.events(["reload"], at, math.inf)
                                       if event.ended <= at or not is_certain])
 
+    def starts_over(self, mail, attempt):
+        """Is this mail back at the first host, although no event has interrupted its way to the next one?
+
+        Such an attempt is no reason for the mail itself to wait, or it could use up its own rate for ever."""
+        if attempt.refusal != FIRST_HOST or attempt.recipients[0] not in mail.recipients:
+            return False
+
+        previous = max((at for at in self.put_off[attempt.recipients[0]] if at < attempt.at), default=None)
+        if previous is None:
+            return False
+        return not any(event.about == mail.host for event in self.events(INTERRUPTIONS, attempt.at, attempt.at - previous))
+
     def used(self, limit, mail, at):
         if limit.unit == "connections":
             return sum(one.began <= at < one.ended and one.receiver == limit.receiver and counter(limit, one) == counter(limit, mail)
@@ -85,7 +98,7 @@ class Judge:
         recent = [(attempt, count) for attempt, count in self.counted.get((limit, counter(limit, mail)), ())
                   if at - limit.window < attempt.at <= at]
         if limit.window <= LONGEST_RATE_S:
-            return sum(count for _, count in recent)
+            return sum(count for attempt, count in recent if not self.starts_over(mail, attempt))
 
         used = sum(count for attempt, count in recent if not attempt.refusal)
         if limit.per == "sender":
@@ -143,11 +156,6 @@ class Judge:
         return self.hosts(at) == 2 and any(start.about == host for down in self.events(DOWN, at, LONGEST_RATE_S)
                                            for start in self.events(["join", "drain"], down.began, LONGEST_RATE_S))
 
-    def awaits_queue_runner(self, host, at):
-        """Guarantees: Exim's queue runners send "one message at a time". That excuses nothing while they send little."""
-        tried = sum(at - RUNNER_S < time <= at for time in self.tried_from_queue[host])
-        return " exim " in self.records.title and tried >= RUNNER_MESSAGES
-
     def lacks_room(self, mail, at):
         return any(self.used(limit, mail, at) + self.cost_of_faults(limit, mail, at) + needed > self.allowed(limit, at)
                    for limit in reversed(self.records.limits) if (needed := weight(limit, mail.recipients)))
@@ -158,8 +166,7 @@ class Judge:
         if any(one.host == mail.host and one.receiver in mail.recipients.values() and mail.at < one.at + AVOID_S
                and one.at <= at < max(one.at, mail.at) + RETRY_S for one in self.refused_connections):
             return True
-        excuses = self.is_alone_after_crash, self.is_alone_too_soon, self.awaits_queue_runner
-        return self.lacks_room(mail, at) or any(excuse(mail.host, at) for excuse in excuses)
+        return self.lacks_room(mail, at) or self.is_alone_after_crash(mail.host, at) or self.is_alone_too_soon(mail.host, at)
 
     def first_attempt(self, mail):
         return max(self.tried.get(recipient, self.records.end) for recipient in mail.recipients)
@@ -180,8 +187,10 @@ class Judge:
                 at = since + LATE_S
                 usage = ", ".join(f"{limit.name} {self.used(limit, mail, at)} of {self.allowed(limit, at)}"
                                   for limit in self.records.limits if weight(limit, mail.recipients))
-                yield Finding(at, "late", f"{describe(mail)} had room from {since} s ({usage}), "
-                                          f"and waited until {self.first_attempt(mail):.0f} s")
+                was_put_off = any(time < at for recipient in mail.recipients for time in self.put_off[recipient])
+                verdict = "late for the next host" if was_put_off else "late"
+                yield Finding(at, verdict, f"{describe(mail)} had room from {since} s ({usage}), "
+                                           f"and waited until {self.first_attempt(mail):.0f} s")
 
     def exceeded_rates(self):
         ends = [event.began for event in self.records.events if event.kind == "reload"] + [self.records.end]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import judge
 import records
-from records import Alarm, Attempt, Census, Connection, Event, Limit, Records, Submission
+from records import FIRST_HOST, Alarm, Attempt, Census, Connection, Event, Limit, Records, Submission
 
 EACH = Limit("each", "recipients", 200, 3600, per="sender")
 RELAY = Limit("relay", "recipients", 200, 86400, receiver="mx")
@@ -19,6 +19,11 @@ SLOT = Limit("slot", "connections", 1, per="host", receiver="mx")
 
 def sent(count, at=1, sender="ann", refusal="", domain="a.example"):
     return Attempt(at, "mta2", "mx", sender, [f"r{number}@{domain}" for number in range(count)], refusal)
+
+
+def put_off(*times):
+    """The first host defers the message of month()."""
+    return [Attempt(at, "mta1", "mx", "ann", ["to0@a.example"], FIRST_HOST) for at in times]
 
 
 def month(*facts, tried=400, size=1, hosts=3):
@@ -144,15 +149,16 @@ class Delay(unittest.TestCase):
         for other in {"began": 71}, {"ended": 210}:
             self.late(drain, off._replace(**other), hosts=2)
 
-    def test_busy_queue_runner(self):
-        def is_late(count=20, host="mta1", given=130, server="exim", tried=370):
-            backlog = [Submission(given, host, "bob", {address: "mx"}) for address in sent(count).recipients]
-            facts = month(*backlog, sent(count, 200, "bob"), tried=tried)._replace(title=f"1 x {server} on trixie")
-            return bool(judge.findings(facts))
+    def test_backlog_of_exim_needs_full_slots(self):
+        def is_late(*connections):
+            backlog = [Submission(100, "mta1", "bob", {f"r{at}@a.example": "mx"}) for at in range(101, 400)]
+            attempts = [Attempt(at, "mta1", "mx", "bob", [f"r{at}@a.example"]) for at in range(101, 400)]
+            facts = month(SLOT._replace(allowed=2), *backlog, *attempts, *(Connection(*times, "mta1", "mx") for times in connections))
+            return bool(judge.findings(facts._replace(title="1 x exim on trixie")))
 
-        self.assertFalse(is_late())
-        for other in {"count": 19}, {"host": "mta2"}, {"given": 150}, {"server": "postfix"}, {"tried": 390}:
-            self.assertTrue(is_late(**other), other)
+        self.assertTrue(is_late((100, 400)))
+        self.assertFalse(is_late((100, 400), (220, 400)))
+        self.assertTrue(is_late((100, 400), (221, 400)))
 
     def test_refused_connection(self):
         refusal = Attempt(90, "mta1", "mx", "", [], "greeting")
@@ -168,6 +174,47 @@ class Delay(unittest.TestCase):
         self.late(EACH, sent(100, refusal="content"), sent(100, 2))
         self.late(RELAY, sent(200, refusal="content"))
         self.excused(RATE, sent(1, 220, refusal="content"))
+
+
+class NextHost(unittest.TestCase):
+    def late(self, *facts, tried):
+        self.assertEqual(verdicts(*facts, tried=tried), ["late for the next host"])
+
+    def excused(self, *facts, tried):
+        self.assertEqual(verdicts(*facts, tried=tried), [])
+
+    def test_two_minutes(self):
+        self.excused(*put_off(101), tried=220)
+        self.late(*put_off(101), tried=221)
+
+    def test_late_for_the_first_host_already(self):
+        self.assertEqual(verdicts(*put_off(300), tried=301), ["late"])
+
+    def test_next_host_defers_too(self):
+        refusal = Attempt(220, "mta1", "mx", "ann", ["to0@a.example"], "recipient")
+        self.excused(*put_off(101), refusal, tried=900)
+        self.late(*put_off(101), refusal._replace(at=221), tried=900)
+
+    def test_first_attempt_uses_the_rate(self):
+        self.excused(RATE, *put_off(101), tried=281)
+        self.late(RATE, *put_off(101), tried=282)
+        self.late(RATE._replace(allowed=2), *put_off(101), tried=221)
+
+    def test_first_attempt_uses_no_quota(self):
+        self.late(RELAY._replace(allowed=1), *put_off(101), tried=221)
+
+    def test_starting_over_is_no_reason_to_wait(self):
+        self.late(RATE, *put_off(101, 200), tried=282)
+        self.excused(RATE, *put_off(101), sent(1, 200, refusal=FIRST_HOST), tried=282)
+
+    def test_starting_over_after_an_event(self):
+        for kind in "reboot", "power cut", "off", "drain", "upgrade":
+            event = Event(110, 120, kind, "mta1")
+            self.excused(RATE, *put_off(101, 200), event, tried=380)
+            self.late(RATE, *put_off(101, 200, 300), event, tried=381)
+        upgrade = Event(110, 120, "upgrade", "mta1")
+        for other in {"about": "mta2"}, {"began": 90, "ended": 100}, {"began": 201, "ended": 202}:
+            self.late(RATE, *put_off(101, 200), upgrade._replace(**other), tried=380)
 
 
 class OtherVerdicts(unittest.TestCase):

@@ -13,7 +13,7 @@ from paths import SOURCE
 import servers
 from booted import BootedHost, wait_for
 from judge import LATE_S, LONGEST_RATE_S
-from plan import RELAY
+from plan import CAMPUS, CAMPUS_FIRST, LIMITS
 from polling import poll
 from receivers import REFUSALS, Receivers
 from records import Alarm, Event, Records, Submission
@@ -23,10 +23,22 @@ INI = "/etc/slotshare/slotshare.ini"
 STATUS_S = 15
 
 
+def section(limit):
+    hosts = f"{CAMPUS_FIRST} {CAMPUS}" if limit.receiver == CAMPUS else limit.receiver
+    lines = [f'[limit "{limit.name}"]', f"hosts = {hosts}" if hosts else f"domains = {limit.domain}"]
+    if limit.per == "host":
+        lines.append("count_per = address")
+    if limit.window:
+        lines.append(f"{limit.unit.removesuffix('s')}_rate = {limit.allowed}/{limit.window}s")
+    else:
+        lines.append(f"connections = {limit.allowed}")
+    return "".join(f"{line}\n" for line in lines)
+
+
 class Month:
     def __init__(self, plan, options, directory, groups):
         self.plan, self.options, self.directory, self.groups = plan, options, directory, groups
-        self.server, self.receivers = servers.SERVERS[plan.server], Receivers(plan.seed)
+        self.server, self.receivers = servers.SERVERS[plan.server], Receivers(plan)
         self.packages = options.old if options.old and plan.has("upgrade") else options.packages
         self.receivers.defers = self.packages is options.packages  # an earlier release may count retries
         self.allowed = {limit.name: limit.allowed for limit in plan.limits}
@@ -58,8 +70,8 @@ class Month:
 
         if number == 1:
             self.type(host, f"slotshare providers on; slotshare {self.plan.server} on")
-            quota = f'[limit "relay"]\nhosts = {RELAY}\nrecipient_rate = {self.allowed["relay"]}/day\n' if self.plan.has_relay else ""
-            self.type(host, f"cat >>{INI} <<'END'\n{README_LIMITS}{quota}END\nslotshare reload")
+            further = "".join(section(limit) for limit in self.plan.limits if limit not in LIMITS)
+            self.type(host, f"cat >>{INI} <<'END'\n{README_LIMITS}{further}END\nslotshare reload")
         else:
             self.type(host, re.search(r"slotshare join \S+ \S+", self.type(self.hosts[0], "slotshare init"))[0])
             self.type(host, f"slotshare {self.plan.server} on")
@@ -169,7 +181,7 @@ class Month:
         await_attempts()
         for host in self.hosts:
             self.type(host, "slotshare status --verbose; slotshare status --json; mailq", check=False)
-        self.raise_limits({name: 10000 for name in ("each", "relay") if name in self.allowed})
+        self.raise_limits({limit.name: 10000 for limit in self.plan.limits if limit.window > LONGEST_RATE_S})
         await_attempts()
         for _ in range(10):
             for host in self.hosts:

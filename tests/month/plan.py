@@ -16,6 +16,17 @@ LIMITS = [Limit("google", "connections", 5, per="host", receiver=MX["gmail.com"]
           Limit("yahoo", "connections", 5, per="host", receiver=MX["yahoo.com"]),
           Limit("partner", "messages", 300, 60, domain="partner.example"),
           Limit("each", "recipients", 200, 3600, per="sender")]
+
+# A site without a relay also sends to a campus, whose first MX host takes no mail, and to a slow archive.
+CAMPUS_FIRST, CAMPUS, ARCHIVE = "mx1.campus.example", "mx2.campus.example", "mx.archive.example"
+FURTHER_MX = {**dict.fromkeys(("campus.example", "school.example", "college.example", "library.example"), CAMPUS),
+              "archive.example": ARCHIVE}
+FURTHER_LIMITS = [Limit("campus", "connections", 5, receiver=CAMPUS),
+                  Limit("school", "recipients", 60, 60, domain="school.example"),
+                  Limit("college", "messages", 10, 60, domain="college.example"),
+                  Limit("library", "recipients", 20, 240, domain="library.example"),
+                  Limit("archive", "connections", 5, per="host", receiver=ARCHIVE)]
+FIRST_HOSTS = ("defers", "defers", "is dead")
 SITES = list(itertools.product(("bookworm", "trixie"), (False, True), (1, 2, 3), ("postfix", "exim")))
 DURATIONS = {"power cut": (10, 60), "off": (150, 240), "drain": (30, 180), "outage": (90, 180)}
 
@@ -29,6 +40,7 @@ class Plan:
         self.seed, self.random, self.numbers = seed, random.Random(seed), itertools.count()
         self.release, self.has_relay, self.hosts, self.server = SITES[seed % len(SITES)]
         self.limits, self.mail, self.steps = LIMITS[:], [], []
+        self.first_host = ""  # of the campus, if that gets mail
         if only_reboots:
             self.draw_reboots()
         else:
@@ -36,22 +48,29 @@ class Plan:
             self.draw_events()
         if self.has_relay:
             self.draw_quota()
+        elif not only_reboots:
+            self.limits += FURTHER_LIMITS
+            self.draw_campus()
+            self.draw_backlog()
         if self.has_relay and self.server == "postfix":  # its domain is then the relay, as `slotshare reload` warns
             self.limits = [limit for limit in self.limits if not limit.domain]
         self.mail.sort()
 
     def __str__(self):
-        return f"seed {self.seed} ({self.hosts} x {self.server} on {self.release}{', relay' * self.has_relay})"
+        route = f", a first MX host {self.first_host}" if self.first_host else ", relay" * self.has_relay
+        return f"seed {self.seed} ({self.hosts} x {self.server} on {self.release}{route})"
 
     def has(self, kind):
         return any(step.kind == kind for step in self.steps)
 
     def receiver(self, address):
-        return RELAY if self.has_relay else MX[address.partition("@")[2]]
+        return RELAY if self.has_relay else (MX | FURTHER_MX)[address.partition("@")[2]]
 
-    def send(self, at, sender, count=1, domains=tuple(MX)):
+    def send(self, at, sender, count=1, domains=tuple(MX), choice=None):
         recipients = [f"r{next(self.numbers)}@{self.random.choice(domains)}" for _ in range(count)]
-        self.mail.append(Mail(at, self.random.randrange(6), f"{sender}@shop.example", recipients))
+        if choice is None:
+            choice = self.random.randrange(6)
+        self.mail.append(Mail(at, choice, f"{sender}@shop.example", recipients))
 
     def times(self, count, since=0, seconds=MONTH_S):
         return [since + self.random.uniform(0, seconds) for _ in range(count)]
@@ -72,6 +91,29 @@ class Plan:
         if draw.random() < 0.3:
             for number, at in enumerate(self.times(330, draw.uniform(0, 600), 30)):
                 self.send(at, f"invoices{number % 3}", 1, ["partner.example"])
+
+    def draw_campus(self):
+        """Each kind of limit stands between the two MX hosts."""
+        draw = self.random
+        self.first_host = FIRST_HOSTS[(self.seed // 2 + self.seed // 12) % len(FIRST_HOSTS)]  # in turn, for each size of a cluster
+        for at in self.times(100, draw.uniform(0, 600), 5):
+            self.send(at, "dean", 1, ["campus.example"])
+
+        # The attempts at the first host leave no room in these rates for those at the second.
+        for since in 0, MONTH_S / 2:
+            self.send(since + draw.uniform(0, 240), "teacher", 40, ["school.example"])
+        for at in self.times(15, draw.uniform(0, 500), 5):
+            self.send(at, "tutor", 1, ["college.example"])
+
+        # The last of these leave when the quota's window has ended twice.
+        for at in self.times(50, 0, 60):
+            self.send(at, "loans", 1, ["library.example"])
+
+    def draw_backlog(self):
+        """One host gets far more than can wait in processes. Its slots can send that in two minutes, but one connection needs eight."""
+        choice = self.random.randrange(6)
+        for at in self.times(150, self.random.uniform(0, 500), 5):
+            self.send(at, "scans", 1, ["archive.example"], choice)
 
     def draw_events(self):
         """One at a time, while the month lasts. An upgrade comes first, so that the faults of the earlier release decide nothing."""

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: MIT
-"""The receivers of a month, and their logs. Each has three addresses, and defers a few recipients and messages once."""
+"""The receivers of a month, and their logs. Each has three addresses, and defers a few recipients and messages once.
+
+The first MX host of the campus has only one address, because Postfix ends a delivery after two sessions."""
 
 import functools
 import random
@@ -8,12 +10,14 @@ import time
 from fake_receiver import Ledger, Receiver
 from name_server import NameServer
 from namespaces import NAME_SERVER
-from plan import MX, RELAY
-from records import Attempt, Census, Connection
+from plan import ARCHIVE, CAMPUS, CAMPUS_FIRST, FURTHER_MX, MX, RELAY
+from records import FIRST_HOST, Attempt, Census, Connection
 
 REFUSALS = {"greeting": "421 4.3.2 Service not available", "recipient": "451 4.3.0 Temporary lookup failure",
             "content": "451 4.3.0 Error: queue file write error"}
 DEFERRED = 0.02
+MESSAGE_S, ARCHIVE_S = 0.3, 3  # a slow receiver makes a long backlog of few messages, which spares the CPU
+FIRST_ADDRESS = "198.18.100.1"
 
 
 def host_at(address):
@@ -21,21 +25,33 @@ def host_at(address):
 
 
 class Receivers:
-    def __init__(self, seed):
-        self.seed, self.ledger, self.by_name = seed, Ledger(), {}
+    def __init__(self, plan):
+        self.seed, self.ledger, self.by_name = plan.seed, Ledger(), {}
         self.defers = True
         self.broken = None  # (receiver, stage)
         self.closures = []  # (receiver, began, ended)
-        self.refusals, self.refused = [], set()
+        self.refusals, self.refused = [], set()  # the set leaves out those of the first host
 
-        names = NameServer(NAME_SERVER, {"mx": {domain: [name] for domain, name in MX.items()}})
-        for number, name in enumerate([*MX.values(), RELAY], 1):
-            self.by_name[name] = Receiver(self.ledger, name, greeting_s=random.Random(f"{seed}{name}").choice((0, 0.2, 1)), message_s=0.3,
+        names = NameServer(NAME_SERVER, {"mx": {domain: [name] for domain, name in (MX | FURTHER_MX).items()}})
+        for number, name in enumerate([*MX.values(), RELAY, CAMPUS, ARCHIVE], 1):
+            self.by_name[name] = Receiver(self.ledger, name, greeting_s=random.Random(f"{self.seed}{name}").choice((0, 0.2, 1)),
+                                          message_s=ARCHIVE_S if name == ARCHIVE else MESSAGE_S,
                                           refuse=lambda recipient, name=name: self.refuse(name, "recipient", [recipient]),
                                           refuse_text=functools.partial(self.refuse, name, "content"))
             names.addresses[name] = [f"198.18.{number}.{last}" for last in (1, 2, 3)]
             for address in names.addresses[name]:
                 self.by_name[name].listen(address)
+
+        names.addresses[CAMPUS_FIRST] = [FIRST_ADDRESS]
+        for domain, name in FURTHER_MX.items():
+            if name == CAMPUS:
+                names.mx[domain] = [(10, CAMPUS_FIRST), (20, CAMPUS)]
+        if plan.first_host == "defers":
+            Receiver(self.ledger, CAMPUS, greeting_s=0.1, refuse=self.put_off).listen(FIRST_ADDRESS)
+
+    def put_off(self, recipient):
+        self.refusals.append((time.monotonic(), CAMPUS, [recipient], FIRST_HOST))
+        return REFUSALS["recipient"]
 
     def refuse(self, name, stage, recipients):
         is_unlucky = recipients[0] not in self.refused and random.Random(f"{self.seed}{stage}{recipients[0]}").random() < DEFERRED

@@ -10,6 +10,8 @@ Limit = collections.namedtuple("Limit", "name unit allowed window per receiver d
 Submission = collections.namedtuple("Submission", "at host sender recipients")
 # A receiver has accepted the content for these recipients, or has refused them. It refuses a connection without recipients.
 Attempt = collections.namedtuple("Attempt", "at host receiver sender recipients refusal", defaults=("",))
+# The refusal of a first MX host that defers all mail. It goes by the name of the next one, with which it shares its limits.
+FIRST_HOST = "first host"
 Connection = collections.namedtuple("Connection", "began ended host receiver")
 # The [host, receiver] of all connections that the kernel had open at once. A Connection can seem to end later than it did.
 Census = collections.namedtuple("Census", "at open")
