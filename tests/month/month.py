@@ -13,7 +13,7 @@ from paths import SOURCE
 import servers
 from booted import BootedHost, wait_for
 from judge import LATE_S, LONGEST_RATE_S
-from plan import CAMPUS, CAMPUS_FIRST, LIMITS
+from plan import FIRST_MX, LIMITS
 from polling import poll
 from receivers import REFUSALS, Receivers
 from records import Alarm, Event, Records, Submission
@@ -24,7 +24,7 @@ STATUS_S = 15
 
 
 def section(limit):
-    hosts = f"{CAMPUS_FIRST} {CAMPUS}" if limit.receiver == CAMPUS else limit.receiver
+    hosts = f"{FIRST_MX[limit.receiver]} {limit.receiver}" if limit.receiver in FIRST_MX else limit.receiver
     lines = [f'[limit "{limit.name}"]', f"hosts = {hosts}" if hosts else f"domains = {limit.domain}"]
     if limit.per == "host":
         lines.append("count_per = address")
@@ -129,6 +129,8 @@ class Month:
                 host.cut_power()
             else:
                 host.shut_down()
+            # A container can be back before a slow receiver has replied to the processes that went down with it.
+            self.receivers.ledger.killed_until = time.monotonic()
             time.sleep(step.seconds)
             self.up.append(host.boot())
 

@@ -17,14 +17,16 @@ LIMITS = [Limit("google", "connections", 5, per="host", receiver=MX["gmail.com"]
           Limit("partner", "messages", 300, 60, domain="partner.example"),
           Limit("each", "recipients", 200, 3600, per="sender")]
 
-# A site without a relay also sends to a campus, whose first MX host takes no mail, and to a slow archive.
-CAMPUS_FIRST, CAMPUS, ARCHIVE = "mx1.campus.example", "mx2.campus.example", "mx.archive.example"
-FURTHER_MX = {**dict.fromkeys(("campus.example", "school.example", "college.example", "library.example"), CAMPUS),
+# A site without a relay also sends to a slow archive, and to two receivers whose first MX host takes no mail. These are two, because
+# a burst under a rate would fill the campus's slots for a moment, and so excuse its mail.
+CAMPUS, SCHOOL, ARCHIVE = "mx2.campus.example", "mx2.school.example", "mx.archive.example"
+FIRST_MX = {CAMPUS: "mx1.campus.example", SCHOOL: "mx1.school.example"}
+FURTHER_MX = {"campus.example": CAMPUS, "school.example": SCHOOL, "college.example": SCHOOL, "library.example": SCHOOL,
               "archive.example": ARCHIVE}
 FURTHER_LIMITS = [Limit("campus", "connections", 5, receiver=CAMPUS),
                   Limit("school", "recipients", 60, 60, domain="school.example"),
                   Limit("college", "messages", 10, 60, domain="college.example"),
-                  Limit("library", "recipients", 20, 240, domain="library.example"),
+                  Limit("library", "recipients", 100, 240, domain="library.example"),  # a crash costs a smaller one more than 2%
                   Limit("archive", "connections", 5, per="host", receiver=ARCHIVE)]
 FIRST_HOSTS = ("defers", "defers", "is dead")
 SITES = list(itertools.product(("bookworm", "trixie"), (False, True), (1, 2, 3), ("postfix", "exim")))
@@ -40,7 +42,7 @@ class Plan:
         self.seed, self.random, self.numbers = seed, random.Random(seed), itertools.count()
         self.release, self.has_relay, self.hosts, self.server = SITES[seed % len(SITES)]
         self.limits, self.mail, self.steps = LIMITS[:], [], []
-        self.first_host = ""  # of the campus, if that gets mail
+        self.first_host = ""  # what those of FIRST_MX do, if they get mail
         if only_reboots:
             self.draw_reboots()
         else:
@@ -50,7 +52,7 @@ class Plan:
             self.draw_quota()
         elif not only_reboots:
             self.limits += FURTHER_LIMITS
-            self.draw_campus()
+            self.draw_next_hosts()
             self.draw_backlog()
         if self.has_relay and self.server == "postfix":  # its domain is then the relay, as `slotshare reload` warns
             self.limits = [limit for limit in self.limits if not limit.domain]
@@ -92,7 +94,7 @@ class Plan:
             for number, at in enumerate(self.times(330, draw.uniform(0, 600), 30)):
                 self.send(at, f"invoices{number % 3}", 1, ["partner.example"])
 
-    def draw_campus(self):
+    def draw_next_hosts(self):
         """Each kind of limit stands between the two MX hosts."""
         draw = self.random
         self.first_host = FIRST_HOSTS[(self.seed // 2 + self.seed // 12) % len(FIRST_HOSTS)]  # in turn, for each size of a cluster
@@ -106,8 +108,8 @@ class Plan:
             self.send(at, "tutor", 1, ["college.example"])
 
         # The last of these leave when the quota's window has ended twice.
-        for at in self.times(50, 0, 60):
-            self.send(at, "loans", 1, ["library.example"])
+        for number, at in enumerate(self.times(55, 0, 60)):
+            self.send(at, f"loans{number % 2}", 4, ["library.example"])
 
     def draw_backlog(self):
         """One host gets far more than can wait in processes. Its slots can send that in two minutes, but one connection needs eight."""

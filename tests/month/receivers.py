@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 """The receivers of a month, and their logs. Each has three addresses, and defers a few recipients and messages once.
 
-The first MX host of the campus has only one address, because Postfix ends a delivery after two sessions."""
+A first MX host that takes no mail has only one address, because Postfix ends a delivery after two sessions."""
 
 import functools
 import random
@@ -10,14 +10,13 @@ import time
 from fake_receiver import Ledger, Receiver
 from name_server import NameServer
 from namespaces import NAME_SERVER
-from plan import ARCHIVE, CAMPUS, CAMPUS_FIRST, FURTHER_MX, MX, RELAY
+from plan import ARCHIVE, FIRST_MX, FURTHER_MX, MX, RELAY
 from records import FIRST_HOST, Attempt, Census, Connection
 
 REFUSALS = {"greeting": "421 4.3.2 Service not available", "recipient": "451 4.3.0 Temporary lookup failure",
             "content": "451 4.3.0 Error: queue file write error"}
 DEFERRED = 0.02
 MESSAGE_S, ARCHIVE_S = 0.3, 3  # a slow receiver makes a long backlog of few messages, which spares the CPU
-FIRST_ADDRESS = "198.18.100.1"
 
 
 def host_at(address):
@@ -30,10 +29,10 @@ class Receivers:
         self.defers = True
         self.broken = None  # (receiver, stage)
         self.closures = []  # (receiver, began, ended)
-        self.refusals, self.refused = [], set()  # the set leaves out those of the first host
+        self.refusals, self.refused = [], set()  # the set leaves out those of a first host
 
         names = NameServer(NAME_SERVER, {"mx": {domain: [name] for domain, name in (MX | FURTHER_MX).items()}})
-        for number, name in enumerate([*MX.values(), RELAY, CAMPUS, ARCHIVE], 1):
+        for number, name in enumerate([*MX.values(), RELAY, *FIRST_MX, ARCHIVE], 1):
             self.by_name[name] = Receiver(self.ledger, name, greeting_s=random.Random(f"{self.seed}{name}").choice((0, 0.2, 1)),
                                           message_s=ARCHIVE_S if name == ARCHIVE else MESSAGE_S,
                                           refuse=lambda recipient, name=name: self.refuse(name, "recipient", [recipient]),
@@ -42,15 +41,17 @@ class Receivers:
             for address in names.addresses[name]:
                 self.by_name[name].listen(address)
 
-        names.addresses[CAMPUS_FIRST] = [FIRST_ADDRESS]
         for domain, name in FURTHER_MX.items():
-            if name == CAMPUS:
-                names.mx[domain] = [(10, CAMPUS_FIRST), (20, CAMPUS)]
-        if plan.first_host == "defers":
-            Receiver(self.ledger, CAMPUS, greeting_s=0.1, refuse=self.put_off).listen(FIRST_ADDRESS)
+            if name in FIRST_MX:
+                names.mx[domain] = [(10, FIRST_MX[name]), (20, name)]
+        for number, (name, first) in enumerate(FIRST_MX.items(), 1):
+            address = f"198.18.100.{number}"
+            names.addresses[first] = [address]
+            if plan.first_host == "defers":
+                Receiver(self.ledger, name, greeting_s=0.1, refuse=functools.partial(self.put_off, name)).listen(address)
 
-    def put_off(self, recipient):
-        self.refusals.append((time.monotonic(), CAMPUS, [recipient], FIRST_HOST))
+    def put_off(self, name, recipient):
+        self.refusals.append((time.monotonic(), name, [recipient], FIRST_HOST))
         return REFUSALS["recipient"]
 
     def refuse(self, name, stage, recipients):
