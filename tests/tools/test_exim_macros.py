@@ -41,8 +41,17 @@ class MacrosTest(unittest.TestCase):
             self.assertNotIn(f"SLOTSHARE_{macro}", read("slotshare-heavy.main"))
         self.assertIn("\nSLOTSHARE_SETTINGS ==\n", read("slotshare-light.main"))
 
-    def test_the_adapter_runs_no_program(self):
-        self.assertNotRegex(read("slotshare.*"), r"\$\{(run|dlfunc)")
+    def test_the_adapter_runs_one_command_and_only_for_message_ids(self):
+        text = read("slotshare.*")
+        self.assertEqual(re.findall(r"(?m)^(.*)\$\{(?:run|dlfunc)", text), ["Slotshare_run = "])
+        self.assertEqual(re.findall(r"(\{\w+\})?\{?Slotshare_run(?! =)", text), ["{Slotshare_ids}"])
+
+        pattern = re.search(r"(?m)^Slotshare_ids = \\N(.*)\\N$", text)[1]
+        short, long = " 1xkNl7-0000E7-2z", " 1xkNl7-000000000E7-2zAb"
+        for ids in short, long, short + long:
+            self.assertEqual(re.search(pattern, f"ok{ids}\n")[1], ids)
+        for ids in "", " -qff", short * 3, short + "z", short + ";id", short + " *", short + "\nid", " 1xkNl7-0000_7-2z":
+            self.assertIsNone(re.search(pattern, f"ok{ids}\n"), ids)
 
 
 if __name__ == "__main__":
