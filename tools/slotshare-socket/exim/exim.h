@@ -9,6 +9,7 @@
  * To Exim, a refusal in the transport is a failure of the host, so that is the last resort
  * (transport.c), and a retry rule must undo it (retry_rule.c). Invariant: mail without a
  * slot neither bounces nor reaches a later host. If in doubt, Exim retries too early instead.
+ * Later deliveries start the mail that was postponed (starts.h).
  *
  * Line numbers in these files are those of Exim 4.96.
  */
