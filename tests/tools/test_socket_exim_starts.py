@@ -8,12 +8,15 @@ import os
 import unittest
 
 from support import BUILD, CONFIG, SLOTSHARE, Case, eventually
-from test_socket_exim import request
+from test_socket_exim import CROWDED, request
 
 WAITERS, UNROUTED_MAX, UNLIMITED_MAX, STARTS_MAX = 2, 8, 5, 50
 LIMITS = CONFIG + """\
 [host "three.example"]
 connections = 3
+[limit "pair"]
+hosts = a.example b.example
+connections = 9
 [host "wide.example"]
 connections = 200
 [host "rate.example"]
@@ -116,6 +119,27 @@ class StartsTest(Case):
         """Another MX host may just have deferred it."""
         self.defer([next(self.ids)], "tcp:connect")
         self.assertEqual(self.deliver(), [])
+
+    def fail_at_host(self, reply, *events):
+        message, data = next(self.ids), f"data=0:SMTP error from remote mail server after initial connection: {reply}"
+        with self.process() as ask:
+            ask([*(self.line(message, event) for event in ("routed", "host", "tcp:connect", "tcp:close")),
+                 *(self.line(message, event, data) for event in events)])
+        return message
+
+    def test_of_the_mail_that_has_failed_only_that_of_a_surplus_connection_is_started(self):
+        self.host = "a.example"
+        self.fail_at_host("421 4.3.2 restarting", "msg:host:defer", "msg:defer")
+        self.fail_at_host(CROWDED, "msg:defer")  # a reply to a command, for which the operator's retry rule applies
+        self.fail_at_host(CROWDED, "msg:host:defer")  # the next MX host takes it
+        first = self.fail_at_host(CROWDED, "msg:host:defer", "msg:defer")
+        self.host = "b.example"
+        second = self.fail_at_host(CROWDED, "msg:host:defer", "msg:defer")
+
+        self.assertEqual(eventually("its retry time has come", self.deliver), [second])
+        self.assertEqual(self.deliver(), [], "only a delivery to the same host starts it")
+        self.host = "a.example"
+        self.assertEqual(self.start_all(), [first])
 
     def test_mail_that_a_runner_has_tried_since_is_not_started(self):
         tried, left = self.queue(2)

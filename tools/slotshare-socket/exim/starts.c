@@ -23,16 +23,18 @@ enum {
     /* Without a limit of connections, nothing says how many the receiver takes. This is Exim's
      * default queue_run_max. */
     UNLIMITED_MAX = 5,
+    SHORT_RETRY_MS = 2000, /* the second of the short retry rule, which Exim rounds */
     /* A start never asks if its message is gone or frozen. On a busy host, it asks late. */
     SILENT_MS = 30000
 };
 
 /* A message that can be started. */
 static struct candidate {
-    struct cached cached;              /* the hash of its ID, and when it was deferred, in ms */
+    struct cached cached;              /* the hash of its ID, and since when it is due, in ms */
     const struct backlog_class *class; /* valid while that has class_key */
     uint64_t class_key;
-    pid_t parent; /* the process that has deferred it */
+    uint64_t crowded_host; /* the hash of the host that has had too many connections; 0: none */
+    pid_t parent;          /* the process that has deferred it */
     unsigned recipients;
     char id[sizeof LONG_ID];
 } candidates[CANDIDATES];
@@ -115,7 +117,8 @@ static bool has_form(const char *id, const char *form) {
     return *id == '\0';
 }
 
-void starts_note_deferral(struct service *service, const struct client *client) {
+static void add_candidate(struct service *service, const struct client *client, int64_t due_at,
+                          uint64_t crowded_host) {
     const struct request *request = &client->request;
     const char *id = empty_if_null(request->message);
     if (!part_of(request)->can_start || (!has_form(id, SHORT_ID) && !has_form(id, LONG_ID))) {
@@ -128,13 +131,28 @@ void starts_note_deferral(struct service *service, const struct client *client) 
 
     const uint64_t key = key_of_message(request);
     struct candidate *candidate = CACHE_PLACE(candidates, key);
-    *candidate = (struct candidate){.cached = {key, service_clock()},
+    *candidate = (struct candidate){.cached = {key, due_at},
                                     .class = class,
                                     .class_key = class->cached.key,
+                                    .crowded_host = crowded_host,
                                     .parent = client->pid,
                                     .recipients = clamp_recipient_count(count_recipients(request))};
     (void)snprintf(candidate->id, sizeof candidate->id, "%s", id);
-    candidates_until = candidate->cached.used_at + KEPT_MS;
+    candidates_until = due_at + KEPT_MS;
+}
+
+void starts_note_deferral(struct service *service, const struct client *client) {
+    add_candidate(service, client, service_clock(), 0);
+}
+
+void starts_note_failure(struct service *service, const struct client *client) {
+    const struct request *request = &client->request;
+    const char *host = empty_if_null(request->to.host);
+    const struct parent *parent = find_parent_delivery_process(service, request);
+    if (parent != NULL && parent_has_host_or_domain(parent, EXCUSED_HOST, host) &&
+        refused_hosts_find_awaited(&service->reported, request->message, host) != NULL) {
+        add_candidate(service, client, service_clock() + SHORT_RETRY_MS, exim_hash(host, 0));
+    }
 }
 
 bool starts_note_attempt(struct service *service, const struct client *client,
@@ -150,11 +168,15 @@ bool starts_note_attempt(struct service *service, const struct client *client,
 /* The choice of what one delivery starts. */
 struct search {
     struct limits_view limits;                          /* of that delivery */
+    uint64_t host;                                      /* the hash of its host */
     const struct backlog_class *full[FULL_CLASSES_MAX]; /* those that were found without room */
     int full_count;
 };
 
 static bool is_wanted(const struct search *search, const struct candidate *candidate) {
+    if (candidate->crowded_host != 0 && candidate->crowded_host != search->host) {
+        return false;
+    }
     for (int i = 0; i < search->full_count; i++) {
         if (search->full[i] == candidate->class) {
             return false;
@@ -169,12 +191,14 @@ static bool is_wanted(const struct search *search, const struct candidate *candi
 static struct candidate *find_candidate(const struct service *service,
                                         const struct search *search) {
     struct candidate *best = NULL;
-    int64_t best_at = service_clock() - KEPT_MS;
+    const int64_t now = service_clock();
+    int64_t best_at = now - KEPT_MS;
     for (struct candidate *at = candidates; at < candidates + CANDIDATES; at++) {
-        if (at->cached.key != 0 && at->cached.used_at > best_at && is_wanted(search, at) &&
+        const int64_t due_at = at->cached.used_at;
+        if (at->cached.key != 0 && due_at > best_at && due_at <= now && is_wanted(search, at) &&
             !is_running(service, at->parent)) {
             best = at;
-            best_at = at->cached.used_at;
+            best_at = due_at;
         }
     }
     return best;
@@ -222,7 +246,7 @@ static bool has_room(struct service *service, const struct candidate *candidate,
 
 void starts_append_ids(struct service *service, struct client *client, const struct facts *facts) {
     struct slotshare_explanation why;
-    struct search search = {0};
+    struct search search = {.host = exim_hash(client->request.to.host, 0)};
     if (!facts->can_start || service_clock() >= candidates_until ||
         read_limits_of_request(service, &client->request, &why, &search.limits) != SLOTSHARE_OK) {
         return;

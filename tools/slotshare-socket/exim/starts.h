@@ -17,6 +17,11 @@
 /** The client has left its message in the queue for lack of a slot, without asking a receiver. */
 void starts_note_deferral(struct service *service, const struct client *client);
 
+/** The event msg:defer. If the host has refused a surplus connection, and has got the short retry
+ * rule for that (host_errors.c), then only a limit has held the message, too. Exim alone would send
+ * it through another connection to that host, so only a delivery to that host starts it. */
+void starts_note_failure(struct service *service, const struct client *client);
+
 /** The client is the parent of a delivery, and asks before or after routing.
  * @return whether its message was started */
 bool starts_note_attempt(struct service *service, const struct client *client,
