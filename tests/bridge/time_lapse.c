@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* Preload this to let a test skip time. The file $TIME_LAPSE holds a number of seconds, as an
  * int64_t, that is added to the calendar and to the time since boot. To a process, a step of that
- * number looks as if its host had been suspended. */
+ * number looks as if its host had been suspended. A second number is added only to the calendar, as
+ * if somebody had set the clock. */
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <stdatomic.h>
@@ -19,7 +20,7 @@ __attribute__((constructor)) static void map_file(void) {
     const char *path = getenv("TIME_LAPSE");
     const int fd = path != NULL ? open(path, O_RDONLY | O_CLOEXEC) : -1;
 
-    skipped = mmap(NULL, sizeof *skipped, PROT_READ, MAP_SHARED, fd, 0);
+    skipped = mmap(NULL, 2 * sizeof *skipped, PROT_READ, MAP_SHARED, fd, 0);
     *(void **)&next_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
     if (skipped == MAP_FAILED || next_clock_gettime == NULL) {
         abort();
@@ -36,6 +37,9 @@ __attribute__((visibility("default"))) int clock_gettime(clockid_t clock, struct
     if (clock == CLOCK_BOOTTIME || clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE) {
         /* relaxed: the number publishes nothing else */
         now->tv_sec += atomic_load_explicit(skipped, memory_order_relaxed);
+    }
+    if (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE) {
+        now->tv_sec += atomic_load_explicit(&skipped[1], memory_order_relaxed);
     }
     return result;
 }
