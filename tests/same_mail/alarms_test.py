@@ -99,6 +99,11 @@ class Stage(Trial):
         self.wait(f"the verdict is {code} {kind}", agrees)
         return metrics
 
+    def explains(self, domain):
+        """Wait until the answer for this domain has the problem that was expected last."""
+        what = self.trouble[0]["what"]
+        self.wait(f"explain says: {what}", lambda: what in self.type(f"slotshare explain {domain}"))
+
     def stays_quiet(self, seconds, excused=("stuck", "holder", "down", "no-session", "cut-link", "without-slot")):
         """excused: what a machine that stands still can cause"""
         end = time.monotonic() + seconds
@@ -137,6 +142,8 @@ def play(options, layer, folder, story):
                 continue
             repair = row.cause(stage)
             tests.append(alert_test(row, stage.expect(row.code, row.kind)))
+            if row.domain:
+                stage.explains(row.domain)
             if repair:
                 repair()
                 stage.expect()

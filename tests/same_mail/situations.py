@@ -13,7 +13,7 @@ from mail_server import CONFIG, OUTPUT
 from trial import SENDER, to
 
 Story = collections.namedtuple("Story", "name begin nodes rows")
-Row = collections.namedtuple("Row", "name cause code kind alert servers")
+Row = collections.namedtuple("Row", "name cause code kind alert servers domain")
 STORIES, SHORT_STORIES = {}, []
 TROUBLE, FLOODS, DOWN = "SlotshareTrouble", "SlotshareSenderFloods", "SlotshareDown"
 BLOCKED = "554 5.7.1 Service unavailable; Client host [198.19.1.2] blocked using zen.spamhaus.org"
@@ -31,10 +31,12 @@ def story(nodes=1, is_long=False):
     return register
 
 
-def row(code=0, kind="", alert="", exim=False, postfix=True):
-    """Add a row to the last story: the exit status of `status --check`, the kind of problem, and the alert that fires."""
+def row(code=0, kind="", alert="", exim=False, postfix=True, domain=""):
+    """Add a row to the last story: the exit status of `status --check`, the kind of problem, and the alert that fires.
+    domain: `explain` must name the problem for its mail."""
     def register(cause):
-        list(STORIES.values())[-1].rows.append(Row(cause.__name__, cause, code, kind, alert, ["postfix"] * postfix + ["exim-light"] * exim))
+        servers = ["postfix"] * postfix + ["exim-light"] * exim
+        list(STORIES.values())[-1].rows.append(Row(cause.__name__, cause, code, kind, alert, servers, domain))
     return register
 
 
@@ -359,12 +361,12 @@ def relay(t):
     start(t, '[limit "relay"]\nhosts = relay.example\nconnections = 5\n', relay="relay.example:25")
 
 
-@row(1, "unreachable", TROUBLE)
+@row(1, "unreachable", TROUBLE, domain="one.example")
 def relay_is_down(t):
     t.send(to("one.example", 4))
 
 
-@row(1, "refused", TROUBLE)
+@row(1, "refused", TROUBLE, domain="one.example")
 def relay_denies_access(t):
     t.receiver("relay.example", address=t.relay, tls="none", refuse=lambda _: "554 5.7.1 Relay access denied")
     t.each("flush")
@@ -381,7 +383,7 @@ def start_with_relay(t, **of_postfix):
     start(t, EACH_DOMAIN, relay="relay.example:25", **of_postfix)
 
 
-@row(1, "refused", TROUBLE)
+@row(1, "refused", TROUBLE, domain="one.example")
 def content_filter_is_dead(t):
     t.send(to("one.example", 8))
 
@@ -391,7 +393,7 @@ def relay_session(t):
     start_with_relay(t, smtp_tls_security_level="encrypt")
 
 
-@row(1, "refused", TROUBLE)
+@row(1, "refused", TROUBLE, domain="one.example")
 def relay_offers_no_tls(t):
     """As with SASL that has no mechanism, Postfix gives up without a refusal."""
     t.send(to("one.example", 8))
@@ -441,7 +443,7 @@ def operator(t):
     start(t, '[global]\nconnections = 5\n[limit "day"]\ndomains = two.example\nmessage_rate = 90/day\n')
 
 
-@row(2, "stopped", TROUBLE, exim=True)
+@row(2, "stopped", TROUBLE, exim=True, domain="one.example")
 def mail_server_is_stopped(t):
     if t.is_postfix:
         t.type("postfix stop")
@@ -469,7 +471,7 @@ def segment_has_another_name(t):
     t.write_limits()
 
 
-@row(2, "all-held", TROUBLE, exim=True)
+@row(2, "all-held", TROUBLE, exim=True, domain="one.example")
 def all_mail_is_held(t):
     def repair():
         t.write_limits()
@@ -597,14 +599,14 @@ def forgotten_server(t):
     start(t, EACH_DOMAIN)
 
 
-@row(1, "postfix", TROUBLE)
+@row(1, "postfix", TROUBLE, domain="one.example")
 def postfix_was_never_turned_on(t):
     t.type("postfix stop; slotshare postfix off; rm -rf /var/spool/postfix/slotshare; postfix start")
     deliver(t, to("one.example", 4))
     return lambda: (t.follow_advice(), t.servers[-1].restart())  # without systemd, `on` leaves that to the operator
 
 
-@row(1, "exim", TROUBLE, exim=True, postfix=False)
+@row(1, "exim", TROUBLE, exim=True, postfix=False, domain="one.example")
 def exim_is_not_turned_on(t):
     t.type("slotshare exim off")
     t.servers[-1].service.terminate()
