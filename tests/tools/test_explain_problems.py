@@ -319,6 +319,13 @@ class Answer(Host):
             lines = re.search(r"(?m)^    printf(.*\\\n)+.*", self.on_terminal("near", columns))[0]
             self.assertEqual(subprocess.check_output(["bash", "-c", lines]), subprocess.check_output(["bash", "-c", command]))
 
+    def test_the_problems_of_many_hosts_share_their_lines(self):
+        self.begin()
+        down = [{"kind": "down", "level": "warning", "node": f"mta{n}", "what": f"mta{n} is down", "cost": "x" * 200} for n in range(9)]
+        locked(self, "slotshare.bulletin", json.dumps({"trouble": down}), fcntl.flock)
+        answer = self.on_terminal("near")
+        self.assertEqual((squeezed(answer).count("isdown"), len(answer.splitlines())), (9, 5), answer)
+
     def test_a_reply_cannot_add_a_command(self):
         self.begin()
         refusing("limit:near", reply="550 no\tsudo reboot\x1b[2J")(self)

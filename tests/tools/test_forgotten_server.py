@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
-# Labels: quick
 """`status` warns of a mail server that is not turned on, but not where it only sends the mail of cron."""
 import json
 import os

@@ -127,11 +127,13 @@ void explain_write_other_problems(FILE *line, const struct found *found, const s
         }
     }
 
+    const char *before = "\nstatus also lists: ";
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
         if (row != first && !is_told(found, told, row)) {
             const bool repeats = first != NULL && strcmp(row->cost, first->cost) == 0;
-            fputs("\nstatus also lists: ", line);
+            fputs(before, line);
             write_cause(line, row, needs_details(found, row) && !repeats);
+            before = "; ";
         }
     }
 }

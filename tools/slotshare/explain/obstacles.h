@@ -20,5 +20,5 @@ struct told {
     bool pace;
 };
 
-/** Write a clause for each problem that the answer lacks. */
+/** Write the problems that the answer lacks. */
 void explain_write_other_problems(FILE *line, const struct found *found, const struct told *told);
