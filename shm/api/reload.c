@@ -16,6 +16,7 @@
 #include "conf/ruleset/ruleset.h"
 #include "conf/ruleset/source_address.h"
 #include "conf/time/wall_clock.h"
+#include "include/private/clock_jump.h"
 #include "shm/api/config_source.h"
 #include "shm/api/handle.h"
 #include "shm/api/local_pause.h"
@@ -107,6 +108,26 @@ static void track_wall_clock(const struct segment *segment) {
     if (counts || jumped == 0) {
         atomic_store_explicit(&header->jumped, counts ? 0 : now, memory_order_relaxed);
     }
+}
+
+int64_t slotshare_private_clock_jump(slotshare *handle, int64_t *lasts_s) {
+    const struct segment *segment = &handle->segment;
+    const uint64_t now = clock_boot();
+    const int64_t clock = wall_clock_offset(now);
+    const int64_t of_limits = host_clock_offset(segment);
+    if (segment_is_clustered(segment) || wall_clocks_agree(clock, of_limits)) {
+        return 0;
+    }
+
+    /* The day begins when track_wall_clock() first runs. relaxed: the numbers are only shown */
+    uint64_t seen = atomic_load_explicit(&segment->header->jumped, memory_order_relaxed);
+    if (seen == 0) {
+        const uint64_t next_change =
+            atomic_load_explicit(&segment->header->session_end, memory_order_relaxed);
+        seen = next_change > now && next_change != UINT64_MAX ? next_change : now;
+    }
+    *lasts_s = (int64_t)(seen / 1000) - (int64_t)(now / 1000) + WALL_DAY_S;
+    return clock - of_limits;
 }
 
 /* Remove the overrides that have ended. */
@@ -527,6 +548,15 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
 
 /* ---- another file ---------------------------------------------------------------------------- */
 
+/* Set the limits with hours or warm_up to what they are at the time of `at`, without overrides. */
+static void apply_schedules(struct conf *conf, const struct conf_changes *at) {
+    const struct conf_changes own = conf->changes;
+    const uint32_t day = at->day, minute = at->minute;
+    conf->changes = (struct conf_changes){.day = day, .minute = minute};
+    (void)conf_changes_apply(conf); /* only overrides need memory */
+    conf->changes = own;
+}
+
 /* Replace the configuration in force by that of a file, unless the file may be truncated. Overrides
  * and a drained node remain. */
 static int replace_config(struct change *change) {
@@ -537,6 +567,9 @@ static int replace_config(struct change *change) {
         return SLOTSHARE_ECONFIG;
     }
     if (change->difference->text != NULL) {
+        /* `now` has the limits of its last change, and the file those of the wall clock. */
+        apply_schedules(now, &now->changes);
+        apply_schedules(file, &now->changes);
         (void)conf_keep_deleted_users(file, now); /* as the new rules will, so they are no change */
         change->differences = conf_describe_differences(now, file, change->difference->text,
                                                         change->difference->size);

@@ -14,6 +14,7 @@
 #include "bridge/daemon/status/sampler.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/format/override_json.h"
+#include "shm/monitor/health/clock_jump.h"
 
 enum {
     NO_SESSION_MS = 5000, /* an election takes less */
@@ -245,6 +246,23 @@ static void add_problem_if_ca_host_is_silent(const struct daemon *daemon,
     problem_add(out, &facts, "no contact with the CA host");
 }
 
+/* See update_majority_clock(). */
+static void add_problem_if_clock_differs(const struct daemon *daemon, struct problem_list *out) {
+    static const struct problem_facts alone = {.advice = "if the clock is right, this ends with",
+                                               .command = "systemctl restart slotshare-bridge"};
+    static const struct problem_facts among_others = {
+        .advice = "they follow the clock of most members, so set the clocks that are wrong"};
+    const struct conf *conf = daemon->configs.committed.conf;
+    const int64_t clock = wall_clock_offset(daemon->now);
+    const int64_t of_limits = daemon->changes.clock_offset;
+    if (conf == NULL || of_limits == 0 || wall_clocks_agree(clock, of_limits)) {
+        return;
+    }
+
+    problem_add_clock_jump(out, conf, clock - of_limits,
+                           conf->members == 1 ? &alone : &among_others);
+}
+
 static bool node_is_witness(const struct daemon *daemon) {
     const struct conf_member *self =
         conf_member_find(daemon->configs.committed.conf, daemon->conf->node);
@@ -269,6 +287,7 @@ static void add_membership_problems(struct daemon *daemon, struct problem_list *
     add_ineffective_override_problems(&daemon->status, out);
     add_duplicate_member_problem(daemon, out);
     add_problem_if_ca_host_is_silent(daemon, out);
+    add_problem_if_clock_differs(daemon, out);
     problem_add_if_certificates_expire(out, net_certificates_expiry(daemon->net));
 }
 
