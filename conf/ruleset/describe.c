@@ -35,6 +35,14 @@ void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out)
                    abs(utc_offset_min) % 60);
 }
 
+void describe_closed_hours(uint32_t opens_at, int32_t utc_offset_min, char *out) {
+    if (opens_at != 0 && 60 * (int64_t)opens_at <= time(NULL)) {
+        (void)snprintf(out, HOURS_TEXT, "closed, but its opening is overdue");
+        return;
+    }
+    describe_closed_until(opens_at, utc_offset_min, out);
+}
+
 void describe_pace(unsigned per_minute, int64_t paused_until, const char *until, const char *reply,
                    char out[DESCRIBE_CAUSE_TEXT]) {
     char utc[TIME_TEXT];
@@ -61,7 +69,7 @@ void describe_why_limit_differs(const struct slotshare_detail *detail, const cha
 
     out[0] = '\0';
     if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
-        describe_closed_until((uint32_t)(detail->until / 60), detail->utc_offset_s / 60, out);
+        describe_closed_hours((uint32_t)(detail->until / 60), detail->utc_offset_s / 60, out);
     }
     if (!lowered && detail->cause != SLOTSHARE_CAUSE_OVERRIDE) {
         return;
@@ -70,6 +78,9 @@ void describe_why_limit_differs(const struct slotshare_detail *detail, const cha
         (void)snprintf(waits, sizeof waits, ", not yet confirmed by %.*s%s", MEMBER_SHOWN,
                        detail->unconfirmed > 0 ? detail->unconfirmed_by : "all members",
                        detail->unconfirmed > 1 ? " and others" : "");
+    }
+    if (detail->until <= time(NULL)) {
+        until = "now (overdue)";
     }
     (void)snprintf(
         out, DESCRIBE_CAUSE_TEXT, "%s until %.*s%s%.*s%s%s", lowered ? "lowered" : "override",

@@ -146,6 +146,22 @@ PLACE_TEST(hours_outlast_overrides_and_jumps, NULL) {
     assert_int_equal(stat_of(handle, "limit:x").limit, 9);
 }
 
+PLACE_TEST(no_time_of_opening_has_passed, NULL) {
+    static struct slotshare_explanation why;
+    const struct slotshare_connection to = to_host("x");
+    char text[300];
+    slotshare *handle = open_hours(place, "cluster_max_outbound_connections = 9");
+    clock_offset += 20L * 3600;
+    assert_int_equal(slotshare_drain(handle, 0, text, sizeof text), SLOTSHARE_OK);
+
+    jumped = 2L * 3600;
+    assert_int_equal(slotshare_explain(handle, &to, &why), SLOTSHARE_OK);
+    jumped = 0;
+    assert_false(why.would_admit);
+    assert_null(strstr(why.reason, "09:00"));
+    assert_null(strstr(why.counter[why.decisive].source, "09:00"));
+}
+
 /* Connections and messages per time rise, too. */
 PLACE_TEST(a_rate_rises, NULL) {
     slotshare_slot slot;
