@@ -172,7 +172,7 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
 /* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
 static bool job_would_block_other_senders(const struct job *job, const struct route *route) {
     enum { OVERDUE_S = 1 };
-    if (job_is_left_to_back_off(job, route) || service_is_in_defer_transports(job->service)) {
+    if (service_is_in_defer_transports(job->service)) {
         return false; /* the watcher would not retry it */
     }
 
