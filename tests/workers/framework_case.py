@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """What the tests of Django and nodemailer share: a relay on loopback that wants TLS and a login, and the limits for it."""
+import socket
 import subprocess
 import tempfile
 import unittest
@@ -41,8 +42,18 @@ class FrameworkCase(unittest.TestCase):
 
     def deferred_logins(self, *numbers):
         """Return a context in which these logins get a 454. The first has the number 1."""
+        return self.faulty_logins(lambda _: "454 4.7.0 later", numbers)
+
+    def dropped_logins(self, *numbers):
+        def hang_up(dialogue):
+            dialogue.socket.shutdown(socket.SHUT_WR)
+            raise ConnectionResetError
+        return self.faulty_logins(hang_up, numbers)
+
+    def faulty_logins(self, fault, numbers):
         logins, accept = iter(range(1, 10**9)), Dialogue.smtp_auth
-        return mock.patch.object(Dialogue, "smtp_auth", lambda *call: "454 4.7.0 later" if next(logins) in numbers else accept(*call))
+        return mock.patch.object(Dialogue, "smtp_auth",
+                                 lambda dialogue, text: fault(dialogue) if next(logins) in numbers else accept(dialogue, text))
 
     def arrived(self):
         return sorted(address for mail in self.relay.mails for address in mail.recipients)

@@ -7,6 +7,7 @@ import bisect
 import json
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -15,20 +16,30 @@ from pathlib import Path
 from unittest import mock
 
 from paths import BIN, SOURCE
-from fake_receiver import Dialogue
+from fake_receiver import Dialogue, Receiver
 from framework_case import RELAY, TOOLS, FrameworkCase, addresses
 from members import start_bridge
 from polling import PATIENCE, wait_for
 
 PACKAGE = SOURCE / "tools/adapters/node"
 NODE = int(subprocess.check_output(["node", "-p", "parseInt(process.versions.node)"]))
+OTHER = "127.0.0.2"
 PRELUDE = """
+const dns = { answer: [], lookups: 0 }, { promises } = require('node:dns'), { lookup } = promises; // for relay.example
+promises.lookup = async (host, options) => {
+    if (host !== 'relay.example') return lookup(host, options);
+    dns.lookups++;
+    return dns.answer?.map((address) => ({ address, family: address.includes(':') ? 6 : 4 })) ?? Promise.reject(new Error('EAI_AGAIN'));
+};
+const dialed = [], net = require('node:net'), { connect } = net;
+net.connect = (to, ...more) => { if (to.host) dialed.push(to.host); return connect(to, ...more); };
 const nodemailer = require('nodemailer');
 const { slotshareTransport } = require('slotshare/nodemailer');
 const { server, path, isOurs } = JSON.parse(process.argv[1]);
 const defaults = { from: 'app@shop.example', text: '.Hello.', date: new Date(0), messageId: '<1@shop.example>', baseBoundary: 'b' };
 const create = (options = server, settings = {}) =>
     nodemailer.createTransport(isOurs ? slotshareTransport(options, { path, ...settings }) : options, defaults);
+const byName = (options) => create({ ...server, host: 'relay.example', ignoreTLS: true, ...options });
 const send = (mailer, to = '0@example.org', more = {}) => mailer.sendMail({ to, ...more }).then(
     ({ accepted, rejected, response, envelope }) => ({ accepted, rejected, response, envelope }),
     ({ code, response }) => ({ code, response }));
@@ -156,11 +167,23 @@ class Nodemailer6(Case):
         sessions = iter([run, lambda dialogue: dialogue.say("421 busy"), lambda _: None, run, hang_up_after_content])
         self.enterContext(mock.patch.object(Dialogue, "run", lambda dialogue: next(sessions, run)(dialogue)))
         self.start_services()
-        results = self.result(self.begin("""
-            const alive = setInterval(() => {}, 1000); // nodemailer reports a silent close from a timer that Node does not wait for
-            return batch(create({ ...server, pool: true, maxConnections: 1 }), 3).finally(() => clearInterval(alive));"""))
+        results = self.result(self.begin("return batch(create({ ...server, pool: true, maxConnections: 1 }), 3);"))
         self.assertEqual(["accepted" in result for result in results], [True, True, False])
         self.assertEqual(self.relay.verbs.count("DATA"), 3)
+
+    def test_a_pool_outlasts_dropped_logins_also_at_its_start(self):
+        self.start_services()
+        with self.dropped_logins(1, 2, 3, *range(5, 100, 2)):
+            self.result(self.begin("return batch(create({ ...server, pool: true, maxConnections: 1 }), 4);"))
+        self.assertEqual((self.arrived(), self.relay.most), (addresses(4), 1))
+
+    def test_an_address_that_does_not_serve_costs_no_mail_and_is_then_avoided(self):
+        self.start_services()
+        broken = Receiver(port=self.relay.port, greeting="421 4.3.2 not available").listen(OTHER)
+        self.addCleanup(broken.close)
+        self.result(self.begin(f"dns.answer = {[OTHER, RELAY]}; return batch(byName({{ maxConnections: 2 }}), 6);"))
+        self.assertEqual(self.arrived(), addresses(6))
+        self.assertIn(len(broken.peers), (1, 2))
 
     def test_a_pool_that_is_fed_when_it_is_idle(self):
         self.compare("""
@@ -202,6 +225,60 @@ class Nodemailer11(Nodemailer6):
             await slot.give();
             return send(mailer);"""))
         self.assertEqual((self.arrived(), len(self.relay.peers)), (addresses(1), 1))
+
+
+class Faults(Case):
+    def setUp(self):
+        super().setUp()
+        self.start_services()
+
+    def test_a_silent_address_is_tried_once_also_if_logins_are_dropped(self):
+        silent = self.enterContext(socket.create_server((OTHER, self.relay.port), backlog=0))
+        self.enterContext(socket.create_connection(silent.getsockname()))  # with a full backlog, Linux ignores further SYNs
+        with self.dropped_logins(2, 3):
+            dialed = self.result(self.begin(f"""
+                dns.answer = {[OTHER, RELAY]};
+                await batch(byName({{ pool: true, maxConnections: 1, connectionTimeout: 3600000 }}), 3);
+                await send(byName(), '3@example.org');
+                return dialed;"""))
+        self.assertEqual((self.arrived(), dialed), (addresses(4), [OTHER] + [RELAY] * 6))
+
+    def test_ipv6_is_only_for_a_relay_that_ipv4_does_not_reach(self):
+        with self.dropped_logins(1):
+            dialed = self.result(self.begin(f"dns.answer = {['::1', RELAY]}; await send(byName({{ pool: true }})); return dialed;"))
+        self.assertEqual((self.arrived(), dialed), (addresses(1), [RELAY] * 2))
+
+    def test_the_dns_is_asked_once_in_five_minutes_and_may_fail(self):
+        self.assertEqual(self.result(self.begin(f"""
+            dns.answer = {[RELAY]};
+            await batch(byName(), 3);
+            const before = dns.lookups, now = performance.now.bind(performance);
+            dns.answer = null;
+            performance.now = () => now() + 300000;
+            await batch(byName(), 3);
+            return [before, dns.lookups];""")), [1, 2])
+        self.assertEqual(self.arrived(), sorted(addresses(3) * 2))
+
+    def test_a_relay_that_has_moved_is_found(self):
+        codes = self.result(self.begin(f"""
+            const codes = [];
+            for (dns.answer of [null, {[OTHER]}, {[RELAY]}]) codes.push((await send(byName())).code);
+            return codes;"""))
+        self.assertEqual(codes, ["EDNS", "ESOCKET", None])
+
+    def test_without_a_pool_each_address_gets_one_login_and_no_content_is_repeated(self):
+        self.relay.listen(OTHER)
+        program = f"dns.answer = {[OTHER, RELAY]}; return (await send(byName())).code;"
+        with self.dropped_logins(*range(100)):
+            self.assertEqual(self.result(self.begin(program)), "ECONNECTION")
+        self.relay.refuse_text = lambda _: "421 4.3.2 going down"
+        self.assertEqual(self.result(self.begin(program)), "EMESSAGE")
+        self.assertEqual((self.relay.verbs.count("AUTH"), self.relay.verbs.count("DATA")), (3, 1))
+
+    def test_a_pool_does_not_repeat_a_wrong_password(self):
+        self.relay.passwords = {}
+        self.assertEqual(self.result(self.begin("return (await send(create({ ...server, pool: true }))).code;")), "EAUTH")
+        self.assertEqual(self.relay.verbs.count("AUTH"), 1)
 
 
 class Waiting(Case):
