@@ -5,6 +5,7 @@
 import pickle
 import signal
 import smtplib
+import socket
 import ssl
 import subprocess
 import tempfile
@@ -259,6 +260,67 @@ class Batch(Case):
         self.receiver.refuse_text = lambda _: "421 4.3.2 going down"
         self.assertRaises(smtplib.SMTPDataError, self.send, client)
         self.assertEqual(self.receiver.verbs.count("DATA"), 1)
+
+
+class Addresses(Case):
+    """A reopening goes where the last connection went. Nothing listens at 127.0.0.2."""
+
+    def setUp(self):
+        super().setUp()
+        self.answer, self.lookups = ["127.0.0.2", "127.0.0.1"], 0
+        resolve = socket.getaddrinfo
+
+        def look_up(host, *arguments):
+            if host != "relay.example":
+                return resolve(host, *arguments)
+            self.lookups += 1
+            return [found for address in self.answer for found in resolve(address, *arguments)]
+        self.enterContext(mock.patch("socket.getaddrinfo", look_up))
+
+    def begin(self, kind=SMTP, **options):
+        return self.enterContext(kind("relay.example", self.receiver.port, "worker.example", config=self.config, **options))
+
+    def send_in_next_connection(self, client):
+        client.domain = None if client.domain else "other.example"  # which has other limits
+        client.sendmail("me@a.example", "you@b.example", "Hello.")
+
+    def test_neither_the_dns_nor_a_dead_address_is_asked_again(self):
+        client = self.begin(wait=0)
+        for _ in range(2):
+            self.send_in_next_connection(client)
+        self.assertEqual((len(self.receiver.mails), len(self.receiver.peers), self.lookups), (2, 3, 1))
+
+    def test_tls_still_gets_the_name(self):
+        context, names = self.offer_tls("wrapper"), []
+        self.receiver.context.sni_callback = lambda _, name, __: names.append(name)
+        self.send_in_next_connection(self.begin(SMTP_SSL, context=context))
+        self.assertEqual((names, self.lookups), (["relay.example"] * 2, 1))
+
+    def test_an_address_is_forgotten_after_five_idle_minutes(self):
+        client = self.begin()
+        with mock.patch("slotshare.smtp._SAME_ADDRESS_S", 0):
+            self.send_in_next_connection(client)
+        self.assertEqual(self.lookups, 2)
+
+    def move(self):
+        self.answer = ["127.0.0.3"]
+        moved = Receiver(port=self.receiver.port, message_s=0).listen("127.0.0.3")
+        self.addCleanup(moved.close)
+        return moved
+
+    def test_a_receiver_that_has_moved_is_found_at_once(self):
+        client, moved = self.begin(wait=0), self.move()
+        self.receiver.close()
+        self.send_in_next_connection(client)
+        self.assertEqual(len(moved.mails), 1)
+
+    def test_an_address_that_keeps_deferring_is_left(self):
+        client, moved = self.begin(wait=60), self.move()
+        self.receiver.greeting = "421 4.3.2 Service not available"
+        with mock.patch("slotshare.smtp.time", wraps=time) as clock:
+            clock.sleep = lambda _: None
+            self.send_in_next_connection(client)
+        self.assertEqual((len(self.receiver.peers), len(moved.mails)), (4, 1))
 
 
 if __name__ == "__main__":

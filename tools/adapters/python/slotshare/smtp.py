@@ -12,7 +12,8 @@ The classes make the calls of <slotshare/smtp.h>, which says what is counted whe
 Frameworks send a batch in one connection, and cannot resume it. So a client records the calls that have opened its session, and
 sendmail() repeats them when the connection has had to make room. Each call must get the same reply code as before. The program may have
 checked the first certificate itself, so that is pinned unless the TLS context verifies the host's name. Mail is held only before
-DATA, so no content is sent twice.
+DATA, so no content is sent twice. A reopening goes to the address of the last connection, which without slotshare would still be open,
+and would depend neither on the DNS nor on the receiver's other addresses.
 """
 from __future__ import annotations
 
@@ -38,6 +39,8 @@ _RELAY, _BOUNCE = 1, 2
 _WAIT_MAX_MS = 2**31 - 1
 _HOLDS_MAX = 3  # of one message; a pause can also begin during the greeting of the next connection
 _BACKOFF_MAX_S = 16  # between two failed reopenings
+_SAME_ADDRESS_S = 300  # a receiver would have closed an idle connection after this time (RFC 5321, 4.5.3.2.7)
+_SAME_ADDRESS_BACKOFF_S = 4  # the third failed reopening in a row gives up that address
 _OPENING_CODES = (220, 235)  # the replies to STARTTLS, XCLIENT and AUTH
 
 
@@ -149,6 +152,8 @@ class SMTP(smtplib.SMTP):
         self.wait = wait
         self._receiver = ""
         self._source = ""
+        self._address = ""  # of the last connection
+        self._closed_at = 0.0
         self._accepted = 0
         self._opening: list[_Call] | None = None  # None: it cannot be repeated
         self._is_opening = False
@@ -202,13 +207,29 @@ class SMTP(smtplib.SMTP):
 
         try:
             self._ask(_connect, self._describe(self.recipients), int(min(max(self.wait, 0) * 1000, _WAIT_MAX_MS)))
-            connection: socket.socket = super()._get_socket(host, port, timeout)  # type: ignore[misc]
+            connection = self._dial(host, port, timeout)
         except BaseException:
             self.close()
             raise
 
         # If this process is killed, reset the connection, so that it does not outlive its slot.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        return connection
+
+    def _dial(self, host: str, port: int, timeout: float | None) -> socket.socket:
+        dial: Callable[..., socket.socket] = super()._get_socket  # type: ignore[misc]
+        last_address, self._address = self._address, ""
+        connection = None
+        if last_address and time.monotonic() - self._closed_at < _SAME_ADDRESS_S:
+            with contextlib.suppress(OSError):
+                connection = dial(last_address, port, timeout)
+        if connection is None:
+            connection = dial(host, port, timeout)
+
+        with contextlib.suppress(OSError):  # smtplib reports a reset when it reads the greeting
+            peer = connection.getpeername()
+            if peer[1:2] == (port,):  # otherwise it is a proxy
+                self._address = peer[0]
         return connection
 
     def _open(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> tuple[int, bytes]:
@@ -281,13 +302,17 @@ class SMTP(smtplib.SMTP):
                     raise
                 deadline = deadline or time.monotonic() + self.wait
                 left_s = deadline - time.monotonic()
-                if left_s <= 0 or not self._is_temporary(error):
+                gives_up = left_s <= 0 or not self._is_temporary(error)
+                if gives_up or backoff_s >= _SAME_ADDRESS_BACKOFF_S:
+                    self._address = ""
+                if gives_up:
                     raise Held(f"this message needs a new connection to {self._receiver}, which has failed: {error}", 1) from error
                 time.sleep(min(backoff_s, left_s))
                 backoff_s = min(2 * backoff_s, _BACKOFF_MAX_S)
 
     def connect(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
         self._opening = []
+        self._address = ""
         return self._open("connect", arguments, options)
 
     def helo(self, *arguments: Any, **options: Any) -> tuple[int, bytes]:
@@ -348,6 +373,7 @@ class SMTP(smtplib.SMTP):
     def close(self) -> None:
         try:
             if self.sock:
+                self._closed_at = time.monotonic()
                 _await_close(self.sock)
         finally:
             super().close()
