@@ -5,6 +5,7 @@
 
 With --long, it is that of `tools/setup django`, and Celery and django-post_office send, too."""
 import contextlib
+import itertools
 import multiprocessing
 import os
 import pickle
@@ -96,7 +97,42 @@ class Backend(Case):
             return [backend.send_messages([message]) for message in messages(3)]
 
     def test_a_login_that_only_we_need_is_retried(self):
-        self.compare(self.send_singly, 3, deferred=[2])
+        self.compare(self.send_singly, 3, deferred=[2, 4])
+
+    def test_open_reports_what_djangos_does_and_then_has_no_slot(self):
+        def outcome(**options):
+            backend = mail.get_connection(**options)
+            self.addCleanup(backend.close)
+            try:
+                result = backend.open()
+            except OSError as error:
+                return type(error)
+            return result and (result, backend.open())
+
+        faults = [{}, {"passwords": {}}, {"greeting": "554 no"}, {"tls": "none"}]
+        results = {OURS: [], OWN: []}
+        for backend, fault, is_silent in itertools.product(results, faults, (False, True)):
+            with override_settings(**self.settings(backend)), mock.patch.dict(vars(self.relay), fault):
+                results[backend].append(outcome(fail_silently=is_silent))
+            self.take_the_slot().quit()
+        self.assertEqual(results[OURS], results[OWN])
+        self.assertEqual(results[OURS][:4], [(True, False), (True, False), smtplib.SMTPAuthenticationError, None])
+
+    def test_open_needs_a_slot(self):
+        with self.take_the_slot(), self.assertLogs("slotshare.django"):
+            self.assertRaises(Held, mail.get_connection(slotshare={"wait": 0}).open)
+        self.assertEqual(len(self.relay.peers), 1)
+
+    def test_a_subclass_can_log_in_by_itself(self):
+        class OwnLogin(EmailBackend):
+            def open(self):
+                if is_new := super().open():
+                    self.connection.docmd("AUTH", "PLAIN AG1lAHNlY3JldA==")
+                return is_new
+
+        with OwnLogin(RELAY, self.relay.port, "", "", **({"alias": "own"} if self.uses_mailers else {})) as backend:
+            self.assertEqual([backend.send_messages([message]) for message in messages(2)], [1, 1])
+        self.assertEqual([each.session.login for each in self.relay.mails], ["me"] * 2)
 
     def test_threads_that_keep_their_backends_open(self):
         def program():
@@ -131,9 +167,9 @@ class Backend(Case):
             self.take_the_slot().quit()
 
     def test_no_mail_leaves_without_tls_after_a_silent_failure(self):
-        with mail.get_connection(fail_silently=True) as backend:
+        with contextlib.closing(mail.get_connection(fail_silently=True)) as backend:
             with mock.patch.object(Dialogue, "smtp_starttls", return_value="454 4.7.0 later"):
-                self.assertEqual(backend.send_messages(messages(1)), 0)
+                self.assertEqual((backend.open(), backend.send_messages(messages(1))), (None, 0))
             self.assertEqual(backend.send_messages(messages(1)), 1)
         self.assertEqual([(each.session.tls, each.session.login) for each in self.relay.mails], [(True, "me")])
 
@@ -158,7 +194,7 @@ class Backend(Case):
             self.new_certificate()
             for _ in range(2):
                 self.assertRaises(Held, backend.send_messages, messages(1))
-        self.assertEqual((self.relay.verbs.count("AUTH"), self.relay.verbs.count("MAIL")), (1, 1))
+        self.assertEqual((self.relay.verbs.count("AUTH"), self.relay.verbs.count("MAIL")), (2, 1))  # open() has logged in, too
 
     def test_children_can_use_an_open_backend(self):
         first, *others = messages(4)

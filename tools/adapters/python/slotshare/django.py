@@ -2,10 +2,10 @@
 """Django's SMTP backend under the limits: name "slotshare.django.EmailBackend" in MAILERS, or as EMAIL_BACKEND.
 
 Django's callers keep idle connections, and abandon those whose login has failed. Each would keep its slot. So here a connection
-exists only during send_messages().
+exists only during send_messages(), and for a moment in open(), whose callers expect it to test the settings.
 
 From open() to close(), Django's own backend logs in once, so no later message can meet a deferred login or another certificate.
-This one keeps its disconnected client for that time, and each later call is a reopening of slotshare.smtp, which handles both.
+This one keeps its disconnected client for that time, and each call of send_messages() is a reopening of slotshare.smtp, which handles both.
 """
 from __future__ import annotations
 
@@ -85,13 +85,29 @@ class EmailBackend(smtp.EmailBackend):  # type: ignore[misc]  # Django has no ty
         return functools.partial(_SSLClient if self.use_ssl else _Client, **self.slotshare)
 
     def open(self) -> bool | None:
-        """Connect only on behalf of send_messages(). None means that this has failed silently."""
+        """Log in as Django does, and disconnect unless send_messages() is the caller. None means a silent failure."""
         with self._lock:
-            if not self._is_sending:
-                self._is_open = True
+            is_new: bool | None
+            if self._is_sending:
+                is_new = super().open()
+                return is_new
+
+            self._is_open = True
+            if type(self).open is not EmailBackend.open:  # a subclass would go on to use the connection, as for XOAUTH2
                 return False
-            is_new: bool | None = super().open()
-            return is_new
+
+            is_new = None
+            try:
+                is_new = super().open()
+                return is_new
+            finally:
+                self._disconnect(keeps_client=is_new is not None)
+
+    def _disconnect(self, keeps_client: bool) -> None:
+        if keeps_client and self.connection and self.connection._opening is not None:
+            self.connection.quit()
+        else:
+            super().close()
 
     def close(self) -> None:
         with self._lock:
@@ -108,11 +124,8 @@ class EmailBackend(smtp.EmailBackend):  # type: ignore[misc]  # Django has no ty
             try:
                 if self.open() is None or not self.connection:
                     return 0
-                keeps_client = self._is_open and self.connection._opening is not None
+                keeps_client = self._is_open
                 return int(super().send_messages(email_messages))
             finally:
                 self._is_sending = False
-                if keeps_client and self.connection:
-                    self.connection.quit()
-                else:
-                    super().close()
+                self._disconnect(keeps_client)
