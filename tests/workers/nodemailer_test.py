@@ -177,6 +177,14 @@ class Nodemailer6(Case):
             self.result(self.begin("return batch(create({ ...server, pool: true, maxConnections: 1 }), 4);"))
         self.assertEqual((self.arrived(), self.relay.most), (addresses(4), 1))
 
+    def test_a_hang_up_before_the_greeting_waits_for_no_timer(self):
+        self.start_services()
+        with mock.patch.object(Dialogue, "run"):
+            self.assertIn("close", self.result(self.begin("""
+                const { setTimeout: later } = globalThis;
+                globalThis.setTimeout = (call, ms) => later(call, ms === 1000 ? 3600000 : ms).unref();
+                return create().sendMail({ to: 'a@example.org' }).catch((error) => error.message);""")))
+
     def test_an_address_that_does_not_serve_costs_no_mail_and_is_then_avoided(self):
         self.start_services()
         broken = Receiver(port=self.relay.port, greeting="421 4.3.2 not available").listen(OTHER)

@@ -137,6 +137,12 @@ async function awaitClose(socket) {
     clearTimeout(timer);
 }
 
+/** Fail if the relay hangs up before its greeting. nodemailer 6 and 7 say so only after a second, for which the slot would be idle.
+ * If nodemailer has an error ready, that comes first. @param {net.Socket} socket @returns {Promise<never>} */
+const earlyHangUp = (socket) => new Promise((_, reject) => socket.once('close', () => {
+    if (socket.bytesWritten === 0) setImmediate(reject, new Error('Unexpected socket close'));
+}));
+
 /** Has the relay hung up without a reply? Before the greeting, nodemailer 6 and 7 give that no code. @param {NodemailerError} error */
 const isHangUp = ({ code = 'ECONNECTION', response }) => code === 'ECONNECTION' && !response;
 
@@ -214,7 +220,7 @@ function slotshareTransport(given, { binding, sender, domain, wait = 600, path }
             job.signal?.throwIfAborted();
             ({ peer, socket } = await relay.connect({ ...options, host }));
             slot?.tie(socket.connection).catch(ignore);
-            return { result: await job.talk(transportOver(socket)) };
+            return { result: await Promise.race([earlyHangUp(socket.connection), job.talk(transportOver(socket))]) };
         } catch (thrown) {
             if (job.signal?.aborted) throw thrown;
             const error = /** @type {NodemailerError} */ (thrown);
