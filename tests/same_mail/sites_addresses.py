@@ -91,9 +91,9 @@ def bindings_of_one_address(t):
 
 @site(*EXIM)
 def interfaces_of_exim(t):
-    """The transport's interface depends on the sender, and the settings repeat that expansion."""
+    """The transport's interface depends on the sender, and the settings repeat that expansion, which yields lists."""
     orange(t)
-    interface = "${if eq{$sender_address_local_part}{cust-a}{OWN_NET.3}{OWN_NET.4}}"
+    interface = "${if eq{$sender_address_local_part}{cust-a}{<, OWN_NET.3}{<; OWN_NET.4}}"
     t.start(macros="OWN_NET = {net}\n" + f"SLOTSHARE_SETTINGS = source={interface}\n", transport=f"  interface = {interface}\n")
     send_as(t, *CUSTOMERS)
     require_counted(t, 3, 4)
