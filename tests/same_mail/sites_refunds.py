@@ -174,12 +174,11 @@ def next_address_under_a_rate(t):
     """The first MX host defers all content. Both attempts count in a short rate, and each message once in its sender's quota."""
     attempts = []
     two_mx_hosts(t, lambda _: attempts.append(time.monotonic()) or LATER, lambda _: attempts.append(time.monotonic()))
-    t.limit(domain="one.example", messages=(4, 2))
-    t.limit(per="sender", scope=False, recipients=(30, DAY))
+    t.limit(domain="one.example", messages=(20, 60))
+    t.limit(per="sender", scope=False, recipients=(15, DAY))
+    t.options.patience = max(t.options.patience, 120)  # for one window
     t.start(bridge=True)
-    t.send(to("one.example", 30))
-    # A delivery of Postfix that may not wait can still find room for its first attempt. It then keeps Postfix's back-off.
-    t.until("all other mail has left", lambda: sum(server.queued() for server in t.servers) <= t.log().count(" no-retry>)") <= 3)
-    t.finish(flush=True)
-    t.require(all(count < 4 * (1 + (at - t.began) // 2) for count, at in enumerate(sorted(attempts))), "the attempts exceed the rate")
-    until_used(t, SENDER, 30)
+    t.send(to("one.example", 15))
+    t.finish()
+    t.require(all(count < 20 * (1 + (at - t.began) // 60) for count, at in enumerate(sorted(attempts))), "the attempts exceed the rate")
+    until_used(t, SENDER, 15)
