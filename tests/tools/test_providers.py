@@ -35,12 +35,15 @@ class Providers(Case):
 
     def test_on_prints_a_limit_for_exims_smarthost(self):
         self.environment.update(PATH=f"{self.folder}:{os.environ['PATH']}", MAIL_CONFIG=self.folder)
-        os.chmod(self.write("exim4", "#!/bin/sh\necho 'route_list = * relay.example::587 byname'\n"), 0o755)
-        warning, _, *section = self.call(SLOTSHARE, "providers", "--config", self.file, "on")[2].splitlines()
-        self.assertIn("Exim sends mail through relay.example", warning)
-        self.write("test.ini", "\n".join(map(str.strip, section)))
-        self.providers("on")
-        self.assertEqual(self.most("relay.example"), 5)
+        for route, hosts in (("relay.example::587", ["relay.example"]), ("relay.example/mx::587", ["relay.example"]),
+                             ("a.example::587:b.example", ["a.example", "b.example"])):
+            self.write("test.ini", "")
+            os.chmod(self.write("exim4", f"#!/bin/sh\necho 'route_list = * {route} byname'\n"), 0o755)
+            warning, _, *section = self.call(SLOTSHARE, "providers", "--config", self.file, "on")[2].splitlines()
+            self.assertIn(f"Exim sends mail through {', '.join(hosts)}.", warning)
+            self.write("test.ini", "\n".join(map(str.strip, section)))
+            self.providers("on")
+            self.assertEqual([self.most(host) for host in hosts], [5] * len(hosts))
 
     def test_on_needs_no_file_and_off_undoes_it(self):
         self.assertIn("are off; 'slotshare providers on' makes these changes", self.providers())

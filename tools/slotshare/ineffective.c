@@ -47,12 +47,11 @@ static bool misses_relay(const struct conf *conf, const struct conf_limit *limit
     return !section_matches_name(conf, limit, DOMAIN, relay->name);
 }
 
-static void suggest_limit_for_relay(const struct relay *relay) {
+static void suggest_limit_for_relay(const char *option, const char *names) {
     fputs("  To limit the relay, add this to slotshare.ini, with the numbers that it allows:\n"
           "    [limit \"relay\"]\n",
           stderr);
-    print_line(stderr, "    %s = %s", relay->is_host || relay->is_of_exim ? "hosts" : "domains",
-               relay->name);
+    print_line(stderr, "    %s = %s", option, names);
     fputs("    connections = 5\n", stderr);
 }
 
@@ -75,25 +74,46 @@ static void warn_of_relay(const struct conf *conf, const struct relay *relay, co
     if (!relay->is_host) {
         fputs("  Limits of the relay's own MX hosts do apply.\n", stderr);
     }
-    suggest_limit_for_relay(relay);
+    suggest_limit_for_relay(relay->is_host ? "hosts" : "domains", relay->name);
 }
 
-/* Exim's mail keeps its domains, so only a limit of the smarthost can learn what that accepts. */
-static void warn_of_unlimited_smarthost(const struct conf *conf, const struct relay *relay) {
-    bool has_providers = false, is_limited = false;
+static bool limits_connections_of_host(const struct conf *conf, const char *host) {
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
-        has_providers |= conf_line_is_in_provider_list(conf, limit->line);
-        is_limited |= limit->option == CONF_OPEN &&
-                      !section_matches_name(conf, limit, HOST, NULL) &&
-                      section_matches_name(conf, limit, HOST, relay->name);
+        if (limit->option == CONF_OPEN && !section_matches_name(conf, limit, HOST, NULL) &&
+            section_matches_name(conf, limit, HOST, host)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void warn_of_unlimited_smarthosts(const struct conf *conf) {
+    enum { MOST = 5 }; /* Exim's hosts_max_try */
+    bool has_providers = false;
+    for (size_t i = 0; i < conf->limits; i++) {
+        has_providers |= conf_line_is_in_provider_list(conf, conf->limit[i].line);
+    }
+    if (!has_providers) {
+        return;
     }
 
-    if (has_providers && !is_limited) {
+    struct relay relays[MOST];
+    char names[MOST * (sizeof relays[0].name + sizeof ", ")] = "";
+    char *end = names;
+    const size_t count = query_exim_smarthosts(relays, MOST);
+    for (size_t i = 0; i < count; i++) {
+        if (!limits_connections_of_host(conf, relays[i].name)) {
+            end = stpcpy(end, end > names ? ", " : "");
+            end = stpcpy(end, relays[i].name);
+        }
+    }
+
+    if (end > names) {
         print_line(stderr,
                    "warning: Exim sends mail through %s. The providers' limits do not apply to it.",
-                   relay->name);
-        suggest_limit_for_relay(relay);
+                   names);
+        suggest_limit_for_relay("hosts", names);
     }
 }
 
@@ -201,8 +221,8 @@ void warn_of_ineffective_limits(const struct conf *conf) {
     warn_of_limit_above_default(conf);
     if (concerns_mail_server() && find_postfix_relay(&relay)) {
         warn_of_limits_behind_relay(conf, &relay);
-    } else if (concerns_mail_server() && query_exim_smarthost(&relay)) {
-        warn_of_unlimited_smarthost(conf, &relay);
+    } else if (concerns_mail_server()) {
+        warn_of_unlimited_smarthosts(conf);
     }
 }
 
