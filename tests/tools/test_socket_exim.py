@@ -96,6 +96,13 @@ class EximTest(Case):
     def test_a_smarthosts_refusals_throttle_it_and_not_the_recipients_domains(self):
         self.assertEqual(self.refuse_connections_of_smarthost(["a.example", "b.example"] * 3), {"domain:relay.example"})
 
+    def test_explain_names_the_throttle_of_a_smarthost(self):
+        self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+        os.chmod(self.write("exim4", "#!/bin/sh\necho 'route_list = * relay.example byname'\n"), 0o755)
+        self.refuse_connections_of_smarthost(["a.example"] * 3)
+        eventually("the service has reported", lambda: self.backlog() is not None)
+        self.assertIn("domain:relay.example", self.call(SLOTSHARE, "explain", "--json", "b.example")[1])
+
     def test_a_domain_with_a_limit_keeps_it_behind_a_smarthost(self):
         self.ask("tcp:connect", "cname.example", "alias=relay.example")
         self.assertEqual(self.call(SLOTSHARE, "override", "set", "--domain", "d.example", "0", "--for", "1h")[0], 0)
