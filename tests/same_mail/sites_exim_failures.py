@@ -10,13 +10,12 @@ import time
 
 from sites import EXIM
 from sites_exim import is_deferred, until_deferred
-from sites_exim_records import retry_interval
+from sites_exim_records import retry_interval, wait_out_short_outage
 from trial import SENDER, site, to
 
 HOST, DOMAIN = "mx1.one.example", "one.example"
 AT_ONCE = "smtp_accept_queue_per_connection = 0\n"
 CROWDED = "421 4.7.0 Too many concurrent connections from your address"
-SHORT_OUTAGE_S = 120  # of host_errors.c
 
 
 def drop(_recipient):
@@ -171,7 +170,7 @@ def first_connection_after_a_pause_fails(t):
 def outlast_short_outage(t, receiver):
     """Send mail to an address that is down. After a short outage, one more error must be its last attempt."""
     deliver(t)
-    time.sleep(SHORT_OUTAGE_S * t.with_slotshare)
+    wait_out_short_outage(t)
     before = len(receiver.peers)
     for _ in range(3):
         deliver(t)

@@ -13,6 +13,11 @@ from trial import SENDER, site, to
 TO_TRANSPORT = {"conf.d/router/100_one": "one:\n  driver = accept\n  domains = one.example\n  transport = remote_smtp\n"}
 
 
+def wait_out_short_outage(t):
+    """After this, the errors of a host that has failed get the operator's retry rule. Only Exim's clock can skip days."""
+    time.sleep(120 * t.with_slotshare)  # of host_errors.c
+
+
 def refused_twice(t, address="", **settings):
     t.receiver("mx.one.example", "one.example", address=address)
     limit = t.limit(domain="one.example", connections=2, closed=True) if address else t.limit(
@@ -99,8 +104,11 @@ def beside_expired_host(t, preference=20, **settings):
     t.receiver("mx2.one.example", *([] if settings else ["one.example"]), preference=preference)
     limit = t.limit(host="mx2.one.example", connections=2)
     t.start(days_ago=5, **settings)
-    t.send(to("one.example", 1 if preference == 20 else 5))  # of equal hosts, Exim tries either first
-    t.finish()
+    for is_first in (True, False):
+        t.send(to("one.example", 1 if preference == 20 else 5))  # of equal hosts, Exim tries either first
+        t.finish()
+        if is_first:
+            wait_out_short_outage(t)
     t.each("today")
     t.until_ready()
     if t.with_slotshare:
@@ -139,6 +147,8 @@ def expired_host(t, rules="* * F,4d,2s\n", macros="", **limit):
             files={"conf.d/retry/30_exim4-config": rules}, transport="  connection_max_messages = 1\n")
     time.sleep(limit.messages[1] if limit.messages else 0)  # a new segment sends nothing for one window
     until_deferred(t, t.send(to("one.example", 1)))
+    wait_out_short_outage(t)
+    time.sleep(6)  # for another attempt
     t.each("today")
     t.until_ready()
     t.finish()
@@ -222,6 +232,9 @@ def address_expired_twice(t):
     t.send(to("one.example", 1))
     t.finish()
     until_deferred(t, t.send(to("old.example", 1)))
+    wait_out_short_outage(t)
+    t.until_arrived(t.send(to("one.example", 1)), "the backup has further mail")
+    time.sleep(6)  # for another attempt under the other name
     t.each("today")
     t.until_ready()
     t.send(to("one.example", 1))
@@ -248,6 +261,9 @@ def message_has_expired(t):
     primary.greeting, backup.refuse_text = "421 4.3.2 busy", None
     t.send(to("one.example", 1))
     t.finish()
+    wait_out_short_outage(t)
+    t.send(to("one.example", 1))
+    t.finish()
     time.sleep(3)  # for the next retry time of the bounced message
     if t.with_slotshare:
         t.close(limit)
@@ -265,32 +281,34 @@ def retry_interval(t, key):
     return (due - last).total_seconds()
 
 
-def busy_before_closed_host(t, macros):
+def busy_before_closed_host(t, macros, nudge=None):
     busy = t.address("a.relay.example")
-    t.receiver("a.relay.example", address=busy, greeting="421 4.3.2 busy")
+    first = t.receiver("a.relay.example", address=busy, greeting="421 4.3.2 busy")
     t.receiver("b.relay.example")
-    closed = t.limit(host="b.relay.example", connections=1, closed=True)
+    limit = t.limit(host="b.relay.example", connections=1)
     t.start(macros=macros, files=TO_TRANSPORT, transport="  hosts = a.relay.example : b.relay.example\n")
+    t.until_arrived(t.send(to("one.example", 1)), "the first host has failed")
+    wait_out_short_outage(t)
+    if t.with_slotshare:
+        t.close(limit)
+
     sent = t.send(to("one.example", 1))
     t.facts["retry interval"] = retry_interval(t, busy)
-    t.open(closed)
-    return sent
+    t.open(limit)
+    t.until("the mail arrives", lambda: not t.missing(sent), nudge=nudge)
+    t.require(len(first.peers) == 2, f"the busy host was asked {len(first.peers)} times for two messages")
 
 
 @site(*EXIM)
 def named_host_is_busy(t):
-    """The first host that a transport names answers 421, and the second has no slot. The first keeps its retry time."""
+    """The first host that a transport names keeps answering 421, and the second has no slot. The first keeps its retry time."""
     busy_before_closed_host(t, "queue_only = true\nsplit_spool_directory = true\n")
-    t.finish()
-    t.facts["sessions"] = len(t.ledger.sessions)
 
 
 @site(*EXIM)
 def busy_host_in_named_queue(t):
     """The same in a named queue, which has its own directory for the logs of messages."""
-    sent = busy_before_closed_host(t, "MAIN_ACL_CHECK_RCPT = accept queue = bulk\n")
-    t.until("the mail arrives", lambda: not t.missing(sent), nudge=lambda: t.servers[0].host.run("exim4", "-qGbulk"))
-    t.facts["sessions"] = len(t.ledger.sessions)
+    busy_before_closed_host(t, "MAIN_ACL_CHECK_RCPT = accept queue = bulk\n", lambda: t.servers[0].host.run("exim4", "-qGbulk"))
 
 
 @site(*EXIM)

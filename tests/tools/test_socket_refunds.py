@@ -287,13 +287,13 @@ class LongTimeTest(ServiceCase):
             self.skip(31)
             self.assertRegex(answer.result(), "^ok")
 
-    def is_excused(self, hangs_s=0, meanwhile=()):
+    def is_excused(self, hangs_s=0, meanwhile=(), text="Connection refused"):
         with self.process(uuid.uuid4().hex) as exim:
             exim("routed", "host", "tcp:connect")
             self.skip(hangs_s)
             for event in meanwhile:
                 request(self.socket, f"exim message=other host=mx.example address=192.0.2.1 event={event}")
-            exim("msg:host:defer")
+            exim(f"msg:host:defer data={text}")
             return exim("pattern") != ""
 
     def test_only_a_short_outage_is_excused(self):
@@ -303,8 +303,9 @@ class LongTimeTest(ServiceCase):
         self.assertTrue(self.is_excused(meanwhile=["msg:delivery"]))
 
     def test_a_host_that_hangs_is_excused_only_if_it_takes_other_mail(self):
-        self.assertFalse(self.is_excused(hangs_s=300))
-        self.assertTrue(self.is_excused(hangs_s=300, meanwhile=["msg:delivery"]))
+        self.assertFalse(self.is_excused(hangs_s=10, text="Connection timed out"))
+        self.assertTrue(self.is_excused(hangs_s=300, meanwhile=["msg:delivery"], text="Connection timed out"))
+        self.assertFalse(self.is_excused(hangs_s=300, text=f"{CLOSED} initial connection"))
 
 
 class StagedTest(RefundCase):

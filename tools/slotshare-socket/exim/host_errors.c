@@ -8,10 +8,13 @@
  * So the service *excuses* each error in the first SHORT_OUTAGE_MS of an outage: its record gets
  * the retry rule of one second (retry_rule.c).
  *
- * An outage begins when its first failed connection was opened, so a host that hangs gets no
- * further round of time-outs. Only a delivery ends it. The operator's retry rules always apply to
- * old mail, so that bounces.
+ * An outage begins when its first failed connection was opened, and only a delivery ends it. A host
+ * that hangs keeps slots from other mail, so a time-out counts from the last delivery. The
+ * operator's retry rules always apply to old mail, so that bounces.
  */
+#include <errno.h>
+#include <string.h>
+
 #include "base/macros.h"
 #include "tools/slotshare-socket/exim/delivery.h"
 
@@ -55,7 +58,9 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     if (is_first) {
         notes->failing_since = MAX(transport->connected_at, notes->delivered_at);
     }
-    if (service_clock() - notes->failing_since >= SHORT_OUTAGE_MS || request->queued_ms >= OLD_MS ||
+    const bool has_timed_out = strstr(empty_if_null(facts->data), strerror(ETIMEDOUT)) != NULL;
+    const int64_t since = has_timed_out ? notes->delivered_at : notes->failing_since;
+    if (since == 0 || service_clock() - since >= SHORT_OUTAGE_MS || request->queued_ms >= OLD_MS ||
         parent == NULL) {
         return false;
     }
