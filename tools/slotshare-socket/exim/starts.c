@@ -251,6 +251,9 @@ void starts_append_ids(struct service *service, struct client *client, const str
         read_limits_of_request(service, &client->request, &why, &search.limits) != SLOTSHARE_OK) {
         return;
     }
+    if (search.limits.count == 0) {
+        return; /* it frees no slot, so spare it the search */
+    }
 
     forget_ended_starts(service);
     int named = 0;
