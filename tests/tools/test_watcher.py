@@ -570,12 +570,16 @@ class WatcherTest(WatcherCase):
         client.send(b"reply 451 4.3.0 try again later")
         client.send(b"left quit")
 
-    def begin_with_three_hosts(self):
-        client = self.job(name="Q1", hosts="1:mx1.example 2:mx2.example 3:mx3.example")
+    def be_unreachable(self, client, number):
+        self.assertEqual(self.ask_address(client, number), "y")
+        client.send(b"left failed")
+
+    def begin_with_three_hosts(self, recipients=1):
+        client = self.job(name=f"Q1 0 {recipients} 0", hosts="1:mx1.example 2:mx2.example 3:mx3.example")
         self.assertEqual(client.recv(9), b"y")
         return client
 
-    def stop_at_the_second_host(self):
+    def stop_at_the_second_host(self, fail=be_put_off):
         """Return the job that has the only slot of that host."""
         self.begin('[host "mx2.example"]\nconnections = 1\n', settings="wait=0", main_cf="smtp_mx_session_limit = 2\n")
         holder = self.job(hosts="10:mx2.example", domain="own.example")
@@ -583,17 +587,26 @@ class WatcherTest(WatcherCase):
         self.assertEqual(self.connect(holder, "10:mx2.example", "own.example")[0], "y")
         self.list_queue([("Q1", refusal(host="mx2.example"))])
         stopped = self.begin_with_three_hosts()
-        self.be_put_off(stopped, 1)
+        fail(self, stopped, 1)
         self.assertEqual(self.ask_address(stopped, 2), "d")
         stopped.send(b"done refused")
         return holder
 
-    def test_a_retry_continues_at_the_next_host_and_ends_where_postfix_would(self):
-        holder = self.stop_at_the_second_host()
+    def free_the_slot(self, holder):
         holder.send(b"left failed")
         holder.send(b"done")
         eventually("it is retried", lambda: "Q1" in self.retried())
 
+    def test_a_retry_passes_over_a_host_that_could_not_be_reached(self):
+        self.free_the_slot(self.stop_at_the_second_host(fail=WatcherTest.be_unreachable))
+        self.assertEqual(self.ask_address(self.begin_with_three_hosts(), 1), "x")
+
+    def test_a_larger_batch_of_the_message_begins_at_the_first_host(self):
+        self.free_the_slot(self.stop_at_the_second_host())
+        self.assertEqual(self.ask_address(self.begin_with_three_hosts(recipients=3), 1), "y")
+
+    def test_a_retry_continues_at_the_next_host_and_ends_where_postfix_would(self):
+        self.free_the_slot(self.stop_at_the_second_host())
         resumed = self.begin_with_three_hosts()
         self.assertEqual(self.ask_address(resumed, 1), "x")
         self.be_put_off(resumed, 2)

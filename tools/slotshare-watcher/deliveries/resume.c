@@ -14,6 +14,7 @@ enum { STOPPED_MAX = 8192 };
 static struct stopped {
     struct cached cached; /* by job_mail_id() */
     struct visits visits;
+    unsigned recipients;
 } stopped_deliveries[STOPPED_MAX];
 
 static struct stopped *find_stopped(const struct job *job) {
@@ -31,16 +32,22 @@ static bool contains(const uint64_t *paths, unsigned count, uint64_t path) {
 }
 
 void resume_begin(struct job *job) {
+    /* Postfix splits a long list into several deliveries, which share the record. A host that has
+     * put off a few recipients may well take a larger batch. */
     const struct stopped *stopped = find_stopped(job);
-    if (stopped != NULL) {
+    if (stopped != NULL && job->recipients <= stopped->recipients) {
         job->visits = stopped->visits;
         job->visits.inherited = job->visits.count;
     }
 }
 
+bool resume_is_active(const struct job *job) {
+    return job->visits.inherited > 0;
+}
+
 void resume_note_visit(struct job *job, const struct connection *connection) {
-    /* The record also serves the message's other deliveries to this next hop, and those must not
-     * pass over a host that takes mail. A cached connection can just have been too old. */
+    /* No batch of the message may pass over a host that takes mail. A cached connection can just
+     * have been too old. */
     const bool has_had_transaction = job->counted > 0;
     const bool is_from_cache = connection->opened_at < job->asked_at;
     if (job->result.progress == PROGRESS_ACCEPTED || (!has_had_transaction && is_from_cache)) {
@@ -63,7 +70,7 @@ bool resume_has_session_left(const struct job *job) {
 
 bool resume_passes_over(const struct job *job, const char *domain, const struct path *path) {
     const struct visits *visits = &job->visits;
-    if (visits->inherited == 0 || job->is_last_attempt) {
+    if (!resume_is_active(job) || job->is_last_attempt) {
         return false;
     }
 
@@ -84,7 +91,8 @@ void resume_save(const struct job *job, const struct path *stopped_at) {
 
     if (visits.count > 0 && job->queue_id[0] != '\0') {
         struct stopped *stopped = CACHE_PLACE(stopped_deliveries, job_mail_id(job));
-        *stopped = (struct stopped){{.key = job_mail_id(job), .used_at = now}, visits};
+        *stopped =
+            (struct stopped){{.key = job_mail_id(job), .used_at = now}, visits, job->recipients};
     }
 }
 

@@ -18,7 +18,7 @@
 
 enum { VISITS_MAX = 8 }; /* Postfix's default for smtp_mx_address_limit is 5 */
 
-/** The addresses that a delivery has reached, and that have taken none of its mail. */
+/** The addresses that a delivery has tried, and that have taken none of its mail. */
 struct visits {
     uint64_t path[VISITS_MAX]; /**< hashes of struct path */
     unsigned count;
@@ -31,7 +31,10 @@ struct job;
 /** Continue where a limit has stopped the job's message, if it has. */
 void resume_begin(struct job *job);
 
-/** Note that the job has left this connection. */
+/** Does the job continue a delivery? Then an equal MX host can be one that it passes over. */
+bool resume_is_active(const struct job *job);
+
+/** Note that the job has left this connection, or has failed to open it. */
 void resume_note_visit(struct job *job, const struct connection *connection);
 
 /** Would Postfix have gone on to another address after the job's sessions? */

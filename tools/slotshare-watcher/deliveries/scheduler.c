@@ -364,7 +364,7 @@ static void try_to_admit_job(struct job *job) {
         }
         /* After slow lookups it waits in connect(), so that no slot is idle during them. A resumed
          * delivery does, because it needs no slot for the first hosts. */
-        if (job->standing == STANDING_BEHIND || job->visits.inherited > 0 ||
+        if (job->standing == STANDING_BEHIND || resume_is_active(job) ||
             recent_facts_contain(RECENT_SLOW_LOOKUPS, job->domain)) {
             job_send_verdict(job, VERDICT_GO, "");
             return;
@@ -486,7 +486,7 @@ static bool other_host_has_capacity(const struct job *job, const struct mx_host 
 /* Send the job on to a host that Postfix could as well have chosen. */
 static enum verdict find_alternative_host(struct job *job) {
     const struct request *request = &job->request;
-    if (strcmp(request->domain, job->domain) != 0) {
+    if (strcmp(request->domain, job->domain) != 0 || resume_is_active(job)) {
         return VERDICT_NONE;
     }
     /* If the other host fails, Postfix does not come back to this one, but defers the message. */
