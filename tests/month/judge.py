@@ -18,6 +18,8 @@ LATE_S = 120  # this includes the wait for one of Exim's queue runs, which start
 AVOID_S = 300  # for so long, a mail server defers new mail for a receiver that has refused its connection
 RETRY_S = 600  # Postfix's first back-off, and the wait for its next queue run
 TAKE_OVER_S = 60  # "a host dies: its share of each limit stays unused for less than a minute"
+UNAGED_S = 600  # so much of a member's downtime does not age its usage of a quota
+UNAGED_ALONE_S = 60  # the same for a single host
 LONGEST_RATE_S = 60  # a limit with a longer window is a quota
 ALARM_LAG_S = 60  # an alarm can outlast its cause
 IN_FLIGHT_S = 30  # a mail server that goes down repeats its unfinished deliveries
@@ -49,7 +51,7 @@ def weight(limit, recipients):
 
 class Judge:
     def __init__(self, records):
-        self.records = records
+        self.records, self.is_exim = records, " exim " in records.title
         self.tried, self.arrivals = {}, collections.defaultdict(list)  # by recipient
         self.put_off = collections.defaultdict(list)  # by recipient: the times of its attempts at a first host
         self.counted = collections.defaultdict(list)  # (limit, counter): [(attempt, weight)]
@@ -65,6 +67,9 @@ class Judge:
             for limit in records.limits:
                 if limit.window and (count := weight(limit, dict.fromkeys(attempt.recipients, attempt.receiver))):
                     self.counted[limit, counter(limit, attempt)].append((attempt, count))
+        self.tried_in = collections.defaultdict(list)  # by second: the mail whose last recipient had its first attempt
+        for mail in records.submissions:
+            self.tried_in[math.ceil(self.first_attempt(mail))].append(mail)
 
     def events(self, kinds, at, after=0):
         """Those that go on at this time, or have ended at most `after` seconds before."""
@@ -128,17 +133,40 @@ class Judge:
         sizes = [weight(limit, other.recipients) for other in self.records.submissions if other.host == upgrade.about
                  and counter(limit, other) == counter(limit, mail)
                  and upgrade.began <= other.at <= upgrade.ended < self.first_attempt(other)]
-        return max(sizes, default=0) if " exim " in self.records.title else 0
+        return max(sizes, default=0) if self.is_exim else 0
+
+    def unaged(self, limit, mail, at):
+        """Guarantees: after a boot, what the host has sent "stays in a quota for up to ten minutes longer"."""
+        downs = sorted(event for event in self.records.events if event.kind in DOWN and event.ended <= at)
+
+        def counts_until(attempt):
+            end = attempt.at + limit.window
+            for down in downs:
+                if down.about == attempt.host and attempt.at < down.ended and down.began < end:
+                    end += min(down.ended - down.began, UNAGED_S if self.hosts(down.began) > 1 else UNAGED_ALONE_S)
+            return end
+
+        return sum(count for attempt, count in self.counted.get((limit, counter(limit, mail)), ())
+                   if not attempt.refusal and attempt.at + limit.window <= at < counts_until(attempt))
+
+    def is_changing_hands(self, limit, at):
+        """Guarantees: after a join, a drain or a resume, the host's "part of a rate limit of up to a minute stays unused"."""
+        changes = [event.ended for event in self.records.events if event.kind in ("join", "drain")]
+        changes += [event.began for event in self.records.events if event.kind == "drain"]
+        return limit.window <= LONGEST_RATE_S and any(change <= at < change + limit.window for change in changes)
 
     def cost_of_faults(self, limit, mail, at):
-        allowed, cost = self.allowed(limit, at), 0
+        allowed = self.allowed(limit, at)
+        part = math.ceil(allowed / self.hosts(at))
+        cost = part if self.is_changing_hands(limit, at) else 0
         for event in self.events(DOWN, at):
             if at < event.began + TAKE_OVER_S + limit.window:
-                cost += math.ceil(allowed / self.hosts(at))
+                cost += part
         if limit.window > LONGEST_RATE_S:
             for crash in self.events(["power cut"], at, limit.window):
                 cost += max(crash_cost(allowed), self.largest_waiting(limit, mail, crash)) + self.lost_refunds(limit, mail, crash, at)
             cost += sum(self.largest_interrupted(limit, mail, upgrade) for upgrade in self.events(["upgrade"], at, limit.window))
+            cost += self.unaged(limit, mail, at)
         elif any(event.about == mail.host for event in self.events(DOWN, at, limit.window)):
             cost = allowed  # "a host boots: mail under a rate limit of up to a minute waits for one window"
         return cost
@@ -152,9 +180,14 @@ class Judge:
                    for crash in self.events(["power cut"], at, limit.window) if crash.about == host)
 
     def is_alone_too_soon(self, host, at):
-        """Guarantees: "a host goes down within a minute of another's join or resume". Only two hosts have this excuse."""
+        """Guarantees: "another host goes down within a minute of a join or resume". Only two hosts have this excuse."""
         return self.hosts(at) == 2 and any(start.about == host for down in self.events(DOWN, at, LONGEST_RATE_S)
                                            for start in self.events(["join", "drain"], down.began, LONGEST_RATE_S))
+
+    def is_behind_older_backlog(self, mail, at):
+        """Guarantees: after a boot or a restart, "each of Exim's queue runs sends the earlier backlog one message at a time"."""
+        return self.is_exim and any(other.host == mail.host == restart.about and max(mail.at, other.at) < restart.ended
+                                    for other in self.tried_in.get(at, ()) for restart in self.events((*DOWN, "upgrade"), at, math.inf))
 
     def lacks_room(self, mail, at):
         return any(self.used(limit, mail, at) + self.cost_of_faults(limit, mail, at) + needed > self.allowed(limit, at)
@@ -165,6 +198,8 @@ class Judge:
             return True
         if any(one.host == mail.host and one.receiver in mail.recipients.values() and mail.at < one.at + AVOID_S
                and one.at <= at < max(one.at, mail.at) + RETRY_S for one in self.refused_connections):
+            return True
+        if self.is_behind_older_backlog(mail, at):
             return True
         return self.lacks_room(mail, at) or self.is_alone_after_crash(mail.host, at) or self.is_alone_too_soon(mail.host, at)
 

@@ -131,6 +131,31 @@ class Delay(unittest.TestCase):
         self.late(RATE, Event(200, 220, "reboot", "mta2"))
         self.late(EACH, Event(200, 220, "reboot", "mta1"))
 
+    def test_downtime_does_not_age_a_quota(self):
+        def waits_until(last, *events, **more):
+            self.excused(EACH, full, *events, tried=last + 120, **more)
+            self.late(EACH, full, *events, tried=last + 121, **more)
+
+        full, off = sent(200, 10)._replace(host="mta1"), Event(1000, 1200, "off", "mta1")
+        waits_until(3810, off)
+        waits_until(4210, off._replace(ended=1700))
+        waits_until(3670, off, hosts=1)
+        waits_until(3860, off, Event(3700, 3750, "reboot", "mta1"))
+        waits_until(3610, off._replace(about="mta2"))
+        waits_until(3610, off._replace(kind="drain"))
+        waits_until(3610, off._replace(began=1, ended=9))
+        self.late(EACH, full, off._replace(began=3610, ended=3620), tried=3742)
+        self.late(RELAY._replace(window=3600), full._replace(refusal="content"), off, tried=221)
+
+    def test_part_of_a_rate_changes_hands(self):
+        rate, drain = RATE._replace(unit="recipients", allowed=60), Event(100, 1000, "drain", "mta2")
+        for event in drain, drain._replace(began=0, ended=100), Event(90, 100, "join", "mta3"):
+            hosts = 2 if event.kind == "join" else 3
+            self.excused(rate, event, size=41, hosts=hosts, tried=280)
+            self.late(rate, event, size=41, hosts=hosts, tried=281)
+            self.late(rate, event, size=40, hosts=hosts, tried=221)
+            self.late(rate._replace(window=61), event, size=41, hosts=hosts, tried=221)
+
     def test_alone_after_a_crash(self):
         full, crash, off = sent(196, sender="bob"), Event(10, 20, "power cut", "mta1"), Event(50, 500, "off", "mta2")
         self.excused(EACH, full, crash, off, hosts=2)
@@ -159,6 +184,20 @@ class Delay(unittest.TestCase):
         self.assertTrue(is_late((100, 400)))
         self.assertFalse(is_late((100, 400), (220, 400)))
         self.assertTrue(is_late((100, 400), (221, 400)))
+
+    def test_backlog_of_exim_from_before_a_restart(self):
+        def is_late(tried=351, given=100, host="mta1", sent_at=230, server="exim", **other):
+            backlog = Submission(given, host, "bob", {"r0@a.example": "mx"}), sent(1, sent_at, "bob")._replace(host=host)
+            facts = month(*backlog, Event(105, 115, "reboot", "mta1")._replace(**other), tried=tried)
+            found = judge.findings(facts._replace(title=f"3 x {server} on trixie"))
+            return any(finding.verdict == "late" and "from ann" in finding.text for finding in found)
+
+        for kind in "reboot", "power cut", "off", "upgrade":
+            self.assertFalse(is_late(kind=kind, sent_at=220, tried=341), kind)
+        self.assertFalse(is_late(sent_at=236))
+        for other in ({"tried": 352}, {"sent_at": 237}, {"given": 116}, {"host": "mta2"}, {"server": "postfix"}, {"about": "mta2"},
+                      {"kind": "drain"}, {"given": 80, "began": 90, "ended": 99, "sent_at": 220, "tried": 341}):
+            self.assertTrue(is_late(**other), other)
 
     def test_refused_connection(self):
         refusal = Attempt(90, "mta1", "mx", "", [], "greeting")
