@@ -120,7 +120,10 @@ def locked_in_burst(t):
         t.until_arrived(last, "the deliveries have begun")
     t.facts["locked"] = ["is locked" in host.run("exim4", "-Mf", one.queue_id, check=False) for one in last]
     receiver.flowing.set()
-    t.on_queue("hold", last)
+
+    # All at once, because each further delivery starts mail that has gone back to the queue.
+    t.until("no message is locked",
+            lambda: "is locked" not in host.run("exim4", "-Mf", *(one.queue_id for one in last), check=False))
     t.require(t.missing(last) > 1, "the mail was locked until it had left")  # two or three get a slot, in any order
     t.on_queue("delete", last)
     t.finish()
