@@ -122,7 +122,7 @@ class Advice(Case):
 
 
 class Waiting(Case):
-    def answers(self, limits, row, entry=("none", ""), **settings):
+    def answers(self, limits, row, entry=("none", ""), options=(), **settings):
         """Return those for two domains, and for one that DNS does not know. entry: of transport_maps"""
         self.make_segment(limits)
         self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
@@ -133,7 +133,8 @@ class Waiting(Case):
         hosts = {"far.example": ["mx.far.example"], "near.example": ["mx.near.example"]}
         server = serve_dns({"mx": hosts}, self.addCleanup)
         with reporting(self.path("slotshare"), {"name": row, "queued": 9}):
-            return [self.call(SLOTSHARE, "explain", "--server", server, domain)[1].partition("\n")[0] for domain in (*hosts, "no.example")]
+            return [self.call(SLOTSHARE, "explain", *options, "--server", server, domain)[1].partition("\n")[0]
+                    for domain in (*hosts, "no.example")]
 
     def check_transport(self, section, row, transport=":"):
         far, near, _ = self.answers(f"{section}\nconnections = 0\n", row, ("far.example", transport))
@@ -160,6 +161,17 @@ class Waiting(Case):
         far, near, unknown = self.answers(RELAY, "limit:relay", ("far.example", "smtp:[relay.example]:587"))
         self.assertRegex(far, RELAYED.replace("probably", "Postfix"))
         self.assertEqual((near, unknown), ("near.example: no limit applies", ""))
+
+    def check_relay_of_sender(self, setting, key, entry):
+        far = self.answers(RELAY, "limit:relay", (key, entry), ("--sender", "from:news@shop.example"),
+                           relayhost="[usual.example]", **{setting: "hash:/map"})[0]
+        self.assertRegex(far, RELAYED)
+
+    def test_a_sender_can_have_its_own_relayhost(self):
+        self.check_relay_of_sender("sender_dependent_relayhost_maps", "news@shop.example", "[relay.example]:587")
+
+    def test_the_transport_of_a_senders_domain_can_name_the_relay(self):
+        self.check_relay_of_sender("sender_dependent_default_transport_maps", "@shop.example", "news:[relay.example]")
 
     def test_the_next_hop_of_another_agent_is_no_relay(self):
         for entry in "lmtp:[relay.example]:24", "discard:relay.example":

@@ -40,6 +40,24 @@ class Ineffective(Case):
             self.write("postconf", f"#!/bin/sh\ntest $2 != default_transport || echo '{route}'\n")
             self.assertRegex(self.warnings("check", self.config(PARTNER)), warning)
 
+    def test_a_limit_for_another_route_of_the_tables_applies(self):
+        other = '[limit "other"]\nhosts = smtp.other.example\nconnections = 3\n'
+        self.postconf("")
+        self.write("postconf", '#!/bin/sh\nshift; for name; do printenv "$name" || echo; done\n')
+        os.chmod(self.write("postmap", '#!/bin/sh\ntest "$1 $2" = "-s inline:{a=b, c=d}" && printf "$entry"\n'), 0o755)
+        for setting, entry, limits, applies in (
+                ("sender_dependent_relayhost_maps", "news@shop.example\t[smtp.other.example]:587", other, True),
+                ("sender_dependent_default_transport_maps", "@shop.example\tnews:[smtp.other.example]", other, True),
+                ("transport_maps", "partner.example\tsmtp:partner.example", PARTNER, True),
+                ("transport_maps", "partner.example\tsmtp:", PARTNER, True),
+                ("transport_maps", "partner.example\t:", PARTNER, False),
+                ("transport_maps", "shop.example\tvirtual:", other, False),
+                ("sender_dependent_relayhost_maps", "news@shop.example\t[smtp.other.example]:587", PARTNER, False)):
+            with self.subTest(entry=entry, limits=limits):
+                self.environment |= {"relayhost": f"[{RELAY}]", "entry": entry, setting: "hash:/first, inline:{a=b, c=d}"}
+                self.assertRegex(self.warnings("check", self.config(limits)), "^$" if applies else "without another route")
+                del self.environment[setting]
+
     def test_the_advised_limit_counts_the_relay(self):
         self.postconf(RELAY)
         limit = advised(self.warnings("check", self.config(PARTNER)))

@@ -23,7 +23,7 @@ static bool concerns_mail_server(void) {
 /* The relay is relayhost, or else the next hop of default_transport or of "*" in a table. */
 static bool find_postfix_relay(struct relay *out) {
     if (!query_postfix_relayhost(out)) {
-        query_postfix_route("unlisted.invalid", out);
+        query_postfix_route("unlisted.invalid", "", out);
         out->is_certain = false; /* a table can have routes for other domains */
     }
     return out->name[0] != '\0';
@@ -117,12 +117,33 @@ static void warn_of_unlimited_smarthosts(const struct conf *conf) {
     }
 }
 
+struct other_routes {
+    const struct conf *conf;
+    bool *reaches; /* for each of its limits: a table has a next hop to which that applies */
+};
+
+static void note_next_hop(const struct relay *hop, void *data) {
+    const struct other_routes *routes = data;
+    for (size_t i = 0; i < routes->conf->limits; i++) {
+        routes->reaches[i] |= !misses_relay(routes->conf, &routes->conf->limit[i], hop);
+    }
+}
+
 static void warn_of_limits_behind_relay(const struct conf *conf, const struct relay *relay) {
+    struct other_routes routes = {conf, calloc(conf->limits + 1, sizeof(bool))};
+    if (routes.reaches == NULL) {
+        return;
+    }
+    if (!relay->is_certain) {
+        visit_postfix_next_hops(note_next_hop, &routes);
+    }
+
     const struct conf_limit *newest = NULL; /* probably the last one of the operator's files */
     bool has_providers = false;
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
-        if (limit->limit < 0 || !misses_relay(conf, limit, relay)) {
+        if (limit->limit < 0 || routes.reaches[limit - conf->limit] ||
+            !misses_relay(conf, limit, relay)) {
             continue;
         }
         if (conf_line_is_in_provider_list(conf, limit->line)) {
@@ -131,6 +152,7 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
             newest = limit;
         }
     }
+    free(routes.reaches);
 
     char header[CONF_SECTION_TEXT];
     if (newest != NULL) {

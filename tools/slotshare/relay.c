@@ -4,7 +4,9 @@
 #include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
+#include <strings.h>
 
+#include "base/macros.h"
 #include "conf/base/name.h"
 #include "tools/slotshare/subprocess.h"
 
@@ -157,7 +159,37 @@ static struct relay parse_transport(char *entry) {
     return hop;
 }
 
-void query_postfix_route(const char *domain, struct relay *out) {
+/* The keys are those of postconf(5), in its order. DUNNO ends the search. */
+static bool find_entry_of_sender(const char *setting, const char *address, char value[LINE_BYTES]) {
+    const char *domain = strrchr(address, '@');
+    if (domain == NULL || !read_setting(setting, value)) {
+        return false;
+    }
+
+    char map[2 * LINE_BYTES];
+    (void)snprintf(map, sizeof map, "unionmap:{%s}", value);
+    const bool is_found = look_up(map, address, value) || look_up(map, domain, value);
+    return is_found && strncasecmp(value, "DUNNO", strlen("DUNNO")) != 0;
+}
+
+static void follow_route_of_sender(const char *address, struct relay *route) {
+    char entry[LINE_BYTES];
+
+    /* A transport without a next hop leaves that to the relayhost. */
+    if (find_entry_of_sender("sender_dependent_default_transport_maps", address, entry)) {
+        const struct relay own = parse_transport(entry);
+        if (own.name[0] != '\0') {
+            *route = own;
+            return;
+        }
+        memcpy(route->transport, own.transport, sizeof route->transport);
+    }
+    if (find_entry_of_sender("sender_dependent_relayhost_maps", address, entry)) {
+        parse_relayhost(entry, route);
+    }
+}
+
+void query_postfix_route(const char *domain, const char *sender, struct relay *out) {
     char entry[LINE_BYTES];
     if (find_transport(domain, entry) && strcmp(entry, ":") != 0) {
         *out = parse_transport(entry);
@@ -166,6 +198,7 @@ void query_postfix_route(const char *domain, struct relay *out) {
     }
 
     (void)query_postfix_relayhost(out);
+    follow_route_of_sender(sender, out);
     if (read_setting("sender_dependent_default_transport_maps", entry) ||
         !read_setting("default_transport", entry)) {
         return;
@@ -176,5 +209,84 @@ void query_postfix_route(const char *domain, struct relay *out) {
         *out = usual;
     } else {
         memcpy(out->transport, usual.transport, sizeof out->transport);
+    }
+}
+
+/* ---- all routes ---- */
+
+/* Cut the first table off a list, in which braces can enclose separators. */
+static char *take_table(char **list) {
+    char *table = *list + strspn(*list, ", ");
+    char *end = table;
+    for (int depth = 0; *end != '\0' && (depth > 0 || strchr(", ", *end) == NULL); end++) {
+        depth += (*end == '{') - (*end == '}');
+    }
+
+    *list = *end != '\0' ? end + 1 : NULL;
+    *end = '\0';
+    return table;
+}
+
+/* A transport without a next hop sends straight to the domain of its key. */
+static struct relay parse_route_of_domain(char *key, char *entry) {
+    const char *colon = strchr(entry, ':');
+    const bool is_direct = colon != NULL && colon != entry && colon[1] == '\0';
+    struct relay hop = parse_transport(entry);
+    if (is_direct) {
+        parse_relayhost(key, &hop);
+        hop.is_host = true; /* it may be a local transport, so assume no MX hosts */
+    }
+    return hop;
+}
+
+static struct relay parse_route(const char *setting, char *key, char *entry) {
+    if (strcmp(setting, "transport_maps") == 0) {
+        return parse_route_of_domain(key, entry);
+    }
+    if (strcmp(setting, "sender_dependent_default_transport_maps") == 0) {
+        return parse_transport(entry);
+    }
+
+    struct relay hop = {.name = ""};
+    if (strcasecmp(entry, "DUNNO") != 0) {
+        parse_relayhost(entry, &hop);
+    }
+    return hop;
+}
+
+static void visit_table(const char *setting, const char *table,
+                        void (*visit)(const struct relay *hop, void *data), void *data) {
+    pid_t child;
+    FILE *entries = subprocess_open((const char *const[]){"postmap", "-s", table, NULL}, &child);
+    if (entries == NULL) {
+        return;
+    }
+
+    char line[LINE_BYTES];
+    while (fgets(line, sizeof line, entries) != NULL) {
+        char *entry = line;
+        char *key = strsep(&entry, "\t");
+        if (entry == NULL) {
+            continue;
+        }
+
+        entry[strcspn(entry, "\n")] = '\0';
+        const struct relay hop = parse_route(setting, key, entry);
+        if (hop.name[0] != '\0') {
+            visit(&hop, data);
+        }
+    }
+    (void)subprocess_close(entries, child);
+}
+
+void visit_postfix_next_hops(void (*visit)(const struct relay *hop, void *data), void *data) {
+    static const char *const settings[] = {"transport_maps", "sender_dependent_relayhost_maps",
+                                           "sender_dependent_default_transport_maps"};
+    for (size_t i = 0; i < ARRAY_SIZE(settings); i++) {
+        char tables[LINE_BYTES];
+        char *rest = read_setting(settings[i], tables) ? tables : NULL;
+        while (rest != NULL) {
+            visit_table(settings[i], take_table(&rest), visit, data);
+        }
     }
 }

@@ -23,5 +23,9 @@ size_t query_exim_smarthosts(struct relay *out, size_t most);
 /** Find the first of them. @return false: there is none */
 bool query_exim_smarthost(struct relay *out);
 
-/** Find the route of a domain's mail in Postfix. A table that cannot be read has no entry. */
-void query_postfix_route(const char *domain, struct relay *out);
+/** Find the route of a domain's mail in Postfix. A table that cannot be read has no entry.
+ * @param sender  the envelope sender; "": unknown */
+void query_postfix_route(const char *domain, const char *sender, struct relay *out);
+
+/** Visit each next hop in Postfix's tables of routes. A database or a pattern cannot be listed. */
+void visit_postfix_next_hops(void (*visit)(const struct relay *hop, void *data), void *data);

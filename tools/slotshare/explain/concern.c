@@ -321,7 +321,7 @@ static bool may_take_relay(const struct question *question, const char *relay) {
 
     /* Without brackets, the problem names an MX host of the relay. */
     struct relay route;
-    query_postfix_route(found->connection.domain, &route);
+    query_postfix_route(found->connection.domain, "", &route);
     return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
 }
 
