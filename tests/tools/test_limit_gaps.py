@@ -177,12 +177,14 @@ class EximTest(GapCase):
         self.use_providers()
         several = {"routers": (DIRECT, DIRECT | {"transport": "bulk"}), "interface": "192.0.2.1"}
         table = self.write("addresses", "a.example: <; 192.0.2.1 ; 2001:db8::1\n")
+        lookup = f"${{lookup{{$domain}}lsearch{{{table}}}}}"
+        chosen = "${listextract{1}{192.0.2.1 : 192.0.2.2}}", f"${{listextract{{1}}{{{lookup}}}}}"
         self.expect(("", several, "^warning: Exim does not tell which interface .* more Set the macro"),
                     ("", {"interface": "192.0.2.1"}, QUIET),
                     ("[node]\nsource_address = 192.0.2.1 for bulk\n", {**several, "BINDING": "$transport_name"}, QUIET))
-        for source in "192.0.2.1", "<, 192.0.2.1", "${if def:a{<; 2001:db8::1}{192.0.2.1}}", "2001::db8::::1":
+        for source in "192.0.2.1", "<, 192.0.2.1", "${if def:a{<; 2001:db8::1}{192.0.2.1}}", "2001::db8::::1", *chosen:
             self.expect(("", {**several, "SETTINGS": f"source={source} wait=5"}, QUIET))
-        for source in "${if def:a{192.0.2.1 : 192.0.2.2}}", "<,2001:db8::1,192.0.2.1", f"${{lookup{{$domain}}lsearch{{{table}}}}}":
+        for source in "192.0.2.1 : 192.0.2.2 wait=$acl_m0", "<,2001:db8::1,192.0.2.1", lookup, f"{lookup} wait=5":
             self.expect(("", {**several, "SETTINGS": f"source={source}"}, "can yield a list of several addresses"))
 
     def test_logins(self):

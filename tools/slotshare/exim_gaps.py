@@ -16,6 +16,7 @@ Options = dict[str, str]  # of a router or a transport
 
 USUAL_TRANSPORTS = {"remote_smtp", "remote_smtp_smarthost"}  # Debian's
 FIXED_FILE = r"lsearch[^{]*\{(/[^${}]+)\}"  # a lookup in a text file whose path has no variable
+BARE_LOOKUP = rf"\$\{{lookup\s*\{{[^{{}}]*\}}[^{{]*{FIXED_FILE}\s*\}}"  # it yields a value of that file as it is
 ONE_CONDITION = r"\$\{if\b(?!.*\$\{if\b).*\{([^${}]+)\}\s*\{([^${}]+)\}\s*\}"  # ${if CONDITION {NAME}{NAME}}
 IPV4 = r"\b\d+\.\d+\.\d+\.\d+\b"
 TWO_ADDRESSES = rf"{IPV4}\s*[:;,]\s*[\da-fA-F]+[.:]|:[\da-fA-F]+\s*[;,]\s*[\da-fA-F]+[.:]"
@@ -68,10 +69,17 @@ def binding_gaps(setup: Setup, bindings: list[str]) -> Iterator[Gap]:
 
 # ---- source addresses ----
 
+def yields_several_addresses(source: str) -> bool:
+    """Any other expansion may choose one address from a list."""
+    if lookup := re.fullmatch(BARE_LOOKUP, source):
+        return bool(re.search(TWO_ADDRESSES, values_in_file(lookup[1])))
+    return "$" not in source and bool(re.search(TWO_ADDRESSES, source))
+
+
 def address_gaps(limits: Limits, setup: Setup, bindings: list[str] | None) -> Iterator[Gap]:
     _, has_source, source = setup.macros.get("SLOTSHARE_SETTINGS", "").partition("source=")
     if has_source:
-        if any(re.search(TWO_ADDRESSES, text) for text in (source, *map(values_in_file, re.findall(FIXED_FILE, source)))):
+        if yields_several_addresses(re.split(r"\s+\w+=", source)[0].strip()):
             yield limit_gaps.one_address("source= in SLOTSHARE_SETTINGS can yield a list of several addresses",
                                          "Let it yield only one address of each list")
         return
@@ -97,7 +105,7 @@ def relays(setup: Setup) -> set[str]:
         owners = [router, *(setup.transports[name] for name in setup.transports_of(router))]
         routes = " ".join(options.get(name, "") for options in owners for name in ("route_data", "route_list", "hosts", "fallback_hosts"))
         routes += "".join(map(values_in_file, re.findall(FIXED_FILE, routes)))
-        is_expanded = "$" in re.sub(rf"\$\{{lookup\s*\{{[^{{}}]*\}}[^{{]*{FIXED_FILE}\s*\}}", "", routes)
+        is_expanded = "$" in re.sub(BARE_LOOKUP, "", routes)
         if router["driver"] not in ("manualroute", "accept") or is_expanded or "/mx" in routes.lower():
             return set()
         found.update(re.findall(IPV4, routes), *map(setup.named_hosts, owners))
