@@ -17,7 +17,9 @@ Options = dict[str, str]  # of a router or a transport
 USUAL_TRANSPORTS = {"remote_smtp", "remote_smtp_smarthost"}  # Debian's
 FIXED_FILE = r"lsearch[^{]*\{(/[^${}]+)\}"  # a lookup in a text file whose path has no variable
 BARE_LOOKUP = rf"\$\{{lookup\s*\{{[^{{}}]*\}}[^{{]*{FIXED_FILE}\s*\}}"  # it yields a value of that file as it is
-ONE_CONDITION = r"\$\{if\b(?!.*\$\{if\b).*\{([^${}]+)\}\s*\{([^${}]+)\}\s*\}"  # ${if CONDITION {NAME}{NAME}}
+OPERAND = r"\s*\{(?:[^{}]|\{[^{}]*\})*\}"  # it can have one level of braces, as in {${lc:$domain}}
+RESULT = r"\s*\{([^${}]+)\}"
+ONE_CONDITION = rf"\$\{{if\s+!?(?:def:\w+|\w+{OPERAND}{OPERAND}){RESULT}{RESULT}\s*\}}"  # ${if eq{A}{B}{NAME}{NAME}}
 IPV4 = r"\b\d+\.\d+\.\d+\.\d+\b"
 TWO_ADDRESSES = rf"{IPV4}\s*[:;,]\s*[\da-fA-F]+[.:]|:[\da-fA-F]+\s*[;,]\s*[\da-fA-F]+[.:]"
 
