@@ -104,6 +104,19 @@ class PostfixTest(GapCase):
         self.assertEqual(self.warnings(limit("bindings = bulk"), lambda limits: postfix_gaps.gaps(limits, setups)), "")
         self.assertRegex(self.said(CLUSTER + limit("bindings = bulk")), "^advice: on this host, .* if another host of the cluster")
 
+    def test_each_instance_is_asked_for_its_own_defaults(self):
+        def postconf(_, *words):
+            instance = words[1] if words[0] == "-c" else os.environ.get("MAIL_CONFIG")
+            own = {"relay_domains": "own.example"} if instance == "/second" else {}
+            return postfix(config_directory="/first", multi_instance_directories="/second", **own).postconf(*words)
+
+        self.enterContext(unittest.mock.patch("mailserver.must", postconf))
+        self.enterContext(unittest.mock.patch("sys.stderr", io.StringIO()))
+        command = importlib.machinery.SourceFileLoader("postfix", f"{SLOTSHARE}-postfix").load_module()
+        command.warn_of_gaps("config=" + self.config(limit("bindings = relay bulk")))
+        self.assertIn(": bulk\n", sys.stderr.getvalue())
+        self.assertNotIn("routes no mail", sys.stderr.getvalue())
+
     def test_each_binding_of_a_large_file_is_named(self):
         said = self.said("".join(f'[binding "b{n % 50}" domain "d{n}.example"]\nconnections = 1\n' for n in range(500)))
         self.assertEqual(len(set(re.findall(r"]: (b\d+)", said))), 50)
