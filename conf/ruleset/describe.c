@@ -19,7 +19,7 @@ static const char *format_utc_time(int64_t seconds, char out[TIME_TEXT]) {
                : "?";
 }
 
-void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out) {
+void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, int64_t now, char *out) {
     enum { DAY = 24 * 60, WEEK = 7 * DAY };
     static const char *const since_1970[] = {"Thursday", "Friday",  "Saturday", "Sunday",
                                              "Monday",   "Tuesday", "Wednesday"};
@@ -27,20 +27,17 @@ void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out)
         *out = '\0';
         return;
     }
+    if (60 * (int64_t)opens_at <= now) {
+        (void)snprintf(out, HOURS_TEXT, "closed " DESCRIBE_OVERDUE);
+        return;
+    }
+
     utc_offset_min %= DAY;
     const uint32_t local = (uint32_t)(((int64_t)opens_at + utc_offset_min + WEEK) % WEEK);
     (void)snprintf(out, HOURS_TEXT, "closed until %s, %02u:%02u (UTC%c%02d:%02d)",
                    since_1970[local / DAY], local % DAY / 60, local % 60,
                    utc_offset_min < 0 ? '-' : '+', abs(utc_offset_min) / 60,
                    abs(utc_offset_min) % 60);
-}
-
-void describe_closed_hours(uint32_t opens_at, int32_t utc_offset_min, char *out) {
-    if (opens_at != 0 && 60 * (int64_t)opens_at <= time(NULL)) {
-        (void)snprintf(out, HOURS_TEXT, "closed, but its opening is overdue");
-        return;
-    }
-    describe_closed_until(opens_at, utc_offset_min, out);
 }
 
 void describe_pace(unsigned per_minute, int64_t paused_until, const char *until, const char *reply,
@@ -69,7 +66,8 @@ void describe_why_limit_differs(const struct slotshare_detail *detail, const cha
 
     out[0] = '\0';
     if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
-        describe_closed_hours((uint32_t)(detail->until / 60), detail->utc_offset_s / 60, out);
+        describe_closed_until((uint32_t)(detail->until / 60), detail->utc_offset_s / 60, time(NULL),
+                              out);
     }
     if (!lowered && detail->cause != SLOTSHARE_CAUSE_OVERRIDE) {
         return;
@@ -79,13 +77,15 @@ void describe_why_limit_differs(const struct slotshare_detail *detail, const cha
                        detail->unconfirmed > 0 ? detail->unconfirmed_by : "all members",
                        detail->unconfirmed > 1 ? " and others" : "");
     }
-    if (detail->until <= time(NULL)) {
-        until = "now (overdue)";
+
+    char end[sizeof "until " + TIME_TEXT] = DESCRIBE_OVERDUE;
+    if (detail->until > time(NULL)) {
+        (void)snprintf(end, sizeof end, "until %.*s", TIME_TEXT,
+                       until != NULL ? until : format_utc_time(detail->until, utc));
     }
-    (void)snprintf(
-        out, DESCRIBE_CAUSE_TEXT, "%s until %.*s%s%.*s%s%s", lowered ? "lowered" : "override",
-        TIME_TEXT, until != NULL ? until : format_utc_time(detail->until, utc),
-        lowered ? " by reply \"" : "", CONF_REPLY_MAX, detail->reply, lowered ? "\"" : "", waits);
+    (void)snprintf(out, DESCRIBE_CAUSE_TEXT, "%s %s%s%.*s%s%s", lowered ? "lowered" : "override",
+                   end, lowered ? " by reply \"" : "", CONF_REPLY_MAX, detail->reply,
+                   lowered ? "\"" : "", waits);
 }
 
 const char *describe_cause_name(enum slotshare_cause cause) {

@@ -7,14 +7,15 @@
 
 enum { DESCRIBE_CAUSE_TEXT = 256, HOURS_TEXT = 64 };
 
+/** Replaces "until TIME" when that time has passed. A limit changes late after a jump of the clock,
+ * and while a cluster has not agreed. */
+#define DESCRIBE_OVERDUE "for longer than planned"
+
 /** Write "closed until Monday, 09:00 (UTC+01:00)". opens_at, utc_offset_min: as in struct
  * conf_limit
+ * @param now  seconds since 1970
  * @param out  HOURS_TEXT bytes; "" if opens_at is 0 */
-void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out);
-
-/** The same, but without a time that has passed. A limit opens late after a jump of the clock, and
- * while a cluster has not agreed. */
-void describe_closed_hours(uint32_t opens_at, int32_t utc_offset_min, char *out);
+void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, int64_t now, char *out);
 
 /**
  * Write why a limit differs from the configuration's: "override until 07:38", "lowered until 07:38

@@ -142,11 +142,18 @@ TEST(a_limit_is_closed_outside_its_hours) {
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         (void)snprintf(section, sizeof section, SECTION "%s", rows[i].hours);
         const struct conf_limit *limit = at_minute(section, rows[i].minute)->limit;
-        describe_closed_until(limit->opens_at, limit->utc_offset_min, closed);
+        describe_closed_until(limit->opens_at, limit->utc_offset_min, 60 * (int64_t)rows[i].minute,
+                              closed);
         assert_string_equal(closed + (*closed != '\0' ? strlen("closed until ") : 0),
                             rows[i].closed != NULL ? rows[i].closed : "");
         assert_int_equal(limit->limit, rows[i].closed != NULL ? 0 : 20);
     }
+}
+
+TEST(an_opening_that_has_passed_is_not_named) {
+    char closed[HOURS_TEXT];
+    describe_closed_until(MONDAY, 0, 60 * (int64_t)MONDAY, closed);
+    assert_string_equal(closed, "closed for longer than planned");
 }
 
 TEST(hours_in_other_places) {

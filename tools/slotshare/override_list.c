@@ -151,7 +151,7 @@ static void print_change(FILE *out, const char *what, const json_t *change, cons
 }
 
 void print_override(FILE *out, const char *before, const json_t *override) {
-    char below[40], until[128] = ", whose end is overdue", what[CHANGE_TEXT];
+    char below[40], until[128] = " " DESCRIBE_OVERDUE, what[CHANGE_TEXT];
     const int64_t end = field_number(override, "until");
     (void)snprintf(below, sizeof below, "%*s", (int)strlen(before) + NUMBER_WIDTH, "");
     if (end > time(NULL)) {

@@ -141,7 +141,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     decisive->of_node = conf_is_per_node(match->option);
     decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
     decisive->too_small = recipients_can_never_fit_limit(segment, match, recipients);
-    describe_closed_hours(setup.opens_at, setup.utc_offset_min, decisive->closed);
+    describe_closed_until(setup.opens_at, setup.utc_offset_min, time(NULL), decisive->closed);
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];
         cap = readonly_counter_cap(view, counter, match->counter, &setup);

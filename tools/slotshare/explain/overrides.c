@@ -6,6 +6,7 @@
 #include <time.h>
 
 #include "conf/base/sender.h"
+#include "conf/ruleset/describe.h"
 #include "conf/ruleset/ruleset.h"
 
 struct override_key {
@@ -144,7 +145,7 @@ void write_override_clause(FILE *line, const struct found *found,
         fprintf(line, " until %s, %s left", text_day_and_time(end).text,
                 text_duration_seconds(end - time(NULL)).text);
     } else {
-        fputs(", whose end is overdue", line);
+        fputs(" " DESCRIBE_OVERDUE, line);
     }
     if (*waits != '\0') {
         fprintf(line, ", not yet confirmed by %s", waits);
