@@ -8,6 +8,8 @@
 
 #include <slotshare/stat.h>
 
+#include "conf/base/sender.h"
+
 /* ---- explanations ---- */
 
 bool omit_invalid_name(slotshare *handle, struct slotshare_connection *connection) {
@@ -179,4 +181,19 @@ const struct bound *limits_find_futile(const struct limits_view *limits, int64_t
         }
     }
     return limits_find_exhausted_rate(limits, wait_ms);
+}
+
+bool limits_have_section(const struct slotshare_explanation *why, const char *section) {
+    for (uint32_t i = 0; i < why->count; i++) {
+        if (strcmp(why->counter[i].section, section) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool limit_names_receiver(const struct slotshare_limit *limit,
+                          const struct slotshare_explanation *common) {
+    return limit->scope != SLOTSHARE_SCOPE_NONE && *limit->section != '\0' &&
+           !counter_is_of_sender(limit->counter) && !limits_have_section(common, limit->section);
 }

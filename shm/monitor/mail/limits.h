@@ -130,3 +130,11 @@ struct slotshare_detail get_limit_details(slotshare *handle, const struct slotsh
 
 /** Does a limit apply to the connection or to messages in it? */
 bool has_limit(const struct slotshare_explanation *why);
+
+/** section: as in struct slotshare_limit */
+bool limits_have_section(const struct slotshare_explanation *why, const char *section);
+
+/** A limit names a receiver if its section does not apply to an arbitrary one.
+ * @param common  the limits of the same binding for an arbitrary receiver */
+bool limit_names_receiver(const struct slotshare_limit *limit,
+                          const struct slotshare_explanation *common);

@@ -5,7 +5,6 @@
 #include <string.h>
 
 #include "base/macros.h"
-#include "conf/base/sender.h"
 #include "shm/monitor/mail/cut_off.h"
 #include "shm/monitor/mail/limits.h"
 #include "shm/util/cache.h"
@@ -106,17 +105,7 @@ static struct receiver *find_or_add(struct receiver *table, size_t count, const 
     return receiver;
 }
 
-static bool has_section(const struct slotshare_explanation *why, const char *section) {
-    for (uint32_t i = 0; i < why->count; i++) {
-        if (strcmp(why->counter[i].section, section) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* A limit names a receiver if it does not apply to an arbitrary one. @return there is such a limit
- */
+/* @return a limit names the receiver */
 static bool note_at_named_limits(slotshare *handle, const struct delivery_result *result,
                                  int64_t now_s) {
     const struct slotshare_connection anywhere = {result->to.binding, "any.invalid", "any.invalid"};
@@ -129,9 +118,8 @@ static bool note_at_named_limits(slotshare *handle, const struct delivery_result
     bool is_named = false;
     while (own.count > 0) {
         const struct slotshare_limit *limit = &own.counter[--own.count];
-        const bool comes_again = has_section(&own, limit->section);
-        if (limit->scope == SLOTSHARE_SCOPE_NONE || *limit->section == '\0' || comes_again ||
-            has_section(&common, limit->section) || counter_is_of_sender(limit->counter)) {
+        const bool comes_again = limits_have_section(&own, limit->section);
+        if (comes_again || !limit_names_receiver(limit, &common)) {
             continue;
         }
 

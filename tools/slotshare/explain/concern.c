@@ -5,6 +5,7 @@
 
 #include "conf/base/sender.h"
 #include "conf/cluster/windows.h"
+#include "shm/monitor/mail/limits.h"
 #include "shm/monitor/mail/table.h"
 #include "tools/slotshare/explain/waiting.h"
 
@@ -325,8 +326,6 @@ static bool may_take_relay(const struct question *question, const char *relay) {
     return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
 }
 
-/* As in shm/monitor/mail/receiver_health.h, a limit names a receiver if its section does not apply
- * to an arbitrary one. */
 static bool is_for_other_domain(const struct question *question) {
     const struct found *found = question->found;
     struct slotshare_explanation common;
@@ -335,12 +334,7 @@ static bool is_for_other_domain(const struct question *question) {
             &common);
 
     for (uint32_t i = 0; i < found->why.count; i++) {
-        const struct slotshare_limit *limit = &found->why.counter[i];
-        bool is_common = *limit->section == '\0' || counter_is_of_sender(limit->counter);
-        for (uint32_t k = 0; k < common.count; k++) {
-            is_common |= strcmp(common.counter[k].section, limit->section) == 0;
-        }
-        if (!is_common) {
+        if (limit_names_receiver(&found->why.counter[i], &common)) {
             return false;
         }
     }
