@@ -51,6 +51,13 @@ message_rate = 3/1
 [limit "day"]
 domains = day.example
 message_rate = 100/day
+[limit "office"]
+domains = office.example
+hours = Mon-Sun UTC
+[limit "warm"]
+domains = warm.example
+connections = 9
+warm_up = 3 5 daily from 2999-01-01
 [binding "slow"]
 connections = 2
 [host "relay.example"]
@@ -60,7 +67,7 @@ connections = 4
 [domain "{LONG}"]
 connections = 1
 """
-DOMAINS = "far near split news day plain".split()
+DOMAINS = "far near split news day office warm plain".split()
 MX = {f"{name}.example": [f"mx.{name}.example"] for name in DOMAINS} | {"two.example": ["mx1.two.example", "mx2.two.example"]}
 MX[LONG] = [f"mx.{LONG}"]
 REPLY = "530 5.7.0 Authentication required"
@@ -194,6 +201,7 @@ SITUATIONS = {
     "mail waits on another host": of_bridge("mail-waits", FAR, NEAR, about="limit:far,messages"),
     "slowing has not helped": of_bridge("paced", FAR, NEAR, about="limit:far", level="note"),
     "all mail is held": of_bridge("all-held", [], FAR, level="critical"),
+    "the clock has jumped": of_bridge("clock", ["office.example", "warm.example", "warm"], [*FAR, *NEAR]),
     "a record is full": of_bridge("record-full", [], FAR, about="usage", level="note"),
     "quotas cannot be stored": of_bridge("state", ["day.example", "day"], FAR, about="quotas", level="critical"),
     **{kind: of_bridge(kind, ["day.example", "day"], FAR) for kind in ("quota-set-aside", "quota-assumed", "state-in-memory")},

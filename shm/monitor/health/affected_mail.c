@@ -33,6 +33,7 @@ static const struct {
     {"refused", NULL, PROBLEM_MAIL_TO_RECEIVER},
     {"blocked", NULL, PROBLEM_MAIL_TO_RECEIVER},
     {"all-held", NULL, PROBLEM_MAIL_OF_CLOSED_LIMITS},
+    {"clock", NULL, PROBLEM_MAIL_OF_SCHEDULES},
     {"quota-set-aside", NULL, PROBLEM_MAIL_OF_QUOTAS},
     {"quota-assumed", NULL, PROBLEM_MAIL_OF_QUOTAS},
     {"state-in-memory", NULL, PROBLEM_MAIL_OF_QUOTAS},

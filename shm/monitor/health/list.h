@@ -50,6 +50,7 @@ enum problem_mail {
     PROBLEM_MAIL_OF_LIMIT,  /**< `about` is a counter, a row or a section */
     PROBLEM_MAIL_OF_QUOTAS, /**< under a rate limit whose usage is stored */
     PROBLEM_MAIL_OF_CLOSED_LIMITS,
+    PROBLEM_MAIL_OF_SCHEDULES,     /**< under a limit with hours or warm_up */
     PROBLEM_MAIL_TO_RECEIVER,      /**< `about` is a row, a host or a domain */
     PROBLEM_MAIL_TO_RELAY,         /**< `about` is a host. Other nodes see it as a receiver */
     PROBLEM_MAIL_TO_OTHER_DOMAINS, /**< that no limit names */

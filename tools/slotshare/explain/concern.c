@@ -3,6 +3,7 @@
 
 #include <string.h>
 
+#include "conf/base/parser.h"
 #include "conf/base/sender.h"
 #include "conf/cluster/windows.h"
 #include "shm/monitor/mail/limits.h"
@@ -352,6 +353,24 @@ static bool has_quota(const struct found *found) {
     return false;
 }
 
+/* Without the file, any limit may have one. */
+static bool has_schedule(const struct found *found) {
+    const struct conf *conf = found->conf;
+    if (conf == NULL) {
+        return true;
+    }
+
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        char header[CONF_SECTION_TEXT];
+        if ((limit->hours != 0 || conf_has_warm_up(&limit->warm_up)) &&
+            limits_have_section(&found->why, section_format_header(limit, header))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool is_closed(const struct found *found) {
     const struct slotshare_limit *limit = explain_decisive_limit(found);
     return limit->limit == 0 && !limit->observed;
@@ -367,6 +386,8 @@ static bool concerns(const struct question *question, const struct problem *prob
         return has_quota(question->found);
     case PROBLEM_MAIL_OF_CLOSED_LIMITS:
         return is_closed(question->found);
+    case PROBLEM_MAIL_OF_SCHEDULES:
+        return has_schedule(question->found);
     case PROBLEM_MAIL_TO_RECEIVER:
         return is_for_receiver(question, problem->about);
     case PROBLEM_MAIL_TO_RELAY:
