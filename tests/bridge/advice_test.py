@@ -524,7 +524,8 @@ class Members(Case):
         (one, two), workers = self.started(cluster)
         two.reload(cluster.config_of(two, limit(60)))
         command = appears(one, "files-differ", "correct the file there")["command"]
-        why = poll("the reason", lambda: workers[0].take_all() and re.search("no limit can rise while [^;]*: (slotshare [^;]*)", explain(one)))
+        why = poll("the reason", lambda: workers[0].take_all() and
+                   re.search("no limit can rise while [^;]*: (slotshare [^;]*)", explain(one)))
         poll("the member", lambda: "mta2 has another file" in self.succeeds(one, why[1]))
         two.write_config(cluster.config_of(two))
         self.succeeds(two, command, (0, 75))

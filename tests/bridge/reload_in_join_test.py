@@ -27,7 +27,8 @@ class ReloadInJoin(Case):
         self.assertEqual(status, 75, errors)
         self.assertIn("Waiting for the members to agree: mta2 (has another file)", errors)
         self.assertIn("run this on mta2:\n    sudo slotshare reload --all\n", errors)
-        self.assertIn("it waits for mta2 (has another file); to keep that file, run 'slotshare reload --all' there", self.new.ask("status")[1])
+        self.assertIn("it waits for mta2 (has another file); to keep that file, run 'slotshare reload --all' there",
+                      self.new.ask("status")[1])
 
         self.assertEqual(self.second.ask("reload", "--all", "--wait", "150")[0], 0)
         self.cluster.take_until([self.cluster.worker(2)], 9, most=9)
