@@ -99,6 +99,24 @@ class PostfixTest(GapCase):
                     (limit("bindings = relay"), {"relay_domains": "own.example"}, QUIET),
                     ('[binding "bulk"]\nconnections = -1\n', {}, QUIET))
 
+    def test_a_table_that_can_be_read_must_name_the_transport(self):
+        bulk, unrouted = limit("bindings = bulk"), "routes no mail"
+        os.chmod(self.write("postmap", '#!/bin/sh\nprintf "${2#*:}" | tr =+ "\\t "\n'), 0o755)
+        os.environ["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+        patterns = {"filter": "/^List-Id:/ FILTER bulk:\n", "other": "# FILTER bulk:\n/^Received:/ IGNORE\n",
+                    "any": "/^X: (.*)/ FILTER $1:\n"}
+        for name, table, pattern in (
+                ("sender_dependent_default_transport_maps", "hash:@a.example=other:", unrouted),
+                ("sender_dependent_default_transport_maps", "hash:bulk=other:", unrouted),
+                ("sender_dependent_default_transport_maps", "hash:@a.example=other:, hash:@b.example=bulk:[relay.example]", QUIET),
+                ("transport_maps", "hash:a.example=bulk", QUIET),
+                ("transport_maps", "hash:a.example=other: mysql:/routes.cf", QUIET),
+                ("smtpd_sender_restrictions", "check_sender_access hash:a.example=FILTER+bulk:", QUIET),
+                ("smtpd_sender_restrictions", "check_policy_service unix:private/policy", QUIET),
+                *(("header_checks", "pcre:" + self.write(key, text), unrouted if key == "other" else QUIET)
+                  for key, text in patterns.items())):
+            self.expect((bulk, {"transports": "bulk other", name: table}, pattern))
+
     def test_another_instance_or_host_can_have_the_binding(self):
         setups = [postfix(), postfix("bulk", default_transport="bulk")]
         self.assertEqual(self.warnings(limit("bindings = bulk"), lambda limits: postfix_gaps.gaps(limits, setups)), "")
@@ -206,6 +224,10 @@ class EximTest(GapCase):
 
     def test_logins(self):
         self.expect((limit("senders = bob"), {}, "no client logs in to Exim"), (limit("senders = bob"), {"login": "$auth2"}, QUIET))
+
+    def test_a_smarthost_among_the_domains(self):
+        self.expect((limit("domains = smtp.relay.example"), {"routers": (SMARTHOST,)}, ": smtp.relay.example Write them into hosts"),
+                    (limit("domains = receiver.example"), {"routers": (SMARTHOST,)}, QUIET))
 
     def test_hosts_behind_a_smarthost(self):
         self.use_providers()

@@ -123,6 +123,13 @@ def with_canonical_names(hosts: set[str]) -> set[str]:
     return names
 
 
+def relays_as_domains(hosts: set[str]) -> Gap:
+    """With Postfix, that spelling works."""
+    return Gap("Exim counts mail under its recipients' domains, so these names of a relay select nothing",
+               "Write them into hosts instead of domains", lambda section: [name for name in section.domains if name in hosts],
+               other_hosts_may_fill=True)
+
+
 # ---- reused connections ----
 
 def reuse_gaps() -> Iterator[Gap]:
@@ -143,5 +150,6 @@ def gaps(limits: Limits, setup: Setup) -> Iterator[Gap]:
         yield limit_gaps.missing_logins("Exim")
     if hosts := relays(setup):
         yield limit_gaps.unreached_hosts("Exim", with_canonical_names(hosts))
+        yield relays_as_domains(hosts)
     if "SLOTSHARE_REUSE" in setup.macros:
         yield from reuse_gaps()

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import functools
+import os
 import re
 import shlex
 from collections.abc import Iterator, Sequence
 
 import limit_gaps
+import mailserver
 import postfix_inward
 from limit_gaps import Gap, Limits, Section, lists_binding
 from postfix_senders import Setup
@@ -15,6 +17,8 @@ from postfix_senders import Setup
 USUAL, RELAY = "smtp", "relay"  # the transports that each master.cf has
 # A table in these parameters can name any transport, also by the action FILTER.
 ROUTING = r"transport_maps|_checks$|_restrictions$"
+LISTED_TABLES = "hash", "btree", "lmdb", "texthash", "inline"  # postmap -s prints their entries
+PATTERN_TABLES = "regexp", "pcre", "cidr"
 ADDRESS_PARAMETERS = "smtp_bind_address", "smtp_bind_address6", "inet_interfaces", "inet_protocols"
 LOOKUPS_MAX = 20  # domains; each starts a program for each table
 HOW_TO_ROUTE = "in transport_maps or sender_dependent_default_transport_maps"
@@ -26,17 +30,45 @@ def transports(setup: Setup) -> list[str]:
     return [service.rpartition("/")[0] for service, command in setup.commands.items() if command[0] == "smtp"]
 
 
+def results_of_table(table: str) -> str | None:
+    """None: it can yield anything, as a database does, or a pattern that substitutes."""
+    kind, _, path = table.partition(":")
+    if kind in PATTERN_TABLES and path.startswith("/") and os.access(path, os.R_OK):
+        text = re.sub(r"(?m)^\s*#.*", "", mailserver.read(path))
+        return None if re.search(r"\s[^\s:]*\$[{(]?\d", text) else text
+
+    if kind not in LISTED_TABLES:
+        return None
+    status, text = mailserver.call("postmap", "-s", table)
+    return re.sub(r"(?m)^\S*", "", text) if status == 0 else None
+
+
+def words_of_tables(setup: Setup) -> set[str] | None:
+    """Return each word that a table can yield as a transport; None: any."""
+    if setup.value("smtpd_restriction_classes"):
+        return None
+
+    values = [value for name, value in setup.parameters.items() if re.search(ROUTING, name)]
+    found: set[str] = set()
+    for table in {word for value in values for word in postfix_inward.words(value) if ":" in word}:
+        results = results_of_table(table)
+        if results is None:
+            return None
+        found.update(re.findall(r"(?<=\s)[^\s:]+", results))
+    return found
+
+
 def routed_transports(setup: Setup) -> list[str]:
     """Return those that can get mail."""
-    has_tables = any(re.search(ROUTING, name) and ":" in value for name, value in setup.parameters.items())
-    if has_tables or setup.value("smtpd_restriction_classes"):
+    in_tables = words_of_tables(setup)
+    if in_tables is None:
         return transports(setup)
 
     routes = [value for name, value in setup.parameters.items() if name.endswith(("_transport", "_filter"))]
     routes.append(setup.value("default_transport") or USUAL)
     if setup.value_or_default("relay_domains"):
         routes.append(setup.value("relay_transport") or RELAY)
-    named = {route.partition(":")[0] for route in routes}
+    named = in_tables | {route.partition(":")[0] for route in routes}
     return [name for name in transports(setup) if name in named]
 
 
@@ -104,8 +136,8 @@ def shared_counts(limits: Limits, setup: Setup) -> Gap:
         return [" + ".join(names) for group in groups if len(names := sharers(section, group)) > 1]
 
     return Gap("under count_per = binding, transports with the same source address count as one",
-               "For a count of its own, give each transport a [limit] with bindings = NAME. If you mean the address, write "
-               "count_per = address", find)
+               "For a count of its own, give each transport its address with -o smtp_bind_address, or a [limit] with bindings = NAME. "
+               "If you mean the address, write count_per = address", find)
 
 
 # ---- senders and receivers ----
