@@ -29,7 +29,8 @@ class InACluster(page_test.Case):
                         node.status().get("mail", {}).get("limits", []))] == [(4210, 420000, 5)])
                 self.open(cluster)
                 self.see("h1[data-level=ok]", "^OK. 4,210 messages wait for google, about 7 min$")
-                self.see("#queues", "google Last refusal, .*“451 <b>” 5 of 5 4,210 610 15% 5% 7 min 7 min .*is not counted on mta1:")
+                self.see("#queues", "google Last refusal, .*“451 <b>” 5 of 5 connections 4,210 610 15% 5% 7 min 7 min "
+                                    ".*is not counted on mta1:")
                 self.see("#flows", "^google . queued .* 6,000 3,000 0 800 400 0 ")
                 label = "google: up to 4,210 queued, 610 sent a minute, 40 deferred a minute, 6 rejected a minute"
                 wait_for("the chart", lambda: label in (
@@ -38,7 +39,7 @@ class InACluster(page_test.Case):
                 self.see("header", "^slotshare on mta1 .* Mail Hosts Limits ")
                 self.assertIn('slotshare_mail_queued{limit="limit:google"} 4210\n', cluster.get("/metrics")[2])
             with report(second, ROW, {"name": "senders", "queued": 9000}, {"name": "limit:each,sender:eve", "queued": 50}):
-                self.see("#queues tbody", "^sender eve limit “each” – 50 .* google ")
+                self.see("#queues tbody", "^google .* sender eve limit “each” – 50 ")  # its failures put google first
                 self.assertNotIn("9,000", self.text("#queues"))
                 self.see("h1", "^OK. 9,000 messages wait$")
             with report(second, ROW, tried_only=True):
