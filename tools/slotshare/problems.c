@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "shm/monitor/bypass/detect_bypass.h"
+#include "shm/monitor/health/clock_jump.h"
 #include "shm/monitor/health/host.h"
 #include "tools/slotshare/postfix_health.h"
 
@@ -86,6 +87,7 @@ static void repeat_host_checks(const struct ask *ask, const struct snapshot *sna
         problem_remove(out, problem_list_find(out, "file-refused", NULL, PROBLEM_EDITED));
         warn_if_file_has_cluster(ask, out);
         host_check_files(snapshot, false, out);
+        host_check_clock(snapshot->handle, out);
     }
 }
 

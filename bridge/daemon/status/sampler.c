@@ -9,6 +9,7 @@
 #include "bridge/web/history.h"
 #include "bridge/web/web.h"
 #include "shm/monitor/bypass/detect_bypass.h"
+#include "shm/monitor/health/clock_jump.h"
 #include "shm/monitor/health/host.h"
 #include "shm/system/clock.h"
 #include "shm/util/periodic.h"
@@ -63,6 +64,7 @@ static void check_host(struct sampler *sampler) {
     struct problem_list all = sampler->found;
     host_check_mail_servers(snapshot->segment.stat.path, snapshot, &all);
     host_check_files(snapshot, true, &all);
+    host_check_clock(snapshot->handle, &all);
 
     for (size_t i = all.count; i-- > 0;) {
         struct problem *row = &all.row[i];

@@ -2,6 +2,7 @@
 #include "shm/monitor/health/clock_jump.h"
 
 #include <inttypes.h>
+#include <limits.h>
 #include <time.h>
 
 #include "base/macros.h"
@@ -46,11 +47,21 @@ void problem_add_clock_jump(struct problem_list *out, const struct conf *conf, i
     problem_add(out, &facts, "the clock has jumped, or is wrong");
 }
 
-void host_check_clock(slotshare *handle, const char *path, struct problem_list *out) {
+void host_check_clock(slotshare *handle, struct problem_list *out) {
+    if (handle == NULL) {
+        return;
+    }
+
     int64_t lasts_s = 0;
     const int64_t ahead_s = slotshare_private_clock_jump(handle, &lasts_s);
+    if (ahead_s == 0) {
+        return;
+    }
+
+    char path[PATH_MAX] = "";
     struct conf *conf = NULL;
-    if (ahead_s == 0 || conf_load(path, &conf, NULL) != 0) {
+    (void)slotshare_file(handle, path, sizeof path);
+    if (path[0] != '/' || conf_load(path, &conf, NULL) != 0) {
         return;
     }
 

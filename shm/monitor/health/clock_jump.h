@@ -11,5 +11,5 @@
 void problem_add_clock_jump(struct problem_list *out, const struct conf *conf, int64_t ahead_s,
                             const struct problem_facts *remedy);
 
-/** Check a single host. path: of the file in force */
-void host_check_clock(slotshare *handle, const char *path, struct problem_list *out);
+/** Check a single host. This parses its file, so shmstat leaves it to the bridge. */
+void host_check_clock(slotshare *handle, struct problem_list *out);

@@ -5,7 +5,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "shm/monitor/health/clock_jump.h"
 #include "shm/monitor/health/host.h"
 
 enum { COMPARE = SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT };
@@ -36,8 +35,6 @@ void host_check_files(const struct snapshot *snapshot, bool is_confined, struct 
         (errno != ENOENT || strncmp(path, "/etc/", strlen("/etc/")) != 0)) {
         return;
     }
-    host_check_clock(snapshot->handle, path, out);
-
     const int differences =
         slotshare_reload_with(snapshot->handle, path, COMPARE, changes, sizeof changes);
     if (differences != 0 && problem_list_find(out, "file-refused", NULL, NULL) == NULL) {
