@@ -22,7 +22,7 @@
 #include <unistd.h>
 
 #include "tests/kernel.h"
-#include "tools/lib/refused_hosts.h"
+#include "tools/adapters/lib/refused_hosts.h"
 
 typedef int exim_function(unsigned char **yield, int argc, unsigned char *argv[]);
 

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "tests/fuzz/input.h"
-#include "tools/lib/tcp_state.h"
+#include "tools/adapters/lib/tcp_state.h"
 #include "tools/slotshare/commands.h"
 
 enum { WORDS_MAX = 24, ROOM = 4096 };

@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "tests/fuzz/input.h"
-#include "tools/lib/postfix/checks_text.h"
-#include "tools/lib/postfix/header_rule.h"
+#include "tools/adapters/postfix/lib/checks_text.h"
+#include "tools/adapters/postfix/lib/header_rule.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     char *text = strndup(size > 0 ? (const char *)data : "", size);

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "tests/fuzz/input.h"
-#include "tools/lib/dns_cache.h"
+#include "tools/adapters/lib/dns_cache.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     static struct dns_cache facts;

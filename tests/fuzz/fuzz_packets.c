@@ -6,7 +6,7 @@
 
 #include "shm/monitor/gate_state.h"
 #include "tests/fuzz/input.h"
-#include "tools/slotshare-gate/netfilter/packet.h"
+#include "tools/adapters/gate/netfilter/packet.h"
 
 /* An edited packet must read back with the new values, and with the same tuple. */
 static void edit(struct packet *packet) {

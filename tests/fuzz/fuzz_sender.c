@@ -6,7 +6,7 @@
 
 #include "conf/base/sender.h"
 #include "tests/fuzz/input.h"
-#include "tools/lib/postfix/sender.h"
+#include "tools/adapters/postfix/lib/sender.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     static int file = -1;

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "tests/fuzz/input.h"
-#include "tools/slotshare-gate/flows/smtp_tracker.h"
+#include "tools/adapters/gate/flows/smtp_tracker.h"
 
 static void report(void *arg, const char *line) {
     const struct smtp_tracker *talk = arg;

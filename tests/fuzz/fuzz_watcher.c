@@ -8,10 +8,10 @@
 #include <unistd.h>
 
 #include "tests/fuzz/input.h"
-#include "tools/adapters/postfix/dialogue.h"
-#include "tools/adapters/postfix/queue_manager.h"
-#include "tools/adapters/postfix/shim.h"
-#include "tools/slotshare-watcher/base/request.h"
+#include "tools/adapters/postfix/shim/dialogue.h"
+#include "tools/adapters/postfix/shim/queue_manager.h"
+#include "tools/adapters/postfix/shim/shim.h"
+#include "tools/adapters/postfix/watcher/base/request.h"
 
 static void check_id(const char *id) {
     must(strlen(id) < QUEUE_ID_BYTES && strpbrk(id, "-/. ") == NULL,

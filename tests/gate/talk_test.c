@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "tests/run.h"
-#include "tools/slotshare-gate/flows/smtp_tracker.h"
+#include "tools/adapters/gate/flows/smtp_tracker.h"
 
 static struct smtp_tracker talk;
 static int reports;

@@ -12,7 +12,7 @@ from mail_server import OUTPUT
 from sites import EXIM
 from trial import SENDER, STATUS_S, mixed, site, to
 
-STUCK_S = 90  # as in tools/slotshare/exim
+STUCK_S = 90  # as in tools/adapters/exim/setup/exim
 
 
 def is_deferred(sent):

@@ -11,8 +11,8 @@
 
 #include <cmocka.h>
 
-#include "tools/lib/postfix/checks_text.h"
-#include "tools/lib/postfix/sender.h"
+#include "tools/adapters/postfix/lib/checks_text.h"
+#include "tools/adapters/postfix/lib/sender.h"
 
 /* Each line is a record, and begins with its type. The file has the queue ID NEW. A rule has
  * removed headers between the times 100 and 200. */

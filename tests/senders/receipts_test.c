@@ -9,7 +9,7 @@
 
 #include <slotshare/stat.h>
 
-#include "tools/lib/service/receipt.h"
+#include "tools/adapters/lib/service/receipt.h"
 
 enum { RECEIVER, SENDER, RECIPIENTS = 5, MAIL = 100, WINDOW_S = 3600 };
 

@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "tests/run.h"
-#include "tools/lib/dns_cache.h"
+#include "tools/adapters/lib/dns_cache.h"
 
 static struct dns_cache facts;
 static unsigned char message[NS_PACKETSZ];

@@ -737,7 +737,7 @@ class StartTest(Case):
         drop_in, unit = (configparser.ConfigParser(strict=False, interpolation=None) for _ in range(2))
         drop_in.read(os.path.join(ADAPTER, "kumomta", "slotshare.conf"))
         self.assertEqual(drop_in["Unit"]["Wants"], drop_in["Unit"]["After"])
-        unit.read(os.path.join(HERE, "../../tools/slotshare-socket", drop_in["Unit"]["After"] + ".in"))
+        unit.read(os.path.join(HERE, "../../tools/adapters/socket", drop_in["Unit"]["After"] + ".in"))
         self.assertEqual(drop_in["Service"]["SupplementaryGroups"], unit["Service"]["Group"])
 
     def test_version(self) -> None:

@@ -13,7 +13,7 @@ from paths import import_from
 from support import SLOTSHARE, eventually, own_network, poll
 from test_watcher import COUNTER, MX, ONE, refusal
 
-import_from("tools/slotshare")
+import_from("tools/adapters/postfix/setup", "tools/adapters/setup", "tools/slotshare")
 import postfix_probe  # noqa: E402, found there
 
 GREETING, SUCCESS = b"protocol\0queue_flush_protocol\0\0", b"status\x000\0\0"

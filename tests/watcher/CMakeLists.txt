@@ -32,7 +32,7 @@ if(NOT SLOTSHARE_SANITIZE)
     set(files base/connection.c base/route.c deliveries/job.c deliveries/rates.c deliveries/scheduler.c
               queue/report.c queue/backlog_retry.c)
     set(script ${CMAKE_CURRENT_SOURCE_DIR}/mutants.py)
-    list(TRANSFORM files PREPEND ${PROJECT_SOURCE_DIR}/tools/slotshare-watcher/ OUTPUT_VARIABLE originals)
+    list(TRANSFORM files PREPEND ${PROJECT_SOURCE_DIR}/tools/adapters/postfix/watcher/ OUTPUT_VARIABLE originals)
     list(TRANSFORM files PREPEND ${CMAKE_CURRENT_BINARY_DIR}/mutants/ OUTPUT_VARIABLE copies)
     add_custom_command(
         OUTPUT ${copies}

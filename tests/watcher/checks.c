@@ -6,7 +6,7 @@
 
 #include "base/macros.h"
 #include "tests/watcher/day.h"
-#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
 
 enum { RATE_MAX_MS = 60000 }; /* a limit with a longer window is a quota */
 

@@ -7,9 +7,9 @@
 #include "shm/api/handle.h"
 #include "shm/limits/recount.h"
 #include "tests/watcher/day.h"
-#include "tools/slotshare-watcher/base/connection.h"
-#include "tools/slotshare-watcher/base/segment.h"
-#include "tools/slotshare-watcher/deliveries/job.h"
+#include "tools/adapters/postfix/watcher/base/connection.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
 
 static void check_counted_message(const struct job *job) {
     const struct connection *connection = connection_of_job(job);

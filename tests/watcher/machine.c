@@ -14,7 +14,7 @@
 
 #include "shm/segment/layout.h"
 #include "tests/watcher/day.h"
-#include "tools/lib/tcp_state.h"
+#include "tools/adapters/lib/tcp_state.h"
 
 /* The runtimes of the sanitizers refer to some of these names, so they cannot be hidden. */
 #define WRAP(type, name, ...)                                                                      \

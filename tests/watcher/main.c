@@ -18,9 +18,9 @@
 
 #include "tests/watcher/day.h"
 #include "tests/watcher/part.h"
-#include "tools/lib/service/service.h"
-#include "tools/slotshare-watcher/base/settings.h"
-#include "tools/slotshare-watcher/watcher.h"
+#include "tools/adapters/lib/service/service.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/watcher.h"
 
 #define CONFIG "slotshare.ini"
 

@@ -3,7 +3,7 @@
  * from the segment's counts and from its own deliveries. A report follows a listing of the queue,
  * so only what has lasted for two listings is judged. */
 #include "tests/watcher/day.h"
-#include "tools/slotshare-watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
 
 enum { LASTING_MS = 25000, LIMITS = HOSTS + SENDERS }; /* those of the hosts come first */
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Postfix's smtp processes with the shim. They speak tools/lib/postfix/protocol.h on the watcher's
- * socket. Each step of a delivery names the next one, which follows a pause or an answer. */
+/* Postfix's smtp processes with the shim. They speak tools/adapters/postfix/lib/protocol.h on the
+ * watcher's socket. Each step of a delivery names the next one, which follows a pause or an answer.
+ */
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <stdarg.h>

@@ -14,7 +14,7 @@
 
 #include "shm/system/sock_diag.h"
 #include "shm/util/text.h"
-#include "tools/lib/service/children.h"
+#include "tools/lib/children.h"
 
 enum { PROCESSES_MAX = 1024, PROC_PATH = 64 + NAME_MAX };
 

@@ -10,8 +10,8 @@
 #include <unistd.h>
 
 #include "tools/adapters/exim/frozen/exim.h"
-#include "tools/lib/key_value.h"
-#include "tools/lib/recipient_count.h"
+#include "tools/adapters/lib/key_value.h"
+#include "tools/adapters/lib/recipient_count.h"
 
 /* ---- the last argument: settings ---- */
 

@@ -17,7 +17,7 @@
 
 #include "shm/system/clock.h"
 #include "tools/adapters/exim/frozen/exim.h"
-#include "tools/lib/refused_hosts.h"
+#include "tools/adapters/lib/refused_hosts.h"
 
 enum { DAY_S = 24 * 60 * 60 }; /* no delivery takes longer */
 

@@ -24,8 +24,8 @@
 #include "shm/system/clock.h"
 #include "shm/system/fd_passing.h"
 #include "tools/adapters/exim/frozen/exim.h"
-#include "tools/lib/attempt.h"
-#include "tools/lib/tcp_state.h"
+#include "tools/adapters/lib/attempt.h"
+#include "tools/adapters/lib/tcp_state.h"
 
 enum { SLOTS_MAX = 16 }; /* a process that receives mail may call out to verify addresses */
 
@@ -37,7 +37,7 @@ static struct slot {
 static int64_t waited_ms;         /* all waits of this process */
 static char reported[HOST_BYTES]; /* a host whose reply counts already; empty: none */
 
-/* The message of a child, over its attempts: see tools/lib/service/booking.h. */
+/* The message of a child, over its attempts: see tools/adapters/lib/service/booking.h. */
 static struct {
     struct slot *unused;   /* has had no connection yet; NULL: none */
     char host[HOST_BYTES]; /* of the last slot */

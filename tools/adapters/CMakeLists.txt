@@ -1,0 +1,46 @@
+# What connects mail servers and languages to the limiter: see README.md.
+foreach(directory lib setup postfix exim socket gate preload)
+    add_subdirectory(${directory})
+endforeach()
+
+# For programs in other languages. Install them with pip or npm, copy them, or add their folder to the
+# search path.
+install(DIRECTORY python/ DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/python
+        PATTERN __pycache__ EXCLUDE PATTERN build EXCLUDE PATTERN *.egg-info EXCLUDE)
+# A wheel, too: users cannot build in the installed folder.
+execute_process(COMMAND /usr/bin/python3 -c "import setuptools, wheel" RESULT_VARIABLE lacks_wheel ERROR_QUIET)
+if(lacks_wheel)
+    message(STATUS "no wheel for Python: apt-get install python3-setuptools python3-wheel")
+else()
+    set(folder ${CMAKE_CURRENT_SOURCE_DIR}/python)
+    set(copy ${CMAKE_CURRENT_BINARY_DIR}/wheel)
+    set(wheel ${copy}/slotshare-${PROJECT_VERSION}-py3-none-any.whl)
+    add_custom_command(
+        OUTPUT ${wheel}
+        COMMAND ${CMAKE_COMMAND} -E rm -rf ${copy}
+        COMMAND ${CMAKE_COMMAND} -E copy_directory ${folder} ${copy}
+        COMMAND ${CMAKE_COMMAND} -E chdir ${copy} /usr/bin/python3 -c
+                "from setuptools.build_meta import build_wheel; build_wheel('.')" > ${copy}.log
+        DEPENDS ${folder}/pyproject.toml ${folder}/README.md ${folder}/slotshare/__init__.py ${folder}/slotshare/smtp.py
+                ${folder}/slotshare/django.py
+        VERBATIM)
+    add_custom_target(slotshare_wheel ALL DEPENDS ${wheel})
+    install(FILES ${wheel} DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/python)
+endif()
+install(FILES node/slotshare.js node/slotshare.d.ts node/package.json
+              node/nodemailer-transport.js node/nodemailer-transport.d.ts node/README.md
+        DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/node)
+# The plugin as a single file, too, for plugins/ of Haraka.
+install(FILES haraka-plugin-slotshare/index.js RENAME haraka.js
+        DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/node)
+set(haraka ${CMAKE_INSTALL_DATADIR}/slotshare/haraka-plugin-slotshare)
+install(FILES haraka-plugin-slotshare/index.js haraka-plugin-slotshare/package.json
+              haraka-plugin-slotshare/README.md node/slotshare.js
+        DESTINATION ${haraka})
+install(FILES haraka-plugin-slotshare/config/slotshare.ini DESTINATION ${haraka}/config)
+
+script_command(haraka haraka-plugin-slotshare/setup/haraka)
+script_modules(haraka-plugin-slotshare/setup)
+
+install(FILES socket/kumomta/slotshare.lua socket/kumomta/slotshare.conf
+        DESTINATION ${CMAKE_INSTALL_DATADIR}/slotshare/kumomta)

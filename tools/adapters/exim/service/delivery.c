@@ -1,0 +1,177 @@
+/* SPDX-License-Identifier: MIT */
+/* What the parent and the transports of a delivery have in common. */
+#include "tools/adapters/exim/service/delivery.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+#include "tools/adapters/exim/service/queue_runs.h"
+#include "tools/adapters/socket/base/backlog.h"
+
+enum { PARTS = 1 << 15, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
+
+uint64_t exim_hash(const char *text, uint64_t seed) {
+    text = empty_if_null(text);
+    return XXH3_64bits_withSeed(text, strlen(text), seed);
+}
+
+struct part *part_of(const struct request *request) {
+    static struct part parts[PARTS];
+    const uint64_t key = exim_hash(request->to.domain, exim_hash(request->message, 0));
+    struct part *part = CACHE_PLACE(parts, key);
+    if (part->cached.key != key) {
+        *part = (struct part){.cached.key = key};
+    }
+    part->cached.used_at = service_clock();
+    return part;
+}
+
+/* Routing can name another host next time, so it is repeated at growing intervals. */
+void part_postpone_for_lack_of_slot(const struct request *request) {
+    struct part *part = part_of(request);
+    const int64_t hold_ms = request->queued_ms / 4;
+    const char *host = empty_if_null(request->to.host);
+    part->is_postponed = true;
+    part->stopped_host = exim_hash(host, 0);
+    part->held_until = service_clock() + (hold_ms < HOLD_MAX_MS ? hold_ms : HOLD_MAX_MS);
+    (void)snprintf(part->host, sizeof part->host, "%s", host);
+}
+
+struct host_notes *find_or_add_mx_host_state(const char *host) {
+    static struct host_notes hosts[HOSTS];
+    const uint64_t key = exim_hash(host, 0);
+    struct host_notes *notes = CACHE_PLACE(hosts, key);
+    if (notes->cached.key != key) {
+        *notes = (struct host_notes){.cached = {key, HOST_NOTES_PLAIN}};
+    }
+    return notes;
+}
+
+struct exim_process *exim_find_process(const struct service *service, pid_t pid) {
+    for (struct process *process = service->processes; process != NULL; process = process->next) {
+        if (process->pid == pid && process->pidfd >= 0) {
+            return process->exim;
+        }
+    }
+    return NULL;
+}
+
+struct parent *find_parent_delivery_process(const struct service *service,
+                                            const struct request *request) {
+    const uint64_t message = exim_hash(request->message, 0);
+    for (struct process *process = service->processes; process != NULL; process = process->next) {
+        if (process->exim != NULL && process->exim->parent.message == message) {
+            return &process->exim->parent; /* the newest comes first */
+        }
+    }
+    return NULL;
+}
+
+/* ---- slots ---- */
+
+int64_t estimate_recipients(const struct facts *facts, int64_t least) {
+    const struct part *part = part_of(&facts->request);
+    const unsigned in_domain = part->recipients != 0 ? part->recipients : part->account.recipients;
+    if (facts->is_single) {
+        return 1;
+    }
+    int64_t count = in_domain != 0 ? in_domain : facts->request.recipients;
+    count = count > least ? count : least;
+    count = facts->max_rcpt != 0 && facts->max_rcpt < count ? facts->max_rcpt : count;
+    return clamp_recipient_count((unsigned)count);
+}
+
+struct cost price_batch(const struct service *service, const struct client *client,
+                        struct lease *ahead) {
+    const struct exim_process *process = exim_find_process(service, client->pid);
+    if (process != NULL && client->limits.message_key != 0 &&
+        client->limits.message_key == strtoull(process->transport.counted, NULL, 16)) {
+        return (struct cost){.recipients = count_recipients(&client->request),
+                             .quotas =
+                                 client->limits.has_quota ? QUOTAS_COUNTED : QUOTAS_WITH_ATTEMPT,
+                             .is_repeated = true};
+    }
+
+    const struct part *part = part_of(&client->request);
+    unsigned reserved = 0;
+    for (struct lease *lease = ahead; lease != NULL; lease = lease->next) {
+        if (line_lease_of(lease)->exim.part == part->cached.key &&
+            booking_is_reserved(&lease->booking)) {
+            reserved += lease->booking.recipients;
+        }
+    }
+    return account_price(&part->account, &client->limits, count_recipients(&client->request),
+                         reserved);
+}
+
+void acquire_slot_until_process_exit(struct service *service, struct client *client,
+                                     const struct request_hooks *hooks) {
+    client->request.hooks = hooks;
+    client->request.until_exit = client->request.attempt = true;
+    client->deadline = service_clock() + client->request.wait_ms;
+    answer_take_slot(service, client);
+}
+
+uint64_t hash_limits_of_request(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||
+        limits_find_closed(&limits) != NULL) {
+        return 0;
+    }
+    return (limits.key + 2 * limits.message_key) | 1;
+}
+
+void record_limits_in_lease(struct service *service, const struct client *client,
+                            struct lease *lease) {
+    struct line_lease *own = line_lease_of(lease);
+    own->exim.part = part_of(&client->request)->cached.key;
+    own->exim.limits = hash_limits_of_request(service, &client->request);
+    own->exim.message_key = client->limits.message_key;
+    own->exim.recipients = client->request.recipients;
+}
+
+/* ---- refusals ---- */
+
+bool result_defers_mail(const struct request *request, int result) {
+    return slotshare_must_hold(result) || request->needs_limits;
+}
+
+/* If each limit admits by now, or others have reserved it, name the last one. */
+static void answer_with_blocking_limit(struct service *service, struct client *client) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (read_limits_of_request(service, &client->request, &why, &limits) != SLOTSHARE_OK ||
+        limits.count == 0) {
+        client_append(client, "no mail waits for a slot\n");
+    } else if (why.would_admit) {
+        client_append(client, "no mail waits for %s: other mail comes first\n",
+                      why.counter[limits.bound[limits.count - 1].index].section);
+    } else {
+        const struct slotshare_limit *limit = &why.counter[why.decisive];
+        client_append(client, "no mail waits for %s: %s\n",
+                      limit->section[0] != '\0' ? limit->section : limit->counter, why.reason);
+    }
+}
+
+void answer_no_slot(struct service *service, struct client *client, int result) {
+    if (result == SLOTSHARE_FULL) {
+        backlog_note_message_waiting(service, &client->request);
+        queue_runs_note_deferral();
+        answer_with_blocking_limit(service, client);
+    } else if (result == SLOTSHARE_ERECIPIENTS) {
+        char reason[2 * REASON_BYTES];
+        explain_too_many_recipients(service->segment.handle, reason, sizeof reason);
+        backlog_note_oversized(service, &client->request);
+        client_append(client, "no mail waits: %s\n", reason);
+    } else if (result_defers_mail(&client->request, result)) {
+        service_handle_error(service, result);
+        client_append(client, "no mail waits: %s\n", service_error_text(service, result));
+    } else {
+        client_append(client, "ok there is no segment\n");
+    }
+}

@@ -1,0 +1,209 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** What the service knows of Exim's deliveries (delivery.c), and the steps of one: see exim.h.
+ */
+#include "shm/util/cache.h"
+#include "tools/adapters/exim/service/account.h"
+#include "tools/adapters/exim/service/exim.h"
+#include "tools/adapters/socket/line/line_protocol.h"
+
+/** The words of a request. */
+struct facts {
+    struct request request; /**< without a step's changes; `recipients` is of the whole message */
+    struct segment_location place;
+    const char *event, *missing, *mark;
+    const char *data;     /**< Exim's text about a failure */
+    const char *address;  /**< the IP address of the receiving host */
+    uint64_t address_key; /**< a hash of that address and its host */
+    const char *mxs;      /**< all hosts of the domain, if the operator names them */
+    const char *source;   /**< the local address that the transport will bind; NULL: unknown */
+    int64_t burst_ms, max_rcpt, port;
+    /* nonzero: yes */
+    int64_t is_runner;    /**< a queue runner waits for this delivery */
+    int64_t is_connected; /**< the process has a connection, or has inherited one */
+    int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
+    int64_t is_single;    /**< the connection has one recipient */
+    int64_t is_callout;
+    int64_t has_moved;    /**< its last MAIL FROM went to another host */
+    int64_t has_outcomes; /**< the configuration reports delivered recipients, as since 0.5.0 */
+    int64_t can_start;    /**< `exim -q` has this queue and configuration (starts.h) */
+    /** Keep mail queued, instead of delivering it, on a host where slotshare is not configured
+     * (Exim macro SLOTSHARE_ELSE_HOLD). */
+    int64_t else_hold;
+};
+
+/** The addresses of one message in one domain. If it is forgotten, Exim routes them once more. */
+struct part {
+    struct cached cached; /**< key and time of last use in the cache, in ms */
+    /** Until when routing first checks whether `host` has a free slot, in ms. */
+    int64_t held_until;
+    char host[HOST_BYTES]; /**< the last host for which this mail got no slot */
+    struct account account;
+    /** A batch of this estimated size has had more recipients than a limit allows. */
+    struct oversized {
+        int64_t recipients, until;
+    } oversized;
+    /* The rest is about one delivery. */
+    pid_t parent;
+    unsigned recipients;   /**< 0: unknown, because the delivery is forced */
+    unsigned greetings;    /**< of receivers, since the last event about an outcome */
+    bool is_postponed;     /**< some of its addresses have had no slot */
+    bool can_start;        /**< as in struct facts */
+    uint64_t stopped_host; /**< hash of the first host of batches that are postponed at once */
+    /** A batch that has gone ahead without a slot, until it is greeted, refused, or has ended. */
+    struct probe {
+        uint64_t host; /**< hash of the batch's first host; 0: there is no probe */
+        int64_t until;
+        pid_t transport; /**< the transport process that tries the host; 0: none has asked yet */
+    } probe;
+};
+
+enum name_kind { POSTPONED_HOST, REFUSED_HOST, REFUSED_DOMAIN, EXCUSED_HOST };
+
+/** What is known of a process of Exim. */
+struct exim_process {
+    struct parent {
+        /** Hash of the ID of the message that it delivers; 0: this process is no parent. */
+        uint64_t message;
+        /** List of the hosts and domains that get the short retry rule (retry_rule.c). */
+        struct name *names;
+        struct attempt *attempts; /**< those without an outcome yet (attempt.h) */
+        struct bill *bills;       /**< see refund.h */
+        unsigned batches;         /**< those that it has begun */
+        int64_t recipients;       /**< those in the domains that it has come to */
+        bool is_incomplete;       /**< `names` may lack some */
+        /** One of its batches has waited for a slot and got none, so the others do not wait. */
+        bool waited_in_vain;
+        bool is_in_fallback; /**< it has turned to the fallback hosts */
+    } parent;
+    struct transport {
+        enum {
+            TRANSPORT_UNKNOWN,      /**< its earlier requests went to another service */
+            TRANSPORT_CHOOSING,     /**< it has no connection */
+            TRANSPORT_HIDING_ERROR, /**< the same, and other mail must not find its retry record */
+            TRANSPORT_CONNECTING    /**< it may connect, or has done so */
+        } step;
+        enum {
+            HOST_ALLOWED,
+            HOST_DOUBTFUL, /**< Exim may skip it, because it was refused for another batch */
+            HOST_RENEWED,  /**< refused just now, which renews its retry record if it has one */
+            HOST_REFUSED   /**< and so are all further ones */
+        } verdict;
+        uint64_t address;    /**< hash of the last host address that Exim has considered; 0: none */
+        uint64_t greeted_by; /**< the last such address that has greeted it; 0: none */
+        int64_t connected_at;       /**< when it was last allowed to connect; 0: never */
+        char last_host[HOST_BYTES]; /**< that of its last connection; "": it has had none */
+        bool pipelines; /**< it sends commands before the greeting (hosts_pipe_connect) */
+        char counted[sizeof "0123456789abcdef"]; /**< key of the limits that have its message */
+        /** Its recipients, because no event tells that a host has accepted some. */
+        struct envelope {
+            int64_t left;     /**< at most so many were undelivered at the last MAIL FROM */
+            int64_t deferred; /**< those of them that this host has deferred */
+            int64_t with_452; /**< those of the latter that it can be offered again */
+        } envelope;
+    } transport;
+};
+
+enum { HOST_NOTES_PLAIN = 1 }; /**< the host has no failure and no alias */
+
+/** What was last seen of a host. */
+struct host_notes {
+    /** Key and time of last use in ms, or HOST_NOTES_PLAIN, which is evicted first. */
+    struct cached cached;
+    bool has_failed; /**< the last attempt to this host has failed, so Exim may skip it */
+    bool has_alias;  /**< it is Debian's smarthost */
+};
+
+/* ---- delivery.c ---- */
+
+/** @param text  NULL: "" */
+uint64_t exim_hash(const char *text, uint64_t seed);
+
+/** Find the part of a request. An unknown one replaces one that has not been used for long. */
+struct part *part_of(const struct request *request);
+
+/** Note that the host of a request has had no slot. */
+void part_postpone_for_lack_of_slot(const struct request *request);
+
+struct host_notes *find_or_add_mx_host_state(const char *host);
+
+/** @return NULL: it is unknown, or has ended */
+struct exim_process *exim_find_process(const struct service *service, pid_t pid);
+
+/** Find the parent that delivers the message of a request. @return NULL: it is unknown */
+struct parent *find_parent_delivery_process(const struct service *service,
+                                            const struct request *request);
+
+/** Estimate the recipients of a connection, because Exim names them only if there is one. */
+int64_t estimate_recipients(const struct facts *facts, int64_t least);
+
+/** The hook `price` of a batch. */
+struct cost price_batch(const struct service *service, const struct client *client,
+                        struct lease *ahead);
+
+/** Wait for a slot that lasts until the client's process ends. */
+void acquire_slot_until_process_exit(struct service *service, struct client *client,
+                                     const struct request_hooks *hooks);
+
+/** Note in a new lease which limits it has. */
+void record_limits_in_lease(struct service *service, const struct client *client,
+                            struct lease *lease);
+
+/** @return a hash of the limits of a request; 0: one of them is closed, or they are unknown */
+uint64_t hash_limits_of_request(struct service *service, const struct request *request);
+
+/** Answer why there is no slot. On a host without limits, the answer can be "ok". */
+void answer_no_slot(struct service *service, struct client *client, int result);
+
+/** Must mail wait after this result? */
+bool result_defers_mail(const struct request *request, int result);
+
+/* ---- parent.c ---- */
+
+/** As part_of(), and begin its delivery. Another parent means another delivery. */
+struct part *part_in_delivery(const struct request *request, pid_t parent);
+
+void exim_answer_before_routing(struct service *service, struct client *client,
+                                const struct facts *facts);
+void exim_answer_after_routing(struct service *service, struct client *client,
+                               const struct facts *facts, struct parent *parent);
+
+/* ---- transport.c ---- */
+
+void exim_answer_before_trying_host(struct service *service, struct client *client,
+                                    const struct facts *facts, struct process *process);
+void exim_answer_tcp_connect_event(struct service *service, struct client *client,
+                                   const struct facts *facts, struct process *process);
+void exim_answer_smtp_greeting_event(struct service *service, struct client *client,
+                                     const struct facts *facts, struct transport *transport);
+void exim_answer_further_message(struct service *service, struct client *client,
+                                 const struct facts *facts, struct transport *transport);
+void exim_handle_tcp_close_event(struct service *service, struct process *process);
+
+/* ---- host_errors.c ---- */
+
+void host_errors_note_delivery(const struct facts *facts);
+
+/** Judge the event msg:host:defer, after its reply was reported. @return true: it is excused */
+bool host_errors_excuse(struct service *service, const struct facts *facts,
+                        struct transport *transport);
+
+/* ---- vain_waits.c ---- */
+
+/** Note that a batch has waited, and has got no slot. */
+void vain_waits_note(struct service *service, const struct client *client);
+
+/** Has mail like this just waited in vain for a quota? */
+bool vain_waits_cover(struct service *service, const struct request *request);
+
+/* ---- retry_rule.c ---- */
+
+bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind, const char *text);
+
+/** @param parent  NULL: do nothing */
+void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, const char *text);
+
+void parent_free_names(struct parent *parent);
+
+/** Listen on the open socket, unless the service does already. A failure is logged. */
+void ensure_retry_rule_socket_listens(struct service *service);

@@ -1,0 +1,319 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/exim/service/grouping.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/macros.h"
+#include "tools/adapters/socket/base/backlog.h"
+
+enum { MESSAGES = 1 << 12, DOMAINS = 1 << 14 };
+
+static const char any_name[] = "slotshare.invalid";
+
+/* If a message or one of its domains is forgotten, the domains stay apart in that delivery. */
+static struct message {
+    struct cached cached;
+    char leader[HOST_BYTES]; /* "": none */
+    bool is_grouped;
+    /* The members of the last delivery. */
+    struct routing {
+        pid_t parent;
+        char last_domain[HOST_BYTES]; /* the head of the list of its domains */
+        unsigned domains, recipients;
+    } routing;
+    struct decision {
+        pid_t parent;
+        uint64_t host;         /* hash of the first host for which `is_grouped` holds */
+        unsigned batched;      /* the addresses in all batches so far */
+        unsigned batch_begins; /* that number before the last batch */
+        unsigned batch_size;   /* the most addresses in one; fixed, because transports count it */
+    } decision;
+} messages[MESSAGES];
+
+static struct domain {
+    struct cached cached;
+    bool is_member;
+    char previous[HOST_BYTES];
+} domains[DOMAINS];
+
+static struct message *find_message(const struct request *request) {
+    const uint64_t key = exim_hash(request->message, 0);
+    struct message *message = CACHE_PLACE(messages, key);
+    if (message->cached.key != key) {
+        return NULL;
+    }
+    message->cached.used_at = service_clock();
+    return message;
+}
+
+static uint64_t key_of_domain(const struct message *message, const char *name) {
+    return exim_hash(name, message->cached.key + (uint64_t)message->routing.parent);
+}
+
+static struct request with_domain(const struct request *request, const char *domain) {
+    struct request copy = *request;
+    copy.to.domain = domain;
+    return copy;
+}
+
+/* A batch of several domains names none. */
+static bool is_member(const struct message *message, const char *name) {
+    if (name == NULL || strcmp(name, message->leader) == 0) {
+        return true;
+    }
+
+    const uint64_t key = key_of_domain(message, name);
+    const struct domain *domain = CACHE_PLACE(domains, key);
+    return domain->cached.key == key && domain->is_member;
+}
+
+/* ---- before routing ---- */
+
+void grouping_hold_with_leader(const struct request *request) {
+    const struct message *message = find_message(request);
+    if (message == NULL || !message->is_grouped || !is_member(message, request->to.domain)) {
+        return;
+    }
+
+    const struct request of_leader = with_domain(request, message->leader);
+    const struct part first = *part_of(&of_leader);
+    struct part *own = part_of(request);
+    own->held_until = first.held_until;
+    memcpy(own->host, first.host, sizeof own->host);
+}
+
+/* ---- sorting ---- */
+
+/* Identify the enforced limits of a request. [global] has a default for the connections to each
+ * domain, but this one goes to the smarthost. So that is left out, and counts for the leader. */
+static uint64_t key_of_limits(struct service *service, struct request request) {
+    struct slotshare_explanation why;
+    struct limits_view limits = {0};
+    uint64_t key = 0;
+    (void)read_limits_of_request(service, &request, &why, &limits);
+
+    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
+        const bool is_default = why.counter[at->index].scope == SLOTSHARE_SCOPE_GLOBAL &&
+                                !bound_counts_messages(at) && !at->is_closed;
+        if (!is_default && !bound_is_pace(at)) {
+            key += at->id;
+        }
+    }
+    return key;
+}
+
+static bool has_own_limits(struct service *service, struct request request) {
+    return key_of_limits(service, request) !=
+           key_of_limits(service, with_domain(&request, any_name));
+}
+
+static struct message *message_in_delivery(const struct client *client) {
+    struct message *message = find_message(&client->request);
+    if (message == NULL) {
+        const uint64_t key = exim_hash(client->request.message, 0);
+        message = CACHE_PLACE(messages, key);
+        *message = (struct message){.cached = {key, service_clock()}};
+    }
+
+    if (message->routing.parent != client->pid) {
+        message->routing = (struct routing){.parent = client->pid};
+        message->is_grouped = false;
+    }
+    return message;
+}
+
+/* Exim names no host yet. */
+static void note_domain(struct service *service, struct request request, struct message *message) {
+    const char *name = empty_if_null(request.to.domain);
+    const uint64_t key = key_of_domain(message, name);
+    struct domain *domain = CACHE_PLACE(domains, key);
+    if (domain->cached.key == key) {
+        return;
+    }
+
+    request.to.host = request.alias != NULL ? request.alias : any_name;
+    domain->cached = (struct cached){key, service_clock()};
+    domain->is_member = !has_own_limits(service, request);
+
+    struct routing *routing = &message->routing;
+    if (domain->is_member) {
+        memcpy(domain->previous, routing->last_domain, sizeof domain->previous);
+        (void)snprintf(routing->last_domain, sizeof routing->last_domain, "%s", name);
+        routing->domains++;
+    } else if (strcmp(name, message->leader) == 0) {
+        message->leader[0] = '\0';
+    }
+}
+
+void grouping_answer_sort(struct service *service, struct client *client) {
+    struct message *message = message_in_delivery(client);
+    const char *name = client->request.to.domain;
+
+    /* Exim sorts again before it turns to the fallback hosts. */
+    if (message->decision.parent != client->pid) {
+        note_domain(service, client->request, message);
+        message->routing.recipients += is_member(message, name);
+    }
+    client_append(client, is_member(message, name) ? "member\n" : "apart\n");
+}
+
+/* ---- the decision ---- */
+
+/* A part takes half of a limit, so that it need not wait until that is quite unused. */
+static unsigned size_for_limits(struct service *service, const struct request *request,
+                                unsigned batch) {
+    struct slotshare_explanation why;
+    struct limits_view limits = {0};
+    (void)read_limits_of_request(service, request, &why, &limits);
+
+    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
+        if (at->unit == SLOTSHARE_UNIT_RECIPIENTS && at->limit > 0 && batch > (unsigned)at->limit) {
+            batch = MAX((unsigned)at->limit / 2, 1);
+        }
+    }
+    return batch;
+}
+
+/* @return the domain that was noted before this one; "": none; NULL: it is forgotten */
+static const char *previous_domain(const struct message *message, const char *name) {
+    const uint64_t key = key_of_domain(message, name);
+    const struct domain *domain = CACHE_PLACE(domains, key);
+    return domain->cached.key == key ? domain->previous : NULL;
+}
+
+static bool may_be_grouped(struct service *service, const struct request *request,
+                           const struct message *message) {
+    const unsigned size = message->decision.batch_size;
+    if (size == 0 || size_for_limits(service, request, size) < size) {
+        return false;
+    }
+    if (message->leader[0] != '\0' &&
+        has_own_limits(service, with_domain(request, message->leader))) {
+        return false;
+    }
+
+    const char *name = message->routing.last_domain;
+    for (unsigned i = 0; i < message->routing.domains && name != NULL; i++) {
+        if (has_own_limits(service, with_domain(request, name))) {
+            return false;
+        }
+        name = previous_domain(message, name);
+    }
+    return name != NULL && *name == '\0';
+}
+
+/* The leader stays in later deliveries, because its account knows the recipients that are left. */
+static void give_recipients_to_leader(struct service *service, const struct client *client,
+                                      struct message *message) {
+    const struct request *request = &client->request;
+    if (message->leader[0] == '\0') {
+        (void)snprintf(message->leader, sizeof message->leader, "%s",
+                       empty_if_null(request->to.domain));
+    }
+
+    const struct request of_leader = with_domain(request, message->leader);
+    part_in_delivery(&of_leader, client->pid)->recipients = message->routing.recipients;
+
+    for (const char *name = message->routing.last_domain; name != NULL && *name != '\0';
+         name = previous_domain(message, name)) {
+        const struct request follower = with_domain(request, name);
+        if (strcmp(name, message->leader) != 0) {
+            backlog_note_slot_granted(service, &follower); /* it waits under the leader's name */
+        }
+    }
+}
+
+void grouping_decide(struct service *service, const struct client *client,
+                     const struct facts *facts) {
+    struct message *message = find_message(&client->request);
+    if (message == NULL || !is_member(message, client->request.to.domain)) {
+        return;
+    }
+
+    struct decision *decision = &message->decision;
+    const bool is_first = decision->parent != client->pid;
+    if (is_first) {
+        *decision = (struct decision){.parent = client->pid};
+        message->is_grouped = message->routing.parent == client->pid &&
+                              (message->routing.domains > 1 || message->leader[0] != '\0');
+    }
+    if (message->is_grouped && is_first) {
+        unsigned size = message->routing.recipients;
+        if (facts->max_rcpt != 0) {
+            size = MIN(size, (unsigned)facts->max_rcpt);
+        }
+        decision->batch_size = size_for_limits(service, &client->request, size);
+    }
+
+    const uint64_t host = exim_hash(client->request.to.host, 0);
+    if (message->is_grouped && decision->host != host) {
+        message->is_grouped = may_be_grouped(service, &client->request, message);
+    }
+    if (message->is_grouped && is_first) {
+        give_recipients_to_leader(service, client, message);
+    }
+    decision->host = host;
+    decision->batch_begins = decision->batched;
+}
+
+/* ---- batches ---- */
+
+/* A batch of several domains can outlast the decision. */
+void grouping_use_leader(struct client *client, struct facts *facts) {
+    struct request *request = &client->request;
+    const struct message *message = find_message(request);
+    if (message != NULL && message->leader[0] != '\0' && is_member(message, request->to.domain) &&
+        (message->is_grouped || request->to.domain == NULL)) {
+        facts->request.to.domain = request->to.domain = message->leader;
+        facts->max_rcpt = message->decision.batch_size;
+    }
+}
+
+bool grouping_has_leader(const struct request *request) {
+    const struct message *message = find_message(request);
+    return message != NULL && message->leader[0] != '\0';
+}
+
+/* Leave them to the next delivery, which sorts them again. */
+static void postpone_members(const struct client *client, const struct message *message) {
+    const char *name = message->routing.last_domain;
+    for (unsigned i = 0; i < message->routing.domains && name != NULL; i++) {
+        const struct request member = with_domain(&client->request, name);
+        (void)part_in_delivery(&member, client->pid);
+        part_postpone_for_lack_of_slot(&member);
+        name = previous_domain(message, name);
+    }
+}
+
+/* The room of a batch is its least price: see account_price(). */
+void grouping_answer(struct service *service, struct client *client, const struct facts *facts) {
+    struct message *message = find_message(&client->request);
+    if (message == NULL || message->decision.parent != client->pid ||
+        !is_member(message, client->request.to.domain)) {
+        client_append(client, "apart\n");
+        return;
+    }
+
+    /* The limits can have changed while this batch waited for its slot. */
+    if (message->is_grouped && message->decision.batched == message->decision.batch_begins &&
+        !may_be_grouped(service, &client->request, message)) {
+        message->is_grouped = false;
+        postpone_members(client, message);
+    }
+    if (!message->is_grouped) {
+        client_append(client, "apart\n");
+        return;
+    }
+
+    struct decision *decision = &message->decision;
+    const unsigned expected = part_of(&client->request)->account.recipients;
+    unsigned room = (unsigned)estimate_recipients(facts, 1);
+    if (decision->batch_begins < expected) {
+        room = MIN(room, expected - decision->batch_begins);
+    }
+
+    const bool fits = decision->batched - decision->batch_begins < room;
+    decision->batched += fits;
+    client_append(client, fits ? "true\n" : "false\n");
+}

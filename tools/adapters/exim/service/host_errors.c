@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Keep a short outage of a host from stopping its mail.
+ *
+ * After a 421 greeting, or a refused or lost connection, Exim writes a retry record, and skips that
+ * address for 15 minutes. Alone, it sends the next message through an open connection, which
+ * deletes the record. Our connections carry one message, and a limit exposes a backlog for longer.
+ * So the service *excuses* each error in the first SHORT_OUTAGE_MS of an outage: its record gets
+ * the retry rule of one second (retry_rule.c).
+ *
+ * An outage begins when its first failed connection was opened, and only a delivery ends it. A host
+ * that hangs keeps slots from other mail, so a time-out counts from the last delivery. The
+ * operator's retry rules always apply to old mail, so that bounces.
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "base/macros.h"
+#include "tools/adapters/exim/service/delivery.h"
+
+enum {
+    ADDRESSES = 4096,
+    SHORT_OUTAGE_MS = 120000, /* longer than a receiver's window of a minute */
+    OLD_MS = 24 * 60 * 60 * 1000
+};
+
+struct address_notes {
+    struct cached cached;
+    int64_t delivered_at;
+    int64_t failing_since; /* 0: it has had no error since the last delivery */
+};
+
+static struct address_notes *notes_of(const struct facts *facts) {
+    static struct address_notes addresses[ADDRESSES];
+    const uint64_t key = facts->address_key;
+    struct address_notes *notes = CACHE_PLACE(addresses, key);
+    if (notes->cached.key != key) {
+        *notes = (struct address_notes){.cached.key = key};
+    }
+    notes->cached.used_at = service_clock();
+    return notes;
+}
+
+void host_errors_note_delivery(const struct facts *facts) {
+    struct address_notes *notes = notes_of(facts);
+    notes->delivered_at = service_clock();
+    notes->failing_since = 0;
+}
+
+bool host_errors_excuse(struct service *service, const struct facts *facts,
+                        struct transport *transport) {
+    const struct request *request = &facts->request;
+    struct parent *parent = find_parent_delivery_process(service, request);
+    struct address_notes *notes = notes_of(facts);
+    transport->step = TRANSPORT_CHOOSING;
+
+    const bool is_first = notes->failing_since == 0;
+    if (is_first) {
+        notes->failing_since = MAX(transport->connected_at, notes->delivered_at);
+    }
+    const bool has_timed_out = strstr(empty_if_null(facts->data), strerror(ETIMEDOUT)) != NULL;
+    const int64_t since = has_timed_out ? notes->delivered_at : notes->failing_since;
+    if (since == 0 || service_clock() - since >= SHORT_OUTAGE_MS || request->queued_ms >= OLD_MS ||
+        parent == NULL) {
+        return false;
+    }
+
+    /* Within that second, a queue runner passes over much mail, or sends it to a backup. That is
+     * wanted only after errors in a row that no throttle or pace slows down. */
+    const bool names_limit = refused_hosts_find_awaited(&service->reported, request->message,
+                                                        empty_if_null(request->to.host)) != NULL;
+    if (is_first || names_limit) {
+        transport->step = TRANSPORT_HIDING_ERROR;
+    }
+    parent_record_host_or_domain(parent, EXCUSED_HOST, request->to.host);
+    return true;
+}

@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/exim/service/large_message.h"
+
+#include "base/macros.h"
+#include "tools/adapters/exim/service/delivery.h"
+
+enum {
+    CLAIMS = 1024,
+    /* A claim lapses unless its message is refused again, because that may have been deleted. */
+    QUEUE_RUNS_MS = 2 * 60 * 1000,
+    UNROUTED_MS = 15 * 60 * 1000, /* mail for a full limit is not routed for up to so long */
+    AGE_ERROR_MS = 2000
+};
+
+static struct claim {
+    struct cached cached; /* by the id of its limit */
+    uint64_t part;        /* the message and its domain */
+    int recipients;
+    int64_t arrived_at, fits_at, lapses_at;
+} claims[CLAIMS];
+
+static int64_t all_lapse_at;
+
+static uint64_t key_of_part(const struct request *request) {
+    return part_of(request)->cached.key;
+}
+
+static struct claim *find_claim(const struct bound *bound) {
+    struct claim *claim = CACHE_PLACE(claims, bound->id);
+    return claim->cached.key == bound->id && service_clock() < claim->lapses_at ? claim : NULL;
+}
+
+static void make_or_renew_claim(const struct request *request, const struct bound *bound) {
+    const int64_t now_ms = service_clock();
+    const struct claim own = {
+        .cached.key = bound->id,
+        .part = key_of_part(request),
+        .arrived_at = now_ms - request->queued_ms,
+        .fits_at = now_ms + (bound->retry_ms >= 0 ? bound->retry_ms : bound->window_ms)};
+    struct claim *claim = find_claim(bound);
+    if (claim == NULL || own.arrived_at < claim->arrived_at - AGE_ERROR_MS) {
+        claim = CACHE_PLACE(claims, bound->id);
+        *claim = own;
+    }
+
+    if (claim->part == own.part) {
+        claim->cached.used_at = now_ms;
+        claim->recipients = (int)count_recipients(request);
+        claim->lapses_at = now_ms + MIN(bound->window_ms, UNROUTED_MS) + QUEUE_RUNS_MS;
+        all_lapse_at = MAX(all_lapse_at, claim->lapses_at);
+    }
+}
+
+void large_message_note_request(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (count_recipients(request) == 1 ||
+        read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||
+        limits_find_closed(&limits) != NULL) {
+        return;
+    }
+
+    for (unsigned i = 0; i < limits.count; i++) {
+        const struct bound *bound = &limits.bound[i];
+        if (bound->unit == SLOTSHARE_UNIT_RECIPIENTS && !bound->admits &&
+            request->recipients <= bound->limit) {
+            make_or_renew_claim(request, bound);
+        }
+    }
+}
+
+void large_message_note_slot(const struct request *request, const struct limits_view *limits) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        struct claim *claim = find_claim(&limits->bound[i]);
+        if (claim != NULL && claim->part == key_of_part(request)) {
+            *claim = (struct claim){0};
+        }
+    }
+}
+
+/* A claim that exceeds this host's share holds nothing back, because the share may never grow. */
+static bool must_leave_capacity(const struct request *request, const struct bound *bound) {
+    const struct claim *claim = find_claim(bound);
+    if (claim == NULL || claim->part == key_of_part(request) || service_clock() <= claim->fits_at ||
+        claim->recipients > bound->share || (bound->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0) {
+        return false;
+    }
+
+    const int64_t unused = (int64_t)bound->limit - MAX(bound->in_use, bound->cluster_in_use);
+    return unused - claim->recipients < count_recipients(request);
+}
+
+bool large_message_comes_first(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (service_clock() >= all_lapse_at ||
+        read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (unsigned i = 0; i < limits.count; i++) {
+        if (must_leave_capacity(request, &limits.bound[i])) {
+            return true;
+        }
+    }
+    return false;
+}

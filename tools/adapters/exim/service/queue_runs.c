@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/exim/service/queue_runs.h"
+
+#include "shm/monitor/health/host.h"
+#include "tools/adapters/socket/base/backlog.h"
+
+enum { OVERDUE_MS = 90000 /* the minute between two queue runs, and some more */ };
+
+static int64_t overdue_at; /* 0: no mail was deferred since the last runner */
+
+void queue_runs_note_deferral(void) {
+    if (overdue_at == 0) {
+        overdue_at = service_clock() + OVERDUE_MS;
+    }
+}
+
+void queue_runs_note_runner(void) {
+    overdue_at = 0;
+}
+
+void queue_runs_report(struct mail_report *report) {
+    if (overdue_at == 0 || service_clock() < overdue_at) {
+        return;
+    }
+
+    if (!host_lacks_process("exim*", "-q*") || !backlog_has_mail_since(overdue_at - OVERDUE_MS)) {
+        overdue_at = 0;
+    } else if (!host_lacks_process("exim*", "*")) { /* a stopped Exim has an alarm of its own */
+        mail_report_add_warning(
+            report, "queue-runs",
+            "no queue run retries the mail that has had no slot: start Exim's "
+            "daemon with -q1m. If you have deleted that mail, restart slotshare-socket");
+    }
+}

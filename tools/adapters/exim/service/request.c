@@ -1,0 +1,321 @@
+/* SPDX-License-Identifier: MIT */
+/* Parse the request "exim", and pass it to its step. Exim's files are upgraded before the service
+ * restarts, so unknown words are ignored. Only the event "check" reports them. */
+#include <arpa/inet.h>
+#include <inttypes.h>
+#include <stddef.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "conf/base/sender.h"
+#include "tools/adapters/exim/service/attempt.h"
+#include "tools/adapters/exim/service/delivery.h"
+#include "tools/adapters/exim/service/grouping.h"
+#include "tools/adapters/exim/service/queue_runs.h"
+#include "tools/adapters/exim/service/refund.h"
+#include "tools/adapters/exim/service/source_list.h"
+#include "tools/adapters/exim/service/starts.h"
+#include "tools/adapters/lib/key_value.h"
+#include "tools/adapters/lib/sender_word.h"
+#include "tools/adapters/socket/base/backlog.h"
+
+#define AT(field) offsetof(struct facts, field)
+static const struct key_value_row rows[] = {
+    {"event=", KEY_VALUE_TEXT, AT(event), 1, LINE_BYTES, 0},
+    {"message=", KEY_VALUE_TEXT, AT(request.message), 0, MESSAGE_BYTES - 1, 0},
+    {"queued=", KEY_VALUE_NUMBER, AT(request.queued_ms), INT32_MIN, INT32_MAX, 1000},
+    {"recipients=", KEY_VALUE_NUMBER, AT(request.recipients), 0, INT32_MAX, 1},
+    {"binding=", KEY_VALUE_TEXT, AT(request.to.binding), 0, LINE_BYTES, 0},
+    {"sender=", KEY_VALUE_TEXT, AT(request.sender), 0, LINE_BYTES, 0},
+    {"domain=", KEY_VALUE_TEXT, AT(request.to.domain), 0, LINE_BYTES, 0},
+    {"host=", KEY_VALUE_TEXT, AT(request.to.host), 0, LINE_BYTES, 0},
+    {"address=", KEY_VALUE_TEXT, AT(address), 0, LINE_BYTES, 0},
+    {"mxs=", KEY_VALUE_TEXT, AT(mxs), 0, LINE_BYTES, 0},
+    {"port=", KEY_VALUE_NUMBER, AT(port), -1, UINT16_MAX, 1},
+    {"alias=", KEY_VALUE_TEXT, AT(request.alias), 0, LINE_BYTES, 0},
+    {"ends=", KEY_VALUE_TEXT, AT(request.ends), 0, LINE_BYTES, 0},
+    {"max_rcpt=", KEY_VALUE_NUMBER, AT(max_rcpt), 0, INT32_MAX, 1},
+    {"runner", KEY_VALUE_FLAG, AT(is_runner), 0, 0, 1},
+    {"connected", KEY_VALUE_FLAG, AT(is_connected), 0, 0, 1},
+    {"refused", KEY_VALUE_FLAG, AT(is_refused), 0, 0, 1},
+    {"single", KEY_VALUE_FLAG, AT(is_single), 0, 0, 1},
+    {"callout", KEY_VALUE_FLAG, AT(is_callout), 0, 0, 1},
+    {"moved", KEY_VALUE_FLAG, AT(has_moved), 0, 0, 1},
+    {"outcomes", KEY_VALUE_FLAG, AT(has_outcomes), 0, 0, 1},
+    {"starts", KEY_VALUE_FLAG, AT(can_start), 0, 0, 1},
+    {"else_hold", KEY_VALUE_FLAG, AT(else_hold), 0, 0, 1},
+    /* SLOTSHARE_SETTINGS */
+    {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, 1000},
+    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
+    {"waiters=", KEY_VALUE_NUMBER, AT(request.waiters), 0, 1000000, 1},
+    {"missing=", KEY_VALUE_TEXT, AT(missing), 1, LINE_BYTES, 0},
+    {"source=", KEY_VALUE_TEXT, AT(source), 0, SOURCE_ADDRESS_SIZE - 1, 0},
+    {"mark=", KEY_VALUE_TEXT, AT(mark), 0, LINE_BYTES, 0}, /* has no effect */
+    {"name=", KEY_VALUE_TEXT, AT(place.name), 1, LINE_BYTES, 0},
+    {"directory=", KEY_VALUE_TEXT, AT(place.directory), 1, LINE_BYTES, 0},
+    {"config=", KEY_VALUE_TEXT, AT(place.config), 1, LINE_BYTES, 0},
+    {0}};
+#undef AT
+
+/* @return the receiver's reply in Exim's text about a failure; NULL: it has none */
+static const char *find_smtp_reply_in_error_text(const char *text) {
+    while (text != NULL && (text = strstr(text, ": ")) != NULL) {
+        text += 2;
+        if ((text[0] == '4' || text[0] == '5') && strspn(text, "0123456789") == 3) {
+            break;
+        }
+    }
+    return text;
+}
+
+/* @return NULL; or the first invalid word */
+static const char *parse_exim_request_fields(struct facts *facts, char *words) {
+    enum { WAIT_MS = 5000, BURST_MS = 60000, WAITERS = 2 };
+    struct request *request = &facts->request;
+    *facts = (struct facts){.request = {.verb = "exim", .wait_ms = -1, .waiters = WAITERS},
+                            .event = "",
+                            .burst_ms = -1};
+    char *data = strstr(words, " data="); /* it lasts to the end of the line */
+    if (data != NULL) {
+        *data++ = '\0';
+        facts->data = data + strlen("data=");
+    }
+    source_list_unwrap(words);
+    const char *wrong = key_value_parse(rows, facts, words, " \t\r");
+    if (facts->burst_ms < 0) { /* a wait that is set alone applies to all deliveries */
+        facts->burst_ms = request->wait_ms < 0 ? BURST_MS : 0;
+    }
+    if (request->wait_ms < 0) {
+        request->wait_ms = WAIT_MS;
+    }
+    facts->address_key = exim_hash(facts->address, exim_hash(request->to.host, 0));
+    request->reply = find_smtp_reply_in_error_text(data);
+    request->needs_limits = facts->place.config != NULL || facts->else_hold ||
+                            (facts->missing != NULL && strcmp(facts->missing, "hold") == 0);
+    return wrong;
+}
+
+static bool is_ip_address(const char *text) {
+    struct in6_addr address;
+    return text != NULL &&
+           (inet_pton(AF_INET, text, &address) == 1 || inet_pton(AF_INET6, text, &address) == 1);
+}
+
+/* Join the binding, the source address and the sender. */
+static void set_binding_and_sender_identity(struct request *request, const struct facts *facts) {
+    if (request->to.binding != NULL && strlen(request->to.binding) <= SLOTSHARE_BINDING_MAX &&
+        is_ip_address(facts->source)) {
+        identity_join_binding_address(request->with_address, request->to.binding, facts->source);
+        request->to.binding = request->with_address;
+    }
+    request->to.binding = sender_word_join(request->to.binding, request->sender, request->identity);
+}
+
+/* A new message delays no other mail, so it can wait longer. */
+static void fill_request_from_exim_fields(struct client *client, const struct facts *facts) {
+    struct request *request = &client->request;
+    *request = facts->request;
+    set_binding_and_sender_identity(request, facts);
+    request->sender = NULL;
+    request->burst = !facts->is_runner && facts->burst_ms != 0;
+    if (request->burst) {
+        request->wait_ms = facts->burst_ms;
+    }
+    if (facts->is_callout) { /* it is no mail of the queue */
+        request->message = NULL;
+    }
+    client->counter[0] = '\0';
+}
+
+static bool setting_differs_from_own(const char *asked, const char *own, const char *usual) {
+    return asked != NULL && strcmp(asked, own != NULL ? own : usual) != 0;
+}
+
+static bool is_for_other_segment(const struct service *service, const struct facts *facts) {
+    return setting_differs_from_own(facts->place.name, service->place.name, "slotshare") ||
+           setting_differs_from_own(facts->place.directory, service->place.directory,
+                                    "/run/slotshare");
+}
+
+static void answer_settings_check(struct service *service, struct client *client,
+                                  const char *wrong) {
+    if (wrong != NULL) {
+        client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n", wrong);
+    } else {
+        ensure_retry_rule_socket_listens(service);
+        client_append(client, "ok stuck=%" PRId64 "\n", backlog_stuck_s(service));
+    }
+}
+
+/* If several MX hosts defer a message at MAIL or DATA, Exim tells only the last reply. A pace would
+ * take the other attempts for accepted, and never pause. So that reply stands for theirs, too. */
+static void report_replies_of_earlier_hosts(struct service *service, const struct request *request,
+                                            unsigned greetings) {
+    enum { HOSTS_MAX_TRY = 5 };
+    if (request->reply == NULL || request->reply[0] != '4' || service->segment.handle == NULL) {
+        return;
+    }
+
+    const struct slotshare_connection to = names_for_limits(service, request);
+    for (unsigned i = 1; i < greetings && i < HOSTS_MAX_TRY; i++) {
+        (void)slotshare_report_for(service->segment.handle, NULL, &to, report_flags(request),
+                                   request->reply);
+    }
+}
+
+/* A pace must not hold mail that some of its recipients accept. msg:rcpt:defer only repeats. */
+static bool refuses_only_some(const struct service *service, const struct client *client,
+                              const char *event) {
+    if (strcmp(event, "msg:fail:delivery") == 0) {
+        return attempt_has_other_recipients(service, client, true);
+    }
+    if (strcmp(event, "msg:rcpt:host:defer") != 0) {
+        return strcmp(event, "msg:rcpt:defer") == 0;
+    }
+    return strncmp(empty_if_null(client->request.reply), "45", 2) == 0 &&
+           attempt_has_other_recipients(service, client, false);
+}
+
+static void note_host_error(struct service *service, const struct facts *facts,
+                            struct exim_process *process) {
+    if (process == NULL || !host_errors_excuse(service, facts, &process->transport)) {
+        struct host_notes *notes = find_or_add_mx_host_state(facts->request.to.host);
+        notes->has_failed = true;
+        notes->cached.used_at = service_clock();
+    }
+}
+
+/* The events about a failure. A refusal has such events, too. */
+static void report_smtp_failure_event(struct service *service, struct client *client,
+                                      const struct facts *facts) {
+    struct exim_process *process = exim_find_process(service, client->pid);
+    const bool was_refused =
+        facts->is_refused || (process != NULL && process->transport.verdict >= HOST_RENEWED);
+    const bool is_partial = refuses_only_some(service, client, facts->event);
+    if (strcmp(facts->event, "msg:fail:delivery") == 0) {
+        refund_note_recipient(service, &client->request, MAIL_REJECTED);
+    }
+    if (!was_refused) {
+        refund_note_failure(service, client, facts);
+        attempt_note_failure(service, client, facts->event);
+    }
+    if (process != NULL && strcmp(facts->event, "msg:rcpt:host:defer") == 0) {
+        struct envelope *envelope = &process->transport.envelope;
+        envelope->deferred++;
+        envelope->with_452 += strncmp(empty_if_null(client->request.reply), "452", 3) == 0;
+    }
+
+    struct part *part = part_of(&client->request);
+    if (strcmp(facts->event, "msg:defer") == 0) {
+        report_replies_of_earlier_hosts(service, &client->request, part->greetings);
+        starts_note_failure(service, client);
+    }
+    part->greetings = 0;
+
+    if (is_partial) {
+        client_append(client, "ok\n");
+    } else {
+        answer_smtp_reply_report(service, client);
+    }
+    if (strcmp(facts->event, "msg:host:defer") == 0 && !was_refused) {
+        note_host_error(service, facts, process);
+    }
+}
+
+static void answer_delivered_recipient(struct service *service, struct client *client,
+                                       const struct facts *facts) {
+    const struct request *request = &client->request;
+    attempt_note_delivery(service, request);
+    part_of(request)->greetings = 0;
+    const bool is_first = part_of(request)->account.delivered++ == 0;
+    refund_note_recipient(service, request, MAIL_ACCEPTED);
+
+    client_append(client, "ok");
+    if (is_first) {
+        starts_append_ids(service, client, facts);
+    }
+    client_append(client, "\n");
+}
+
+static void exim_free_process_state(struct service *service, struct exim_process *process) {
+    refunds_finish(service, &process->parent);
+    attempts_finish(service, &process->parent);
+    parent_free_names(&process->parent);
+    free(process);
+}
+
+static void dispatch_delivery_event(struct service *service, struct client *client,
+                                    const struct facts *facts) {
+    struct process *process = watch_for_process_exit(service, client->pid);
+    if (process != NULL && process->exim == NULL) {
+        process->exim = calloc(1, sizeof *process->exim);
+        process->free_exim = exim_free_process_state;
+    }
+    if (process == NULL || process->exim == NULL) {
+        client_append(client, "no mail waits: slotshare-socket cannot see this process. Run it in "
+                              "Exim's PID namespace, or in a parent of that\n");
+    } else if (strcmp(facts->event, "routed") == 0) {
+        ensure_retry_rule_socket_listens(service);
+        exim_answer_after_routing(service, client, facts, &process->exim->parent);
+    } else if (strcmp(facts->event, "host") == 0) {
+        service->delivery_at =
+            service_clock(); /* also if Exim skips the host, because it is down */
+        exim_answer_before_trying_host(service, client, facts, process);
+    } else if (strcmp(facts->event, "tcp:connect") == 0) {
+        exim_answer_tcp_connect_event(service, client, facts, process);
+    } else if (strcmp(facts->event, "further") == 0) {
+        exim_answer_further_message(service, client, facts, &process->exim->transport);
+    } else if (strcmp(facts->event, "tcp:close") == 0) {
+        refund_note_close(service, client, facts);
+        exim_handle_tcp_close_event(service, process);
+        client_append(client, "ok\n");
+    } else if (strcmp(facts->event, "smtp:connect") == 0 ||
+               strcmp(facts->event, "smtp:ehlo") == 0) {
+        exim_answer_smtp_greeting_event(service, client, facts, &process->exim->transport);
+    } else {
+        client_append(client, "ok\n"); /* a later Exim can have further events */
+    }
+}
+
+void exim_answer(struct service *service, struct client *client, char *words) {
+    struct facts facts;
+    const char *wrong = parse_exim_request_fields(&facts, words);
+    fill_request_from_exim_fields(client, &facts);
+    service->names_messages = true;
+    service->server = "Exim";
+    if (strcmp(facts.event, "address") == 0) {
+        const bool is_started = starts_note_attempt(service, client, &facts);
+        if (facts.is_runner && !is_started) {
+            queue_runs_note_runner();
+        }
+        grouping_hold_with_leader(&client->request);
+        exim_answer_before_routing(service, client, &facts);
+        return;
+    }
+    if (strcmp(facts.event, "sort") == 0) {
+        grouping_answer_sort(service, client);
+        return;
+    }
+
+    if (strcmp(facts.event, "routed") == 0) {
+        (void)starts_note_attempt(service, client, &facts);
+        grouping_decide(service, client, &facts);
+    }
+    grouping_use_leader(client, &facts);
+
+    if (is_for_other_segment(service, &facts)) {
+        client_append(client, "no mail waits: give slotshare-socket the --name and --directory "
+                              "that SLOTSHARE_SETTINGS has\n");
+    } else if (strcmp(facts.event, "group") == 0) {
+        grouping_answer(service, client, &facts);
+    } else if (strcmp(facts.event, "check") == 0) {
+        answer_settings_check(service, client, wrong);
+    } else if (strcmp(facts.event, "msg:delivery") == 0) {
+        host_errors_note_delivery(&facts);
+        answer_delivered_recipient(service, client, &facts);
+    } else if (strncmp(facts.event, "msg:", strlen("msg:")) == 0) {
+        report_smtp_failure_event(service, client, &facts);
+    } else {
+        dispatch_delivery_event(service, client, &facts);
+    }
+}

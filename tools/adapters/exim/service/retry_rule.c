@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The pattern of the retry rule that keeps a refusal from bouncing or delaying mail: an address
+ * list with the hosts and domains that have had no slot in one delivery, or an excused error.
+ *
+ * The parent picks retry rules after it has dropped its groups (deliver.c:7286), so it cannot reach
+ * the service's socket. A second one is open to all users. It reads nothing, and tells each process
+ * only of its own delivery. For /run/slotshare/socket, it is /run/slotshare-open/socket.
+ */
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "tools/adapters/exim/service/delivery.h"
+
+struct name {
+    struct name *next;
+    enum name_kind kind;
+    char text[HOST_BYTES];
+};
+
+bool parent_has_host_or_domain(const struct parent *parent, enum name_kind kind, const char *text) {
+    for (const struct name *name = parent->names; name != NULL; name = name->next) {
+        if (name->kind == kind && strcmp(name->text, empty_if_null(text)) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, const char *text) {
+    if (parent == NULL || parent_has_host_or_domain(parent, kind, text)) {
+        return;
+    }
+    struct name *name = malloc(sizeof *name);
+    if (name == NULL) {
+        parent->is_incomplete = true;
+        return;
+    }
+    *name = (struct name){.next = parent->names, .kind = kind};
+    (void)snprintf(name->text, sizeof name->text, "%s", empty_if_null(text));
+    parent->names = name;
+}
+
+void parent_free_names(struct parent *parent) {
+    while (parent->names != NULL) {
+        struct name *name = parent->names;
+        parent->names = name->next;
+        free(name);
+    }
+}
+
+/* ---- the pattern ---- */
+
+/* Each version of Exim spells a host that is only an IP address in another way. */
+static bool is_plain_name(const char *text) {
+    static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
+    return text[strspn(text, plain)] == '\0' && text[strspn(text, "0123456789.")] != '\0';
+}
+
+/* @return false: the pattern must match everything */
+static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
+    for (const struct name *name = parent->names; name != NULL; name = name->next) {
+        if (name->kind == POSTPONED_HOST) {
+            /* If it has deferred the text for another batch, the next delivery of this message
+             * would skip it (retry.c:244). */
+            if (is_plain_name(name->text) && !find_or_add_mx_host_state(name->text)->has_failed) {
+                (void)fprintf(out, "*@%s : ", name->text);
+            }
+        } else if (!is_plain_name(name->text)) {
+            return false;
+        } else if (name->kind == REFUSED_HOST || name->kind == EXCUSED_HOST) {
+            (void)fprintf(out, "*@%s : ", name->text);
+        } else { /* the key of an unusual recipient is "<SENDER>" */
+            (void)fprintf(out, "^(?![*]@).*@%s$ : ^([*]@)?< : ", name->text);
+        }
+    }
+    return parent->message != 0 && !parent->is_incomplete;
+}
+
+/* ---- the socket ---- */
+
+void exim_answer_retry_rule_query(struct service *service) {
+    struct ucred peer;
+    socklen_t size = sizeof peer;
+    char text[16 * LINE_BYTES];
+    long length = -1;
+    const int fd = accept4(service->listen_open, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+    if (fd < 0) {
+        return;
+    }
+    const bool is_known = getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0;
+    const struct exim_process *process = is_known ? exim_find_process(service, peer.pid) : NULL;
+    FILE *out = process != NULL ? fmemopen(text, sizeof text, "w") : NULL;
+    if (out != NULL) {
+        if (write_retry_rule_pattern(&process->parent, out) && fflush(out) == 0) {
+            length = ftell(out);
+        }
+        (void)fclose(out);
+    }
+    const bool fits = length >= 0 && length < (long)sizeof text - 1;
+    (void)send(fd, fits ? text : "*", fits ? (size_t)length : 1, MSG_NOSIGNAL);
+    (void)close(fd);
+}
+
+/* Only hosts with Exim need it, so the first delivery opens it. */
+void ensure_retry_rule_socket_listens(struct service *service) {
+    enum { RETRY_MS = 10000, DIRECTORY_MODE = 0755, SOCKET_MODE = 0666 };
+    static int64_t retry_at;
+    char path[PATH_MAX];
+    const char *file = service->socket != NULL ? strrchr(service->socket, '/') : NULL;
+    if (service->listen_open >= 0 || file == NULL || service_clock() < retry_at) {
+        return;
+    }
+    retry_at = service_clock() + RETRY_MS;
+    const int directory_length = (int)(file - service->socket);
+    (void)snprintf(path, sizeof path, "%.*s-open", directory_length, service->socket);
+    if (mkdir(path, DIRECTORY_MODE) == 0) {
+        (void)chmod(path, DIRECTORY_MODE);
+    }
+    (void)snprintf(path, sizeof path, "%.*s-open%s", directory_length, service->socket, file);
+    (void)unlink(path); /* it belongs to the service that has the other socket */
+    if (!service_listen(service, path, SOCKET_MODE, &service->listen_open)) {
+        (void)close(service->listen_open);
+        service->listen_open = -1;
+        service_warn("Exim cannot ask for its retry rule, so real failures never bounce: run "
+                     "'slotshare exim check'");
+    }
+}

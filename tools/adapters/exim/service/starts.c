@@ -1,0 +1,279 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/exim/service/starts.h"
+
+#include <ctype.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "base/macros.h"
+#include "tools/adapters/socket/base/backlog.h"
+
+/* The forms of Exim's message IDs, until 4.96 and since. */
+#define SHORT_ID "xxxxxx-xxxxxx-xx"
+#define LONG_ID "xxxxxx-xxxxxxxxxxx-xxxx"
+
+enum {
+    CANDIDATES = 1 << 16,
+    KEPT_MS = 60 * 60 * 1000, /* a queue run through a large backlog can take that long */
+    PER_DELIVERY = 2,         /* so that deliveries double with each round */
+    FULL_CLASSES_MAX = 3,     /* each costs a delivery one more search */
+    WAITERS_MAX = 2,          /* enough to hand a slot on at once; new mail waits behind them */
+    STARTS_MAX = 50,          /* as the queue_run_max of `slotshare exim on` */
+    UNROUTED_MAX = 8,         /* these list the spool, which takes long if it is large */
+    /* Without a limit of connections, nothing says how many the receiver takes. This is Exim's
+     * default queue_run_max. */
+    UNLIMITED_MAX = 5,
+    SHORT_RETRY_MS = 2000, /* the second of the short retry rule, which Exim rounds */
+    /* A start never asks if its message is gone or frozen. On a busy host, it asks late. */
+    SILENT_MS = 30000
+};
+
+/* A message that can be started. */
+static struct candidate {
+    struct cached cached;              /* the hash of its ID, and since when it is due, in ms */
+    const struct backlog_class *class; /* valid while that has class_key */
+    uint64_t class_key;
+    uint64_t crowded_host; /* the hash of the host that has had too many connections; 0: none */
+    pid_t parent;          /* the process that has deferred it */
+    unsigned recipients;
+    char id[sizeof LONG_ID];
+} candidates[CANDIDATES];
+
+static int64_t candidates_until; /* when the last of them is forgotten */
+
+/* A message from the answer that names it until its process ends. */
+static struct start {
+    enum { START_UNUSED, START_NAMED, START_ROUTING, START_ROUTED } step;
+    uint64_t message;  /* the hash of its ID */
+    uint64_t limit;    /* the holding_id of its class */
+    int64_t silent_at; /* when START_NAMED ends without a request */
+    pid_t parent;      /* its process, from START_ROUTING on */
+} starts[STARTS_MAX];
+
+static bool is_running(const struct service *service, pid_t pid) {
+    for (const struct process *at = service->processes; at != NULL; at = at->next) {
+        if (at->pid == pid && at->pidfd >= 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static uint64_t key_of_message(const struct request *request) {
+    return exim_hash(request->message, 0) | 1;
+}
+
+/* ---- the started messages ---- */
+
+static void forget_ended_starts(const struct service *service) {
+    const int64_t now = service_clock();
+    for (struct start *start = starts; start < starts + STARTS_MAX; start++) {
+        const bool has_ended = start->step == START_NAMED ? now >= start->silent_at
+                                                          : !is_running(service, start->parent);
+        if (has_ended) {
+            *start = (struct start){0};
+        }
+    }
+}
+
+/* @return NULL: too many processes are started */
+static struct start *find_unused_start(void) {
+    struct start *unused = NULL;
+    int unrouted = 0;
+    for (struct start *start = starts; start < starts + STARTS_MAX; start++) {
+        if (start->step == START_UNUSED) {
+            unused = start;
+        } else if (start->step != START_ROUTED) {
+            unrouted++;
+        }
+    }
+    return unrouted < UNROUTED_MAX ? unused : NULL;
+}
+
+static bool note_step_of_start(struct service *service, const struct client *client,
+                               bool is_routed) {
+    const uint64_t message = key_of_message(&client->request);
+    for (struct start *start = starts; start < starts + STARTS_MAX; start++) {
+        const bool is_own = start->step == START_NAMED || start->parent == client->pid;
+        if (start->message == message && is_own) {
+            (void)watch_for_process_exit(service, client->pid);
+            start->parent = client->pid;
+            start->step = is_routed ? START_ROUTED : START_ROUTING;
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- the candidates ---- */
+
+static bool has_form(const char *id, const char *form) {
+    for (; *form != '\0'; id++, form++) {
+        const bool fits = *form == '-' ? *id == '-' : isalnum((unsigned char)*id) != 0;
+        if (!fits) {
+            return false;
+        }
+    }
+    return *id == '\0';
+}
+
+static void add_candidate(struct service *service, const struct client *client, int64_t due_at,
+                          uint64_t crowded_host) {
+    const struct request *request = &client->request;
+    const char *id = empty_if_null(request->message);
+    if (!part_of(request)->can_start || (!has_form(id, SHORT_ID) && !has_form(id, LONG_ID))) {
+        return;
+    }
+    const struct backlog_class *class = backlog_class_of_request(service, request);
+    if (class == NULL) {
+        return;
+    }
+
+    const uint64_t key = key_of_message(request);
+    struct candidate *candidate = CACHE_PLACE(candidates, key);
+    *candidate = (struct candidate){.cached = {key, due_at},
+                                    .class = class,
+                                    .class_key = class->cached.key,
+                                    .crowded_host = crowded_host,
+                                    .parent = client->pid,
+                                    .recipients = clamp_recipient_count(count_recipients(request))};
+    (void)snprintf(candidate->id, sizeof candidate->id, "%s", id);
+    candidates_until = due_at + KEPT_MS;
+}
+
+void starts_note_deferral(struct service *service, const struct client *client) {
+    add_candidate(service, client, service_clock(), 0);
+}
+
+void starts_note_failure(struct service *service, const struct client *client) {
+    const struct request *request = &client->request;
+    const char *host = empty_if_null(request->to.host);
+    const struct parent *parent = find_parent_delivery_process(service, request);
+    if (parent != NULL && parent_has_host_or_domain(parent, EXCUSED_HOST, host) &&
+        refused_hosts_find_awaited(&service->reported, request->message, host) != NULL) {
+        add_candidate(service, client, service_clock() + SHORT_RETRY_MS, exim_hash(host, 0));
+    }
+}
+
+bool starts_note_attempt(struct service *service, const struct client *client,
+                         const struct facts *facts) {
+    const uint64_t key = key_of_message(&client->request);
+    struct candidate *candidate = CACHE_PLACE(candidates, key);
+    if (candidate->cached.key == key && candidate->parent != client->pid) {
+        *candidate = (struct candidate){0};
+    }
+    return note_step_of_start(service, client, strcmp(facts->event, "routed") == 0);
+}
+
+/* The choice of what one delivery starts. */
+struct search {
+    struct limits_view limits;                          /* of that delivery */
+    uint64_t host;                                      /* the hash of its host */
+    const struct backlog_class *full[FULL_CLASSES_MAX]; /* those that were found without room */
+    int full_count;
+};
+
+static bool is_wanted(const struct search *search, const struct candidate *candidate) {
+    if (candidate->crowded_host != 0 && candidate->crowded_host != search->host) {
+        return false;
+    }
+    for (int i = 0; i < search->full_count; i++) {
+        if (search->full[i] == candidate->class) {
+            return false;
+        }
+    }
+    return candidate->class->cached.key == candidate->class_key &&
+           limits_find(&search->limits, candidate->class->holding_id) != NULL;
+}
+
+/* Find mail that waits for a limit of the delivery. The last deferral goes first, because mail that
+ * queue runs no longer meet has probably been deleted. A running parent still locks its message. */
+static struct candidate *find_candidate(const struct service *service,
+                                        const struct search *search) {
+    struct candidate *best = NULL;
+    const int64_t now = service_clock();
+    int64_t best_at = now - KEPT_MS;
+    for (struct candidate *at = candidates; at < candidates + CANDIDATES; at++) {
+        const int64_t due_at = at->cached.used_at;
+        if (at->cached.key != 0 && due_at > best_at && due_at <= now && is_wanted(search, at) &&
+            !is_running(service, at->parent)) {
+            best = at;
+            best_at = due_at;
+        }
+    }
+    return best;
+}
+
+/* ---- room ---- */
+
+/* Would this message get its slot, after those that wait and those that are on their way?
+ * @param settings  has the wait and the waiters of a queue runner */
+static bool has_room(struct service *service, const struct candidate *candidate,
+                     const struct request *settings) {
+    const struct backlog_class *class = candidate->class;
+    struct slotshare_connection to = {class->binding, class->domain, class->host};
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (explain_connection(service, &to, candidate->recipients, &why, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    int started = 0;
+    int unrouted = 0;
+    for (const struct start *start = starts; start < starts + STARTS_MAX; start++) {
+        if (start->step != START_UNUSED && limits_find(&limits, start->limit) != NULL) {
+            started++;
+            unrouted += start->step != START_ROUTED;
+        }
+    }
+
+    bool limits_connections = false;
+    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
+        /* A receiver that has a pace has refused mail for its speed. */
+        if (bound_is_pace(at) || bound_is_futile_to_wait_for(at, settings->wait_ms)) {
+            return false;
+        }
+
+        const int cost = bound_cost_of_message(at, candidate->recipients);
+        const int fitting = MAX(at->share - at->in_use, 0) / cost;
+        if (at->waiting + unrouted >= fitting + MIN(settings->waiters, WAITERS_MAX)) {
+            return false;
+        }
+        limits_connections |= at->window_ms == 0;
+    }
+    return limits_connections || started < UNLIMITED_MAX;
+}
+
+void starts_append_ids(struct service *service, struct client *client, const struct facts *facts) {
+    struct slotshare_explanation why;
+    struct search search = {.host = exim_hash(client->request.to.host, 0)};
+    if (!facts->can_start || service_clock() >= candidates_until ||
+        read_limits_of_request(service, &client->request, &why, &search.limits) != SLOTSHARE_OK) {
+        return;
+    }
+    if (search.limits.count == 0) {
+        return; /* it frees no slot, so spare it the search */
+    }
+
+    forget_ended_starts(service);
+    int named = 0;
+    while (named < PER_DELIVERY && search.full_count < FULL_CLASSES_MAX) {
+        struct start *start = find_unused_start();
+        struct candidate *candidate = start != NULL ? find_candidate(service, &search) : NULL;
+        if (candidate == NULL) {
+            return;
+        }
+        if (!has_room(service, candidate, &facts->request)) {
+            search.full[search.full_count++] = candidate->class;
+            continue;
+        }
+
+        client_append(client, " %s", candidate->id);
+        *start = (struct start){.step = START_NAMED,
+                                .message = candidate->cached.key,
+                                .limit = candidate->class->holding_id,
+                                .silent_at = service_clock() + SILENT_MS};
+        *candidate = (struct candidate){0};
+        named++;
+    }
+}

@@ -1,0 +1,377 @@
+/* SPDX-License-Identifier: MIT */
+/* A transport of a delivery: give it the reserved slot or another one, and count its message. Once
+ * it has been refused a host, it is refused all further ones, so that mail stays off a backup. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "tools/adapters/exim/service/attempt.h"
+#include "tools/adapters/exim/service/delivery.h"
+#include "tools/adapters/exim/service/grouping.h"
+#include "tools/adapters/exim/service/next_host.h"
+#include "tools/adapters/exim/service/refund.h"
+#include "tools/adapters/socket/base/backlog.h"
+#include "tools/adapters/socket/line/counting.h"
+
+enum { GREETED_MS = 5000, RENEWED_MS = 10000, ADDRESSES = 4096 };
+
+/* If a refused address has a retry record that is due, Exim renews that one (smtp.c:5767). Other
+ * mail would skip the address for a second, and go to the backup. So it is refused until this time,
+ * in ms. */
+static int64_t renewed_until[ADDRESSES];
+
+static bool is_refused(const struct transport *transport) {
+    return transport->verdict >= HOST_RENEWED;
+}
+
+/* A domain without a name makes the retry rule match all. */
+static void record_refused_domains(struct parent *parent, const struct request *request) {
+    const char *domain = grouping_has_leader(request) ? NULL : request->to.domain;
+    parent_record_host_or_domain(parent, REFUSED_DOMAIN, domain);
+}
+
+static void mark_host_refused(struct service *service, const struct request *request,
+                              struct transport *transport) {
+    struct parent *parent = find_parent_delivery_process(service, request);
+    struct part *part = part_of(request);
+    transport->verdict = HOST_REFUSED;
+    part->is_postponed = true;
+    if (part->probe.host != 0) {
+        part->stopped_host = part->probe.host;
+    }
+    parent_record_host_or_domain(parent, REFUSED_HOST, request->to.host);
+    record_refused_domains(parent, request);
+    if (parent != NULL && parent->is_in_fallback) { /* Exim has regrouped the addresses */
+        parent->is_incomplete = true;
+    }
+}
+
+static void on_slot_refused(struct service *service, struct client *client, int result) {
+    struct exim_process *process = exim_find_process(service, client->pid);
+    if (result_defers_mail(&client->request, result) && process != NULL) {
+        part_postpone_for_lack_of_slot(&client->request);
+        mark_host_refused(service, &client->request, &process->transport);
+        attempt_note_refusal(service, client);
+        refund_note_refusal(service, client);
+        process->transport.verdict = HOST_RENEWED;
+        renewed_until[process->transport.address % ADDRESSES] = service_clock() + RENEWED_MS;
+    }
+    if (result == SLOTSHARE_ERECIPIENTS) {
+        enum { OVERSIZED_MS = 60 * 60 * 1000 };
+        part_of(&client->request)->oversized =
+            (struct oversized){client->request.recipients, service_clock() + OVERSIZED_MS};
+    }
+    answer_no_slot(service, client, result);
+}
+
+static void on_slot_granted(struct service *service, const struct client *client,
+                            struct lease *lease) {
+    struct exim_process *process = exim_find_process(service, client->pid);
+    if (process != NULL) {
+        process->transport.connected_at = service_clock();
+    }
+    record_limits_in_lease(service, client, lease);
+}
+
+static const struct request_hooks delivery_hooks = {on_slot_granted, on_slot_refused, price_batch,
+                                                    refund_note_counted};
+static const struct request_hooks callout_hooks = {.refused = answer_no_slot};
+
+/* ---- choosing a host ---- */
+
+/* Batches of one part can have different hosts, so prefer a reservation with the same limits. */
+static void claim_reservation(struct service *service, const struct request *request,
+                              const struct process *process) {
+    const uint64_t part = part_of(request)->cached.key,
+                   limits = hash_limits_of_request(service, request);
+    struct lease *best = NULL;
+    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
+        if (!lease_is_over(lease) && line_lease_of(lease)->exim.is_unclaimed &&
+            line_lease_of(lease)->exim.part == part &&
+            (best == NULL || line_lease_of(best)->exim.limits != limits ||
+             line_lease_of(lease)->exim.limits == limits)) {
+            best = lease;
+        }
+    }
+    if (best != NULL) {
+        line_lease_of(best)->exim.is_unclaimed = false;
+        best->process = process;
+    }
+}
+
+/* retry_include_ip_address. Exim expands it before it tries or skips an address, and again after a
+ * failure if the address has had no retry record. */
+void exim_answer_before_trying_host(struct service *service, struct client *client,
+                                    const struct facts *facts, struct process *process) {
+    const struct request *request = &client->request;
+    struct transport *transport = &process->exim->transport;
+    struct parent *parent = find_parent_delivery_process(service, request);
+    const uint64_t address = facts->address_key;
+    const bool is_new = address != transport->address;
+    const bool hides_error = !is_new && transport->step == TRANSPORT_HIDING_ERROR;
+    if (transport->address == 0) {
+        struct probe *probe = &part_of(request)->probe;
+        probe->transport = probe->transport != 0 ? probe->transport : client->pid;
+        claim_reservation(service, request, process);
+        if (facts->is_connected) {
+            attempt_note_host(service, client, facts);
+            (void)refund_note_transaction(service, client, facts);
+        }
+    }
+    if (transport->verdict == HOST_RENEWED && !is_new) {
+        renewed_until[address % ADDRESSES] = 0;
+    }
+    /* Exim silently skips a host that was refused for another batch (retry.c:161), unless it has
+     * another key. If it skips a doubtful host even so, that is a refusal for this batch, too. */
+    if (transport->verdict != HOST_ALLOWED || facts->is_refused ||
+        (is_new && renewed_until[address % ADDRESSES] > service_clock())) {
+        mark_host_refused(service, request, transport);
+    } else if (is_new && (parent == NULL || parent->is_incomplete ||
+                          parent_has_host_or_domain(parent, REFUSED_HOST, request->to.host))) {
+        transport->verdict = HOST_DOUBTFUL;
+        part_of(request)->is_postponed = true;
+        record_refused_domains(parent, request);
+    }
+    transport->address = address;
+    transport->step = TRANSPORT_CHOOSING;
+    client_append(client, transport->verdict == HOST_ALLOWED && !hides_error ? "ok\n" : "no\n");
+}
+
+/* ---- a connection ---- */
+
+/* A lease that is tied keeps its slot as long as the connection lasts. */
+static void end_leases(struct service *service, struct process *process) {
+    struct transport *transport = &process->exim->transport;
+    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
+        if (lease->process != process) {
+            continue;
+        }
+        if (line_lease_of(lease)->exim.message_key != 0 && !booking_is_reserved(&lease->booking) &&
+            lease->until > service_clock()) {
+            (void)snprintf(transport->counted, sizeof transport->counted, "%" PRIx64,
+                           line_lease_of(lease)->exim.message_key);
+        }
+        lease_end(service, lease);
+    }
+    (void)lease_sweep(service, &service->leases);
+}
+
+/* Count the message of a lease, unless that has been done. */
+static void count_message(struct service *service, struct client *client, struct lease *lease) {
+    if (lease == NULL || !booking_is_reserved(&lease->booking)) {
+        client_append(client, "ok\n");
+        return;
+    }
+    memcpy(client->lease_id, lease->id, sizeof client->lease_id);
+    client->request.id = client->lease_id;
+    client->request.recipients = line_lease_of(lease)->exim.recipients;
+    client->request.hooks = &delivery_hooks;
+    client->deadline = service_clock() + GREETED_MS;
+    answer_send_request(service, client);
+}
+
+/* Is this the reservation for such a connection, or the slot of an unreachable address? */
+static bool lease_matches_connection(struct service *service, struct lease *lease,
+                                     const struct request *request) {
+    return lease != NULL && lease->until > service_clock() &&
+           lease->segment == service->segment.generation &&
+           line_lease_of(lease)->exim.recipients >= request->recipients &&
+           line_lease_of(lease)->exim.limits != 0 &&
+           line_lease_of(lease)->exim.limits == hash_limits_of_request(service, request);
+}
+
+/* Can the message be counted at the greeting? With TLS on connect, that has no event. If Exim
+ * pipelines, it ignores a refusal there (smtp.c:760). */
+static bool can_count_message_at_greeting(const struct facts *facts,
+                                          const struct transport *transport) {
+    enum { SMTP = 25, SUBMISSION = 587, OTHER = 2525 };
+    return !facts->is_callout && !transport->pipelines &&
+           (facts->port == SMTP || facts->port == SUBMISSION || facts->port == OTHER);
+}
+
+/* tcp:connect */
+void exim_answer_tcp_connect_event(struct service *service, struct client *client,
+                                   const struct facts *facts, struct process *process) {
+    struct request *request = &client->request;
+    struct transport *transport = &process->exim->transport;
+    struct lease *lease = find_own_lease(service, client);
+    request->recipients = estimate_recipients(facts, 2);
+    request->sends = !can_count_message_at_greeting(facts, transport);
+    request->waiters = request->burst = 0;
+    if (facts->is_callout) {
+        end_leases(service, process);
+        request->wait_ms = facts->request.wait_ms;
+        acquire_slot_until_process_exit(service, client, &callout_hooks);
+        return;
+    }
+    if (is_refused(transport) || facts->is_refused) {
+        const struct part *part = part_of(request);
+        end_leases(service, process);
+        mark_host_refused(service, request, transport);
+        request->to.host = part->host[0] != '\0' ? part->host : request->to.host;
+        answer_no_slot(service, client, SLOTSHARE_FULL);
+        return;
+    }
+    struct host_notes *notes = find_or_add_mx_host_state(request->to.host);
+    notes->has_failed = false;
+    notes->has_alias = request->alias != NULL;
+    notes->cached.used_at = notes->has_alias ? service_clock() : HOST_NOTES_PLAIN;
+    transport->verdict = HOST_ALLOWED;
+    transport->step = TRANSPORT_CONNECTING;
+    transport->connected_at = service_clock();
+    if (transport->envelope.left == 0) {
+        transport->envelope.left = request->recipients;
+    }
+    attempt_note_host(service, client, facts);
+
+    const uint64_t mail = exim_hash(request->message, 0);
+    if (receipts_await_retry(mail) && hash_limits_of_request(service, request) != 0) {
+        receipts_note_retry(service->segment.handle, mail); /* a closed host gets no attempt */
+    }
+    if (refund_note_transaction(service, client, facts)) {
+        transport->counted[0] = '\0';
+    }
+    if (!transport->pipelines) {
+        refund_await_greeting(service, client);
+    }
+
+    const bool has_slot = lease_matches_connection(service, lease, request);
+    if (!has_slot) {
+        end_leases(service, process);
+        request->wait_ms = next_host_begin_wait(service, client, transport);
+    }
+    (void)snprintf(transport->last_host, sizeof transport->last_host, "%s",
+                   empty_if_null(request->to.host));
+    if (!has_slot) {
+        acquire_slot_until_process_exit(service, client, &delivery_hooks);
+        return;
+    }
+
+    lease->until = INT64_MAX;
+    line_lease_of(lease)->exim.recipients = request->recipients;
+    count_message(service, client, request->sends ? lease : NULL);
+}
+
+/* Without this, the slot lasts until tcp:close, or until the process ends. */
+static void tie_lease_to_tcp_connection(struct service *service, struct lease *lease,
+                                        const char *text) {
+    struct connection_ends ends;
+    if (lease != NULL && text != NULL && connection_parse_endpoints(&ends, text) &&
+        connection_state(&ends) != CONNECTION_UNKNOWN) {
+        lease_tie(service, lease, &ends);
+    }
+}
+
+/* smtp:connect and smtp:ehlo */
+void exim_answer_smtp_greeting_event(struct service *service, struct client *client,
+                                     const struct facts *facts, struct transport *transport) {
+    struct lease *lease = find_own_lease(service, client);
+    const bool is_banner = !facts->is_callout && strcmp(facts->event, "smtp:connect") == 0;
+    if (is_banner && transport->step == TRANSPORT_UNKNOWN) { /* so its message was not counted */
+        mark_host_refused(service, &client->request, transport);
+        client_append(client, "no mail waits, because slotshare-socket has just restarted\n");
+    } else if (is_banner && transport->step < TRANSPORT_CONNECTING) {
+        transport->pipelines = true; /* only then does this event precede tcp:connect */
+        client_append(client, "ok\n");
+    } else {
+        struct probe *probe = &part_of(&client->request)->probe;
+        probe->host = probe->transport == client->pid ? 0 : probe->host;
+        part_of(&client->request)->greetings += is_banner;
+        transport->greeted_by = transport->address;
+        attempt_note_greeting(service, client);
+        refund_note_greeting(service, client);
+        if (lease != NULL && !lease_is_tied(lease) && !facts->has_outcomes) {
+            backlog_note_sent(service, &client->request);
+        }
+        tie_lease_to_tcp_connection(service, lease, client->request.ends);
+        count_message(service, client, lease);
+    }
+}
+
+/* tcp:close */
+void exim_handle_tcp_close_event(struct service *service, struct process *process) {
+    process->exim->transport.step = TRANSPORT_CHOOSING;
+    process->exim->transport.pipelines = false;
+    end_leases(service, process);
+}
+
+/* ---- a further message of a batch ---- */
+
+static bool has_limits_of_last_connection(struct service *service, const struct request *request,
+                                          const struct transport *transport) {
+    struct slotshare_explanation why;
+    struct limits_view limits = {0};
+    (void)read_limits_of_request(service, request, &why, &limits);
+    return limits.message_key == strtoull(transport->counted, NULL, 16);
+}
+
+/* Its recipients are counted, but the library counts no message without one. So leave out the
+ * sender, or all limits, if they count no messages. @return as slotshare_count() */
+static int count_further_message(struct service *service, struct slotshare_connection to,
+                                 const struct limits_view *limits, int64_t stage) {
+    bool counts = false, counts_sender = false;
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (at->unit == SLOTSHARE_UNIT_MESSAGES && (stage == 0 || bound_counts_accepted(at))) {
+            counts = true;
+            counts_sender |= bound_is_by_sender(at);
+        }
+    }
+
+    char binding[SLOTSHARE_BINDING_MAX + 1]; /* with its address */
+    if (!counts_sender && to.binding != NULL) {
+        (void)snprintf(binding, sizeof binding, "%.*s", (int)strcspn(to.binding, ","), to.binding);
+        to.binding = binding;
+    }
+    return counts ? count_stage(service->segment.handle, to, 1, stage, NULL) : SLOTSHARE_OK;
+}
+
+/* A refusal here is no failure of the host: Exim writes no retry record, and tries no backup. */
+static void wait_for_further_message(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    struct slotshare_connection to = names_for_limits(service, request);
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    int result = explain_connection(service, &to, 1, &why, &limits);
+    if (result == SLOTSHARE_OK) {
+        result = count_further_message(service, to, &limits, request->stage);
+    }
+    if (result == SLOTSHARE_OK) {
+        client_append(client, "ok\n");
+        return;
+    }
+
+    const bool may_wait =
+        result == SLOTSHARE_FULL && limits_find_futile(&limits, GREETED_MS) == NULL;
+    if (may_wait && schedule_request_retry(service, client, wait_for_further_message)) {
+        return;
+    }
+    if (result_defers_mail(request, result)) {
+        part_postpone_for_lack_of_slot(request);
+        refund_note_refusal(service, client);
+    }
+    answer_no_slot(service, client, result);
+}
+
+/* authenticated_sender, before each MAIL FROM but the first. After a 452 to some recipients, Exim
+ * offers them to that host again (smtp.c:1359). It offers all deferred ones to the next host, which
+ * its connection has counted as an attempt. To a quota, that is a further message only if the last
+ * host has taken others. */
+void exim_answer_further_message(struct service *service, struct client *client,
+                                 const struct facts *facts, struct transport *transport) {
+    const struct envelope last = transport->envelope;
+    const bool is_split = last.deferred > 0 && last.deferred < last.left;
+    transport->envelope = (struct envelope){.left = is_split ? last.deferred : last.left};
+    if (!facts->has_moved) {
+        (void)refund_note_transaction(service, client, facts);
+        transport->envelope.deferred = last.deferred - last.with_452;
+    } else if (!is_split || !has_limits_of_last_connection(service, &client->request, transport)) {
+        client_append(client, "ok\n");
+        return;
+    }
+
+    client->request.recipients = 1;
+    client->request.stage = facts->has_moved ? SLOTSHARE_COUNT_ACCEPTED : 0;
+    client->deadline = service_clock() + GREETED_MS;
+    wait_for_further_message(service, client);
+}

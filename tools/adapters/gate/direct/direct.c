@@ -1,0 +1,345 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Start and stop the gate's direct mode (wire.h), and dispatch the packets that netfilter queues or
+ * logs for it.
+ */
+#include <errno.h>
+#include <poll.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include "shm/system/clock.h"
+#include "tools/adapters/gate/direct/wire.h"
+#include "tools/adapters/gate/netfilter/packet_log.h"
+
+static int log_fd = -1, queue_fd = -1;
+
+/* ---- the self-test ---- */
+
+/* The gate connects to an address in 127/8 for which it has a rule, and refuses itself. That passes
+ * the labels, the log, the queue, conntrack and the raw socket, and no packet leaves the host. */
+static struct {
+    bool is_logged, is_queued;
+    int error; /* the errno of the refusal */
+} probe;
+
+static bool is_self_test_packet(const struct packet *packet) {
+    return packet->tuple.to.any.sa_family == AF_INET && ip_is_loopback(&packet->tuple.to.any);
+}
+
+static void answer_self_test_packet(struct queued *queued) {
+    const struct tuple *tuple = &queued->packet.tuple;
+    const struct flow flow =
+        flow_init_for_network_path(&(struct path){.tuple = *tuple, .outer = tuple->from});
+    packet_drop(&queued->ticket);
+    probe.is_queued = true;
+    probe.error = refuse_syn(&flow, queued->packet.seq, "this address is for the gate's self-test")
+                      ? 0
+                      : errno;
+}
+
+/* ---- packets ---- */
+
+/* @return NULL: it is of no admitted flow */
+static struct flow *find_flow(const struct packet *packet, bool *is_reply) {
+    const struct tuple reverse = tuple_reverse(&packet->tuple);
+    struct flow *flow = flow_find(&packet->tuple);
+    *is_reply = flow == NULL;
+    flow = flow != NULL ? flow : flow_find(&reverse);
+    return flow != NULL && flow->stage != FLOW_WAITING ? flow : NULL;
+}
+
+static void warn_of_untracked_packet(const struct packet *packet) {
+    enum { QUIET_MS = 60000 };
+    static int64_t quiet_until;
+    char address[INET6_ADDRSTRLEN];
+    status_note_untracked_syn();
+    if (clock_ms() >= quiet_until) {
+        quiet_until = clock_ms() + QUIET_MS;
+        ip_format_address(packet->tuple.to.any.sa_family, ip_bytes(&packet->tuple.to.any), address);
+        service_log("a connection to %s is dropped, because conntrack does not follow it; remove "
+                    "the firewall's `notrack` rule for it, or name it in --except-to",
+                    address);
+    }
+}
+
+static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
+    struct packet packet;
+    bool is_reply;
+    if (!packet_parse(bytes, size, &packet)) {
+        return;
+    }
+    if (strcmp(prefix, LOG_UNTRACKED) == 0) {
+        warn_of_untracked_packet(&packet);
+    } else if (strncmp(prefix, LOG_ZONE, strlen(LOG_ZONE)) == 0) {
+        syn_note_conntrack_zone(&packet, (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
+    } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
+        probe.is_logged = probe.is_logged || is_self_test_packet(&packet);
+        syn_record_source_before_nat(&packet);
+    } else {
+        struct flow *flow = find_flow(&packet, &is_reply);
+        if (flow != NULL) {
+            track_packet_of_admitted_flow(flow, &packet, is_reply);
+        }
+    }
+}
+
+static void read_logged_packets(struct watcher *self, uint32_t events) {
+    (void)self;
+    (void)events;
+    packet_log_read(log_fd, on_logged_packet);
+}
+
+static void inspect_packet(struct queued *queued) {
+    bool is_reply;
+    struct flow *flow = find_flow(&queued->packet, &is_reply);
+    if (flow == NULL) {
+        packet_accept(&queued->ticket, NULL);
+        return;
+    }
+    if (flow->stage >= FLOW_LEAVING && handle_packet_of_closing_flow(flow, queued, is_reply)) {
+        return;
+    }
+    if (flow->wire->inspection == NULL) {
+        packet_accept(&queued->ticket, NULL);
+    } else {
+        inspect_packet_for_messages(flow, queued, is_reply);
+        /* Data that was held or dropped has not been sent. */
+        if (!is_reply && queued->packet.data_size > 0) {
+            flow->wire->is_answered = false;
+            flow->active_at = clock_ms();
+            return;
+        }
+    }
+    track_packet_of_admitted_flow(flow, &queued->packet, is_reply);
+}
+
+static void on_queued_packet(struct queued *queued) {
+    if (queued->ticket.queue == QUEUE_INSPECTED) {
+        inspect_packet(queued);
+        return;
+    }
+    read_logged_packets(NULL,
+                        0); /* it has this SYN before NAT, and the ends of earlier connections */
+    if (is_self_test_packet(&queued->packet)) {
+        answer_self_test_packet(queued);
+    } else {
+        syn_handle(queued);
+    }
+}
+
+/* Waking the gate costs more than handling a connection. While SYNs come in quick succession, each
+ * one reads the log anyway, so wait a moment for the next one only. That can delay the release of a
+ * slot by LINGER_MS, so do not if a flow waits for one. */
+static void read_queued_packets(struct watcher *self, uint32_t events) {
+    enum { LINGER_MS = 2 };
+    static int64_t read_at;
+    const bool is_busy = clock_ms() - read_at <= LINGER_MS;
+    (void)self;
+    (void)events;
+    packet_queue_read(on_queued_packet);
+    read_at = clock_ms();
+    if (is_busy && !flows_are_waiting()) {
+        (void)poll(&(struct pollfd){.fd = queue_fd, .events = POLLIN}, 1, LINGER_MS);
+    }
+}
+
+static void check_flow(struct flow *flow, int64_t now) {
+    if (flow->stage == FLOW_WAITING) {
+        syn_check_waiting_flow_if_due(flow, now);
+    } else {
+        check_admitted_flow_if_due(flow, now);
+    }
+    if (flow->stage == FLOW_OPEN) {
+        continue_inspection(flow);
+    }
+}
+
+static void abort_flow(struct flow *flow, const char *reason) {
+    if (flow->stage != FLOW_CONNECTING) { /* that yields a slot of a full limit by itself */
+        flow_reset(flow, reason, false);
+    }
+}
+
+/* ---- the connections of the previous gate ---- */
+
+/* A flow has its slot only after take_over_previous_gate_flows(). Until then, a tag shows that it
+ * had one. */
+static void restore_flow(struct flow *flow) {
+    struct tracked entry;
+    if (flow->claim != CLAIM_HELD) {
+        flow->slot.tag = 0;
+    }
+    if (flow->claim == CLAIM_HELD || flow->claim == CLAIM_QUEUED) {
+        flow->claim = CLAIM_MISSING;
+    }
+    /* The last reply of a leaving flow needs the gate, also if the receiver has closed meanwhile.
+     */
+    const bool is_needed =
+        flow_is_alive(&flow->path) || flow->payment == PAYMENT_OWED ||
+        (flow->stage == FLOW_LEAVING && conntrack_find(&flow->path.tuple, flow->path.zone, &entry));
+    if (!is_needed) {
+        flow_end(flow);
+    }
+}
+
+static bool restored_flow_had_slot(const struct flow *flow) {
+    return flow->claim == CLAIM_MISSING && flow->slot.tag != 0;
+}
+
+static bool take_over_previous_gate_flows(int kept) {
+    enum { TRIES = 40, PAUSE_MS = 50 };
+    struct flow *flow;
+    size_t count = 0;
+    slotshare_slot *slots = calloc(FLOWS_MAX, sizeof *slots);
+    if (slots == NULL) {
+        return false;
+    }
+    cds_list_for_each_entry(flow, &flows, place) {
+        if (restored_flow_had_slot(flow)) {
+            slots[count++] = flow->slot;
+        }
+    }
+    int result = slotshare_take_over(gate_segment.handle, kept, slots, count);
+    /* A gate that was killed just now may not have ended completely. */
+    for (int i = 0; i < TRIES && result == SLOTSHARE_ESYSTEM && errno == EBUSY; i++) {
+        (void)poll(NULL, 0, PAUSE_MS);
+        result = slotshare_take_over(gate_segment.handle, kept, slots, count);
+    }
+    count = 0;
+    cds_list_for_each_entry(flow, &flows, place) {
+        if (restored_flow_had_slot(flow) && result >= 0 && slots[count++].tag != 0) {
+            flow_set_claim(flow, CLAIM_HELD);
+            counting_precount_after_restart(flow);
+        }
+    }
+    free(slots);
+    return result >= 0;
+}
+
+/* A connection that is not in the store has passed while no gate ran, with --if-ended pass. */
+static void adopt_unknown_connection(const struct tracked *entry) {
+    struct local_socket socket;
+    if (!conntrack_entry_is_open(entry) || flow_find(&entry->tuple) != NULL) {
+        return;
+    }
+    struct path path = {
+        .tuple = entry->tuple, .outer = entry->outer, .zone = entry->zone, .is_local = true};
+    path.is_local = flow_query_local_socket(&path, &socket) && socket.state != 0;
+    struct flow initial = flow_init_for_network_path(&path);
+    initial.stage = FLOW_OPEN;
+    initial.slot_owner = slot_owner_find(&path);
+    (void)wire_add_flow(&initial);
+}
+
+/* ---- start and stop ---- */
+
+static bool start_direct_mode(void) {
+    enum { LOGGED_BYTES = 1600, LOGGED_AT_ONCE = 64 };
+    static struct watcher log_watcher = {read_logged_packets},
+                          queue_watcher = {read_queued_packets};
+    log_fd = packet_log_open((int)settings.listen - 1, LOGGED_BYTES, LOGGED_AT_ONCE);
+    queue_fd = log_fd >= 0 ? packet_queue_open((int)settings.listen) : -1;
+    if (queue_fd < 0 || !gate_watch_fd(log_fd, EPOLLIN, &log_watcher) ||
+        !gate_watch_fd(queue_fd, EPOLLIN, &queue_watcher)) {
+        service_log("cannot use netfilter's queues and log groups %d and %d: %s; choose others "
+                    "with --listen, or use --relay if the kernel lacks NFQUEUE or conntrack labels",
+                    (int)settings.listen - 1, (int)settings.listen, strerror(errno));
+        return false;
+    }
+    settings.has_zones = conntrack_has_zones();
+    return flow_store_open(restore_flow);
+}
+
+/* @return whether the 421 has arrived */
+static bool run_self_test(void) {
+    enum { PROBE_MS = 3000, STEP_MS = 50 };
+    const struct sockaddr_in to = {.sin_family = AF_INET,
+                                   .sin_port = htons((uint16_t)settings.listen),
+                                   .sin_addr.s_addr = inet_addr(PROBE_ADDRESS)};
+    const int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    struct pollfd wanted[] = {{.fd = fd, .events = POLLIN}, {.fd = queue_fd, .events = POLLIN}};
+    char first = '\0';
+    if (connect(fd, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EINPROGRESS) {
+        for (const int64_t end = clock_ms() + PROBE_MS; clock_ms() < end && wanted->revents == 0;) {
+            packet_queue_read(on_queued_packet);
+            (void)poll(wanted, 2, STEP_MS);
+        }
+        (void)recv(fd, &first, 1, 0);
+    }
+    (void)close(fd);
+    read_logged_packets(NULL, 0);
+    return first == '4';
+}
+
+static bool check_conntrack_and_packet_path(void) {
+    if (!conntrack_list(adopt_unknown_connection)) {
+        service_log("cannot read the conntrack table: %s; the gate needs the kernel module "
+                    "nf_conntrack_netlink",
+                    strerror(errno));
+        return false;
+    }
+    flows_sweep(); /* before any new SYN is read */
+    const bool is_refused = run_self_test();
+    if (probe.is_logged != probe.is_queued || (probe.error != 0 && probe.error != EPERM)) {
+        service_log("the self-test has failed: %s; use --relay on this kernel",
+                    probe.error != 0  ? strerror(probe.error)
+                    : probe.is_logged ? "a SYN does not reach the queue"
+                                      : "a SYN does not reach the log");
+        return false;
+    }
+    if (!is_refused) { /* mail does not use that interface, so it can still work */
+        service_log("the self-test is incomplete, because packets on the interface lo do not "
+                    "arrive; until the firewall accepts them, a program that gets no slot sees a "
+                    "timeout instead of a 421");
+    }
+    return true;
+}
+
+static bool any_flow_is_half_closing(void) {
+    const struct flow *flow;
+    cds_list_for_each_entry(flow, &flows, place) {
+        if (flow->stage == FLOW_LEAVING && flow->wire->fin != FIN_OF_RECEIVER) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void stop_direct_mode(bool is_off) {
+    enum { LEAVING_MS = 10000 };
+    struct flow *flow;
+    /* Without a gate, the program would ignore a late reply on a leaving connection. */
+    for (const int64_t end = clock_ms() + LEAVING_MS;
+         is_off && any_flow_is_half_closing() && clock_ms() < end;) {
+        gate_handle_events(SWEEP_MS);
+    }
+    read_logged_packets(NULL, 0);
+    cds_list_for_each_entry(flow, &flows, place) {
+        if (is_off) {
+            flow_accept_held_packet(flow, false);
+        } else if (flow->wire->row != 0 && flow->stage != FLOW_GONE) {
+            flow_store_write(flow);
+        }
+    }
+}
+
+const struct mode direct_mode = {.start = start_direct_mode,
+                                 .take_over = take_over_previous_gate_flows,
+                                 .check_path = check_conntrack_and_packet_path,
+
+                                 .stop = stop_direct_mode,
+                                 .part_size = sizeof(struct wire),
+                                 .named = pair_happy_eyeballs_attempts,
+                                 .standing = classify_happy_eyeballs_attempt,
+                                 .still_waits = syn_sender_still_waits,
+                                 .admitted = syn_pass_admitted_flow,
+                                 .refuse = refuse_unless_other_attempt_runs,
+                                 .save = flow_store_write,
+                                 .check = check_flow,
+                                 .phase = observed_smtp_phase_of_flow,
+                                 .close_idle = flow_half_close,
+                                 .cut = abort_flow,
+                                 .ended = wire_remove_flow};

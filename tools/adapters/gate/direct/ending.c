@@ -1,0 +1,248 @@
+/* SPDX-License-Identifier: MIT */
+/* The three ways in which the gate ends a connection, all with forged packets.
+ *
+ * Refusing: it answers a held SYN with a SYN-ACK, and then with a 421 and a FIN.
+ *
+ * Leaving: it sends the receiver a FIN in the program's name, which is a half close. A connection
+ * can look idle while the receiver still checks a pipelined message, so replies must go on reaching
+ * the program. The FIN takes one sequence number that the program has not used. If the program is
+ * at 1000, the receiver acknowledges 1001 from then on, and the gate changes that back to 1000. It
+ * drops new data of the program, which would make the receiver reset the connection. An
+ * acknowledgement above 1001 shows that the program was faster, and that the receiver has ignored
+ * the FIN: then the connection goes on.
+ *
+ * Cutting: it resets both ends. Only this can hide the reply to a message from the program. */
+#include <errno.h>
+#include <string.h>
+
+#include "shm/system/clock.h"
+#include "tools/adapters/gate/direct/wire.h"
+
+static void inject_packet_to_server(const struct flow *flow, struct tcp_fields fields) {
+    if (!packet_send(&flow->path.tuple, flow->path.zone, flow->path.route, &fields)) {
+        service_warn("cannot end a connection to %s: %s; the firewall must accept the output of "
+                     "established connections",
+                     flow->names.host, strerror(errno));
+    }
+}
+
+/* The packet has the receiver's view of the addresses, so that conntrack knows it and undoes NAT.
+ */
+static void inject_packet_to_client(const struct flow *flow, struct tcp_fields fields) {
+    const struct tuple reply = {flow->path.tuple.to, flow->path.outer};
+    struct tracked entry;
+    const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
+    (void)packet_send(&reply, is_tracked ? entry.reply_zone : 0, (struct route){0}, &fields);
+}
+
+/* If the kernel does not take an edited packet, forge others that carry the same. */
+void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
+                               const struct packet *edited, bool is_reply) {
+    if (packet_queue_can_edit()) {
+        packet_accept(ticket, edited);
+        return;
+    }
+    packet_drop(ticket);
+    uint32_t at = 0;
+    do {
+        const uint32_t left = edited->data_size - at;
+        const uint32_t size = left < PACKET_TEXT_MAX ? left : PACKET_TEXT_MAX;
+        const struct tcp_fields part = {size == left ? edited->flags : (uint8_t)FLAG_ACK,
+                                        edited->seq + at, edited->ack,
+                                        edited->bytes + edited->data_at + at, size};
+        (is_reply ? inject_packet_to_client : inject_packet_to_server)(flow, part);
+        at += size;
+    } while (at < edited->data_size);
+}
+
+/* ---- refusing ---- */
+
+bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason) {
+    const struct tuple reply = tuple_reverse(&flow->path.tuple);
+    char text[PACKET_TEXT_MAX];
+    flow_format_421(text, flow, "4.3.2", reason);
+    const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, isn + 1, NULL, 0};
+    const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, isn + 1, text,
+                                       strlen(text)};
+    return conntrack_add_entry_for_refusal(&flow->path.tuple, flow->path.zone) &&
+           packet_send(&reply, flow->path.zone, (struct route){0}, &answer) &&
+           packet_send(&reply, flow->path.zone, (struct route){0}, &refusal);
+}
+
+void refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reason) {
+    flow_log_end(flow, reason);
+    if (!refuse_syn(flow, isn, reason)) {
+        service_log("cannot send a 421 for %s, so the program waits in connect(): %s",
+                    flow->names.host, strerror(errno));
+    }
+}
+
+/* ---- leaving ---- */
+
+static void send_fin(const struct flow *flow) {
+    inject_packet_to_server(flow, (struct tcp_fields){FLAG_FIN | FLAG_ACK, flow->wire->acked,
+                                                      flow->wire->received, NULL, 0});
+}
+
+/* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
+bool flow_half_close(struct flow *flow, const char *reason) {
+    struct local_socket socket;
+    if (flow_query_local_socket(&flow->path, &socket) && socket.unacked > 0) {
+        return false;
+    }
+    flow_log_end(flow, reason);
+    flow_set_stage(flow, FLOW_LEAVING);
+    flow->wire->forged = FORGED_FIN;
+    flow->wire->check_at = flow->since + CHECK_MS;
+    flow_store_write(flow);
+    flow_set_conntrack_labels(flow);
+    send_fin(flow);
+    return true;
+}
+
+static void cancel_half_close(struct flow *flow) {
+    flow_set_stage(flow, FLOW_OPEN);
+    conntrack_set_established(&flow->path.tuple, flow->path.zone);
+    flow_set_conntrack_labels(flow);
+}
+
+void continue_half_close(struct flow *flow, int64_t now) {
+    enum { FIN_MS = 3000, SPARED_MS = 30000 };
+    if (flow->wire->forged == FORGED_FIN_ACKED) {
+        if (flow->wire->fin != FIN_OF_RECEIVER) {
+            /* Conntrack forgets a half-closed connection after a minute, and a reply can take ten.
+             */
+            conntrack_set_established(&flow->path.tuple, flow->path.zone);
+        }
+        return;
+    }
+    if (now - flow->since < FIN_MS) {
+        send_fin(flow);
+    } else {
+        flow->spared_until = now + SPARED_MS;
+        cancel_half_close(flow);
+    }
+}
+
+static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queued, bool is_reply,
+                                    uint32_t seq, uint32_t ack) {
+    if (packet_is_editable(&queued->packet)) {
+        packet_set_seq_and_ack(&queued->packet, seq, ack);
+        flow_accept_edited_packet(flow, &queued->ticket, &queued->packet, is_reply);
+    } else {
+        packet_accept(&queued->ticket, NULL);
+    }
+}
+
+static bool inspect_reply_after_half_close(struct flow *flow, struct queued *queued) {
+    enum { LAST_ACK_MS = 60000 };
+    struct wire *wire = flow->wire;
+    const struct packet packet = queued->packet;
+    const bool has_fin = (packet.flags & FLAG_FIN) != 0;
+    const uint32_t next = packet.seq + packet.data_size + has_fin;
+    if (packet.ack != wire->acked + 1) {
+        /* It was sent before the FIN arrived, or is from flow_accept_edited_packet(). */
+        if (!seq_after(packet.ack, wire->acked) && (!has_fin || packet.is_forged)) {
+            packet_accept(&queued->ticket, NULL);
+            return true;
+        }
+        wire->is_answered = false;
+        cancel_half_close(flow);
+        return false;
+    }
+    wire->received = seq_after(next, wire->received) ? next : wire->received;
+    flow->is_dirty = true;
+    wire->forged = FORGED_FIN_ACKED;
+    accept_with_new_seq_ack(flow, queued, true, packet.seq, wire->acked);
+    if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
+        wire->fin = FIN_OF_RECEIVER;
+        flow->ends_at = clock_ms() + LAST_ACK_MS;
+        flow_release_slot(flow, CLAIM_NEEDLESS);
+    }
+    return true;
+}
+
+static bool inspect_request_after_half_close(struct flow *flow, struct queued *queued) {
+    struct wire *wire = flow->wire;
+    const struct packet packet = queued->packet;
+    if (packet.is_forged) {
+        packet_accept(&queued->ticket, NULL);
+        return true;
+    }
+    if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == wire->acked) {
+        flow_set_stage(flow, FLOW_OPEN); /* the program's own FIN has the number of the gate's */
+        flow->ends_at = wire->fin == FIN_OF_RECEIVER ? clock_ms() : 0;
+        flow_set_conntrack_labels(flow);
+        return false;
+    }
+    const bool is_last = wire->fin == FIN_OF_RECEIVER && packet.ack == wire->received;
+    if (packet.data_size > 0 || (packet.flags & FLAG_FIN) != 0) {
+        packet_drop(&queued->ticket);
+        if (wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
+            inject_packet_to_server(
+                flow, (struct tcp_fields){FLAG_ACK, wire->acked + 1, packet.ack, NULL, 0});
+        }
+    } else {
+        accept_with_new_seq_ack(flow, queued, false,
+                                wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : packet.seq,
+                                packet.ack);
+    }
+    if (is_last) {
+        conntrack_set_labels(&flow->path.tuple, flow->path.zone, IS_CHOSEN | IS_ADMITTED);
+        flow_end(flow);
+    }
+    return true;
+}
+
+/* ---- cutting ---- */
+
+void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
+    struct wire *wire = flow->wire;
+    const struct packet *held = &wire->held.packet;
+    const uint32_t written = held->bytes != NULL ? held->seq + held->data_size : wire->sent;
+    const uint32_t expected =
+        flow->stage == FLOW_LEAVING ? wire->acked + (wire->forged == FORGED_FIN_ACKED) : wire->sent;
+    char text[PACKET_TEXT_MAX];
+    flow_log_end(flow, reason);
+    flow_format_421(text, flow, "4.4.2", reason);
+    flow_drop_held_packet(flow);
+    flow_set_stage(flow, FLOW_CUT);
+    flow->ends_at = flow->since + CLOSE_MS;
+    wire->forged = with_reply ? FORGED_421 : FORGED_RESET;
+    flow_set_conntrack_labels(flow);
+    /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
+     * for too old, and does not apply NAT to it. */
+    inject_packet_to_server(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL, 0});
+    inject_packet_to_client(
+        flow, with_reply ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, wire->received,
+                                               written, text, strlen(text)}
+                         : (struct tcp_fields){FLAG_RST, wire->received, 0, NULL, 0});
+}
+
+/* A reset needs the exact sequence number, which the gate may not know during a transfer. But each
+ * packet of an end names the number that this end expects. */
+static void inspect_reset_flow(const struct flow *flow, struct queued *queued, bool is_reply) {
+    const struct tcp_fields reset = {FLAG_RST, queued->packet.ack, 0, NULL, 0};
+    if (is_reply) {
+        const bool is_forged = queued->packet.is_forged;
+        packet_accept(&queued->ticket, NULL); /* it may be the reply to a message */
+        if (!is_forged) {
+            inject_packet_to_server(flow, reset);
+        }
+    } else {
+        packet_drop(&queued->ticket);
+        if (queued->packet.data_size > 0 &&
+            flow->wire->forged != FORGED_421) { /* a reset would overtake that */
+            inject_packet_to_client(flow, reset);
+        }
+    }
+}
+
+bool handle_packet_of_closing_flow(struct flow *flow, struct queued *queued, bool is_reply) {
+    if (flow->stage == FLOW_CUT) {
+        inspect_reset_flow(flow, queued, is_reply);
+        return true;
+    }
+    return is_reply ? inspect_reply_after_half_close(flow, queued)
+                    : inspect_request_after_half_close(flow, queued);
+}

@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: MIT */
+/* Keep a wait for a slot from changing the address at which a program reaches its receiver.
+ *
+ * With happy eyeballs (RFC 8305), a program that has no answer over IPv6 after 0.3 s also tries
+ * IPv4, and uses whichever answers first. A held SYN has no answer, so both attempts would compete
+ * for slots, and mail would leave from the other address. The gate therefore pairs the two, and the
+ * fallback asks for a slot only when the first attempt has had its head start on the wire, or is
+ * about to be refused.
+ *
+ * An attempt at an address that drops all SYNs wastes a slot for CLOSE_MS. If 30 programs tried it
+ * in turn at a limit of 2, the last ones would be refused before they got to their next address. So
+ * the gate remembers such a silent address. Attempts at it take only slots that nobody waits for,
+ * hold back no fallback, and end in the program's own timeout instead of a 421. */
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+#include "shm/system/clock.h"
+#include "tools/adapters/gate/direct/wire.h"
+
+enum {
+    HEAD_START_MS = 300,   /* as in Go; curl has 200 ms, and RFC 8305 recommends 250 */
+    PAIR_MS = 2000,        /* the longest delay of a fallback that RFC 8305 recommends */
+    UNHELD_MS = 50,        /* a SYN that passes so soon has not lost its head start */
+    LAST_RESORT_MS = 1000, /* a fallback has this time before the first attempt is refused */
+    SILENT_MS = 10000,     /* then attempts at a silent address queue again */
+    SUSPECT_MS = 60000,    /* and until then they get no 421 */
+    SILENT_ADDRESSES = 256
+};
+
+/* ---- silent addresses ---- */
+
+/* A cache by hash. An address that is displaced is learnt again from its next attempt. */
+static struct silence {
+    union address address;
+    int64_t noted_at; /* when the address was found silent; 0: the row is free */
+} silences[SILENT_ADDRESSES];
+
+static struct silence *find_silent_address_entry(const union address *address) {
+    return &silences[XXH3_64bits(address, address_size(address)) % SILENT_ADDRESSES];
+}
+
+static bool address_ignored_syn_within(const struct flow *flow, int64_t ms) {
+    const union address *to = &flow->path.tuple.to;
+    const struct silence *known = find_silent_address_entry(to);
+    return known->noted_at != 0 && clock_ms() - known->noted_at < ms &&
+           memcmp(&known->address.any, &to->any, address_size(to)) == 0;
+}
+
+static bool address_drops_syns(const struct flow *flow) {
+    return address_ignored_syn_within(flow, SILENT_MS);
+}
+
+void note_unanswered_syn(const struct flow *flow) {
+    const union address *to = &flow->path.tuple.to;
+    const int64_t now = clock_ms();
+    if (now - flow->since >= CLOSE_MS) {
+        *find_silent_address_entry(to) = (struct silence){*to, now};
+    }
+}
+
+void note_answered_syn(const struct flow *flow) {
+    if (address_ignored_syn_within(flow, SUSPECT_MS)) {
+        find_silent_address_entry(&flow->path.tuple.to)->noted_at = 0;
+    }
+}
+
+/* ---- pairs ---- */
+
+static int64_t last_began_at[2]; /* of IPv4 and of IPv6; it saves most searches */
+
+static bool is_ipv6(const struct flow *flow) {
+    return flow->path.tuple.to.any.sa_family == AF_INET6;
+}
+
+static bool are_dual_stack_alternatives(const struct flow *one, const struct flow *other) {
+    return is_ipv6(one) != is_ipv6(other) &&
+           one->path.tuple.to.v4.sin_port == other->path.tuple.to.v4.sin_port &&
+           one->path.is_local == other->path.is_local &&
+           one->wire->attempt.guest == other->wire->attempt.guest &&
+           strcmp(one->names.host, other->names.host) == 0;
+}
+
+/* Find the flows that began shortly before this one, and may be first attempts of its program.
+ * @return their number; the oldest comes first */
+static int find_earlier_attempts(const struct flow *flow, bool (*is_wanted)(const struct flow *),
+                                 struct flow *out[SIBLINGS_MAX]) {
+    const int64_t earliest = flow->wire->attempt.began_at - PAIR_MS;
+    const struct cds_list_head *at = &flow->place;
+    int count = 0;
+    while (last_began_at[!is_ipv6(flow)] > earliest && at->prev != &flows &&
+           cds_list_entry(at->prev, struct flow, place)->wire->attempt.began_at > earliest) {
+        at = at->prev;
+    }
+    for (; at != &flow->place && count < SIBLINGS_MAX; at = at->next) {
+        out[count] = cds_list_entry(at, struct flow, place);
+        count += are_dual_stack_alternatives(out[count], flow) && is_wanted(out[count]);
+    }
+    return count;
+}
+
+static bool first_attempt_needs_head_start(const struct flow *first) {
+    const struct attempt *attempt = &first->wire->attempt;
+    if (first->passed_at == 0) {
+        return first->stage <= FLOW_CONNECTING;
+    }
+    return first->stage != FLOW_GONE && first->passed_at - attempt->began_at > UNHELD_MS &&
+           clock_ms() - first->passed_at < HEAD_START_MS;
+}
+
+static bool can_be_paired_with_fallback(const struct flow *first) {
+    return first->wire->attempt.role == ATTEMPT_ALONE && first_attempt_needs_head_start(first) &&
+           !address_drops_syns(first);
+}
+
+static uint32_t find_socket_inode(struct flow *flow) {
+    struct local_socket socket;
+    if (flow->wire->attempt.inode == 0 && flow_query_local_socket(&flow->path, &socket)) {
+        flow->wire->attempt.inode = socket.inode;
+    }
+    return flow->wire->attempt.inode;
+}
+
+/* Two programs that use different families must not wait for each other, so a pair is of one
+ * process. The gate cannot look into a guest, and takes it for one program.
+ * @return an index into `firsts`; -1: none */
+static int choose_first_attempt(struct flow *flow, struct flow *const *firsts, int count) {
+    uint32_t inodes[SIBLINGS_MAX] = {0};
+    struct local_socket socket;
+    if (!flow->path.is_local) {
+        return flow->wire->attempt.guest != 0 ? 0 : -1;
+    }
+    for (int i = 0; i < count; i++) {
+        inodes[i] = find_socket_inode(firsts[i]);
+    }
+    return flow_query_local_socket(&flow->path, &socket) && socket.inode != 0
+               ? slot_owner_find_socket_of_same_process(socket.inode, socket.user, inodes)
+               : -1;
+}
+
+void pair_happy_eyeballs_attempts(struct flow *flow) {
+    struct flow *firsts[SIBLINGS_MAX];
+    last_began_at[is_ipv6(flow)] = clock_ms();
+    const int count = find_earlier_attempts(flow, can_be_paired_with_fallback, firsts);
+    const int chosen = count > 0 ? choose_first_attempt(flow, firsts, count) : -1;
+    if (chosen >= 0 && chosen < count) {
+        firsts[chosen]->wire->attempt.role = ATTEMPT_FIRST;
+        flow->wire->attempt.role = ATTEMPT_FALLBACK;
+        flow->wire->attempt.first = firsts[chosen]->path.tuple;
+    }
+}
+
+/* @return NULL: it has ended, its address is silent, or this flow is no fallback */
+static const struct flow *find_first_attempt(const struct flow *flow) {
+    const struct flow *first =
+        flow->wire->attempt.role == ATTEMPT_FALLBACK ? flow_find(&flow->wire->attempt.first) : NULL;
+    return first != NULL && first->wire->attempt.role == ATTEMPT_FIRST && !address_drops_syns(first)
+               ? first
+               : NULL;
+}
+
+/* Mail from the other address is better than no mail. */
+static bool is_about_to_be_refused(const struct flow *first) {
+    const int64_t half_ms = settings.slot_wait_ms / 2;
+    return first->stage == FLOW_WAITING &&
+           first->since + settings.slot_wait_ms - clock_ms() <=
+               (half_ms < LAST_RESORT_MS ? half_ms : LAST_RESORT_MS);
+}
+
+enum standing classify_happy_eyeballs_attempt(const struct flow *flow) {
+    const struct flow *first = find_first_attempt(flow);
+    if (first != NULL && flow->claim == CLAIM_MISSING && first_attempt_needs_head_start(first) &&
+        !is_about_to_be_refused(first)) {
+        return STANDING_SECOND;
+    }
+    return address_drops_syns(flow) ? STANDING_HOPELESS : STANDING_READY;
+}
+
+/* ---- refusing ---- */
+
+static bool flow_awaits_syn_ack(const struct flow *flow) {
+    return flow->stage == FLOW_CONNECTING &&
+           (flow->passed_at == 0 || clock_ms() - flow->passed_at < CLOSE_MS);
+}
+
+/* A 421 completes connect(), so it wins against each other attempt of the program. To put it off
+ * costs no mail, so any program's earlier attempt on the wire is reason enough. */
+void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason) {
+    struct flow *earlier[SIBLINGS_MAX];
+    const struct flow *first = find_first_attempt(flow);
+    if (address_ignored_syn_within(flow, SUSPECT_MS)) {
+        flow_end(flow); /* its next SYN asks again */
+    } else if ((first == NULL || first->stage != FLOW_WAITING) &&
+               find_earlier_attempts(flow, flow_awaits_syn_ack, earlier) == 0) {
+        flow_end(flow);
+        refuse_syn_and_log(flow, flow->wire->isn, reason);
+    }
+}

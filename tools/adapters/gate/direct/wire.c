@@ -1,0 +1,105 @@
+/* SPDX-License-Identifier: MIT */
+/* Find a flow by its addresses, hold a packet for it, and keep its conntrack labels current. */
+#include "tools/adapters/gate/direct/wire.h"
+
+#include <netinet/tcp.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+#include "shm/system/clock.h"
+
+enum { BUCKETS = 16384 };
+static struct flow *buckets[BUCKETS];
+
+/* ---- the table ---- */
+
+static struct flow **find_hash_chain_link(const struct tuple *tuple) {
+    struct flow **link = &buckets[XXH3_64bits(tuple, sizeof *tuple) % BUCKETS];
+    /* NOLINTNEXTLINE(bugprone-suspicious-memory-comparison,cert-*): see address_make() */
+    while (*link != NULL && memcmp(&(*link)->path.tuple, tuple, sizeof *tuple) != 0) {
+        link = &(*link)->wire->next;
+    }
+    return link;
+}
+
+struct flow *flow_find(const struct tuple *tuple) {
+    return *find_hash_chain_link(tuple);
+}
+
+struct flow *wire_add_flow(const struct flow *initial) {
+    struct flow *flow = flow_add(initial);
+    if (flow != NULL) {
+        flow->wire->talk = SMTP_IDLE;
+        *find_hash_chain_link(&flow->path.tuple) = flow;
+    }
+    return flow;
+}
+
+void wire_remove_flow(struct flow *flow) {
+    struct wire *wire = flow->wire;
+    flow_drop_held_packet(flow);
+    flow_store_erase(wire->row);
+    *find_hash_chain_link(&flow->path.tuple) = wire->next;
+    free(wire->inspection);
+    wire->inspection = NULL;
+}
+
+/* ---- the held packet ---- */
+
+void flow_hold_packet(struct flow *flow, const struct queued *queued) {
+    struct wire *wire = flow->wire;
+    flow_drop_held_packet(flow);
+    wire->held = (struct held_packet){queued->ticket, queued->packet, clock_ms()};
+    wire->held.packet.bytes = malloc(queued->packet.size);
+    if (wire->held.packet.bytes != NULL) {
+        memcpy(wire->held.packet.bytes, queued->packet.bytes, queued->packet.size);
+    } else {
+        flow_drop_held_packet(flow); /* TCP repeats it */
+    }
+}
+
+void flow_accept_held_packet(struct flow *flow, bool is_edited) {
+    packet_accept(&flow->wire->held.ticket, is_edited ? &flow->wire->held.packet : NULL);
+    flow_drop_held_packet(flow);
+}
+
+void flow_drop_held_packet(struct flow *flow) {
+    packet_drop(&flow->wire->held.ticket);
+    free(flow->wire->held.packet.bytes);
+    flow->wire->held.packet.bytes = NULL;
+}
+
+/* ---- labels ---- */
+
+unsigned flow_conntrack_labels(const struct flow *flow) {
+    const bool is_inspected =
+        flow->wire->inspection != NULL || flow->stage == FLOW_LEAVING || flow->stage == FLOW_CUT;
+    return IS_CHOSEN | IS_ADMITTED | (is_inspected ? IS_INSPECTED : 0U);
+}
+
+void flow_set_conntrack_labels(const struct flow *flow) {
+    conntrack_set_labels(&flow->path.tuple, flow->path.zone, flow_conntrack_labels(flow));
+}
+
+/* ---- the socket ---- */
+
+bool flow_is_abandoned(const struct flow *flow) {
+    enum { FRESH_MS = 20 }; /* most SYNs pass at once, and the question takes time */
+    struct local_socket socket;
+    return clock_ms() - flow->wire->attempt.began_at > FRESH_MS &&
+           flow_query_local_socket(&flow->path, &socket) && socket.state != TCP_SYN_SENT;
+}
+
+bool flow_is_alive(const struct path *path) {
+    struct local_socket socket;
+    struct tracked entry;
+    if (flow_query_local_socket(path, &socket)) {
+        return socket.state == TCP_SYN_SENT || socket.state == TCP_ESTABLISHED ||
+               socket.state == TCP_FIN_WAIT1 || socket.state == TCP_FIN_WAIT2;
+    }
+    return conntrack_find(&path->tuple, path->zone, &entry) &&
+           (entry.state == TCP_CONNTRACK_SYN_SENT || conntrack_entry_is_open(&entry));
+}

@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: MIT */
+/* Count the messages of a flow with a slot of the gate: at MAIL, or at DATA if a limit counts
+ * recipients. The mode finds these commands, and holds them back while a limit is exhausted. */
+#include "shm/system/clock.h"
+#include "tools/adapters/gate/flows/flow.h"
+
+void counting_note_limits(struct flow *flow, const struct limits_view *limits) {
+    flow->counts =
+        (limits->units & 1U << SLOTSHARE_UNIT_MESSAGES) != 0 ? COUNTS_MESSAGES : COUNTS_CONNECTIONS;
+    if ((limits->units & 1U << SLOTSHARE_UNIT_RECIPIENTS) != 0) {
+        flow->counts = COUNTS_RECIPIENTS;
+    }
+    flow->rules = segment_facts.rules;
+}
+
+bool counting_refresh_limits(struct flow *flow) {
+    if (flow->rules == segment_facts.rules || flow->claim != CLAIM_HELD ||
+        gate_segment.result != SLOTSHARE_OK) {
+        return false;
+    }
+    counting_note_limits(flow, &flow_look_up_limits(flow)->view);
+    return true;
+}
+
+int counting_admit_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
+                                enum smtp_step step) {
+    const bool by_recipients = flow->counts == COUNTS_RECIPIENTS;
+    const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
+    int result = SLOTSHARE_OK;
+    if (flow->claim != CLAIM_HELD || (by_recipients ? step != STEP_TEXT : !begins)) {
+        return SLOTSHARE_OK;
+    }
+    if (by_recipients) {
+        result = slotshare_message_for(gate_segment.handle, flow->slot,
+                                       clamp_recipient_count(smtp->recipients), NULL);
+    } else if (flow->payment != PAYMENT_PAID) {
+        result = slotshare_message(gate_segment.handle, flow->slot, NULL);
+    }
+    if (result == SLOTSHARE_OK) { /* TLS can fail, and then a MAIL follows for the same count */
+        mark_first_message_counted(flow, !by_recipients && step != STEP_MAIL ? PAYMENT_PAID
+                                                                             : PAYMENT_NONE);
+    }
+    return result;
+}
+
+const char *counting_delay_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
+                                        int result) {
+    static char reason[256];
+    const int64_t now = clock_ms();
+    flow->paused_at = flow->paused_at != 0 ? flow->paused_at : now;
+    const int64_t overdue_ms = now - flow->paused_at - settings.wait_ms;
+    /* A 421 must not take the place of a reply that the receiver owes, which may accept a message.
+     */
+    if (smtp->awaited > 0 && smtp->messages > 0 && overdue_ms < REPLY_PATIENCE_MS) {
+        return NULL;
+    }
+    if (result == SLOTSHARE_ERECIPIENTS) {
+        explain_too_many_recipients(gate_segment.handle, reason, sizeof reason);
+        return reason;
+    }
+    return overdue_ms >= 0 ? "a limit for messages or recipients is exhausted, try again later"
+                           : NULL;
+}
+
+void counting_count_unseen_message(struct flow *flow) {
+    if (flow->payment == PAYMENT_OWED && flow->claim == CLAIM_HELD) {
+        (void)slotshare_message(gate_segment.handle, flow->slot, NULL);
+    }
+    mark_first_message_counted(flow, PAYMENT_NONE);
+}
+
+void counting_precount_after_restart(struct flow *flow) {
+    if (flow->payment == PAYMENT_OWED) {
+        const int result = slotshare_message(gate_segment.handle, flow->slot, NULL);
+        mark_first_message_counted(flow, result == SLOTSHARE_OK ? PAYMENT_PAID : PAYMENT_NONE);
+    }
+}
+
+static void report_uncountable_messages(const struct flow *flow, bool is_likely_over) {
+    if (flow->counts == COUNTS_CONNECTIONS || flow->claim != CLAIM_HELD) {
+        return;
+    }
+    const struct slotshare_explanation *why = &flow_look_up_limits(flow)->why;
+    for (const struct slotshare_limit *limit = why->counter; limit < why->counter + why->count;
+         limit++) {
+        const struct bound kind = {.unit =
+                                       get_limit_details(gate_segment.handle, limit, NULL).unit};
+        if (limit->limit != SLOTSHARE_UNLIMITED && bound_counts_messages(&kind)) {
+            status_note_uncounted_messages(limit, is_likely_over);
+        }
+    }
+}
+
+void counting_note_stream_is_opaque(struct flow *flow) {
+    counting_count_unseen_message(flow);
+    report_uncountable_messages(flow, false);
+}
+
+void counting_note_opaque_reply(struct flow *flow) {
+    enum { TURNS_OF_ONE_MESSAGE = 20 }; /* with the handshake, AUTH and a few recipients */
+    if (++flow->turns == TURNS_OF_ONE_MESSAGE) {
+        report_uncountable_messages(flow, true);
+    }
+}

@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: MIT */
+/* What is true of the flows after each event and each sweep, whatever programs and receivers do. */
+#include "base/invariant.h"
+#include "tools/adapters/gate/flows/flow.h"
+
+static void check_flow(const struct flow *flow) {
+    if (flow->stage == FLOW_WAITING) {
+        INVARIANT(flow->claim == CLAIM_MISSING || flow->claim == CLAIM_QUEUED);
+    }
+    if (flow->stage >= FLOW_PARKED) {
+        INVARIANT(flow->claim == CLAIM_NEEDLESS);
+        INVARIANT(flow->paid_at == 0);
+    }
+    if (booking_is_reserved(&flow->booking)) {
+        INVARIANT(flow->claim == CLAIM_HELD);
+        INVARIANT(flow->payment == PAYMENT_OWED);
+    }
+}
+
+void flows_check_invariants(void) {
+    if (!CHECKS_INVARIANTS) {
+        return;
+    }
+
+    int64_t uses = 0, bookings = 0;
+    bool any_waits = false;
+    const struct flow *flow;
+    cds_list_for_each_entry(flow, &flows, place) {
+        check_flow(flow);
+        uses += flow->claim == CLAIM_QUEUED || flow->claim == CLAIM_HELD;
+        bookings += booking_is_reserved(&flow->booking);
+        any_waits |= flow->stage == FLOW_WAITING;
+    }
+
+    INVARIANT(uses == gate_segment.uses);
+    INVARIANT(bookings == booking_count());
+    INVARIANT(any_waits == flows_are_waiting());
+}

@@ -1,0 +1,315 @@
+/* SPDX-License-Identifier: MIT */
+/* Find out whether a connection already has a slot. If the gate acquired a second one, programs
+ * would wait for slots that they hold themselves.
+ *
+ * Only /proc says which process has a socket. Reading it needs rights that allow much more, so a
+ * child process has them. It gets a few numbers, and answers with one. It also tells which
+ * sockets are in one process, for fallback.c. */
+#include <dirent.h>
+#include <errno.h>
+#include <linux/capability.h>
+#include <slotshare/stat.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "shm/system/clock.h"
+#include "shm/system/sock_diag.h"
+#include "shm/system/syscalls.h"
+#include "shm/util/text.h"
+#include "tools/adapters/gate/flows/flow.h"
+#include "tools/adapters/lib/service/keeper.h"
+#include "tools/lib/children.h"
+
+enum { PATH_BYTES = 64 };
+
+struct question {
+    pid_t pid;       /* the process that holds slots; 0: the question is for a sibling */
+    uint32_t serves; /* nonzero: it is slotshare-socket, and holds them for its clients */
+    uint32_t inode;  /* the inode of the socket */
+    uid_t user;      /* the user of the socket */
+    uint32_t others[SIBLINGS_MAX];
+};
+
+/* Only root can have a child of another user. This saves looking into a busy mail server. */
+static bool may_own_socket(uid_t user, const struct question *question) {
+    return user == 0 || user == question->user;
+}
+
+/* ---- the child ---- */
+
+/* Return the descriptor of the next socket in /proc/PID/fd, and set its inode. -1: there is none */
+static int next_socket_of_process(DIR *files, uint32_t *inode) {
+    for (const struct dirent *file; files != NULL && (file = readdir(files)) != NULL;) {
+        *inode = read_socket_inode_link(dirfd(files), file->d_name);
+        if (*inode != 0) {
+            return (int)strtol(file->d_name, NULL, 10);
+        }
+    }
+    return -1;
+}
+
+static DIR *open_proc_fd_directory(pid_t pid) {
+    char path[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "/proc/%d/fd", (int)pid);
+    return opendir(path);
+}
+
+static bool process_has_socket(pid_t pid, uint32_t wanted) {
+    DIR *files = open_proc_fd_directory(pid);
+    uint32_t inode = 0;
+    while (inode != wanted && next_socket_of_process(files, &inode) >= 0) {
+    }
+    if (files != NULL) {
+        (void)closedir(files);
+    }
+    return inode == wanted;
+}
+
+static bool pid_is_not_in_list(const pid_t *all, size_t count, pid_t pid) {
+    while (count > 0 && all[count - 1] != pid) {
+        count--;
+    }
+    return count == 0;
+}
+
+/* List the processes that are connected to slotshare-socket. Only a copy of its socket tells the
+ * process at the other end. @return their number */
+static size_t list_socket_service_clients(const struct question *question, pid_t *all,
+                                          size_t room) {
+    const int service = (int)syscall(SYS_pidfd_open, question->pid, 0);
+    DIR *files = open_proc_fd_directory(question->pid);
+    uint32_t inode;
+    size_t count = 0;
+    for (int fd; count < room && (fd = next_socket_of_process(files, &inode)) >= 0;) {
+        const int copy = (int)syscall(SYS_pidfd_getfd, service, fd, 0);
+        struct ucred peer;
+        socklen_t size = sizeof peer;
+        if (getsockopt(copy, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.pid > 0 &&
+            may_own_socket(peer.uid, question) && pid_is_not_in_list(all, count, peer.pid)) {
+            all[count++] = peer.pid;
+        }
+        (void)close(copy);
+    }
+    if (files != NULL) {
+        (void)closedir(files);
+    }
+    (void)close(service);
+    return count;
+}
+
+static bool process_tree_has_socket(const struct question *question) {
+    enum { FAMILY = 256 };
+    pid_t family[FAMILY] = {question->pid};
+    size_t count = question->serves ? list_socket_service_clients(question, family, FAMILY) : 1;
+    for (size_t i = 0; i < count; i++) {
+        if (process_has_socket(family[i], question->inode)) {
+            return true;
+        }
+        (void)add_children_of_process(family[i], family, &count, FAMILY);
+    }
+    return false;
+}
+
+struct sibling_search {
+    int sockets_left; /* a bound for the search, so that a million sockets do not stall the gate */
+    int first;        /* index into `others`; SIBLINGS_MAX: none */
+};
+
+/* @return whether this process has the socket */
+static bool search_process_for_socket(pid_t pid, const struct question *question,
+                                      struct sibling_search *search) {
+    DIR *files = open_proc_fd_directory(pid);
+    struct stat process;
+    uint32_t inode;
+    bool found = false;
+    search->first = SIBLINGS_MAX;
+    if (files == NULL) {
+        return false;
+    }
+    const bool may_own =
+        fstat(dirfd(files), &process) == 0 && may_own_socket(process.st_uid, question);
+    while (may_own && search->sockets_left-- > 0 && next_socket_of_process(files, &inode) >= 0) {
+        found = found || inode == question->inode;
+        for (int i = 0; i < search->first; i++) {
+            search->first = question->others[i] == inode ? i : search->first;
+        }
+    }
+    (void)closedir(files);
+    return found;
+}
+
+/* The process is most likely the last one that was found, or else a young one. */
+static int find_socket_of_same_process(const struct question *question) {
+    enum { SOCKETS = 50000 };
+    static pid_t last;
+    struct sibling_search search = {.sockets_left = SOCKETS};
+    struct dirent **names = NULL;
+    bool found = search_process_for_socket(last, question, &search);
+    for (int i = found ? 0 : scandir("/proc", &names, NULL, versionsort); i-- > 0;) {
+        const pid_t pid = (pid_t)strtol(names[i]->d_name, NULL, 10);
+        if (!found && pid > 0 && search_process_for_socket(pid, question, &search)) {
+            found = true;
+            last = pid;
+        }
+        free(names[i]);
+    }
+    free((void *)names);
+    return found && search.first < SIBLINGS_MAX ? search.first : -1;
+}
+
+/* gate: the socket on which it gets questions. @return false, and errno */
+static bool start_helper(int gate) {
+    struct question question;
+    const pid_t child = fork();
+    if (child != 0) {
+        return child > 0;
+    }
+    (void)prctl(PR_SET_NAME, "slotshare-find");
+    redirect_stdio_to_null();
+    close_other_descriptors(&gate, 1);
+    while (read(gate, &question, sizeof question) == sizeof question) {
+        const int answer = question.pid != 0 ? process_tree_has_socket(&question)
+                                             : find_socket_of_same_process(&question);
+        (void)send(gate, &answer, sizeof answer, MSG_NOSIGNAL);
+    }
+    _exit(0);
+}
+
+/* ---- the gate's side ---- */
+
+static int line = -1;
+
+/* Some containers forbid the call that list_socket_service_clients() needs. */
+static void warn_if_pidfd_getfd_is_forbidden(void) {
+    const int self = (int)syscall(SYS_pidfd_open, getpid(), 0);
+    const int copy = (int)syscall(SYS_pidfd_getfd, self, self, 0);
+    if (copy < 0) {
+        service_log(
+            "pidfd_getfd: %s; so clients of slotshare-socket need a second slot at the gate. "
+            "Allow this system call, or name their users in --except-from",
+            strerror(errno));
+    }
+    (void)close(copy);
+    (void)close(self);
+}
+
+bool slot_owner_start(void) {
+    const uint32_t rights = 1U << CAP_SYS_PTRACE | 1U << CAP_DAC_READ_SEARCH;
+    struct __user_cap_header_struct self = {.version = _LINUX_CAPABILITY_VERSION_3};
+    struct __user_cap_data_struct caps[_LINUX_CAPABILITY_U32S_3] = {0};
+    int pair[2];
+    warn_if_pidfd_getfd_is_forbidden();
+    if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0 ||
+        !start_helper(pair[1]) || syscall(SYS_capget, &self, caps) != 0) {
+        return false;
+    }
+    (void)close(pair[1]);
+    line = pair[0];
+    caps->effective &= ~rights;
+    caps->permitted &= ~rights;
+    caps->inheritable &= ~rights;
+    return syscall(SYS_capset, &self, caps) == 0;
+}
+
+/* @return -1: the child has ended */
+static int ask_privileged_helper(const struct question *question) {
+    int answer = -1;
+    return send(line, question, sizeof *question, MSG_NOSIGNAL) > 0 &&
+                   recv(line, &answer, sizeof answer, 0) == sizeof answer
+               ? answer
+               : -1;
+}
+
+/* The gate waits for each answer, so a leaky bucket gives these searches a fifth of its time. */
+int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
+                                           const uint32_t others[SIBLINGS_MAX]) {
+    enum { SHARE = 5, BURST_MS = 2000 };
+    static int64_t empty_at;
+    struct question question = {.inode = inode, .user = user};
+    const int64_t now = clock_ms();
+    if (empty_at - now > (int64_t)SHARE * BURST_MS) {
+        return -1;
+    }
+    memcpy(question.others, others, sizeof question.others);
+    const int answer = ask_privileged_helper(&question);
+    empty_at = (empty_at > now ? empty_at : now) + SHARE * (clock_ms() - now);
+    return answer;
+}
+
+struct search {
+    const struct path *path; /* NULL: the kernel was asked for its socket */
+    struct question question;
+};
+
+static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, void *arg) {
+    struct search *search = arg;
+    char path[PATH_BYTES];
+    struct stat process;
+    if (owner->held == 0 || owner->pid == 0 || owner->pid == getpid()) {
+        return 0;
+    }
+    if (search->path != NULL) {
+        struct local_socket socket;
+        (void)flow_query_local_socket(search->path, &socket);
+        *search = (struct search){.question = {.inode = socket.inode, .user = socket.user}};
+    }
+    search->question.serves =
+        strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
+    (void)snprintf(path, sizeof path, "/proc/%d", (int)owner->pid);
+    if (search->question.inode == 0 || stat(path, &process) != 0 ||
+        (!search->question.serves && !may_own_socket(process.st_uid, &search->question))) {
+        return 0;
+    }
+    search->question.pid = owner->pid;
+    if (ask_privileged_helper(&search->question) != 1) {
+        search->question.pid = 0;
+    }
+    return search->question.pid != 0;
+}
+
+struct foreign_search {
+    pid_t self;
+    bool found;
+};
+
+static int check_if_slot_is_foreign(const struct slotshare_slot_stat *slot, void *arg) {
+    struct foreign_search *search = arg;
+    search->found = slot->pid != search->self;
+    return search->found;
+}
+
+/* Listing the owners takes system calls, and usually only the gate has slots. */
+pid_t slot_owner_find(const struct path *path) {
+    slotshare *handle = gate_segment.handle;
+    struct search search = {.path = path};
+    struct foreign_search foreign = {.self = getpid()};
+    if (!path->is_local || gate_segment.result != SLOTSHARE_OK) {
+        return 0;
+    }
+    if (slotshare_stat_slots(handle, check_if_slot_is_foreign, &foreign) != SLOTSHARE_OK ||
+        foreign.found) {
+        (void)slotshare_stat_owners(handle, check_if_owner_has_socket, &search);
+    }
+    return search.question.pid;
+}
+
+struct sum {
+    pid_t pid;
+    uint32_t held;
+};
+
+static int sum_slots_of_pid(const struct slotshare_owner_stat *owner, void *arg) {
+    struct sum *sum = arg;
+    sum->held += owner->pid == sum->pid ? owner->held : 0;
+    return 0;
+}
+
+uint32_t slot_owner_count_slots(pid_t pid) {
+    struct sum sum = {.pid = pid};
+    (void)slotshare_stat_owners(gate_segment.handle, sum_slots_of_pid, &sum);
+    return sum.held;
+}

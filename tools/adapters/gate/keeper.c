@@ -1,0 +1,175 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/gate/keeper.h"
+
+#include <limits.h>
+#include <poll.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <sys/un.h>
+#include <unistd.h>
+
+#include "conf/base/array.h"
+#include "shm/system/clock.h"
+#include "shm/system/fd_passing.h"
+#include "tools/adapters/gate/direct/wire.h"
+#include "tools/adapters/lib/service/keeper.h"
+
+/* ---- the socket ---- */
+
+/* The directory is writable for a group. */
+static bool is_same_user(int fd) {
+    struct ucred peer;
+    return getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &(socklen_t){sizeof peer}) == 0 &&
+           (peer.uid == geteuid() || peer.uid == 0);
+}
+
+/* @return a socket that listens, or is connected; -1: none */
+static int open_socket(bool listens) {
+    const struct timeval patience = {.tv_sec = 10};
+    struct sockaddr_un address = {.sun_family = AF_UNIX};
+    const struct sockaddr *any = (const struct sockaddr *)&address;
+    char path[PATH_MAX];
+    gate_file_path("keep", path);
+    if (strlen(path) >= sizeof address.sun_path) {
+        return -1;
+    }
+    memcpy(address.sun_path, path, strlen(path));
+    const int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0);
+    (void)setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
+    (void)setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof patience);
+    if (listens) {
+        (void)unlink(path);
+        (void)fchmod(fd, S_IRUSR | S_IWUSR);
+    }
+    if (listens ? bind(fd, any, sizeof address) != 0 || listen(fd, 1) != 0
+                : connect(fd, any, sizeof address) != 0 || !is_same_user(fd)) {
+        (void)close(fd);
+        return -1;
+    }
+    return fd;
+}
+
+/* ---- the child ---- */
+
+static struct path *open_flows;
+static size_t open_count, open_room;
+
+static void remember_open_flow(const struct path *path) {
+    struct path *copy = array_add(&open_flows, &open_count, &open_room, sizeof *copy);
+    if (copy != NULL) {
+        *copy = *path;
+    }
+}
+
+static bool has_open_connections(void) {
+    while (open_count > 0 && !flow_is_alive(&open_flows[open_count - 1])) {
+        open_count--;
+    }
+    return open_count > 0;
+}
+
+/* @return true: the next gate has the slots now, and has said so */
+static bool pass_slots_to_next_gate(int kept, int listener) {
+    char byte = 0;
+    const int fd = accept(listener, NULL, NULL);
+    const bool is_done = fd >= 0 && is_same_user(fd) &&
+                         fd_passing_send(fd, &byte, 1, kept, MSG_NOSIGNAL) > 0 &&
+                         read(fd, &byte, 1) == 1;
+    (void)close(fd);
+    return is_done;
+}
+
+static void wait_until_connections_end(int kept, int listener) {
+    enum { LOOK_MS = 200 };
+    conntrack_reset_after_fork();
+    flow_store_each_flow_with_slot(remember_open_flow);
+    /* After a reset by the program, the receiver needs a moment to notice. */
+    for (int64_t end = open_count > 0 ? INT64_MAX : 0; clock_ms() < end;) {
+        if (poll(&(struct pollfd){.fd = listener, .events = POLLIN}, 1, LOOK_MS) > 0 &&
+            pass_slots_to_next_gate(kept, listener)) {
+            return;
+        }
+        end = end == INT64_MAX && !has_open_connections() ? clock_ms() + CLOSE_MS : end;
+    }
+}
+
+/* @param outlives  as for keeper_start()
+ * @return false: there is no child */
+static bool fork_keeper(struct keeper *keeper, int kept, int listener, bool outlives) {
+    const pid_t pid = keeper_fork(keeper);
+    if (pid != 0) {
+        return pid > 0;
+    }
+    redirect_stdio_to_null();
+    close_other_descriptors((const int[]){keeper->lifeline, kept, listener}, 3);
+    (void)keeper_wait_for_lifeline_close(keeper, -1);
+    if (outlives) {
+        wait_until_connections_end(kept, listener);
+    } else { /* the kernel closes a relay's connections, and receivers need a moment to notice */
+        (void)poll(NULL, 0, CLOSE_MS);
+    }
+    _exit(0);
+}
+
+/* ---- the gate ---- */
+
+static struct keeper child;
+static int predecessor = -1; /* connected to the child of the previous gate */
+static int inherited = -1;
+
+static void ask_previous_keeper(void) {
+    char byte;
+    predecessor = open_socket(false);
+    if (inherited < 0) {
+        (void)fd_passing_receive(predecessor, &byte, 1, &inherited, 0);
+    }
+}
+
+void keeper_receive_previous_slots(void) {
+    inherited = fd_store_inherit();
+    ask_previous_keeper();
+}
+
+int keeper_inherited_fd(void) {
+    return inherited;
+}
+
+static void dismiss_previous_keeper(void) {
+    (void)send(predecessor, "", 1, MSG_NOSIGNAL);
+    (void)close(predecessor);
+    (void)close(inherited);
+    predecessor = inherited = -1;
+}
+
+void keeper_hold_unadopted_slots(void) {
+    struct keeper other = {0};
+    if (inherited >= 0) {
+        (void)fork_keeper(&other, inherited, -1, true);
+        keeper_detach(&other);
+        fd_store_replace(-1);
+    }
+    dismiss_previous_keeper();
+}
+
+void keeper_start(int kept, bool outlives) {
+    const int listener = outlives ? open_socket(true) : -1;
+    if (!fork_keeper(&child, kept, listener, outlives)) {
+        service_warn("cannot start slotshare-keep, so a restart of the gate can exceed a limit");
+    }
+    fd_store_replace(kept);
+    (void)close(listener);
+    if (kept != inherited) {
+        (void)close(kept);
+    }
+    dismiss_previous_keeper();
+}
+
+void keeper_end(void) {
+    keeper_stop(&child);
+    fd_store_replace(-1);
+}
+
+void keeper_stop_previous(void) {
+    ask_previous_keeper();
+    dismiss_previous_keeper();
+}

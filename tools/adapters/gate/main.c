@@ -1,0 +1,364 @@
+/* SPDX-License-Identifier: MIT */
+/* slotshare-gate: command line, switching on and off, and the main loop. */
+#include <arpa/inet.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/signalfd.h>
+#include <sysexits.h>
+#include <unistd.h>
+
+#include "conf/base/array.h"
+#include "shm/monitor/gate_state.h"
+#include "shm/system/clock.h"
+#include "shm/util/cmdline.h"
+#include "shm/util/sd_notify.h"
+#include "shm/util/stdio_guard.h"
+#include "shm/util/text.h"
+#include "tools/adapters/gate/flows/flow.h"
+#include "tools/adapters/gate/keeper.h"
+
+const char service_program[] = "slotshare-gate";
+enum {
+    HOUR_MS = 3600000,
+    SYN_WAIT_MAX_MS = 120000 /* Linux gives up connect() after 127 s */
+};
+
+/* The packages set this variable to 1 when they upgrade a gate that is enabled, and so a relay. */
+static const char keep_relay[] = "SLOTSHARE_GATE_RELAY";
+
+struct settings settings = {
+    .wait_ms = 25000, .listen = 7925, .if_ended = "wait", .mode = &direct_mode};
+
+#define AT(field) offsetof(struct settings, field)
+static const struct option_row option_rows[] = {
+    {0, OPTION_TEXT, "if-ended", "wait|pass", AT(if_ended), 0, 0,
+     "what mail does after the gate was killed (default: wait)"},
+    {'w', OPTION_SECONDS, "wait", "SECONDS", AT(wait_ms), 0, HOUR_MS,
+     "longest wait for a slot; then the program gets a 421 (default: 25);\n"
+     "more than 120 implies --relay"},
+    {0, OPTION_SECONDS, "idle", "SECONDS", AT(idle_ms), SWEEP_MS, HOUR_MS,
+     "end a connection that is idle for so long as soon as others wait for its\n"
+     "slot; with TLS, after five times as long (default: 1, but without\n"
+     "--relay only when a waiting program is about to be refused)"},
+    {0, OPTION_FLAG, "relay", NULL, AT(relay), 0, 0,
+     "accept each connection and open another, instead of holding its SYN"},
+    {0, OPTION_TEXT, "ports", "LIST", AT(ports), 0, 0, "ports besides 25, 465, 587 and 2525"},
+    {0, OPTION_TEXT, "bindings", "LIST", AT(bindings), 0, 0,
+     "ADDRESS=NAME: the binding of connections from this address\n"
+     "(default: the address)"},
+    {0, OPTION_TEXT, "except-from", "LIST", AT(except_from), 0, 0,
+     "users, addresses and networks whose connections need no slot of the gate"},
+    {0, OPTION_TEXT, "except-to", "LIST", AT(except_to), 0, 0,
+     "addresses and networks to which connections need no slot of the gate"},
+    {0, OPTION_NUMBER, "listen", "PORT", AT(listen), 1024, UINT16_MAX,
+     "the relay's port; this number and the one before are the gate's queues\n"
+     "and log groups in netfilter (default: 7925)"},
+    OPTION_ROW_NAME(AT(place.name)),
+    OPTION_ROW_DIRECTORY(AT(place.directory)),
+    {'c', OPTION_TEXT, "config", "FILE", AT(place.config), 0, 0,
+     "configuration to create the segment from if there is none; only for a\n"
+     "single host (default: the installed slotshare.ini)"},
+    {0, OPTION_FLAG, "off", NULL, AT(off), 0, 0,
+     "end a gate that runs, remove the rules of one that was killed, and exit"},
+    {'V', OPTION_FLAG, "version", NULL, AT(version), 0, 0, "print the version and exit"},
+    OPTION_ROW_HELP,
+};
+#undef AT
+
+static const struct command command = {
+    .program = service_program,
+    .synopsis = "[OPTION]...",
+    .summary = "let each outgoing SMTP connection of this host wait for a slot",
+    .details =
+        "Firewall rules hold each connection of a program or container until it has a slot.\n"
+        "Those of programs that ask slotshare themselves pass. SIGTERM and SIGINT switch it\n"
+        "off. SIGHUP restarts it; meanwhile, mail does what --if-ended says. Commas separate\n"
+        "the words of a LIST. docs/mta/gate.md describes the gate.",
+    .options = option_rows,
+    .exits = "  0      switched off\n"
+             "  64     wrong usage\n"
+             "  71     an error of the operating system\n"
+             "  75     start it again: after SIGHUP, or another version needs a new segment",
+};
+
+/* ---- the loop ---- */
+
+static int signals;
+static bool stopped, restarts; /* the first has precedence */
+
+static void read_signal(struct watcher *self, uint32_t events) {
+    struct signalfd_siginfo info;
+    (void)self;
+    (void)events;
+    if (read(signals, &info, sizeof info) == sizeof info) {
+        stopped = stopped || info.ssi_signo != SIGHUP;
+        restarts = true;
+    }
+}
+
+/* @return the exit status, unless the gate is switched off */
+static int run_event_loop(void) {
+    if (!firewall_upkeep_start()) {
+        return EX_OSERR;
+    }
+
+    gate_after_event = flows_check_invariants;
+    do {
+        gate_handle_events(SWEEP_MS);
+        flows_sweep();
+        flows_check_invariants();
+        status_expire_old_notes();
+    } while (gate_segment_maintain() && !restarts && !firewall_upkeep_has_failed());
+    firewall_upkeep_stop();
+    return firewall_upkeep_has_failed() ? EX_OSERR : EX_TEMPFAIL;
+}
+
+/* ---- on and off ---- */
+
+static void publish_extra_ports(bool are_limited) {
+    for (uint32_t i = 0; i < settings.further.count; i++) {
+        publish_limited_port(settings.segment, settings.further.port[i], are_limited);
+    }
+}
+
+/* Child processes keep this mask, so they outlive a signal to the whole service. */
+static sigset_t block_signals(void) {
+    sigset_t ends;
+    (void)sigemptyset(&ends);
+    (void)sigaddset(&ends, SIGTERM);
+    (void)sigaddset(&ends, SIGINT);
+    (void)sigaddset(&ends, SIGHUP);
+    (void)pthread_sigmask(SIG_BLOCK, &ends, NULL);
+    return ends;
+}
+
+/* @return false, after a message */
+static bool start_gate(enum gate_mode chosen) {
+    static struct watcher watcher = {read_signal};
+    const sigset_t ends = block_signals();
+    (void)signal(SIGPIPE, SIG_IGN);
+    (void)signal(SIGCHLD, SIG_IGN); /* no zombies, also after a restart */
+    keeper_receive_previous_slots();
+    flows_probe_sock_diag();
+    signals = signalfd(-1, &ends, SFD_CLOEXEC);
+    if (!slot_owner_start() || !gate_watch_fd(signals, EPOLLIN, &watcher)) {
+        service_log("cannot start: %s", strerror(errno));
+        return false;
+    }
+    return reverse_names_start() && settings.mode->start() && firewall_update() &&
+           status_publish(chosen) && gate_segment_maintain() &&
+           (settings.mode->check_path == NULL || settings.mode->check_path());
+}
+
+static int remove_rules_and_files(void) {
+    static const char *const endings[] = {"gate", "keep", "flows"};
+    char path[PATH_MAX];
+    if (!firewall_remove()) {
+        return EX_OSERR;
+    }
+    keeper_stop_previous();
+    for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
+        gate_file_path(endings[i], path);
+        (void)unlink(path);
+    }
+    publish_extra_ports(false);
+    const char *saved = gate_find_saved_firewall_file();
+    if (saved != NULL) {
+        service_log("%s has a copy of the gate's rules, which can fail to load, or stop all "
+                    "outgoing mail if it is from 0.2.0; delete the tables slotshare_* from it",
+                    saved);
+    }
+    return EX_OK;
+}
+
+/* After a failed restart, the rules of the previous gate still hold mail. systemd runs no command
+ * to stop a service that has no process, so stay, and let `systemctl stop` remove the rules.
+ * @return the exit status */
+static int await_stop(int status) {
+    const struct timespec retry = {.tv_sec = 10};
+    if (getenv("NOTIFY_SOCKET") == NULL || getenv("INVOCATION_ID") == NULL) {
+        return status;
+    }
+    const sigset_t ends = block_signals();
+    if (status == EX_USAGE) { /* no further start mends that */
+        service_log("mail waits; correct the options and restart the gate, or stop it");
+        notify_systemd_blocking("READY=1\nSTATUS=Wrong options, so mail waits: see the log", -1);
+    }
+    int got;
+    do {
+        got = sigtimedwait(&ends, NULL, status == EX_USAGE ? NULL : &retry);
+    } while (got < 0 && errno == EINTR);
+    return got == SIGTERM || got == SIGINT ? remove_rules_and_files()
+           : got == SIGHUP                 ? EX_TEMPFAIL
+                                           : status;
+}
+
+static int stop_gate_and_remove_rules(void) {
+    pid_t pid = 0;
+    if (gate_state_read(settings.segment, &pid) == GATE_RUNS &&
+        (pid == 0 || kill(pid, SIGTERM) != 0)) {
+        service_log(
+            "cannot end the gate that runs: %s; run this as root, where that one was started",
+            pid == 0 ? "it is in another container" : strerror(errno));
+        return EX_OSERR;
+    }
+    while (gate_state_read(settings.segment, NULL) == GATE_RUNS) {
+        (void)poll(NULL, 0, SWEEP_MS);
+    }
+    return remove_rules_and_files();
+}
+
+static bool add_port(void *arg, const char *word) {
+    char *end;
+    const unsigned long port = strtoul(word, &end, 10);
+    return *end == '\0' && port != (unsigned long)settings.listen && smtp_ports_add(arg, port);
+}
+
+static bool add_binding(void *arg, const char *word) {
+    struct in6_addr bytes;
+    int length = 0;
+    struct binding *new =
+        array_add(arg, &settings.binding_count, &settings.binding_room, sizeof *new);
+    if (new == NULL || sscanf(word, "%45[^=]=%128[!-~]%n", new->address, new->name, &length) != 2) {
+        return false;
+    }
+    const int family = ip_family(new->address);
+    return word[length] == '\0' && inet_pton(family, new->address, &bytes) == 1 &&
+           inet_ntop(family, &bytes, new->address, sizeof new->address) != NULL;
+}
+
+/* @return an exit status; -1: go on */
+static int read_settings(int argc, char **argv) {
+    enum { IDLE_MS = 1000 };
+    const int parsed = command_parse(&command, argc, argv, &settings, NULL);
+    bridge_socket_path(settings.segment, settings.place.name, settings.place.directory);
+    if (parsed >= 0) {
+        return parsed;
+    }
+    if (settings.version) {
+        printf("%s %s\n", service_program, slotshare_version());
+        return command_flush_stdout(service_program, EX_OK);
+    }
+    settings.place.config = text_full_path(settings.place.config);
+    settings.holds = strcmp(settings.if_ended, "wait") == 0;
+    settings.ends_idle_early = settings.idle_ms != 0;
+    settings.idle_ms = settings.ends_idle_early ? settings.idle_ms : IDLE_MS;
+    if (!settings.holds && strcmp(settings.if_ended, "pass") != 0) {
+        return command_print_usage_error(&command, "--if-ended takes wait or pass");
+    }
+    if (!gate_parse_option_list("ports", settings.ports, "one of at most 64 ports for mail",
+                                add_port, &settings.further) ||
+        !gate_parse_option_list("bindings", settings.bindings, "a pair such as 192.0.2.1=bulk",
+                                add_binding, &settings.binding)) {
+        return EX_USAGE;
+    }
+    if (settings.segment[0] == '\0') {
+        return command_print_usage_error(&command, "the path of the segment is too long");
+    }
+    return settings.off || firewall_check_settings() ? -1 : EX_USAGE;
+}
+
+/* Refuse a connection before connect() gives up, which is after 2^(retries + 1) - 1 seconds. */
+static void cap_wait_below_connect_timeout(void) {
+    enum { RETRIES_DEFAULT = 6 };
+    char text[16] = "";
+    const int fd = open("/proc/sys/net/ipv4/tcp_syn_retries", O_RDONLY | O_CLOEXEC);
+    const long retries = read(fd, text, sizeof text - 1) > 0 ? strtol(text, NULL, 10) : 0;
+    (void)close(fd);
+    if (retries > 0 && retries < RETRIES_DEFAULT &&
+        settings.wait_ms > ((INT64_C(2) << retries) - 2) * 1000) {
+        settings.slot_wait_ms = ((INT64_C(2) << retries) - 2) * 1000;
+        service_log("programs wait for at most %d s, because net.ipv4.tcp_syn_retries is %ld; "
+                    "raise that, or use --relay",
+                    (int)(settings.slot_wait_ms / 1000), retries);
+    }
+}
+
+/* A unit or a container that was written for 0.2.0 does not grant CAP_NET_RAW. */
+static bool can_forge_packets(void) {
+    const int raw = socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
+    if (raw < 0) {
+        service_log("cannot open a raw socket: %s; so the gate is a relay. Grant it CAP_NET_RAW to "
+                    "leave connections alone, or confirm the relay with --relay",
+                    strerror(errno));
+        return false;
+    }
+    (void)close(raw);
+    return true;
+}
+
+static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *previous) {
+    const char *told = getenv(keep_relay);
+    const bool was_kept = previous->state != GATE_OFF &&
+                          (previous->mode == GATE_UNTOLD || previous->mode == GATE_RELAY_KEPT);
+    const bool is_kept = told != NULL ? strcmp(told, "1") == 0 : was_kept;
+    enum gate_mode chosen = GATE_RELAY;
+    if (!settings.relay && settings.wait_ms <= SYN_WAIT_MAX_MS) {
+        if (is_kept) {
+            chosen = GATE_RELAY_KEPT;
+        } else if (can_forge_packets()) {
+            chosen = GATE_DIRECT;
+        }
+    }
+    settings.relay = chosen != GATE_DIRECT;
+    settings.mode = settings.relay ? &relay_mode : &direct_mode;
+    settings.slot_wait_ms = settings.wait_ms;
+    if (settings.relay) {
+        settings.ends_idle_early = true;
+    } else {
+        cap_wait_below_connect_timeout();
+    }
+    return chosen;
+}
+
+int main(int argc, char **argv) {
+    struct gate_report previous;
+    stdio_guard_open();
+    int status = read_settings(argc, argv);
+    gate_report_read(settings.segment, &previous);
+    const bool was_holding = previous.state == GATE_ENDED_WAITS && !settings.off;
+    if (status >= 0) {
+        return status == EX_USAGE && was_holding ? await_stop(status) : status;
+    }
+    if (settings.off) {
+        return stop_gate_and_remove_rules();
+    }
+    if (previous.state == GATE_RUNS) {
+        service_log("another gate runs, as process %d; end it with: slotshare-gate --off",
+                    (int)previous.pid);
+        return EX_OSERR;
+    }
+    if (!start_gate(choose_direct_or_relay_mode(&previous))) {
+        status_withdraw();
+        if (previous.state == GATE_OFF && firewall_is_loaded()) {
+            supervisor_close(&gate_segment);
+            (void)remove_rules_and_files();
+        }
+        return was_holding ? await_stop(EX_OSERR) : EX_OSERR;
+    }
+    publish_extra_ports(true);
+    notify_systemd_blocking("READY=1", -1);
+    service_log("on; %sif this process is killed, mail %s", settings.relay ? "it is a relay; " : "",
+                settings.holds ? "waits" : "passes");
+    status = run_event_loop();
+    settings.mode->stop(stopped);
+    if (stopped || settings.mode->take_over == NULL) {
+        supervisor_close(&gate_segment);
+    } else {
+        gate_segment_hand_over();
+    }
+    if (stopped) {
+        status = remove_rules_and_files();
+        service_log("off");
+    } else if (status == EX_TEMPFAIL && geteuid() == 0 && getenv("NOTIFY_SOCKET") == NULL) {
+        firewall_keep_only_hold_table();
+        (void)execvp(argv[0], argv); /* only root gets all its rights back this way */
+    }
+    return status;
+}

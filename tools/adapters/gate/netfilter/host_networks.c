@@ -1,0 +1,167 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Classify this host's network interfaces: which lead to other hosts, and which to its own
+ * containers and virtual machines, whose connections the gate must limit too.
+ */
+#include <linux/ethtool.h>
+#include <linux/sockios.h>
+#include <net/if.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/ioctl.h>
+#include <unistd.h>
+
+#include "conf/base/array.h"
+#include "tools/adapters/gate/gate.h"
+
+struct host_network {
+    uint32_t device;
+    int family;
+    uint8_t address[sizeof(struct in6_addr)];
+    unsigned bits;
+};
+
+struct network_list {
+    struct host_network *network;
+    size_t count, room;
+};
+
+struct host_networks host_networks;
+
+/* On-link networks of `bridge` and `veth` interfaces that are no uplinks. */
+static struct network_list inner;
+static pthread_mutex_t inner_lock = PTHREAD_MUTEX_INITIALIZER;
+
+static bool interface_has_driver(int fd, const char *name, const char *driver) {
+    struct ethtool_drvinfo info = {.cmd = ETHTOOL_GDRVINFO};
+    struct ifreq request = {.ifr_data = (void *)&info};
+    (void)snprintf(request.ifr_name, sizeof request.ifr_name, "%s", name);
+    return ioctl(fd, SIOCETHTOOL, &request) == 0 && strcmp(info.driver, driver) == 0;
+}
+
+static void add_device(struct devices *list, uint32_t device) {
+    uint32_t *row = array_add(&list->index, &list->count, &list->room, sizeof *row);
+    if (row != NULL) {
+        *row = device;
+    }
+}
+
+static bool has_device(const struct devices *list, uint32_t device) {
+    for (size_t i = 0; i < list->count; i++) {
+        if (list->index[i] == device) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool hex_is_all_zero(const char *hex) {
+    return hex[strspn(hex, "0")] == '\0';
+}
+
+/* Read a row of /proc/net/route, which has numbers in host order, or of /proc/net/ipv6_route.
+ * @return false: it is no route */
+static bool read_route(const char *row, char name[IFNAMSIZ], struct host_network *out,
+                       bool *has_gateway) {
+    char to[33], length[9], gateway[33];
+    if (out->family == AF_INET) {
+        if (sscanf(row, "%15s %8[0-9A-F] %8[0-9A-F] %*s %*s %*s %*s %8s", name, to, gateway,
+                   length) != 4) {
+            return false;
+        }
+        const uint32_t address = (uint32_t)strtoul(to, NULL, 16);
+        memcpy(out->address, &address, sizeof address);
+        out->bits = (unsigned)__builtin_popcountl(strtoul(length, NULL, 16));
+    } else {
+        if (sscanf(row, "%32s %2s %*s %*s %32s %*s %*s %*s %*s %15s", to, length, gateway, name) !=
+                4 ||
+            strlen(to) != 2 * sizeof out->address) {
+            return false;
+        }
+        for (size_t i = 0; i < sizeof out->address; i++) {
+            out->address[i] = (uint8_t)strtoul((char[]){to[2 * i], to[2 * i + 1], '\0'}, NULL, 16);
+        }
+        out->bits = (unsigned)strtoul(length, NULL, 16);
+    }
+    *has_gateway = !hex_is_all_zero(gateway);
+    return true;
+}
+
+static void read_routes(int fd, int family, const char *path, struct network_list *found) {
+    enum { LINK_LOCAL_OR_MULTICAST = 0xfe };
+    FILE *routes = fopen(path, "re");
+    char row[256];
+    while (routes != NULL && fgets(row, sizeof row, routes) != NULL) {
+        struct host_network network = {.family = family};
+        char name[IFNAMSIZ];
+        bool has_gateway;
+        if (!read_route(row, name, &network, &has_gateway)) {
+            continue;
+        }
+        if (network.bits == 0) {
+            network.device = if_nametoindex(name);
+            if (network.device != 0) {
+                add_device(&host_networks.uplinks, network.device);
+            }
+        } else if (!has_gateway && network.address[0] < LINK_LOCAL_OR_MULTICAST &&
+                   (interface_has_driver(fd, name, "bridge") ||
+                    interface_has_driver(fd, name, "veth"))) {
+            struct host_network *new =
+                array_add(&found->network, &found->count, &found->room, sizeof *new);
+            network.device = if_nametoindex(name);
+            if (new != NULL) {
+                *new = network;
+            }
+        }
+    }
+    if (routes != NULL) {
+        (void)fclose(routes);
+    }
+}
+
+void host_networks_read(void) {
+    const int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    struct if_nameindex *all = if_nameindex();
+    struct network_list found = {0};
+    size_t kept = 0;
+    host_networks.uplinks.count = host_networks.bridges.count = 0;
+    for (const struct if_nameindex *at = all; at != NULL && at->if_index != 0; at++) {
+        if (interface_has_driver(fd, at->if_name, "bridge")) {
+            add_device(&host_networks.bridges, at->if_index);
+        }
+    }
+    read_routes(fd, AF_INET, "/proc/net/route", &found);
+    read_routes(fd, AF_INET6, "/proc/net/ipv6_route", &found);
+    for (size_t i = 0; i < found.count; i++) {
+        const struct host_network *network = &found.network[i];
+        if (network->device != 0 && !has_device(&host_networks.uplinks, network->device)) {
+            found.network[kept++] = *network;
+        }
+    }
+    found.count = kept;
+    (void)pthread_mutex_lock(&inner_lock);
+    free(inner.network);
+    inner = found;
+    (void)pthread_mutex_unlock(&inner_lock);
+    if (all != NULL) {
+        if_freenameindex(all);
+    }
+    (void)close(fd);
+}
+
+bool host_network_contains_address(uint32_t device, const union address *address) {
+    const uint8_t *bytes = ip_bytes(&address->any);
+    bool found = false;
+    (void)pthread_mutex_lock(&inner_lock);
+    for (size_t i = 0; i < inner.count && !found; i++) {
+        const struct host_network *network = &inner.network[i];
+        const unsigned whole = network->bits / 8, rest = network->bits % 8;
+        found = network->device == device && network->family == address->any.sa_family &&
+                memcmp(bytes, network->address, whole) == 0 &&
+                (rest == 0 || (bytes[whole] ^ network->address[whole]) >> (8 - rest) == 0);
+    }
+    (void)pthread_mutex_unlock(&inner_lock);
+    return found;
+}

@@ -1,0 +1,539 @@
+/* SPDX-License-Identifier: MIT */
+/* The rules of nftables, in two tables.
+ *
+ * slotshare_gate chooses the connections that need a slot, and logs or redirects their packets. It
+ * belongs to a child process, `nft -i`, which ends with its input. So the kernel removes that table
+ * when the gate ends in any way, and nobody else can change it, not even `nft flush ruleset`. The
+ * direct mode has further such tables: see packet_queue.c. They must have no sets, not even
+ * anonymous ones. Some kernels, as that of RHEL 9.0, tell the elements only to the table's owner,
+ * and then `nft list ruleset` crashes.
+ *
+ * slotshare_hold stays when the gate is killed. It keeps connection tracking and NAT working. If
+ * mail must wait, it also drops the SYN of a connection that no gate has seen. Programs repeat that
+ * packet until the next gate runs.
+ *
+ * Operators save their firewall with `nft list ruleset`, which includes these tables, and load it
+ * at each boot. So the rules must load before any interface exists, and a copy of slotshare_hold
+ * must not hold mail. It has the same rules as the original, but a listing omits the tokens of a
+ * `limit`. The gate empties the bucket `unclaimed`, which refills with one byte a week. A copy
+ * begins with a full one, so its first SYN finds tokens, and switches that table off. */
+#include <arpa/inet.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <grp.h>
+#include <ifaddrs.h>
+#include <linux/netfilter.h>
+#include <linux/netfilter/nf_tables.h>
+#include <net/if.h>
+#include <poll.h>
+#include <pwd.h>
+#include <spawn.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+#include "tools/adapters/gate/gate.h"
+#include "tools/adapters/gate/netfilter/conntrack.h"
+#include "tools/adapters/gate/netfilter/netlink.h"
+
+#define GATE "inet slotshare_gate"
+#define HOLD "inet slotshare_hold"
+#define SYN "tcp flags & (syn | ack) == syn "
+#define DIGITS "0123456789"
+
+/* ---- nft ---- */
+
+enum { ERROR_BYTES = 200 };
+
+static int line = -1; /* to its input and output */
+static pid_t child;
+
+static bool start_nft(void) {
+    static char *const arguments[] = {"nft", "-i", NULL};
+    static char *const environment[] = {"HOME=/nonexistent", NULL}; /* for its history */
+    posix_spawn_file_actions_t files;
+    int pair[2];
+    int why = socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) == 0 ? 0 : errno;
+    if (why == 0) {
+        (void)posix_spawn_file_actions_init(&files);
+        for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
+            (void)posix_spawn_file_actions_adddup2(&files, pair[1], fd);
+        }
+        why = posix_spawnp(&child, access("/usr/sbin/nft", X_OK) == 0 ? "/usr/sbin/nft" : "nft",
+                           &files, NULL, arguments, environment);
+        (void)posix_spawn_file_actions_destroy(&files);
+        (void)close(pair[1]);
+        line = pair[0];
+    }
+    if (why != 0) {
+        service_log("cannot start nft: %s; install the package nftables", strerror(why));
+    }
+    return why == 0;
+}
+
+/* Run a line of commands, all or none. nft prints only errors, so a further command marks their
+ * end. @return false, and the first error; "": there was no answer */
+static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
+    enum { ANSWER_MS = 60000 };
+    static const char mark[] = "\ndescribe meta mark\n";
+    char text[ERROR_BYTES];
+    size_t length = 0;
+    error[0] = '\0';
+    (void)send(line, commands, strlen(commands), MSG_NOSIGNAL);
+    (void)send(line, mark, strlen(mark), MSG_NOSIGNAL);
+    for (char byte; poll(&(struct pollfd){.fd = line, .events = POLLIN}, 1, ANSWER_MS) > 0 &&
+                    read(line, &byte, 1) == 1;) {
+        text[length] = '\0';
+        if (byte != '\n') {
+            text[length] = byte;
+            length += length + 1 < sizeof text;
+            continue;
+        }
+        length = 0;
+        if (error[0] == '\0' && strstr(text, "Error: ") != NULL) {
+            memcpy(error, text, sizeof text);
+        } else if (strstr(text, "meta expression") != NULL) {
+            if (error[0] == '\0') {
+                return true;
+            }
+            break;
+        }
+    }
+    return false;
+}
+
+/* tries: the nft of a gate that was killed just now may still own the table
+ * @return false, after a message */
+static bool run_nft(const char *commands, int tries) {
+    enum { PAUSE_MS = 200 };
+    char error[ERROR_BYTES];
+    if (line < 0 && !start_nft()) {
+        return false;
+    }
+    do {
+        if (try_nft_commands(commands, error)) {
+            return true;
+        }
+    } while (--tries > 0 && error[0] != '\0' && poll(NULL, 0, PAUSE_MS) == 0);
+    service_warn(
+        "cannot change the firewall: nft: %s; the gate needs root or CAP_NET_ADMIN, nftables "
+        "1.0 and Linux 5.12",
+        error[0] != '\0' ? error : "no answer");
+    return false;
+}
+
+/* ---- the settings, as rules ---- */
+
+static bool is_number(const char *word, unsigned long most) {
+    return *word != '\0' && word[strspn(word, DIGITS)] == '\0' && strtoul(word, NULL, 10) <= most;
+}
+
+/* field: saddr or daddr */
+static bool write_network_match(FILE *out, const char *field, const char *word) {
+    char address[INET6_ADDRSTRLEN];
+    struct in6_addr bytes;
+    const size_t length = strcspn(word, "/");
+    const bool v6 = ip_family(word) == AF_INET6;
+    (void)snprintf(address, sizeof address, "%.*s", (int)length, word);
+    return length < sizeof address && inet_pton(v6 ? AF_INET6 : AF_INET, address, &bytes) == 1 &&
+           (word[length] == '\0' || is_number(word + length + 1, v6 ? 128 : 32)) &&
+           fprintf(out, "%s %s %s accept; ", v6 ? "ip6" : "ip", field, word) > 0;
+}
+
+static bool write_destination_match(void *out, const char *word) {
+    return write_network_match(out, "daddr", word);
+}
+
+static bool write_source_match(void *out, const char *word) {
+    if (write_network_match(out, "saddr", word)) {
+        return true;
+    }
+    const struct passwd *user = getpwnam(word);
+    return (user != NULL || is_number(word, INT32_MAX)) &&
+           fprintf(out, "meta skuid %lu accept; ",
+                   user != NULL ? user->pw_uid : strtoul(word, NULL, 10)) > 0;
+}
+
+/* ---- this host, as rules ---- */
+
+/* Programs of these users ask slotshare. Root may be a member, too, but it also runs all kinds of
+ * other programs: see slot_owner.c. */
+static void write_exempt_users(FILE *out, const char *group_name) {
+    const struct group *group = getgrnam(group_name);
+    for (size_t i = 0; group != NULL && group->gr_mem[i] != NULL; i++) {
+        const struct passwd *user = getpwnam(group->gr_mem[i]);
+        if (user != NULL && user->pw_uid != 0) {
+            (void)fprintf(out, "meta skuid %u accept; ", user->pw_uid);
+        }
+    }
+    if (group != NULL) {
+        (void)fprintf(out, "meta skgid %u accept; ", group->gr_gid);
+    }
+}
+
+/* Mail to this host itself needs no slot. Its mail server acquires one when it delivers the mail.
+ */
+static void write_local_address_exemptions(FILE *out) {
+    struct ifaddrs *all = NULL;
+    char text[INET6_ADDRSTRLEN];
+    (void)getifaddrs(&all);
+    for (const struct ifaddrs *own = all; own != NULL; own = own->ifa_next) {
+        const struct sockaddr *address = own->ifa_addr;
+        if (address != NULL && (own->ifa_flags & IFF_LOOPBACK) == 0 &&
+            inet_ntop(address->sa_family, ip_bytes(address), text, sizeof text) != NULL &&
+            strncmp(text, "fe80:", strlen("fe80:")) != 0) {
+            (void)write_destination_match(out, text);
+        }
+    }
+    freeifaddrs(all);
+    (void)fputs("ip daddr 127.0.0.0/8 accept; ip6 daddr ::1 accept; ip6 daddr fe80::/10 accept; ",
+                out);
+}
+
+/* A listing turns an index into a name, with which `iif` fails to load while that interface is
+ * missing. So use `iifname`, unless nft could misread the name. side: "iif" or "oif" */
+static void write_interface_match(FILE *out, const char *side, uint32_t index) {
+    static const char plain[] =
+        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ" DIGITS "._-+@";
+    char name[IF_NAMESIZE];
+    if (if_indextoname(index, name) != NULL && name[strspn(name, plain)] == '\0') {
+        (void)fprintf(out, "%sname \"%s\" ", side, name);
+    } else {
+        (void)fprintf(out, "%s %u ", side, index);
+    }
+}
+
+/* What arrives by a default route is from other hosts, even if the interface is a bridge. */
+static void write_accept_from_uplinks(FILE *out) {
+    for (size_t i = 0; i < host_networks.uplinks.count; i++) {
+        write_interface_match(out, "iif", host_networks.uplinks.index[i]);
+        (void)fputs("accept; ", out);
+    }
+}
+
+/* ---- the tables ---- */
+
+/* The chains that choose connections run after other NAT, which thus has precedence. */
+enum { AFTER_NAT = -90, AFTER_GATE = -80 };
+
+/* Write a rule for each kind of interface that containers have. side: "iif" or "oif" */
+static void write_container_rules(FILE *out, const char *side, const char *rest) {
+    (void)fprintf(out, "meta %skind \"bridge\" %s; meta %skind \"veth\" %s; ", side, rest, side,
+                  rest);
+}
+
+/* Write the chains `ports` and `mail`, which go to the chain `lead` for a chosen connection. */
+static bool write_match_chains(FILE *out) {
+    (void)fputs("chain mail { ", out);
+    if (!gate_parse_option_list("except-to", settings.except_to,
+                                "an address or a network, such as 192.0.2.0/24",
+                                write_destination_match, out) ||
+        !gate_parse_option_list("except-from", settings.except_from,
+                                "a user, an address or a network", write_source_match, out)) {
+        return false;
+    }
+    write_exempt_users(out, "slotshare");
+    write_exempt_users(out,
+                       "slotshare-exempt"); /* such as Postfix, without access to the segment */
+    write_local_address_exemptions(out);
+    (void)fputs("ct status dnat accept; goto lead; }; chain ports { ", out);
+    for (uint32_t i = 0; i < MAIL_PORTS + settings.further.count; i++) {
+        (void)fprintf(out, "tcp dport %u goto mail; ", smtp_ports_get(&settings.further, i));
+    }
+    (void)fputs("}; ", out);
+    return true;
+}
+
+static bool write_relay_match_rules(FILE *out, const char *type, int priority) {
+    const bool good = write_match_chains(out);
+    (void)fprintf(out,
+                  "chain host { type %s hook output priority %d; " SYN
+                  "meta mark != %d goto ports; }; "
+                  "chain containers { type %s hook prerouting priority %d; ",
+                  type, priority, GATE_MARK, type, priority);
+    write_accept_from_uplinks(out);
+    /* The last test leaves out connections between containers of one network. */
+    write_container_rules(out, "iif",
+                          SYN "fib daddr type unicast fib daddr . iif oif missing goto ports");
+    (void)fputs("}; ", out);
+    return good;
+}
+
+/* The bucket has room for any SYN without data, and an empty datagram is smaller than any SYN. */
+enum { UNCLAIMED_BYTES = 120, DATAGRAM_BYTES = 28, BEFORE_ALL = -500 };
+
+/* Write what a copy of slotshare_hold needs to notice that it is one. Its chain `lead` must begin
+ * with ACCEPT_IF_COPY. */
+static void write_copy_detection_rules(FILE *out) {
+    (void)fprintf(out,
+                  "limit unclaimed { rate 1 bytes/week burst %d bytes; }; "
+                  "set copied { type inet_proto; size 2; flags dynamic; }; "
+                  "chain claim { type filter hook output priority %d; "
+                  "ip daddr " PROBE_ADDRESS " meta mark %d goto drain; }; "
+                  "chain drain { limit name \"unclaimed\" drop; drop; }; ",
+                  UNCLAIMED_BYTES, BEFORE_ALL, GATE_MARK);
+}
+
+#define ACCEPT_IF_COPY                                                                             \
+    "limit name \"unclaimed\" add @copied { meta l4proto }; meta l4proto @copied accept; "
+
+/* Empty the bucket. A reload of the rules keeps it, and while the gate runs no SYN reaches it. */
+static void mark_hold_table_as_original(void) {
+    static bool has_failed;
+    if (!settings.holds) {
+        return;
+    }
+    const int mark = GATE_MARK;
+    const struct sockaddr_in to = {.sin_family = AF_INET,
+                                   .sin_port = htons((uint16_t)settings.listen),
+                                   .sin_addr.s_addr = inet_addr(PROBE_ADDRESS)};
+    const int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    bool good = fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_MARK, &mark, sizeof mark) == 0;
+    for (int i = 0; good && i <= UNCLAIMED_BYTES / DATAGRAM_BYTES; i++) {
+        good = sendto(fd, "", 0, 0, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EPERM;
+    }
+    if (!good && !has_failed) {
+        service_log("cannot send to " PROBE_ADDRESS ": %s; until the interface lo is up, mail "
+                    "passes if this process is killed",
+                    strerror(errno));
+    }
+    has_failed = !good;
+    (void)close(fd);
+}
+
+static bool write_relay_mode_table(FILE *out) {
+    (void)fprintf(out, "chain lead { meta l4proto tcp redirect to :%d; }; ", (int)settings.listen);
+    return write_relay_match_rules(out, "nat", AFTER_NAT);
+}
+
+static bool write_relay_hold_table(FILE *out) {
+    (void)fputs("chain ends { type nat hook output priority 0; ct state invalid accept; }; ", out);
+    if (settings.holds) {
+        write_copy_detection_rules(out);
+        (void)fputs("chain lead { " ACCEPT_IF_COPY "drop; }; ", out);
+    }
+    return !settings.holds || write_relay_match_rules(out, "filter", AFTER_GATE);
+}
+
+/* With br_netfilter, the forward hook also sees frames that a bridge only switches. The rules name
+ * each bridge, because Linux before 5.19 refuses `fib ... oif` in this hook. */
+static bool write_direct_match_rules(FILE *out, int priority) {
+    const bool good = write_match_chains(out);
+    (void)fputs("chain guests { ", out);
+    write_accept_from_uplinks(out);
+    for (size_t i = 0; i < host_networks.bridges.count; i++) {
+        write_interface_match(out, "iif", host_networks.bridges.index[i]);
+        write_interface_match(out, "oif", host_networks.bridges.index[i]);
+        (void)fputs("accept; ", out);
+    }
+    write_container_rules(out, "iif", "fib daddr type unicast goto ports");
+    (void)fprintf(out,
+                  "}; chain host { type filter hook output priority %d; " SYN "goto ports; }; "
+                  "chain forwarded { type filter hook forward priority %d; " SYN "goto guests; }; ",
+                  priority, priority);
+    return good;
+}
+
+/* Not all kernels tell the log a packet's conntrack zone, so log a SYN once for each bit of that.
+ */
+static void write_conntrack_zone_log_rules(FILE *out, int group) {
+    (void)fputs("chain zone { ct original zone 0 accept; ", out);
+    for (unsigned bit = 1; bit <= UINT16_MAX; bit <<= 1) {
+        (void)fprintf(out,
+                      "ct original zone & %u != 0 log prefix \"" LOG_ZONE
+                      "%u\" group %d queue-threshold 1; ",
+                      bit, bit, group);
+    }
+    (void)fputs("}; ", out);
+}
+
+/* The log gets each SYN before source NAT, and FINs and resets at once. Of the data it gets the
+ * last packet of each write, in batches. */
+static void write_log_rules(FILE *out, int group) {
+    (void)fprintf(out,
+                  "chain watch { tcp flags & rst != 0 log group %d queue-threshold 1 accept; "
+                  "tcp flags & syn != 0 log group %d accept; ct label %d accept; "
+                  "tcp flags & fin != 0 log group %d queue-threshold 1 accept; }; "
+                  "chain written { ct label %d accept; ct direction reply log group %d accept; "
+                  "log group %d snaplen 128; }; ",
+                  group, group, LABEL_INSPECTED, group, LABEL_INSPECTED, group, group);
+    (void)fprintf(out,
+                  "chain chosen { tcp flags & (syn | rst | fin) != 0 goto control; "
+                  "tcp flags & psh != 0 ct label %d goto written; }; ",
+                  LABEL_ADMITTED);
+    (void)fprintf(out,
+                  "chain control { " SYN "log group %d queue-threshold 1 %s; "
+                  "ct label %d goto watch; tcp flags & syn != 0 drop; }; "
+                  "chain watch_in { type filter hook input priority 1999999999; "
+                  "ct label %d goto chosen; }; "
+                  "chain watch_out { type filter hook postrouting priority -401; "
+                  "ct label %d ct direction original drop; ct label %d goto chosen; }; ",
+                  group, settings.has_zones ? "goto zone" : "accept", LABEL_ADMITTED, LABEL_CHOSEN,
+                  LABEL_REFUSED, LABEL_CHOSEN);
+}
+
+static bool write_direct_mode_table(FILE *out) {
+    const int group = (int)settings.listen - 1;
+    (void)fprintf(out,
+                  "chain lead { ct state invalid,untracked log prefix \"" LOG_UNTRACKED
+                  "\" group %d drop; ct label set %d; }; "
+                  "chain probe { type filter hook output priority %d; ip daddr " PROBE_ADDRESS
+                  " tcp dport %d " SYN "ct label set %d; }; ",
+                  group, LABEL_CHOSEN, AFTER_NAT, (int)settings.listen, LABEL_CHOSEN);
+    if (settings.has_zones) {
+        write_conntrack_zone_log_rules(out, group);
+    }
+    write_log_rules(out, group);
+    return write_direct_match_rules(out, AFTER_NAT);
+}
+
+/* Without a gate, the label lets the next one find the connections that have passed. Mail for
+ * containers of this host waits, too, because only a gate knows whether a limit names them. */
+static bool write_direct_hold_table(FILE *out) {
+    if (!settings.holds) {
+        (void)fprintf(out, "chain lead { ct label set %d; }; ", LABEL_CHOSEN);
+    } else {
+        write_copy_detection_rules(out);
+        (void)fprintf(out,
+                      "chain lead { ct label %d accept; " ACCEPT_IF_COPY
+                      "ct state invalid,untracked drop; ct label set %d; }; "
+                      "chain unseen { type filter hook postrouting priority 2000000002; "
+                      "ct label %d accept; ct label %d " SYN "drop; }; ",
+                      LABEL_CHOSEN, LABEL_CHOSEN, LABEL_ADMITTED, LABEL_CHOSEN);
+    }
+    return write_direct_match_rules(out, AFTER_GATE);
+}
+
+/* The log gets the DNS answers that this host receives, and those that it gives to containers. */
+static void write_dns_log_rules(FILE *out, int group) {
+    (void)fprintf(out,
+                  "chain answer { meta l4proto udp log group %d; meta l4proto tcp log group %d; }; "
+                  "chain own_answer { ",
+                  group, group);
+    write_container_rules(out, "oif", "goto answer");
+    (void)fputs("}; chain answers { type filter hook prerouting priority 0; "
+                "th sport 53 ct direction reply goto answer; }; "
+                "chain own_answers { type filter hook output priority 0; "
+                "th sport 53 ct direction reply goto own_answer; }; ",
+                out);
+}
+
+/* @return the commands that replace both tables; free() them. NULL, after a message */
+static char *write_nftables_tables(void) {
+    char *text = NULL;
+    size_t size = 0;
+    FILE *out = open_memstream(&text, &size);
+    if (out == NULL) {
+        service_log("out of memory");
+        return NULL;
+    }
+    host_networks_read();
+    (void)fputs("table " GATE " { flags owner; }; flush table " GATE "; table " GATE
+                " { flags owner; ",
+                out);
+    bool good = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
+    write_dns_log_rules(out, (int)settings.listen);
+    (void)fputs("}; table " HOLD "; flush table " HOLD "; table " HOLD " { ", out);
+    good = good && (settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out));
+    (void)fputs(settings.holds ? "}; flush set " HOLD " copied" : "}", out);
+    if (fclose(out) != 0 || !good) {
+        free(text);
+        return NULL;
+    }
+    return text;
+}
+
+bool firewall_check_settings(void) {
+    char *text = write_nftables_tables();
+    const bool good = text != NULL;
+    free(text);
+    return good;
+}
+
+static char *loaded;         /* the commands that were run last */
+static uint64_t loaded_hash; /* of the rules that they have put into slotshare_hold */
+static bool is_loaded;
+
+static void add_rule_to_hash(const struct nlmsghdr *rule, void *arg) {
+    uint64_t *hash = arg;
+    const size_t head = sizeof(struct nfgenmsg); /* it changes with any other table */
+    *hash = XXH3_64bits_withSeed(mnl_nlmsg_get_payload_offset(rule, head),
+                                 mnl_nlmsg_get_payload_len(rule) - head, *hash);
+}
+
+/* Hash the rules of slotshare_hold, which others can change. chain: NULL: all
+ * @return 0: there are none; UINT64_MAX: they cannot be read */
+static uint64_t hash_hold_rules(const char *chain) {
+    union netlink_request room = {.bytes = {0}};
+    uint64_t hash = 0;
+    struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE,
+                                                     NLM_F_DUMP, NFPROTO_INET, 0);
+    mnl_attr_put_strz(request, NFTA_RULE_TABLE, "slotshare_hold");
+    if (chain != NULL) {
+        mnl_attr_put_strz(request, NFTA_RULE_CHAIN, chain);
+    }
+    return netlink_dump(request, add_rule_to_hash, &hash) ? hash : UINT64_MAX;
+}
+
+static bool load_tables(int tries) {
+    if (!run_nft(loaded, tries)) {
+        return false;
+    }
+    mark_hold_table_as_original();
+    loaded_hash = hash_hold_rules(NULL);
+    return true;
+}
+
+/* nft keeps each command in its history for ever, so load the rules only if they have changed. */
+bool firewall_update(void) {
+    enum { FIRST_TRIES = 10 };
+    char *text = write_nftables_tables();
+    if (line >= 0 && poll(&(struct pollfd){.fd = line}, 1, 0) > 0) {
+        service_log("nft has ended, so the rules are loaded again");
+        (void)close(line);
+        (void)waitpid(child, NULL, 0);
+        line = -1;
+    }
+    if (text == NULL || (line >= 0 && loaded != NULL && strcmp(text, loaded) == 0 &&
+                         hash_hold_rules(NULL) == loaded_hash)) {
+        free(text);
+        mark_hold_table_as_original();
+        return line >= 0; /* if a user is unknown now, the rules stay */
+    }
+    free(loaded);
+    loaded = text;
+    const bool good = load_tables(is_loaded ? 1 : FIRST_TRIES);
+    is_loaded = is_loaded || good;
+    return good;
+}
+
+bool firewall_is_loaded(void) {
+    return is_loaded;
+}
+
+bool firewall_reload_if_removed(void) {
+    return hash_hold_rules(settings.relay ? "ends" : "host") != 0 || line < 0 || load_tables(1) ||
+           firewall_update();
+}
+
+void firewall_hold_new_connections(void) {
+    (void)run_nft("insert rule " GATE " lead drop", 1);
+}
+
+void firewall_keep_only_hold_table(void) {
+    (void)close(line);
+    if (child > 0) {
+        (void)waitpid(child, NULL, 0);
+    }
+}
+
+bool firewall_remove(void) {
+    const bool good = run_nft("table " HOLD "; delete table " HOLD, 1);
+    firewall_keep_only_hold_table();
+    return good;
+}

@@ -1,0 +1,619 @@
+/* SPDX-License-Identifier: MIT */
+/* The relay mode (--relay), a transparent TCP proxy. A relayed connection has two sides: the client
+ * is the program that connected to the gate, and the server is the receiver.
+ *
+ * The relay has no buffers. It peeks at the data in one socket, sends it to the other, and consumes
+ * only what that has accepted, so TCP's own flow control reaches from end to end. Events are
+ * edge-triggered, so each side remembers whether it has data.
+ *
+ * The decisions are those of flow.h. But the relay can park an idle plain connection, and later
+ * reconnect without the program noticing. So it gives way as soon as anybody waits, and a program
+ * that sends all the time does so between two messages. */
+#include <errno.h>
+#include <netinet/tcp.h>
+#include <string.h>
+#include <strings.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include <urcu/compiler.h>
+
+#include "shm/system/clock.h"
+#include "tools/adapters/gate/flows/flow.h"
+#include "tools/adapters/gate/netfilter/conntrack.h"
+
+enum {
+    ORIGINAL_ADDRESS = 80, /* netfilter's socket option, for IPv4 and IPv6 */
+    CONNECT_MS = 20000,
+    REPLY_MS = 30000,   /* for a reply to a program that has closed its side */
+    PARKED_MS = 600000, /* longer than receivers wait for a command */
+    TURN_MS = 5000      /* a program that sends all the time keeps a wanted slot for so long */
+};
+
+/* What the program believes. Unless its session is live, it gets no data of the receiver. */
+enum session {
+    SESSION_LIVE,
+    SESSION_REFUSED, /* it has got a 421 */
+    SESSION_PARKED,  /* it takes the connection for open, from its eviction until it is resumed */
+    SESSION_REPLAYED /* the same, and a new connection has got its EHLO */
+};
+
+struct side {
+    struct watcher watcher;
+    struct flow *flow;
+    int fd;
+    bool has_data, hung_up, is_reset;
+};
+
+struct relayed {
+    struct side client, server; /* the program, and the receiver */
+    enum session session;
+    bool has_ended;  /* the program sends no more */
+    bool is_counted; /* the limits have admitted the next command, but the socket had no room */
+    struct smtp_tracker smtp;
+};
+
+#define GATE_ENDS "the gate ends, try again later"
+
+static char chunk[128 * 1024];
+static bool is_stopping;
+
+static bool is_parked_without_server(const struct flow *flow) {
+    return flow->relayed->session >= SESSION_PARKED;
+}
+
+/* ---- ending ---- */
+
+static void close_relay_socket(struct side *side) {
+    if (side->fd >= 0) {
+        gate_unwatch_fd(side->fd);
+        (void)close(side->fd);
+    }
+    side->fd = -1;
+    side->has_data = side->hung_up = false;
+}
+
+static void close_both_sides(struct flow *flow) {
+    close_relay_socket(&flow->relayed->server);
+    close_relay_socket(&flow->relayed->client);
+}
+
+/* Close the connection to the receiver, and go on in a stage without a slot. */
+static void close_server(struct flow *flow, enum flow_stage stage) {
+    close_relay_socket(&flow->relayed->server);
+    flow_set_stage(flow, stage);
+}
+
+/* A socket that is closed with unread data is reset, which can destroy the last reply. */
+static void end_connection(struct flow *flow) {
+    close_server(flow, FLOW_ENDING);
+    if (flow->relayed->has_ended || shutdown(flow->relayed->client.fd, SHUT_WR) != 0) {
+        flow_end(flow);
+    }
+}
+
+static void send_text(int fd, const char *text) {
+    (void)send(fd, text, strlen(text), MSG_NOSIGNAL);
+}
+
+static void send_421(int fd, const struct flow *flow, const char *code, const char *reason) {
+    char text[PACKET_TEXT_MAX];
+    flow_format_421(text, flow, code, reason);
+    send_text(fd, text);
+}
+
+/* Tell the program why its connection ends. With TLS that is impossible, and it goes on hearing the
+ * receiver, which may still owe it a reply. */
+static void send_client_closing_reply(struct flow *flow, const char *code, const char *reason) {
+    flow_log_end(flow, reason);
+    if (!flow->relayed->smtp.in_tls) {
+        send_421(flow->relayed->client.fd, flow, code, reason);
+        flow->relayed->session = SESSION_REFUSED;
+    }
+}
+
+static void refuse_connection(struct flow *flow, const char *code, const char *reason) {
+    send_client_closing_reply(flow, code, reason);
+    end_connection(flow);
+}
+
+static void refuse_waiting_connection(struct flow *flow, const char *reason) {
+    refuse_connection(flow, "4.3.2", reason);
+}
+
+static void reset_server_on_close(const struct flow *flow) {
+    (void)setsockopt(flow->relayed->server.fd, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0},
+                     sizeof(struct linger));
+}
+
+/* The slot is released at once, and only a reset ends the connection at the receiver as soon. */
+static void abort_connection_with_reset(struct flow *flow, const char *reason) {
+    reset_server_on_close(flow);
+    refuse_connection(flow, "4.4.2", reason);
+}
+
+static void half_close_server(struct flow *flow) {
+    (void)shutdown(flow->relayed->server.fd, SHUT_WR);
+    flow_set_stage(flow, FLOW_LEAVING);
+}
+
+/* End the connection to the receiver, although the program has not.
+ * @param reason  for the program; NULL: it is parked */
+static void close_server_side_early(struct flow *flow, const char *reason) {
+    if (smtp_phase(&flow->relayed->smtp) == SMTP_IDLE) {
+        send_text(flow->relayed->server.fd, "QUIT\r\n");
+    }
+    if (reason != NULL) {
+        send_client_closing_reply(flow, "4.4.2", reason);
+    } else {
+        flow->relayed->session = SESSION_PARKED;
+    }
+    half_close_server(flow);
+}
+
+static bool close_idle_connection(struct flow *flow, const char *reason) {
+    close_server_side_early(flow, smtp_tracker_can_reconnect(&flow->relayed->smtp) ? NULL : reason);
+    return true;
+}
+
+static enum smtp_phase connection_phase(const struct flow *flow) {
+    const struct relayed *relayed = flow->relayed;
+    const bool has_data =
+        relayed->server.has_data || (relayed->client.has_data && flow->paused_at == 0);
+    return has_data ? SMTP_BUSY : smtp_phase(&relayed->smtp);
+}
+
+/* ---- connecting ---- */
+
+static void on_socket_event(struct watcher *self, uint32_t events);
+
+static bool add_side_to_epoll(struct flow *flow, struct side *side, int fd) {
+    *side = (struct side){.watcher = {on_socket_event}, .flow = flow, .fd = fd};
+    return gate_watch_fd(fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, &side->watcher);
+}
+
+static bool set_relay_socket_options(int fd) {
+    const int yes = 1, room = 64 * 1024; /* a program must feel a slow receiver */
+    return setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &yes, sizeof yes) == 0 &&
+           setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &room, sizeof room) == 0 &&
+           setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &room, sizeof room) == 0 &&
+           setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &yes, sizeof yes) == 0;
+}
+
+static void connect_server(struct flow *flow, bool is_new) {
+    if (!is_new) {
+        return; /* it has only got another slot */
+    }
+    const int yes = 1, mark = GATE_MARK;
+    const union address *to = &flow->path.tuple.to;
+    union address from = flow->path.tuple.from;
+    from.v4.sin_port = 0;
+    const int fd = socket(to->any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    flow->relayed->server.fd = fd;
+    flow->passed_at = flow->since;
+    if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_MARK, &mark, sizeof mark) != 0 ||
+        setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &yes, sizeof yes) != 0 ||
+        setsockopt(fd, IPPROTO_IP, IP_FREEBIND, &yes, sizeof yes) != 0 ||
+        (flow->path.is_local && bind(fd, &from.any, address_size(&from)) != 0) ||
+        (connect(fd, &to->any, address_size(to)) != 0 && errno != EINPROGRESS) ||
+        !set_relay_socket_options(fd) || !add_side_to_epoll(flow, &flow->relayed->server, fd)) {
+        refuse_connection(flow, "4.4.1", strerror(errno));
+    }
+}
+
+/* ---- data ---- */
+
+/* Look at the data of a side. @return its size; 0: there is none now; -1: the side has ended */
+static ssize_t peek_socket_data(struct side *side) {
+    const ssize_t size = side->has_data ? recv(side->fd, chunk, sizeof chunk, MSG_PEEK) : -1;
+    if (size < 0 && (!side->has_data || errno == EAGAIN)) {
+        side->has_data = false;
+        return 0;
+    }
+    return size > 0 ? size : -1;
+}
+
+/* Remove `used` of the `size` bytes that peek_socket_data() has found. */
+static void consume_socket_data(struct side *side, ssize_t used, ssize_t size) {
+    (void)recv(side->fd, chunk, (size_t)used, MSG_TRUNC);
+    side->has_data = used < size || size == sizeof chunk || side->hung_up;
+    side->flow->active_at = clock_ms();
+}
+
+/* @return the bytes that the side has taken, or would have; 0: it has no room */
+static ssize_t forward_data(const struct side *to, ssize_t size) {
+    const ssize_t sent = send(to->fd, chunk, (size_t)size, MSG_NOSIGNAL);
+    return sent >= 0 ? sent : errno == EAGAIN ? 0 : size; /* reading finds that it has ended */
+}
+
+static void report_reply(void *flow, const char *line) {
+    flow_report_reply(flow, line);
+}
+
+static void track_replies(struct flow *flow, size_t size) {
+    struct smtp_tracker *smtp = &flow->relayed->smtp;
+    const bool was_lost = smtp->is_lost;
+    if (was_lost && !smtp->is_answered) {
+        counting_note_opaque_reply(flow);
+    }
+    smtp_tracker_on_reply(smtp, chunk, size, report_reply, flow);
+    if (smtp->is_lost && !was_lost) {
+        counting_note_stream_is_opaque(flow);
+    }
+}
+
+static void forward_from_server(struct flow *flow) {
+    struct relayed *relayed = flow->relayed;
+    ssize_t size;
+    while ((size = peek_socket_data(&relayed->server)) > 0) {
+        const ssize_t used =
+            relayed->session == SESSION_LIVE ? forward_data(&relayed->client, size) : size;
+        if (used == 0) {
+            return;
+        }
+        track_replies(flow, (size_t)used);
+        consume_socket_data(&relayed->server, used, size);
+    }
+    if (size < 0 && flow->stage == FLOW_RESUMING) {
+        abort_connection_with_reset(flow, "the receiver has closed a new connection");
+    } else if (size < 0 && is_parked_without_server(flow)) {
+        close_server(flow, FLOW_PARKED);
+    } else if (size < 0) {
+        end_connection(flow);
+    }
+}
+
+/* Can the program make this step now? */
+static bool admit_smtp_command(struct flow *flow, enum smtp_step step) {
+    const struct smtp_tracker *smtp = &flow->relayed->smtp;
+    if (step == STEP_MAIL && smtp->messages > 0 && smtp_tracker_can_reconnect(smtp) &&
+        (is_stopping || eviction_should_yield_slot(flow, TURN_MS))) {
+        close_server_side_early(flow, NULL);
+        return false;
+    }
+    const int result = counting_admit_smtp_command(flow, smtp, step);
+    if (result == SLOTSHARE_OK) {
+        flow->paused_at = 0;
+        return true;
+    }
+    const char *reason = counting_delay_smtp_command(flow, smtp, result);
+    if (reason != NULL) {
+        close_server_side_early(flow, reason);
+    }
+    return false;
+}
+
+static void forward_from_client(struct flow *flow) {
+    struct relayed *relayed = flow->relayed;
+    struct smtp_tracker *smtp = &relayed->smtp;
+    ssize_t size;
+    while ((size = peek_socket_data(&relayed->client)) > 0) {
+        if (!relayed->is_counted &&
+            !admit_smtp_command(flow, smtp_tracker_classify_command(smtp, chunk, (size_t)size))) {
+            return;
+        }
+        struct smtp_tracker after = *smtp;
+        const ssize_t part = (ssize_t)smtp_tracker_on_command(&after, chunk, (size_t)size);
+        const ssize_t used = forward_data(&relayed->server, part);
+        relayed->is_counted = used == 0;
+        if (used == 0) {
+            return;
+        }
+        if (used < part) {
+            after = *smtp;
+            (void)smtp_tracker_on_command(&after, chunk, (size_t)used);
+        }
+        if (after.is_lost && !smtp->is_lost) {
+            counting_note_stream_is_opaque(flow);
+        } else if (after.messages != smtp->messages) { /* a MAIL that came in pieces was no step */
+            counting_count_unseen_message(flow);
+        }
+        *smtp = after;
+        flow->reports = 0;
+        consume_socket_data(&relayed->client, used, size);
+    }
+    if (size < 0) {
+        relayed->has_ended = true;
+        half_close_server(flow);
+    }
+}
+
+/* ---- stages ---- */
+
+static void finish_connect(struct flow *flow) {
+    struct relayed *relayed = flow->relayed;
+    union address peer;
+    socklen_t size = sizeof peer;
+    if (getpeername(relayed->server.fd, &peer.any, &size) == 0 ||
+        recv(relayed->server.fd, chunk, 1, MSG_PEEK) > 0) { /* a refusal, and then a reset */
+        smtp_tracker_begin(&relayed->smtp);
+        flow_set_stage(flow, is_parked_without_server(flow) ? FLOW_RESUMING : FLOW_OPEN);
+        flow->active_at = flow->since;
+    } else if (errno != EAGAIN) {
+        refuse_connection(flow, "4.4.1", strerror(errno));
+    }
+}
+
+static void resume_session(struct flow *flow) {
+    struct relayed *relayed = flow->relayed;
+    struct smtp_tracker *smtp = &relayed->smtp;
+    if (smtp->awaited > 0) {
+        return;
+    }
+    if (smtp->code / 100 != 2 || smtp->is_lost) {
+        smtp->reply.text[strcspn(smtp->reply.text, "\r\n")] = '\0';
+        close_server_side_early(flow, smtp->reply.text);
+    } else if (relayed->session == SESSION_PARKED && smtp->hello.length > 0) {
+        relayed->session = SESSION_REPLAYED;
+        smtp->awaited++;
+        send_text(relayed->server.fd, smtp->hello.text);
+    } else {
+        relayed->session = SESSION_LIVE;
+        flow_set_stage(flow, FLOW_OPEN);
+    }
+}
+
+/* The waiter for which it was parked needs a moment to get the slot, so do not take that back. */
+static void reconnect_on_client_command(struct flow *flow) {
+    const ssize_t size = peek_socket_data(&flow->relayed->client);
+    if (size >= 4 && strncasecmp(chunk, "QUIT", 4) == 0) {
+        send_text(flow->relayed->client.fd, "221 2.0.0 Bye\r\n");
+        end_connection(flow);
+    } else if (size < 0) {
+        end_connection(flow);
+    } else if (size > 0 && clock_ms() - flow->since >= SWEEP_MS) {
+        flow->paused_at = flow->excess_at = flow->look_at = 0;
+        flow_set_stage(flow, FLOW_WAITING);
+        admission_request_slot(flow);
+    }
+}
+
+static void discard_client_data(struct flow *flow) {
+    ssize_t size;
+    while ((size = peek_socket_data(&flow->relayed->client)) > 0) {
+        consume_socket_data(&flow->relayed->client, size, size);
+    }
+    if (size < 0) {
+        flow_end(flow);
+    }
+}
+
+/* Do all that is possible now. */
+static void advance_connection(struct flow *flow) {
+    struct side *client = &flow->relayed->client;
+    for (enum flow_stage stage = FLOW_GONE; stage != flow->stage;) {
+        stage = flow->stage;
+        /* A connection that has reached the receiver keeps its slot until that has closed it. */
+        if (stage == FLOW_CONNECTING && !(client->hung_up && is_parked_without_server(flow))) {
+            finish_connect(flow);
+        }
+        if (flow->stage <= FLOW_CONNECTING && client->hung_up &&
+            (is_parked_without_server(flow) || peek_socket_data(client) <= 0)) {
+            end_connection(flow); /* the program has given up */
+        } else if (stage == FLOW_RESUMING || stage == FLOW_OPEN || stage == FLOW_LEAVING) {
+            forward_from_server(flow);
+        } else if (stage == FLOW_PARKED) {
+            reconnect_on_client_command(flow);
+        } else if (stage == FLOW_ENDING) {
+            discard_client_data(flow);
+        }
+        if (stage == FLOW_RESUMING && flow->stage == FLOW_RESUMING) {
+            resume_session(flow);
+        } else if (stage == FLOW_OPEN && flow->stage == FLOW_OPEN) {
+            forward_from_client(flow);
+        }
+    }
+}
+
+static void on_socket_event(struct watcher *self, uint32_t events) {
+    struct side *side = caa_container_of(self, struct side, watcher);
+    side->has_data = side->has_data || events != EPOLLOUT;
+    side->hung_up = side->hung_up || (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
+    side->is_reset = side->is_reset || (events & EPOLLERR) != 0;
+    advance_connection(side->flow);
+}
+
+/* ---- new connections ---- */
+
+/* Fill in a path that has the program's address. @return false: the firewall has not led it here */
+static bool read_original_destination(int fd, struct path *path) {
+    struct tuple *tuple = &path->tuple;
+    const int family = tuple->from.any.sa_family;
+    union address local = {0};
+    struct tracked entry;
+    socklen_t size = sizeof local, to_size = address_size(&tuple->from);
+    if (getsockname(fd, &local.any, &size) != 0 ||
+        getsockopt(fd, family == AF_INET ? IPPROTO_IP : IPPROTO_IPV6, ORIGINAL_ADDRESS, &tuple->to,
+                   &to_size) != 0 ||
+        ip_port(&tuple->to.any) == settings.listen) {
+        return false;
+    }
+    path->outer = tuple->from;
+    path->is_local = ip_is_loopback(&local.any);
+    if (!path->is_local) { /* receivers see the address that the gate connects from */
+        const int probe = socket(family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+        if (connect(probe, &tuple->to.any, address_size(&tuple->to)) == 0) {
+            (void)getsockname(probe, &path->outer.any, &(socklen_t){sizeof path->outer});
+        }
+        (void)close(probe);
+    } else if (conntrack_find(&(struct tuple){local, tuple->from}, 0, &entry)) {
+        tuple->from.v4.sin_port =
+            entry.tuple.from.v4.sin_port; /* the firewall can have changed it */
+    }
+    return true;
+}
+
+static void begin_connection(int fd, const struct path *path) {
+    const struct flow initial = flow_init_for_network_path(path);
+    struct flow *flow = flow_add(&initial);
+    if (flow == NULL) {
+        flow_log_end(&initial, TOO_MANY_FLOWS);
+        send_421(fd, &initial, "4.3.2", TOO_MANY_FLOWS);
+        (void)close(fd);
+        return;
+    }
+    flow->relayed->server.fd = -1;
+    if (add_side_to_epoll(flow, &flow->relayed->client, fd)) {
+        flow->slot_owner = slot_owner_find(path);
+        admission_request_slot(flow);
+    } else {
+        flow_end(flow);
+    }
+}
+
+static void accept_connections(int listener) {
+    enum { AT_ONCE = 64 };
+    for (int i = 0; i < AT_ONCE; i++) {
+        struct path path = {0};
+        socklen_t size = sizeof path.tuple.from;
+        const int fd = accept4(listener, &path.tuple.from.any, &size, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        if (fd < 0) {
+            return;
+        }
+        if (read_original_destination(fd, &path)) {
+            begin_connection(fd, &path);
+        } else {
+            (void)close(fd);
+        }
+    }
+}
+
+/* ---- time ---- */
+
+static void check_open_connection(struct flow *flow, int64_t now) {
+    struct relayed *relayed = flow->relayed;
+    (void)counting_refresh_limits(flow);
+    if (relayed->client.is_reset) {
+        reset_server_on_close(flow);
+        flow_end(flow);
+    } else if (is_stopping && flow_is_idle(flow, now)) {
+        (void)close_idle_connection(flow, GATE_ENDS);
+    }
+}
+
+static void check_connection(struct flow *flow, int64_t now) {
+    const struct relayed *relayed = flow->relayed;
+    const int64_t age_ms = now - flow->since;
+    const bool awaits_reply =
+        relayed->session == SESSION_LIVE && !relayed->smtp.is_lost && relayed->smtp.awaited > 0;
+    if (flow->stage == FLOW_OPEN) {
+        check_open_connection(flow, now);
+    } else if ((flow->stage == FLOW_CONNECTING || flow->stage == FLOW_RESUMING) &&
+               age_ms >= CONNECT_MS) {
+        refuse_connection(flow, "4.4.1", strerror(ETIMEDOUT));
+    } else if (flow->stage == FLOW_LEAVING && is_parked_without_server(flow) &&
+               age_ms >= CLOSE_MS) {
+        close_server(flow, FLOW_PARKED);
+    } else if ((flow->stage == FLOW_LEAVING && age_ms >= (awaits_reply ? REPLY_MS : CLOSE_MS)) ||
+               (flow->stage == FLOW_PARKED && age_ms >= PARKED_MS)) {
+        end_connection(flow);
+    } else if (flow->stage == FLOW_ENDING && age_ms >= CLOSE_MS) {
+        flow_end(flow);
+    }
+    advance_connection(flow);
+}
+
+/* ---- start and stop ---- */
+
+struct listener {
+    struct watcher watcher; /* its entry in the event loop; must be the first field */
+    int fd;
+};
+
+static void on_listener_ready(struct watcher *self, uint32_t events) {
+    (void)events;
+    accept_connections(((const struct listener *)self)->fd);
+}
+
+/* Containers reach the relay at the address of their network's interface, so it listens on all.
+ * @return false, after a message */
+static bool open_relay_listener(struct listener *listener, int family) {
+    const int yes = 1, segment_bytes = GATE_SEGMENT_BYTES;
+    union address all = {
+        .v6 = {.sin6_family = (sa_family_t)family, .sin6_port = htons((uint16_t)settings.listen)}};
+    const int fd = socket(family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    *listener = (struct listener){{on_listener_ready}, fd};
+    if (fd < 0 && errno == EAFNOSUPPORT) {
+        return true;
+    }
+    (void)setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &yes, sizeof yes);
+    if (!set_relay_socket_options(fd) ||
+        setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
+        setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &segment_bytes, sizeof segment_bytes) != 0 ||
+        bind(fd, &all.any, address_size(&all)) != 0 || listen(fd, SOMAXCONN) != 0 ||
+        !gate_watch_fd(fd, EPOLLIN, &listener->watcher)) {
+        service_log(
+            "cannot listen on port %d: %s; if no other gate runs, choose a port with --listen",
+            (int)settings.listen, strerror(errno));
+        return false;
+    }
+    return true;
+}
+
+/* Each relayed connection needs two descriptors. */
+static void raise_connection_limit(void) {
+    enum { OTHERS = 64 };
+    const uint64_t files = service_raise_fd_limit();
+    const uint64_t most = files > OTHERS ? (files - OTHERS) / 2 : 0;
+    flows_most = most < FLOWS_MAX ? (size_t)most : FLOWS_MAX;
+}
+
+static bool start_relay(void) {
+    static struct listener v4, v6;
+    raise_connection_limit();
+    return open_relay_listener(&v4, AF_INET) && open_relay_listener(&v6, AF_INET6);
+}
+
+/* Has any connection a slot, or does it wait for one? */
+static bool any_connection_is_busy(void) {
+    const struct flow *flow;
+    cds_list_for_each_entry(flow, &flows, place) {
+        if (flow->stage < FLOW_PARKED) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Handle events until no connection is busy, for at most this time. */
+static void finish_busy_connections(int64_t for_ms) {
+    for (const int64_t end = clock_ms() + for_ms; any_connection_is_busy() && clock_ms() < end;) {
+        gate_handle_events(SWEEP_MS);
+        flows_sweep();
+    }
+}
+
+/* End all connections, within CLOSE_MS. */
+static void end_all_connections(void) {
+    struct flow *flow;
+    cds_list_for_each_entry(flow, &flows, place) {
+        if (flow->stage == FLOW_RESUMING || flow->stage == FLOW_OPEN) {
+            close_server_side_early(flow, GATE_ENDS);
+        } else if (flow->stage == FLOW_LEAVING && is_parked_without_server(flow)) {
+            flow->relayed->session = SESSION_REFUSED;
+        } else if (flow->stage <= FLOW_CONNECTING || flow->stage == FLOW_PARKED) {
+            refuse_waiting_connection(flow, GATE_ENDS);
+        }
+    }
+}
+
+static void stop_relay(bool is_off) {
+    enum { FINISH_MS = 10000 };
+    (void)is_off;
+    is_stopping = true;
+    firewall_hold_new_connections();
+    finish_busy_connections(FINISH_MS);
+    end_all_connections();
+    finish_busy_connections(CLOSE_MS + SWEEP_MS);
+}
+
+const struct mode relay_mode = {.start = start_relay,
+                                .stop = stop_relay,
+                                .part_size = sizeof(struct relayed),
+                                .admitted = connect_server,
+                                .refuse = refuse_waiting_connection,
+                                .check = check_connection,
+                                .phase = connection_phase,
+                                .close_idle = close_idle_connection,
+                                .cut = abort_connection_with_reset,
+                                .ended = close_both_sides};

@@ -1,0 +1,106 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * When the gate opens and closes its segment (tools/adapters/lib/service/supervisor.h). A segment
+ * that was removed or replaced stays open until its last connection has ended, because the new
+ * segment would not count those connections.
+ */
+#include <slotshare/stat.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include "conf/conf.h"
+#include "shm/system/clock.h"
+#include "tools/adapters/gate/flows/flow.h"
+#include "tools/adapters/gate/keeper.h"
+#include "tools/lib/safe_call.h"
+
+struct segment_facts segment_facts;
+
+static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
+    struct segment_location place = settings.place;
+    int result = open_segment_at(&place, out, error, size);
+    (void)self;
+    if (result == SLOTSHARE_EGONE && place.config == NULL) {
+        /* On a single host, nobody else may create the segment. */
+        place.config = conf_find_usual_file();
+        result = open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
+    }
+    if (result != SLOTSHARE_OK) {
+        keeper_hold_unadopted_slots(); /* without a segment, the slots cannot be taken over */
+    }
+    return result;
+}
+
+static void hand_slots_to_keeper(struct supervisor *self) {
+    int kept = keeper_inherited_fd();
+    if (kept < 0 || settings.mode->take_over == NULL || !settings.mode->take_over(kept)) {
+        keeper_hold_unadopted_slots();
+        kept = slotshare_keep_fd(self->handle);
+    }
+    if (kept >= 0) {
+        keeper_start(kept, settings.mode->take_over != NULL);
+    }
+}
+
+static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
+    static struct watcher queue = {admission_handle_granted_slots};
+    (void)self;
+    return gate_watch_fd(fd, EPOLLIN, &queue);
+}
+
+static void prepare_to_close_segment(struct supervisor *self) {
+    keeper_end();
+    gate_unwatch_fd(slotshare_queue_fd(self->queue));
+}
+
+static void log_segment_open_result(struct supervisor *self) {
+    if (self->result == SLOTSHARE_OK) {
+        service_log("the segment is available again");
+    } else {
+        service_log("%s; until this is fixed, mail %s", self->reason,
+                    slotshare_must_hold(self->result) ? "waits" : "has no limits");
+    }
+}
+
+static const struct supervisor_policy policy = {.open_every_ms = 500,
+                                                .check_every_ms = 500,
+                                                .open = open_segment,
+                                                .opened = hand_slots_to_keeper,
+                                                .watch = watch_slot_queue_fd,
+                                                .closing = prepare_to_close_segment,
+                                                .changed = log_segment_open_result};
+
+struct supervisor gate_segment = {.policy = &policy, .result = SLOTSHARE_EGONE};
+
+/* The keeper has a descriptor already. But after an exec() this process has the same pid, so the
+ * segment must know that it no longer has the slots. */
+void gate_segment_hand_over(void) {
+    gate_unwatch_fd(slotshare_queue_fd(gate_segment.queue));
+    slotshare_queue_close(gate_segment.queue);
+    (void)close(slotshare_leave(gate_segment.handle));
+    gate_segment.queue = NULL;
+    gate_segment.handle = NULL;
+}
+
+bool gate_segment_maintain(void) {
+    const int64_t now = clock_ms();
+    struct slotshare_segment_stat stat;
+    if (now >= gate_segment.due_at && supervisor_is_retiring(&gate_segment) &&
+        gate_segment.uses == 0) {
+        supervisor_close(&gate_segment);
+        if (gate_segment.result == SLOTSHARE_EBUSY) {
+            return false;
+        }
+    }
+    if (supervisor_open_or_check_segment(&gate_segment, now) &&
+        gate_segment.result == SLOTSHARE_OK) {
+        const int result = slotshare_stat_segment(gate_segment.handle, &stat);
+        gate_segment_note_result(result);
+        if (result == SLOTSHARE_OK) {
+            segment_facts =
+                (struct segment_facts){stat.incarnation + stat.rules, stat.clustered != 0};
+            reverse_names_refresh();
+        }
+    }
+    return true;
+}

@@ -1,0 +1,41 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/lib/recipient_count.h"
+
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+static uint64_t hash_message_and_domain(const char *message, const char *domain) {
+    const uint64_t seed = message != NULL ? XXH3_64bits(message, strlen(message)) : 0;
+    return domain != NULL ? XXH3_64bits_withSeed(domain, strlen(domain), seed) : seed;
+}
+
+/* Search from the latest row back, until an empty one. @return NULL: there is none */
+static struct recipient_count *find_recipient_count(struct recipient_counts *counts, uint64_t key) {
+    for (uint32_t i = 1; i <= RECIPIENT_COUNTS_MAX; i++) {
+        struct recipient_count *row = &counts->row[(counts->next - i) % RECIPIENT_COUNTS_MAX];
+        if (row->count == 0 || row->key == key) {
+            return row->count != 0 ? row : NULL;
+        }
+    }
+    return NULL;
+}
+
+void recipient_count_add(struct recipient_counts *counts, const char *message, const char *domain,
+                         pid_t process) {
+    const uint64_t key = hash_message_and_domain(message, domain);
+    struct recipient_count *row = find_recipient_count(counts, key);
+    if (row == NULL || row->process != process) {
+        row = &counts->row[counts->next++ % RECIPIENT_COUNTS_MAX];
+        *row = (struct recipient_count){.key = key, .process = process};
+    }
+    row->count++;
+}
+
+unsigned recipient_count_get(struct recipient_counts *counts, const char *message,
+                             const char *domain) {
+    const struct recipient_count *row =
+        find_recipient_count(counts, hash_message_and_domain(message, domain));
+    return row != NULL ? row->count : 0;
+}

@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/lib/service/receipt.h"
+
+#include <utlist.h>
+
+#include <slotshare/stat.h>
+
+#include "shm/util/cache.h"
+
+enum { POSTPONED_MAX = 8192 };
+
+static struct receipt *receipts;
+static struct refund {
+    uint64_t mail, serial;
+    struct counted_events events;
+} postponed[POSTPONED_MAX];
+static size_t postponed_count;
+static int64_t ticked_at;
+
+void receipt_open(struct receipt *receipt, slotshare *handle) {
+    receipt_close(receipt);
+    slotshare_private_take_counted(handle, &receipt->counted);
+    if (receipt->counted.quotas > 0) {
+        DL_APPEND(receipts, receipt);
+    }
+}
+
+void receipt_close(struct receipt *receipt) {
+    if (receipt->counted.quotas > 0) {
+        DL_DELETE(receipts, receipt);
+        receipt->counted.quotas = 0;
+    }
+}
+
+static void renumber(struct counted_events *events, uint64_t serial, const struct refund *refund) {
+    if (events->index == refund->events.index && serial == refund->serial) {
+        events->start = number_after_refund(events->start, refund->events);
+    }
+}
+
+static void refund_now(slotshare *handle, struct refund refund) {
+    slotshare_private_refund(handle, refund.serial, refund.events);
+    for (struct receipt *other = receipts; other != NULL; other = other->next) {
+        for (uint32_t i = 0; i < other->counted.quotas; i++) {
+            renumber(&other->counted.in[i], other->counted.handle, &refund);
+        }
+    }
+    for (size_t i = 0; i < postponed_count; i++) {
+        renumber(&postponed[i].events, postponed[i].serial, &refund);
+    }
+}
+
+/* Deleted mail is never retried, so a full table must drop refunds. Their events stay counted. */
+static void postpone(struct refund refund) {
+    static size_t turn;
+    if (postponed_count < POSTPONED_MAX) {
+        postponed[postponed_count++] = refund;
+    } else {
+        postponed[turn++ % POSTPONED_MAX] = refund;
+    }
+}
+
+static int64_t seconds_since_first_deferral(uint64_t mail) {
+    static struct cached
+        deferrals[8 * POSTPONED_MAX]; /* sparse, or retries would evict each other */
+    struct cached *first = CACHE_PLACE(deferrals, mail);
+    if (first->key != mail) {
+        *first = (struct cached){mail, ticked_at};
+    }
+    return (ticked_at - first->used_at) / 1000;
+}
+
+void receipt_refund(struct receipt *receipt, slotshare *handle, unsigned kept, uint64_t mail) {
+    for (uint32_t i = 0; i < receipt->counted.quotas; i++) {
+        struct refund refund = {mail, receipt->counted.handle, receipt->counted.in[i]};
+        const uint32_t window = receipt->counted.sender_seconds[i];
+        if (refund.events.count <= kept || (window != 0 && mail == REFUND_SENDER_NEVER)) {
+            continue;
+        }
+
+        refund.events.count -= kept;
+        if (window == 0 || mail == REFUND_SENDER_NOW ||
+            seconds_since_first_deferral(mail) >= window) {
+            refund_now(handle, refund);
+        } else {
+            postpone(refund);
+        }
+    }
+    receipt_close(receipt);
+}
+
+bool receipts_await_retry(uint64_t mail) {
+    for (size_t i = 0; i < postponed_count; i++) {
+        if (postponed[i].mail == mail) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void receipts_note_retry(slotshare *handle, uint64_t mail) {
+    for (size_t i = postponed_count; i-- > 0;) {
+        if (postponed[i].mail == mail) {
+            refund_now(handle, postponed[i]);
+            postponed[i] = postponed[--postponed_count];
+        }
+    }
+}
+
+void receipts_refund_postponed(slotshare *handle) {
+    while (postponed_count > 0) {
+        refund_now(handle, postponed[--postponed_count]);
+    }
+}
+
+void receipts_tick(slotshare *handle, int64_t now_ms) {
+    enum { EVERY_MS = 250 };
+    struct slotshare_segment_stat stat;
+    if (now_ms - ticked_at < EVERY_MS) {
+        return;
+    }
+
+    ticked_at = now_ms;
+    if (postponed_count > 0 && slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK &&
+        stat.drained) {
+        receipts_refund_postponed(handle);
+    }
+}

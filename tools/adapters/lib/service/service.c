@@ -1,0 +1,70 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/lib/service/service.h"
+
+#include <pthread.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/resource.h>
+
+#include "shm/system/clock.h"
+#include "shm/util/text.h"
+
+static struct {
+    pthread_mutex_t lock;
+    char text[SERVICE_WARNING_BYTES];
+    int64_t until;
+} warning = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+static void log_line(bool is_warning, const char *format, va_list arguments) {
+    enum { SHOWN_MS = 600000 };
+    char line[4096];
+    /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): the caller has started it */
+    (void)vsnprintf(line, sizeof line, format, arguments);
+    fprintf(stderr, "%s: %s\n", service_program, text_make_printable(line));
+    if (is_warning) {
+        (void)pthread_mutex_lock(&warning.lock);
+        (void)snprintf(warning.text, sizeof warning.text, "%.*s", SERVICE_WARNING_BYTES - 1, line);
+        warning.until = clock_ms() + SHOWN_MS;
+        (void)pthread_mutex_unlock(&warning.lock);
+    }
+}
+
+void service_log(const char *format, ...) {
+    va_list arguments;
+    va_start(arguments, format);
+    log_line(false, format, arguments);
+    va_end(arguments);
+}
+
+void service_warn(const char *format, ...) {
+    va_list arguments;
+    va_start(arguments, format);
+    log_line(true, format, arguments);
+    va_end(arguments);
+}
+
+void service_end_warning(const char *start) {
+    (void)pthread_mutex_lock(&warning.lock);
+    if (strncmp(warning.text, start, strlen(start)) == 0) {
+        warning.until = 0;
+    }
+    (void)pthread_mutex_unlock(&warning.lock);
+}
+
+void service_recent_warning(char out[SERVICE_WARNING_BYTES]) {
+    (void)pthread_mutex_lock(&warning.lock);
+    (void)snprintf(out, SERVICE_WARNING_BYTES, "%s",
+                   clock_ms() < warning.until ? warning.text : "");
+    (void)pthread_mutex_unlock(&warning.lock);
+}
+
+uint64_t service_raise_fd_limit(void) {
+    struct rlimit files;
+    if (getrlimit(RLIMIT_NOFILE, &files) != 0) {
+        return 0;
+    }
+    files.rlim_cur = files.rlim_max;
+    (void)setrlimit(RLIMIT_NOFILE, &files);
+    return files.rlim_max;
+}

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/lib/header_rule.h"
+
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+struct header_rule header_rule_parse(const char *text) {
+    struct header_rule rule = {0};
+    char *rest = NULL;
+    if (strtol(text, &rest, 10) == 1) {
+        rule.since = (time_t)strtoll(rest, &rest, 10);
+        rule.until = (time_t)strtoll(rest, NULL, 10);
+    }
+    return rule;
+}
+
+struct header_rule header_rule_read(void) {
+    const int fd = open(HEADER_RULE_FILE, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    if (fd < 0) {
+        return (struct header_rule){0};
+    }
+
+    char text[64] = "";
+    const ssize_t length = pread(fd, text, sizeof text - 1, 0);
+    (void)close(fd);
+    return header_rule_parse(length > 0 ? text : "");
+}

@@ -1,0 +1,484 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/lib/sender.h"
+
+#include <arpa/inet.h>
+#include <stdlib.h>
+#include <strings.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/macros.h"
+#include "conf/base/sender.h"
+
+#define LOOPBACK "127.0.0.0/8+::1/128"
+
+/* @return NULL: the text begins otherwise */
+static const char *after_prefix(const char *text, const char *prefix) {
+    return strncmp(text, prefix, strlen(prefix)) == 0 ? text + strlen(prefix) : NULL;
+}
+
+/* ---- the records of a queue file (rec_type.h and record.c in Postfix) ---- */
+
+enum {
+    RECORD_SIZES = 'C',
+    RECORD_TIME = 'T',
+    RECORD_SENDER = 'S',
+    RECORD_ATTRIBUTE = 'A',
+    RECORD_RECIPIENT = 'R',
+    RECORD_DELIVERED = 'D',
+    RECORD_MESSAGE = 'M',
+    RECORD_LINE = 'N',
+    RECORD_PART_OF_LINE = 'L',
+    RECORD_AFTER_MESSAGE = 'X',
+    RECORD_POINTER = 'p' /* a milter's change is at the end of the file */
+};
+enum { RECORDS_MAX = 5000, HEAD_MAX = 5, TEXT_MAX = 2048 };
+
+struct reader {
+    int fd;
+    off_t next;       /* the offset of the next record */
+    unsigned records; /* how many were read; pointers could form a loop */
+    unsigned char block[8192];
+    off_t block_start, block_end;
+    int type;                /* of the last record; 0: there are no more */
+    char text[TEXT_MAX + 1]; /* its beginning */
+};
+
+/* Each record has a type, a length in groups of 7 bits, and its text. */
+static bool read_record(struct reader *in) {
+    enum { MORE = 0x80 };
+    const bool has_end_of_file =
+        in->block_end > 0 && in->block_end - in->block_start < (off_t)sizeof in->block;
+    if (in->next < in->block_start ||
+        (!has_end_of_file && in->next + HEAD_MAX + TEXT_MAX > in->block_end)) {
+        const ssize_t got = pread(in->fd, in->block, sizeof in->block, in->next);
+        in->block_start = in->next;
+        in->block_end = in->next + MAX(got, 0);
+    }
+    in->type = 0;
+    if (in->next + 2 > in->block_end || ++in->records > RECORDS_MAX) {
+        return false;
+    }
+
+    const unsigned char *record = in->block + (in->next - in->block_start);
+    const size_t left = (size_t)(in->block_end - in->next);
+    size_t head = 1, length = 0;
+    do {
+        length |= (size_t)(record[head] & (MORE - 1)) << (7 * (head - 1));
+        head++;
+    } while ((record[head - 1] & MORE) != 0 && head < HEAD_MAX && head < left);
+
+    const size_t present = MIN(length, left - head);
+    const size_t kept = MIN(present, (size_t)TEXT_MAX);
+    memcpy(in->text, record + head, kept);
+    in->text[kept] = '\0';
+    in->type = record[0];
+
+    const off_t target = in->type == RECORD_POINTER ? strtol(in->text, NULL, 10) & INT32_MAX : 0;
+    in->next = target > 0 ? target : in->next + (off_t)(head + length);
+    return true;
+}
+
+/* Read the beginning of the next line of the headers. After the last one, the text is "". */
+static void read_header_line(struct reader *in) {
+    bool is_within_line = in->type == RECORD_PART_OF_LINE;
+    while (read_record(in) && in->type != RECORD_AFTER_MESSAGE) {
+        if (in->type == RECORD_LINE || in->type == RECORD_PART_OF_LINE) {
+            if (!is_within_line) {
+                return;
+            }
+            is_within_line = in->type == RECORD_PART_OF_LINE;
+        }
+    }
+    in->text[0] = '\0';
+}
+
+/* ---- the operator's hops ---- */
+
+static const char *next_word(const char *list) {
+    const char *plus = strchr(list, '+');
+    return plus != NULL ? plus + 1 : NULL;
+}
+
+static bool lists_number(const char *list, const char *prefix, long number) {
+    for (const char *word = list; word != NULL; word = next_word(word)) {
+        const char *digits = after_prefix(word, prefix);
+        if (digits != NULL && strtol(digits, NULL, 10) == number) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool is_in_network(const char *address, const char *word) {
+    const int family = strchr(address, ':') != NULL ? AF_INET6 : AF_INET;
+    const size_t length = strcspn(word, "/+");
+    unsigned char client[16] = {0}, network[16] = {0};
+    char text[INET6_ADDRSTRLEN] = "";
+    memcpy(text, word, MIN(length, sizeof text - 1));
+    if (word[length] != '/' || inet_pton(family, address, client) != 1 ||
+        inet_pton(family, text, network) != 1) {
+        return false;
+    }
+
+    const unsigned long bits = strtoul(word + length + 1, NULL, 10);
+    for (size_t i = 0; i < bits && i < 8 * sizeof client; i++) {
+        if (((client[i / 8] ^ network[i / 8]) & (0x80 >> (i % 8))) != 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool lists_address(const char *list, const char *address) {
+    for (const char *word = list; word != NULL; word = next_word(word)) {
+        if (is_in_network(address, word)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- the envelope ---- */
+
+enum { ID_BYTES = 40 };
+
+struct envelope {
+    const char *queue_id;
+    char earlier_id[ID_BYTES]; /* the queue ID with which the message has come in; "": unknown */
+    char login[SLOTSHARE_SENDER_MAX + 1];
+    char from[TEXT_MAX + 1];
+    bool has_from;   /* `from` was read, even if it is empty */
+    bool has_client; /* the message has come over the network */
+    bool is_from_loopback;
+    long port; /* the port on which it has come */
+    time_t arrived_at;
+};
+
+/* Find DOMAIN=USER in SRS0=HASH=TIME=DOMAIN=USER, or in SRS1=HASH=HOST==HASH=TIME=DOMAIN=USER.
+ * The first separator can also be '+' or '-'. @return NULL: it is no such address */
+static const char *find_original_in_srs(const char *address) {
+    const bool is_first = strncasecmp(address, "SRS0", 4) == 0;
+    if ((!is_first && strncasecmp(address, "SRS1", 4) != 0) || strspn(address + 4, "=+-") == 0) {
+        return NULL;
+    }
+
+    const char *at = address + 4;
+    for (int field = 0; field < (is_first ? 2 : 4) && at != NULL; field++) {
+        at = at[1] != '\0' ? strchr(at + 2, '=') : NULL;
+    }
+    return at != NULL && strchr(at + 1, '=') != NULL ? at + 1 : NULL;
+}
+
+/* Anybody can write any envelope sender, so that gets a prefix, and cannot use up a login's count.
+ * What follows a '+' or '=' differs for each message with VERP, so it is left out.
+ *
+ * Postfix has never checked the original in another forwarder's SRS address, so that gets a suffix,
+ * and matches no pattern for its domain. The operator's own SRS turns such an address into SRS1. */
+static void name_envelope_sender(const char *address, bool has_own_srs,
+                                 char out[SLOTSHARE_SENDER_MAX + 1]) {
+    enum { USER_MAX = 64, DOMAIN_MAX = 255 };
+    const char *original = find_original_in_srs(address);
+    const char *at = strrchr(address, '@');
+    const char *user = address, *domain = at != NULL ? at + 1 : "";
+    const char *suffix = "";
+    size_t domain_length = strlen(domain);
+    if (original != NULL) {
+        domain = original;
+        domain_length = strcspn(original, "=");
+        user = original + domain_length + 1;
+        suffix = has_own_srs && address[strlen("SRS")] == '0' ? "" : ".srs";
+    }
+
+    char name[512] = "";
+    const size_t fixed = strcspn(user, "+=@");
+    if (address[0] != '\0') {
+        (void)snprintf(name, sizeof name, "from:%.*s%s%.*s%s", (int)MIN(fixed, (size_t)USER_MAX),
+                       user, at != NULL ? "@" : "", (int)MIN(domain_length, (size_t)DOMAIN_MAX),
+                       domain, suffix);
+    }
+    sender_normalize(name, out);
+}
+
+static void read_attribute(char *text, struct envelope *out) {
+    const char *name = strsep(&text, "=");
+    if (text == NULL) {
+        return;
+    }
+
+    if (strcmp(name, "sasl_username") == 0) {
+        sender_normalize(text, out->login);
+    } else if (strcmp(name, "log_ident") == 0 && strcmp(text, out->queue_id) != 0) {
+        (void)snprintf(out->earlier_id, sizeof out->earlier_id, "%s", text);
+    } else if (strcmp(name, "log_client_address") == 0) {
+        out->has_client = *text != '\0';
+    } else if (strcmp(name, "client_address") == 0) {
+        out->is_from_loopback = lists_address(LOOPBACK, text);
+    } else if (strcmp(name, "server_port") == 0) {
+        out->port = strtol(text, NULL, 10);
+    }
+}
+
+/* Read up to the message's text. The recipients come last, and can be many, so they are skipped. */
+static void read_envelope(struct reader *in, struct envelope *out) {
+    off_t message = 0;
+    while (read_record(in) && in->type != RECORD_MESSAGE) {
+        if (in->type == RECORD_SIZES) {
+            char *second = NULL;
+            (void)strtol(in->text, &second, 10);
+            message = strtol(second, NULL, 10) & INT32_MAX;
+        } else if (in->type == RECORD_TIME) {
+            out->arrived_at = (time_t)strtoll(in->text, NULL, 10);
+        } else if (in->type == RECORD_SENDER) {
+            memcpy(out->from, in->text, sizeof out->from);
+            out->has_from = true;
+        } else if (in->type == RECORD_ATTRIBUTE) {
+            read_attribute(in->text, out);
+        } else if ((in->type == RECORD_RECIPIENT || in->type == RECORD_DELIVERED) && message > 0) {
+            in->next = message;
+            return;
+        }
+    }
+}
+
+/* ---- the Received headers ---- */
+
+struct hop {
+    enum {
+        HOP_NONE, /* there is no further header */
+        HOP_UNKNOWN,
+        HOP_LOGIN,   /* smtpd(8), of a client that has logged in */
+        HOP_CLIENT,  /* smtpd(8): "from HELO (NAME [ADDRESS])" */
+        HOP_FILTER,  /* amavis: "from HELO ([ADDRESS])" */
+        HOP_USER,    /* pickup(8): "by HOST (Postfix, from userid NUMBER)" */
+        HOP_INTERNAL /* an alias, a .forward or a notice: "by HOST (Postfix)" */
+    } kind;
+    long user;
+    char address[INET6_ADDRSTRLEN];
+    char login[SLOTSHARE_SENDER_MAX + 1]; /* "": the header does not name it */
+    char host[SLOTSHARE_SENDER_MAX + 1];  /* that of pickup(8) */
+    char id[ID_BYTES];                    /* "": it has none */
+};
+
+/* A client chooses its HELO, but Postfix replaces the spaces and parentheses in it. */
+static void parse_first_line(char *text, struct hop *out) {
+    static const char before_user[] = ", from userid ";
+    const char *comment = strchr(text, '(');
+    if (comment == NULL || text[strlen(text) - 1] != ')') {
+        return;
+    }
+
+    if (after_prefix(text, "by ") != NULL) {
+        const char *user = strstr(comment, before_user);
+        out->kind = user != NULL ? HOP_USER : HOP_INTERNAL;
+        out->user = user != NULL ? strtol(user + strlen(before_user), NULL, 10) : -1;
+
+        char *host = text + strlen("by ");
+        sender_normalize(strsep(&host, " "), out->host);
+        return;
+    }
+
+    const char *bracket = strchr(comment, '[');
+    if (bracket != NULL && (bracket[-1] == ' ' || bracket[-1] == '(')) {
+        const char *ipv6 = after_prefix(bracket, "[IPv6:");
+        const char *address = ipv6 != NULL ? ipv6 : bracket + 1;
+        const size_t length = strcspn(address, "]");
+        if (length < sizeof out->address && strcmp(address + length, "])") == 0) {
+            memcpy(out->address, address, length);
+            out->kind = bracket[-1] == '(' ? HOP_FILTER : HOP_CLIENT;
+        }
+    }
+}
+
+/* smtpd(8) writes it at the end of "by", and the other daemons at the beginning of a line. */
+static void parse_queue_id(const char *text, struct hop *out) {
+    const char *id = after_prefix(text, "\tid ");
+    if (after_prefix(text, "\tby ") != NULL && strstr(text, " id ") != NULL) {
+        id = strstr(text, " id ") + strlen(" id ");
+    }
+    if (id != NULL) {
+        (void)snprintf(out->id, sizeof out->id, "%.*s", (int)strcspn(id, "; "), id);
+    }
+}
+
+/* The login counts whatever the first line is, because a long HELO can break that one. */
+static void parse_further_line(char *text, struct hop *out) {
+    const char *login = after_prefix(text, "\t(Authenticated sender: ");
+    const char *with = after_prefix(text, "\tby ") != NULL ? strstr(text, " with ") : NULL;
+    if (login != NULL && out->kind != HOP_LOGIN) {
+        text[strlen(text) - 1] = '\0';
+        sender_normalize(login, out->login);
+        out->kind = HOP_LOGIN;
+    } else if (with != NULL && (strstr(with, "SMTPA") != NULL || strstr(with, "SMTPSA") != NULL)) {
+        out->kind = HOP_LOGIN; /* RFC 3848 */
+    }
+}
+
+/* Read the next Received header, from the current line on. */
+static struct hop read_hop(struct reader *in) {
+    static const char name[] = "Received: ";
+    struct hop hop = {.kind = HOP_UNKNOWN};
+    while (in->text[0] != '\0' && after_prefix(in->text, name) == NULL) {
+        read_header_line(in);
+    }
+    if (in->text[0] == '\0') {
+        return (struct hop){.kind = HOP_NONE};
+    }
+
+    parse_first_line(in->text + strlen(name), &hop);
+    for (read_header_line(in); in->text[0] == '\t' || in->text[0] == ' '; read_header_line(in)) {
+        parse_queue_id(in->text, &hop);
+        parse_further_line(in->text, &hop);
+    }
+
+    /* smtpd_hide_client_session gives a client's mail the same first line. */
+    if (hop.kind == HOP_INTERNAL && hop.id[0] == '\0') {
+        hop.kind = HOP_UNKNOWN;
+    }
+    return hop;
+}
+
+/* ---- the way through the operator's hops ---- */
+
+struct trail {
+    struct hop top, entry;          /* the first header, and the first that shows no own hop */
+    char address[INET6_ADDRSTRLEN]; /* as in struct postfix_sender */
+    bool has_passed_hop;
+    bool has_passed_filter; /* one of those hops was trusted by its port or its user */
+    bool lacks_earlier_id;  /* no header up to the entry has that of the envelope */
+    bool is_notice;         /* Postfix or a filter has made the message, so it has no entry */
+};
+
+static bool is_from_filter_port(const struct envelope *envelope, const struct own_hops *own) {
+    return envelope->is_from_loopback && lists_number(own->trust, "port:", envelope->port);
+}
+
+static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
+                               const struct envelope *envelope) {
+    struct stat file;
+    read_header_line(in);
+
+    /* In the maildrop queue, pickup(8) has not yet written the file's owner into a header. */
+    if (fstat(in->fd, &file) == 0 && file.st_uid != own->mail_owner) {
+        return (struct hop){.kind = HOP_USER, .user = file.st_uid};
+    }
+
+    const struct hop hop = read_hop(in);
+    if (strcmp(hop.id, envelope->queue_id) != 0 && !is_from_filter_port(envelope, own)) {
+        return (struct hop){.kind = HOP_UNKNOWN};
+    }
+    return hop;
+}
+
+/* Local programs also connect over loopback, so only one such client is taken for the filter: that
+ * on the filter's port. Where Postfix has queued the message anew, the port is no longer known. */
+static struct trail follow_own_hops(struct reader *in, const struct own_hops *own,
+                                    const struct envelope *envelope) {
+    const bool has_filter = own->trust != NULL && strstr(own->trust, "port:") != NULL;
+    bool expects_filter = is_from_filter_port(envelope, own);
+    bool follows_internal = false;
+    struct trail trail = {.top = read_top_hop(in, own, envelope),
+                          .has_passed_hop = expects_filter,
+                          .has_passed_filter = expects_filter,
+                          .lacks_earlier_id = envelope->earlier_id[0] != '\0'};
+
+    for (struct hop hop = trail.top;; hop = read_hop(in)) {
+        const bool is_client = hop.kind == HOP_CLIENT || hop.kind == HOP_FILTER;
+        const bool is_loopback = is_client && lists_address(LOOPBACK, hop.address);
+        const bool may_be_filter = hop.kind == HOP_FILTER ? trail.has_passed_hop : expects_filter;
+        trail.lacks_earlier_id &= strcmp(hop.id, envelope->earlier_id) != 0;
+
+        if (hop.kind == HOP_INTERNAL || (hop.kind == HOP_USER && hop.user == own->mail_owner)) {
+            expects_filter = has_filter;
+        } else if ((hop.kind == HOP_USER && lists_number(own->trust, "uid:", hop.user)) ||
+                   (is_client && lists_address(own->trust, hop.address)) ||
+                   (is_loopback && may_be_filter)) {
+            trail.has_passed_filter |= hop.kind == HOP_USER || (is_loopback && expects_filter);
+            expects_filter = false;
+            trail.has_passed_hop = true;
+        } else {
+            trail.entry = hop;
+            break;
+        }
+
+        follows_internal = hop.kind == HOP_INTERNAL;
+        if (is_client && !is_loopback) {
+            memcpy(trail.address, hop.address, sizeof trail.address);
+        }
+    }
+
+    trail.is_notice =
+        trail.entry.kind == HOP_NONE && (follows_internal || envelope->from[0] == '\0');
+    return trail;
+}
+
+/* Without a hop, the envelope has all that is known of a client. */
+static bool needs_header(const struct trail *trail, const struct envelope *envelope) {
+    return trail->has_passed_hop || !envelope->has_client;
+}
+
+static enum loss find_loss(const struct trail *trail, const struct envelope *envelope) {
+    if (!needs_header(trail, envelope)) {
+        const bool has_used_xforward = trail->top.kind == HOP_CLIENT && trail->lacks_earlier_id;
+        return has_used_xforward ? LOSS_UNTRUSTED : LOSS_NONE;
+    }
+    if (trail->lacks_earlier_id) {
+        return LOSS_UNREADABLE;
+    }
+    if (trail->entry.kind == HOP_USER || trail->is_notice) {
+        return LOSS_NONE;
+    }
+    if (!trail->has_passed_hop) { /* it is local mail, whatever the header says */
+        return LOSS_UNREADABLE;
+    }
+
+    if (trail->entry.kind == HOP_LOGIN) {
+        return trail->entry.login[0] == '\0' ? LOSS_UNNAMED : LOSS_NONE;
+    }
+    return trail->entry.kind == HOP_CLIENT ? LOSS_NONE : LOSS_UNREADABLE;
+}
+
+static bool entry_can_be_forged(const struct trail *trail, const struct envelope *envelope,
+                                const struct header_rule *rule) {
+    const bool is_proven =
+        envelope->earlier_id[0] != '\0' && strcmp(trail->entry.id, envelope->earlier_id) == 0;
+    if (!trail->has_passed_filter || trail->is_notice || is_proven) {
+        return false;
+    }
+
+    const bool is_earlier = rule->since == 0 || envelope->arrived_at < rule->since;
+    const bool is_later = rule->until != 0 && envelope->arrived_at > rule->until;
+    return !is_earlier && !is_later;
+}
+
+struct postfix_sender postfix_find_sender(int queue_file, const char *path,
+                                          const struct own_hops *own) {
+    const char *slash = strrchr(path, '/');
+    struct postfix_sender sender = {.loss = LOSS_NONE};
+    struct reader in = {.fd = queue_file};
+    struct envelope envelope = {.queue_id = slash != NULL ? slash + 1 : path, .port = -1};
+    read_envelope(&in, &envelope);
+    if (envelope.login[0] != '\0' || !envelope.has_from) {
+        memcpy(sender.name, envelope.login, sizeof sender.name);
+        return sender;
+    }
+
+    const struct trail trail = follow_own_hops(&in, own, &envelope);
+    sender.loss = find_loss(&trail, &envelope);
+    if (entry_can_be_forged(&trail, &envelope, &own->rule)) {
+        sender.loss = LOSS_UNREADABLE;
+    }
+    memcpy(sender.address, trail.address, sizeof sender.address);
+
+    const bool is_believed = needs_header(&trail, &envelope) && sender.loss == LOSS_NONE;
+    if (is_believed && trail.entry.kind == HOP_USER) {
+        (void)snprintf(sender.name, sizeof sender.name, "uid:%ld", trail.entry.user);
+        memcpy(sender.host, trail.entry.host, sizeof sender.host);
+    } else if (is_believed && trail.entry.kind == HOP_LOGIN) {
+        memcpy(sender.name, trail.entry.login, sizeof sender.name);
+    } else {
+        const bool has_own_srs = lists_number(own->trust, "srs:", 1) || trail.address[0] != '\0';
+        name_envelope_sender(envelope.from, has_own_srs, sender.name);
+    }
+    return sender;
+}

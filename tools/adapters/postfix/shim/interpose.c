@@ -1,0 +1,263 @@
+/* SPDX-License-Identifier: MIT */
+/* The functions of libc and OpenSSL that the shim replaces. Each keeps the errno of the real one.
+ */
+#undef _FORTIFY_SOURCE   /* it defines open() and read() inline */
+#undef _FILE_OFFSET_BITS /* it renames open(), but both names are replaced */
+#undef _TIME_BITS
+#include <errno.h>
+#include <fcntl.h>
+#include <resolv.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "tools/adapters/postfix/shim/shim.h"
+
+static bool shim_is_active(void) {
+    return shim_service[0] != '\0';
+}
+
+/* Runs before main(), with the same arguments. master(8) passes "-n SERVICE". */
+__attribute__((constructor)) static void init_shim(int argc, char **argv) {
+    starter_ensure_running();
+    if (argc < 1 || argv[0] == NULL || strcmp(basename(argv[0]), "smtp") != 0) {
+        return;
+    }
+    const char *service = "smtp";
+    for (int i = argc - 2; i > 0; i--) {
+        service = strcmp(argv[i], "-n") == 0 ? argv[i + 1] : service;
+    }
+    (void)snprintf(shim_service, sizeof shim_service, "%s", service);
+}
+
+/* ---- the queue file ---- */
+
+static int after_open(int fd, const char *path) {
+    if (fd >= 0 && shim_is_active()) {
+        delivery_on_file_open(fd, path);
+    }
+    return fd;
+}
+
+#define OPEN_CALL(name)                                                                            \
+    EXPORT int name(const char *path, int flags, ...) {                                            \
+        va_list arguments;                                                                         \
+        va_start(arguments, flags);                                                                \
+        const bool has_mode = (flags & O_CREAT) != 0 || (flags & O_TMPFILE) == O_TMPFILE;          \
+        const mode_t mode = has_mode ? va_arg(arguments, mode_t) : 0;                              \
+        va_end(arguments);                                                                         \
+        return after_open(NEXT(name)(path, flags, mode), path);                                    \
+    }
+OPEN_CALL(open)   /* NOLINT(clang-analyzer-valist.Uninitialized): it has va_start() */
+OPEN_CALL(open64) /* NOLINT(clang-analyzer-valist.Uninitialized) */
+
+EXPORT int close(int fd) {
+    if (fd < 0 || !shim_is_active()) {
+        return NEXT(close)(fd);
+    }
+    int error = errno;
+    const bool passes_on = session_before_close(fd);
+    delivery_on_file_close(fd);
+    errno = error;
+    const int result = NEXT(close)(fd);
+    error = errno;
+    if (passes_on) {
+        delivery_pause_for_next_delivery();
+    }
+    errno = error;
+    return result;
+}
+
+/* ---- lookups. A delivery asks for its turn in the first one that finds an address ---- */
+
+static int learn_dns_answer(const unsigned char *answer, int size, int length) {
+    if (shim_is_active() && length > 0 && length <= size) {
+        const int error = errno;
+        struct turn turn;
+        if (next_hop_learn_dns_answer(answer, length, &turn)) {
+            delivery_request_turn(turn.names.domain, turn.hosts);
+        }
+        errno = error;
+    }
+    return length;
+}
+
+/* After a refusal, Postfix goes on to the other next hops of the message. If the last of them has
+ * no address, Postfix would remember the recipient of an address probe as undeliverable, which
+ * takes no bounce service. So the error becomes a temporary one. */
+static int make_dns_error_temporary(int length, int type, int *error) {
+    if (length < 0 && (type == ns_t_a || type == ns_t_aaaa) && delivery_was_refused_by_limit()) {
+        h_errno = *error = TRY_AGAIN;
+    }
+    return length;
+}
+
+#undef res_nsearch
+#undef res_nsend
+#undef res_search
+EXPORT int res_nsearch(res_state state, const char *name, int class, int type,
+                       unsigned char *answer, int size) {
+    delivery_on_lookup(name);
+    const int length = NEXT(res_nsearch)(state, name, class, type, answer, size);
+    return learn_dns_answer(answer, size,
+                            make_dns_error_temporary(length, type, &state->res_h_errno));
+}
+
+EXPORT int res_search(const char *name, int class, int type, unsigned char *answer, int size) {
+    delivery_on_lookup(name);
+    const int length = NEXT(res_search)(name, class, type, answer, size);
+    return learn_dns_answer(answer, size, make_dns_error_temporary(length, type, &h_errno));
+}
+
+EXPORT int res_nsend(res_state state, const unsigned char *query, int bytes, unsigned char *answer,
+                     int size) {
+    return learn_dns_answer(answer, size, NEXT(res_nsend)(state, query, bytes, answer, size));
+}
+
+OLD_NAME(res_nsearch)
+OLD_NAME(res_nsend)
+OLD_NAME(res_search)
+
+EXPORT int getaddrinfo(const char *node, const char *service, const struct addrinfo *hints,
+                       struct addrinfo **out) {
+    const int result = NEXT(getaddrinfo)(node, service, hints, out);
+    if (shim_is_active() && result == 0 && node != NULL) {
+        const int error = errno;
+        struct turn turn;
+        if (next_hop_learn_addresses(node, *out, &turn)) {
+            delivery_request_turn(turn.names.domain, turn.hosts);
+        }
+        errno = error;
+    }
+    return result != 0 && delivery_was_refused_by_limit()
+               ? EAI_AGAIN
+               : result; /* as in make_dns_error_temporary() */
+}
+
+/* ---- connecting ---- */
+
+static bool is_tcp(int fd, const struct sockaddr *to, socklen_t length) {
+    int type = 0;
+    return to != NULL && length >= sizeof(struct sockaddr_in) &&
+           (to->sa_family == AF_INET ||
+            (to->sa_family == AF_INET6 && length >= sizeof(struct sockaddr_in6))) &&
+           getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &(socklen_t){sizeof type}) == 0 &&
+           type == SOCK_STREAM;
+}
+
+/* In glibc, the type of the address is a union of pointers to all kinds of addresses. */
+EXPORT int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t length) {
+    const struct sockaddr *to = address.__sockaddr__;
+    if (delivery_must_not_bounce(to, length)) {
+        errno = EUSERS;
+        return -1;
+    }
+    return shim_is_active() && is_tcp(fd, to, length) ? session_connect(fd, to, length)
+                                                      : NEXT(connect)(fd, address, length);
+}
+
+/* A refusal is EUSERS, which no real connect() has. Postfix logs "connect to HOST: %m". */
+EXPORT char *strerror(int error) {
+    return error == EUSERS && shim_is_active() && delivery_refusal_reason()[0] != '\0'
+               ? delivery_refusal_reason()
+               : NEXT(strerror)(error);
+}
+
+/* ---- the dialogue ---- */
+
+static bool write_is_allowed(int fd, enum layer layer, const void *data, size_t size) {
+    const int error = errno;
+    const bool may = fd < 0 || session_may_write(fd, layer, data, size);
+    errno = may ? error : EPIPE;
+    return may;
+}
+
+static void after_read(int fd, enum layer layer, const void *data, ssize_t size) {
+    const int error = errno;
+    if (fd >= 0) {
+        session_after_read(fd, layer, data, size);
+    }
+    errno = error;
+}
+
+EXPORT ssize_t write(int fd, const void *data, size_t size) {
+    if (!shim_is_active() || fd < 0) {
+        return NEXT(write)(fd, data, size);
+    }
+    ssize_t result = write_is_allowed(fd, LAYER_SOCKET, data, size)
+                         ? delivery_write_refusal_to_qmgr(fd, data, size)
+                         : -1;
+    if (result == 0) {
+        result = NEXT(write)(fd, data, size);
+    }
+    session_after_write(fd, LAYER_SOCKET, data, result);
+    return result;
+}
+
+EXPORT ssize_t read(int fd, void *data, size_t size) {
+    const ssize_t result = NEXT(read)(fd, data, size);
+    after_read(shim_is_active() ? fd : -1, LAYER_SOCKET, data, result);
+    return result;
+}
+
+/* What a Postfix can call that was built with _FORTIFY_SOURCE. room: bytes of the buffer */
+EXPORT ssize_t read_checked(int, void *, size_t, size_t) __asm__("__read_chk");
+EXPORT ssize_t read_checked(int fd, void *data, size_t size, size_t room) {
+    if (size > room) {
+        abort();
+    }
+    return read(fd, data, size);
+}
+
+/* The shim does not link with OpenSSL, because it must use the one that Postfix has. */
+struct ssl_st;
+int SSL_get_fd(const struct ssl_st *ssl) __attribute__((weak, visibility("default")));
+EXPORT int SSL_read(struct ssl_st *ssl, void *data, int size);
+EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size);
+
+/* @return -1: it is not to be followed */
+static int socket_of_tls_session(const struct ssl_st *ssl) {
+    return shim_is_active() && SSL_get_fd != NULL ? SSL_get_fd(ssl) : -1;
+}
+
+/* A library that a daemon has loaded with dlopen() can have an OpenSSL that RTLD_NEXT does not
+ * reach, as the client of a table has in a Postfix without TLS. */
+static any_function *find_in_openssl(any_function *_Atomic *cache, const char *name) {
+    static const char *const libraries[] = {"libssl.so.4", "libssl.so.3", "libssl.so.1.1"};
+    any_function *next =
+        atomic_load_explicit(cache, memory_order_relaxed); /* as find_interposed_function() */
+    void *found = next == NULL ? dlsym(RTLD_NEXT, name) : NULL;
+    for (size_t i = 0; next == NULL && found == NULL && i < sizeof libraries / sizeof *libraries;
+         i++) {
+        void *library = dlopen(libraries[i], RTLD_LAZY | RTLD_NOLOAD);
+        found = library != NULL ? dlsym(library, name) : NULL;
+    }
+    if (found != NULL) {
+        memcpy(&next, &found, sizeof next);
+        atomic_store_explicit(cache, next, memory_order_relaxed);
+    }
+    return next;
+}
+
+EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size) {
+    static any_function *_Atomic cache;
+    __typeof__(&SSL_write) next = (__typeof__(&SSL_write))find_in_openssl(&cache, "SSL_write");
+    const int fd = size > 0 ? socket_of_tls_session(ssl) : -1;
+    if (next == NULL || !write_is_allowed(fd, LAYER_TLS, data, (size_t)size)) {
+        return -1;
+    }
+    const int result = next(ssl, data, size);
+    if (fd >= 0) {
+        session_after_write(fd, LAYER_TLS, data, result);
+    }
+    return result;
+}
+
+EXPORT int SSL_read(struct ssl_st *ssl, void *data, int size) {
+    static any_function *_Atomic cache;
+    __typeof__(&SSL_read) next = (__typeof__(&SSL_read))find_in_openssl(&cache, "SSL_read");
+    const int result = next != NULL ? next(ssl, data, size) : -1;
+    after_read(socket_of_tls_session(ssl), LAYER_TLS, data, result);
+    return result;
+}

@@ -1,0 +1,78 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/shim/queue_manager.h"
+
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/uio.h>
+#include <unistd.h>
+
+static bool begins_with_name(const char *data, size_t size, const char *name) {
+    return size > strlen(name) && memcmp(data, name, strlen(name) + 1) == 0;
+}
+
+/* ---- the request ---- */
+
+static void store_attribute_value(struct queue_manager *self) {
+    self->state = REQUEST_IN_NAME;
+    if (self->is_count) { /* the last one */
+        self->request.recipients = (unsigned)strtoul(self->word, NULL, 10);
+        self->state = REQUEST_NONE;
+    }
+}
+
+/* Clients choose some of the values, so a value must never be taken for a name. */
+static void finish_attribute_name_or_value(struct queue_manager *self) {
+    self->word[self->length] = '\0';
+    self->length = 0;
+    if (self->state == REQUEST_IN_VALUE) {
+        store_attribute_value(self);
+    } else if (self->word[0] == '\0') { /* the end of the list */
+        self->state = REQUEST_NONE;
+    } else {
+        self->is_count = strcmp(self->word, "recipient_count") == 0;
+        self->state = REQUEST_IN_VALUE;
+    }
+}
+
+void queue_manager_on_read(struct queue_manager *self, int fd, const char *data, size_t size) {
+    if (self->state == REQUEST_NONE && begins_with_name(data, size, "flags")) {
+        *self = (struct queue_manager){.fd = fd, .state = REQUEST_IN_NAME};
+    }
+    for (size_t i = 0; fd == self->fd && self->state != REQUEST_NONE && i < size; i++) {
+        if (data[i] == '\0') {
+            finish_attribute_name_or_value(self);
+        } else if (self->length < sizeof self->word - 1) {
+            self->word[self->length++] = data[i];
+        }
+    }
+}
+
+/* ---- the report ---- */
+
+/* The report begins with the status of the destination, which is empty unless that has failed. */
+enum outcome queue_manager_on_write(const struct queue_manager *self, int fd, const char *data,
+                                    size_t size) {
+    if (fd != self->fd || size <= sizeof "status" || !begins_with_name(data, size, "status")) {
+        return OUTCOME_UNKNOWN;
+    }
+    return data[sizeof "status"] != '\0' ? OUTCOME_FAILED : OUTCOME_SERVED;
+}
+
+ssize_t queue_manager_write_without_status(const struct queue_manager *self, int fd,
+                                           const char *data, size_t size) {
+    static char name[] = "status";
+    if (queue_manager_on_write(self, fd, data, size) != OUTCOME_FAILED) {
+        return 0;
+    }
+    const size_t omitted = strnlen(data + sizeof name, size - sizeof name);
+    const size_t rest = sizeof name + omitted; /* the NUL that ends the status */
+    if (rest == size || !begins_with_name(data + rest + 1, size - rest - 1, "diag_type")) {
+        return 0;
+    }
+    /* NOLINTNEXTLINE(performance-no-int-to-ptr): writev() does not change it */
+    void *after = (void *)(uintptr_t)(data + rest);
+    const struct iovec parts[] = {{name, sizeof name}, {after, size - rest}};
+    const ssize_t sent = writev(fd, parts, 2);
+    return sent < (ssize_t)sizeof name ? sent : sent + (ssize_t)omitted;
+}

@@ -1,0 +1,210 @@
+/* SPDX-License-Identifier: MIT */
+/* The SMTP session of a delivery. It begins in one of three ways:
+ *
+ * - with connect();
+ * - with EHLO on another socket, after smtp(8) has passed the connection to tlsproxy(8);
+ * - with RSET on a socket from the connection cache (see smtp_rset_timeout in postconf(5)). If that
+ *   write fails, Postfix drops the socket without a word, and connects. */
+#include <errno.h>
+#include <string.h>
+
+#include "base/macros.h"
+#include "shm/system/ip.h"
+#include "tools/adapters/postfix/shim/dialogue.h"
+#include "tools/adapters/postfix/shim/shim.h"
+
+/* A handshake, also with a retry and a close_notify, takes fewer writes than this. */
+enum { HANDSHAKE_WRITES = 6 };
+
+static struct session {
+    int fd;               /* the socket to the receiver; -1: none */
+    enum verdict verdict; /* the watcher's answer for its slot. VERDICT_DEFER: each write fails */
+    bool is_used;         /* Postfix has read or written, so it was established */
+    bool may_continue;    /* the session can go on through a socket to tlsproxy */
+    bool is_encrypted;    /* the socket carries TLS records */
+    unsigned unseen;      /* writes of TLS records whose text the shim has not seen */
+    bool sees_tls;        /* SSL_write() was called for it */
+    unsigned allowed;     /* recipients that the watcher has counted */
+    bool owes_quota;      /* the watcher must count the accepted ones before the content leaves */
+    struct dialogue dialogue;
+} session = {.fd = -1};
+
+static bool session_is_limited(void) {
+    return session.verdict == VERDICT_GO || session.verdict == VERDICT_GO_RATED;
+}
+
+static void report_socket_endpoints(int fd, const struct sockaddr *to) {
+    struct sockaddr_storage storage = {0};
+    struct sockaddr *from = (struct sockaddr *)&storage;
+    char local[INET6_ADDRSTRLEN];
+    char remote[INET6_ADDRSTRLEN];
+    (void)getsockname(fd, from, &(socklen_t){sizeof storage});
+    ip_format_address(to->sa_family, ip_bytes(from), local);
+    ip_format_address(to->sa_family, ip_bytes(to), remote);
+    (void)watcher_send_request(-1, "tie %s %u %s %u", local, ip_port(from), remote, ip_port(to));
+}
+
+int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
+    const __CONST_SOCKADDR_ARG address = {.__sockaddr__ = to};
+    const enum verdict verdict = delivery_ask_to_connect(fd, to);
+    if (verdict == VERDICT_DEFER) {
+        errno = EUSERS;
+        return -1;
+    }
+    const int result = NEXT(connect)(fd, address, length);
+    const int error = errno;
+    if (verdict != VERDICT_UNCOUNTED) {
+        session = (struct session){.fd = fd, .verdict = verdict, .may_continue = true};
+        report_socket_endpoints(fd, to);
+    } else if (session.fd < 0) { /* otherwise, this is a table that the session looks up */
+        session.may_continue = false;
+    }
+    errno = error;
+    return result;
+}
+
+static bool starts_with(const char *data, size_t size, const char *text) {
+    return size >= strlen(text) && memcmp(data, text, strlen(text)) == 0;
+}
+
+/* Does a session begin with this write to another descriptor? */
+static void detect_session_on_new_fd(int fd, const char *data, size_t size) {
+    if (starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ")) {
+        const enum verdict verdict = session.may_continue ? session.verdict : VERDICT_UNCOUNTED;
+        session = (struct session){.fd = fd, .verdict = verdict};
+        if (session_is_limited()) {
+            (void)watcher_send_request(-1, "alias %llu", socket_cookie(fd));
+        }
+    } else if (session.fd < 0 &&
+               (starts_with(data, size, "RSET\r\n") || starts_with(data, size, "MAIL FROM:"))) {
+        session = (struct session){.fd = fd, .verdict = delivery_ask_to_reuse_connection(fd)};
+    }
+}
+
+/* Is this the plain text of a session that has a slot? */
+static bool is_tracked_plaintext(int fd, enum layer layer) {
+    return fd == session.fd && session_is_limited() && session.is_encrypted == (layer == LAYER_TLS);
+}
+
+static void count_attempt(const char *commands, size_t size) {
+    struct dialogue after = session.dialogue;
+    dialogue_on_write(&after, commands, size);
+    const unsigned recipients = dialogue_recipients_to_count(&after);
+    if (recipients <= session.allowed) { /* a write can be repeated */
+        return;
+    }
+
+    /* Without PIPELINING they come one by one, and a limit could run out in between. */
+    const unsigned all = delivery_uncounted_recipients();
+    session.allowed = MAX(all, recipients);
+    const enum verdict verdict =
+        delivery_ask_to_send(session.allowed, STAGE_ATTEMPT, session.verdict == VERDICT_GO_RATED);
+    session.owes_quota |= verdict == VERDICT_GO_TO_CONTENT;
+    if (verdict == VERDICT_DEFER) {
+        session.verdict = VERDICT_DEFER;
+    }
+}
+
+static void count_accepted_recipients(void) {
+    const unsigned accepted = dialogue_accepted_recipients(&session.dialogue);
+    if (!session.owes_quota || accepted == 0) {
+        return;
+    }
+
+    session.owes_quota = false;
+    if (delivery_ask_to_send(accepted, STAGE_ACCEPTED, session.verdict == VERDICT_GO_RATED) ==
+        VERDICT_DEFER) {
+        session.verdict = VERDICT_DEFER;
+        /* After a failed write of content, Postfix would wait minutes for an early reply. */
+        (void)shutdown(session.fd, SHUT_RD);
+    }
+}
+
+bool session_may_write(int fd, enum layer layer, const char *data, size_t size) {
+    if (fd != session.fd && layer == LAYER_SOCKET) {
+        delivery_before_write(fd, data, size);
+        detect_session_on_new_fd(fd, data, size);
+    }
+    if (fd != session.fd) {
+        return true;
+    }
+    session.is_used = true;
+    session.sees_tls |= layer == LAYER_TLS;
+    if (layer == LAYER_SOCKET && !session.dialogue.has_mail) {
+        session.is_encrypted |= starts_with(data, size, "\x16\x03"); /* a ClientHello */
+        session.unseen += session.is_encrypted;
+    }
+
+    if (is_tracked_plaintext(fd, layer)) {
+        if (session.dialogue.in_data) {
+            count_accepted_recipients();
+        } else {
+            count_attempt(data, size);
+        }
+    }
+    return session.verdict != VERDICT_DEFER;
+}
+
+void session_after_write(int fd, enum layer layer, const char *data, ssize_t size) {
+    if (size > 0 && is_tracked_plaintext(fd, layer)) {
+        dialogue_on_write(&session.dialogue, data, (size_t)size);
+    }
+}
+
+static void report_reply(const char *reply) {
+    delivery_report_smtp_reply(reply, session.dialogue.has_mail);
+}
+
+void session_after_read(int fd, enum layer layer, const char *data, ssize_t size) {
+    session.is_used |= fd == session.fd;
+    if (size > 0 && is_tracked_plaintext(fd, layer)) {
+        dialogue_on_read(&session.dialogue, data, (size_t)size, report_reply);
+    } else if (size > 0 && fd != session.fd) {
+        delivery_after_read(fd, data, (size_t)size);
+    }
+}
+
+static enum ending classify_session_end(bool is_connected) {
+    if (session.unseen >= HANDSHAKE_WRITES && !session.sees_tls) {
+        return ENDING_OPAQUE;
+    }
+    /* A near receiver can have closed already, and have answered our close_notify with a reset. */
+    if (session.dialogue.has_quit) {
+        return ENDING_QUIT;
+    }
+    if (!is_connected) {
+        return session.is_used ? ENDING_OTHER : ENDING_FAILED;
+    }
+    const bool is_idle =
+        session_is_limited() && !session.is_encrypted && dialogue_is_idle(&session.dialogue);
+    return is_idle ? ENDING_IDLE : ENDING_OTHER;
+}
+
+/* smtp(8) passes a connection to tlsproxy after the reply to STARTTLS, or at once in wrapper mode.
+ */
+static bool may_be_passed_to_proxy(void) {
+    return session.may_continue && session_is_limited() && !session.is_encrypted &&
+           !session.dialogue.may_begin_mail && session.dialogue.unanswered == 0;
+}
+
+/* Postfix closes without reading the reply to QUIT. The kernel would then reset the connection and
+ * forget it, while the receiver still counts it. With a copy, the watcher sees the receiver's FIN.
+ * It also needs the copy to end an idle connection. */
+bool session_before_close(int fd) {
+    struct sockaddr_storage peer;
+    if (fd != session.fd) {
+        return false;
+    }
+    const enum ending ending = classify_session_end(
+        getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0);
+    session.may_continue &= ending == ENDING_OTHER && !session.dialogue.has_mail;
+    if (may_be_passed_to_proxy()) {
+        (void)watcher_send_request(fd, "alias 0");
+    }
+    const bool is_orderly = ending == ENDING_QUIT || ending == ENDING_IDLE;
+    if (session.verdict != VERDICT_UNCOUNTED) {
+        (void)watcher_send_request(is_orderly ? fd : -1, "left %s", session_ending_name(ending));
+    }
+    session.fd = -1;
+    return is_orderly && session_is_limited();
+}

@@ -1,0 +1,314 @@
+/* SPDX-License-Identifier: MIT */
+/* Tie each slot to its TCP connection, and release it when the receiver no longer counts that.
+ *
+ * After QUIT, and while a connection is in Postfix's cache, the watcher has a copy of the socket
+ * and sees the receiver's FIN on it. Otherwise it polls the kernel's state (sock_diag), which works
+ * whichever of Postfix's processes has the connection.
+ *
+ * With tlsproxy(8), that socket leads only to the proxy, so the watcher also keeps a copy of the
+ * TCP socket. It ends the two in turn, and so the receiver sees QUIT, close_notify and FIN without
+ * a pause, as it does without slotshare. */
+#include <errno.h>
+#include <netinet/tcp.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include "base/macros.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/connection.h"
+#include "tools/adapters/postfix/watcher/base/keeper.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/route.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+
+enum {
+    RESET_GRACE_MS = 250, /* a receiver has this time to notice that our side has reset it */
+    PROXY_QUIT_MS = 500,  /* tlsproxy has this time to end a session after QUIT */
+    HANDSHAKE_MS = 2000,  /* after a longer one of tlsproxy, the connection's end is polled */
+    POLL_MIN_MS = 5,
+    POLL_MAX_MS = 100
+};
+
+struct connections connections = TAILQ_HEAD_INITIALIZER(connections);
+
+void connection_forget(struct connection *connection) {
+    events_close(&connection->copy);
+    events_close(&connection->tcp_copy);
+    keeper_remove_connection(connection->kept);
+    TAILQ_REMOVE(&connections, connection, link);
+    free(connection);
+}
+
+static void release_connection(struct connection *connection) {
+    (void)slotshare_release(segment.handle, connection->slot);
+    connection_forget(connection);
+}
+
+/* Send the end of file that Postfix's close() would have sent. But if tlsproxy closed the last
+ * descriptor of the TCP socket, the reply to QUIT would reset it, and hide the receiver's FIN. */
+static void shut_down_duplicated_socket(const struct connection *connection) {
+    if (connection->alias == 0 || connection->tcp_copy >= 0) {
+        (void)shutdown(connection->copy, SHUT_WR);
+    }
+}
+
+/* Close the socket to tlsproxy, and go on with the TCP socket, as if there had been no proxy.
+ * @return false: the watcher has no copy of that */
+static bool close_tlsproxy_socket_keep_tcp(struct connection *connection) {
+    events_close(&connection->copy);
+    if (connection->tcp_copy < 0 ||
+        !events_add(connection->tcp_copy, EPOLLRDHUP, &connection->source)) {
+        return false;
+    }
+    connection->copy = connection->tcp_copy;
+    connection->tcp_copy = -1;
+    connection->alias = 0;
+    connection->left_at = now;
+    shut_down_duplicated_socket(connection);
+    return true;
+}
+
+/* The other end of the copy has closed. If that is tlsproxy, the receiver may not have yet. */
+static void on_duplicate_socket_hangup(struct event_source *source) {
+    struct connection *connection = (struct connection *)source;
+    if (connection->alias == 0) {
+        release_connection(connection);
+        return;
+    }
+    if (!close_tlsproxy_socket_keep_tcp(connection)) {
+        connection->receiver_has_ended =
+            connection->use == USE_ENDING; /* else tlsproxy may be killed */
+    }
+    connection->use = USE_ENDING;
+    connection->promised_to = NULL;
+    connection->poll_at = now;
+}
+
+struct path network_path_of_job(const struct job *job) {
+    struct path path;
+    (void)snprintf(path.text, sizeof path.text, "%s %s %u", job->service, job->request.address,
+                   job->request.port);
+    return path;
+}
+
+struct connection *connection_open(const struct route *route, slotshare_slot slot, struct job *job,
+                                   const struct request *connect) {
+    struct connection *connection = malloc(sizeof *connection);
+    if (connection == NULL) {
+        (void)slotshare_release(segment.handle, slot);
+        return NULL;
+    }
+    *connection = (struct connection){.source = {on_duplicate_socket_hangup},
+                                      .route = *route,
+                                      .slot = slot,
+                                      .cookie = connect->cookie,
+                                      .kept = -1,
+                                      .copy = -1,
+                                      .tcp_copy = -1,
+                                      .opened_at = now};
+    connection->path = network_path_of_job(job);
+    memcpy(connection->host, connect->host[0].name, sizeof connection->host);
+    memcpy(connection->last_domain, connect->domain, sizeof connection->last_domain);
+    TAILQ_INSERT_TAIL(&connections, connection, link);
+    connection_assign_to_job(connection, job);
+    return connection;
+}
+
+struct connection *connection_by_cookie(uint64_t cookie) {
+    struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        if (cookie != 0 && (connection->cookie == cookie || connection->alias == cookie)) {
+            break;
+        }
+    }
+    return connection;
+}
+
+struct connection *connection_of_job(const struct job *job) {
+    struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        if (connection->job == job) {
+            break;
+        }
+    }
+    return connection;
+}
+
+void connection_set_endpoints(struct connection *connection, const struct connection_ends *ends) {
+    connection->ends = *ends;
+    if (connection->kept < 0 && ends->family != AF_UNSPEC && connection->route.limits.key != 0) {
+        connection->kept = keeper_add_connection(ends);
+    }
+}
+
+void connection_keep_duplicate_tcp_fd(struct connection *connection, int copy) {
+    events_close(&connection->tcp_copy);
+    connection->tcp_copy = copy;
+}
+
+void connection_assign_to_job(struct connection *connection, struct job *job) {
+    struct connection *earlier = connection_of_job(job);
+    if (earlier != NULL && earlier != connection) {
+        connection_on_smtp_client_close(earlier, ENDING_OTHER, -1);
+        earlier->job = NULL;
+    }
+    events_close(&connection->copy);
+    connection->use = USE_BUSY;
+    connection->job = job;
+    connection->promised_to = NULL;
+    connection->closed_at = 0;
+}
+
+void connection_on_smtp_client_close(struct connection *connection, enum ending ending, int copy) {
+    if (connection->use == USE_BUSY) {
+        connection->use = ending == ENDING_QUIT ? USE_ENDING : USE_LOOSE;
+        connection->left_at = connection->poll_at = now;
+        connection->in_transaction &= ending == ENDING_OTHER;
+        route_refresh_limits(&connection->route, 1, 0);
+        /* Without an enforced limit, the connection ends exactly as Postfix ends it. */
+        if (copy >= 0 && connection->route.limits.count > 0 &&
+            events_add(copy, EPOLLRDHUP, &connection->source)) {
+            connection->copy = copy;
+            connection->use = ending == ENDING_IDLE ? USE_IDLE : USE_ENDING;
+            if (connection->use == USE_ENDING) {
+                shut_down_duplicated_socket(connection);
+            }
+            return;
+        }
+    }
+    if (copy >= 0) {
+        (void)close(copy);
+    }
+}
+
+/* This is the only write of slotshare to a socket that Postfix has. It cannot meet one of smtp(8),
+ * because each use of a cached connection begins with "reuse", which is refused from now on. */
+void connection_send_quit(struct connection *connection) {
+    static const char quit[] = "QUIT\r\n";
+    if (connection->use != USE_IDLE) {
+        return;
+    }
+    (void)send(connection->copy, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
+    shut_down_duplicated_socket(connection);
+    connection->use = USE_ENDING;
+    connection->promised_to = NULL;
+    connection->left_at = now;
+}
+
+/* ---- polling ---- */
+
+enum address_state connections_address_reachability(const struct path *path) {
+    enum { UNANSWERED_MS = 1000 };
+    enum address_state state = ADDRESS_OPEN;
+    const struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        if (strcmp(connection->path.text, path->text) != 0) {
+            continue;
+        }
+        const bool is_new = now - connection->opened_at < UNANSWERED_MS;
+        if (connection->use != USE_BUSY || connection->in_transaction) {
+            return ADDRESS_OPEN;
+        }
+        /* Without its ends, smtp(8) is only about to call connect(). */
+        const bool is_unanswered = connection->ends.family == AF_UNSPEC
+                                       ? is_new
+                                       : connection_tcp_state(&connection->ends) == TCP_SYN_SENT;
+        if (!is_unanswered) {
+            return ADDRESS_OPEN;
+        }
+        state = is_new && state != ADDRESS_SILENT ? ADDRESS_CALLED : ADDRESS_SILENT;
+    }
+    return state;
+}
+
+/* @return for how long after its close by our side the receiver may still count it; -1: it is open
+ */
+static int64_t ms_to_keep_slot_after_close(struct connection *connection) {
+    const int64_t grace = connection->in_transaction ? CLOSE_MS : RESET_GRACE_MS;
+    switch (connection_tcp_state(&connection->ends)) {
+    case TCP_SYN_SENT:
+    case TCP_ESTABLISHED:
+        return -1;
+    case TCP_FIN_WAIT1:
+    case TCP_FIN_WAIT2:
+        connection->receiver_has_ended = false; /* tlsproxy has closed first */
+        connection->seen_at = now;
+        return CLOSE_MS;
+    case TCP_STATE_GONE:
+        if (connection->seen_at != 0) {
+            return connection->seen_at - connection->closed_at + grace;
+        }
+        return connection->receiver_has_ended || connection->ends.family == AF_UNSPEC ? 0 : grace;
+    case TCP_STATE_UNKNOWN:
+        problem_set(PROBLEM_RESOURCES,
+                    "the kernel does not say which connections are open (sock_diag: "
+                    "%s), so slots are released after a fixed time",
+                    strerror(errno));
+        return settings->kept_ms + CLOSE_MS;
+    default:
+        return 0;
+    }
+}
+
+/* Take the next step towards its end, if that is due. @return true: its slot can be released */
+static bool advance_ending(struct connection *connection) {
+    const int64_t past = now - connection->left_at;
+    if (connection->use == USE_IDLE && past >= settings->kept_ms) {
+        /* Postfix drops it now, but the copy would keep it open. */
+        connection_send_quit(connection);
+        return false;
+    }
+
+    if (connection->copy >= 0) {
+        if (connection->use == USE_ENDING && connection->alias != 0 && past >= PROXY_QUIT_MS) {
+            (void)close_tlsproxy_socket_keep_tcp(connection);
+            return false;
+        }
+        return connection->use == USE_ENDING && connection->alias == 0 && past >= CLOSE_MS;
+    }
+
+    if (connection->use == USE_BUSY || now < connection->poll_at) {
+        return false;
+    }
+    const int64_t pause = connection->route.limits.count > 0 ? past / 16 : POLL_MAX_MS;
+    connection->poll_at = now + MIN(MAX(pause, POLL_MIN_MS), POLL_MAX_MS);
+
+    const int64_t linger = ms_to_keep_slot_after_close(connection);
+    if (linger >= 0 && connection->closed_at == 0) {
+        connection->use = USE_ENDING;
+        connection->closed_at = now;
+    }
+    return linger >= 0 && now - connection->closed_at >= linger;
+}
+
+/* The copy keeps the connection open, so it may last only while the watcher would notice that
+ * tlsproxy closes. After a failed handshake, the job makes its next request, or ends. */
+static bool may_keep_duplicate_tcp_fd(const struct connection *connection) {
+    const bool is_in_handshake =
+        connection->use == USE_LOOSE && connection->alias == 0 && connection->job != NULL &&
+        connection->job->request.verb == VERB_NONE && now - connection->left_at < HANDSHAKE_MS;
+    return connection->route.limits.count > 0 &&
+           (connection->use == USE_BUSY || connection->copy >= 0 || is_in_handshake);
+}
+
+bool connections_sweep(void) {
+    bool is_urgent = false;
+    for (struct connection *connection = TAILQ_FIRST(&connections), *next; connection != NULL;
+         connection = next) {
+        next = TAILQ_NEXT(connection, link);
+        if (!may_keep_duplicate_tcp_fd(connection)) {
+            events_close(&connection->tcp_copy);
+        }
+        if (advance_ending(connection)) {
+            release_connection(connection);
+        } else {
+            is_urgent |= connection->use != USE_BUSY && connection->route.limits.count > 0;
+        }
+    }
+    return is_urgent;
+}

@@ -1,0 +1,88 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Postfix's connections, each with its slot. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/queue.h>
+
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/lib/tcp_state.h"
+#include "tools/adapters/postfix/watcher/base/request.h"
+#include "tools/adapters/postfix/watcher/base/route.h"
+
+struct job;
+
+/** The service, address and port of a connection. A receiver can ignore one source address or port
+ * and answer others, so whether it answers is known only for all three together. */
+struct path {
+    char text[SERVICE_BYTES + INET6_ADDRSTRLEN + sizeof " 65535"];
+};
+
+/** Return the path of the connect() that a job asks for. */
+struct path network_path_of_job(const struct job *job);
+
+enum connection_use {
+    USE_BUSY,  /**< smtp(8) has it */
+    USE_LOOSE, /**< smtp(8) has closed its descriptor, and only the kernel knows more */
+    USE_IDLE,  /**< in Postfix's cache */
+    USE_ENDING /**< it takes no more mail */
+};
+
+struct connection {
+    struct event_source source; /**< the entry of `copy` in the event loop */
+    TAILQ_ENTRY(connection) link;
+    struct route route;
+    slotshare_slot slot;
+    enum connection_use use;
+    struct job *job;         /**< the job that has it or last had it, while that job lasts */
+    struct job *promised_to; /**< the job that will get it, while it is idle */
+    /** Its MX host; its slot can be that of an equal host with the same limits. */
+    char host[NAME_BYTES];
+    char last_domain[NAME_BYTES]; /**< the domain under which Postfix caches it */
+    uint64_t cookie, alias;
+    struct path path;
+    struct connection_ends ends; /**< family AF_UNSPEC: not known yet */
+    int kept;                    /**< its row at the keeper, from keeper_add_connection() */
+    int copy;                    /**< a copy of smtp's descriptor; -1: none */
+    int tcp_copy;                /**< a copy of the socket that tlsproxy has; -1: none */
+    bool receiver_has_ended;
+    /** A message is under way, so the receiver may be too busy to notice a reset. */
+    bool in_transaction;
+    int64_t opened_at, left_at, closed_at, poll_at;
+    int64_t spare_at; /**< from then on, other nodes get its slot when it is idle; 0: not planned */
+    int64_t seen_at;  /**< when the kernel last had it half closed; 0: never */
+};
+TAILQ_HEAD(connections, connection);
+extern struct connections connections;
+
+/** @return NULL: no memory; the slot is released */
+struct connection *connection_open(const struct route *route, slotshare_slot slot, struct job *job,
+                                   const struct request *connect);
+struct connection *connection_by_cookie(uint64_t cookie);
+struct connection *connection_of_job(const struct job *job);
+void connection_set_endpoints(struct connection *connection, const struct connection_ends *ends);
+
+/** smtp(8) is about to leave it to tlsproxy(8). copy: becomes the connection's */
+void connection_keep_duplicate_tcp_fd(struct connection *connection, int copy);
+
+/** Assign the connection to a job. */
+void connection_assign_to_job(struct connection *connection, struct job *job);
+
+/** smtp(8) has closed it. copy: becomes the connection's; -1: none */
+void connection_on_smtp_client_close(struct connection *connection, enum ending ending, int copy);
+
+/** Ask the receiver to end it, if it is idle. */
+void connection_send_quit(struct connection *connection);
+
+enum address_state {
+    ADDRESS_OPEN,   /**< it has answered a connection, or there is none */
+    ADDRESS_CALLED, /**< all connections to it wait for their answer, which is not late yet */
+    ADDRESS_SILENT  /**< the same, and the answer is late */
+};
+enum address_state connections_address_reachability(const struct path *path);
+
+/** Forget one that never reached its receiver. The caller keeps its slot. */
+void connection_forget(struct connection *connection);
+
+/** Release the slots of those that have ended. @return true: call it again soon */
+bool connections_sweep(void);

@@ -1,0 +1,299 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/watcher/base/request.h"
+
+#include <ctype.h>
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <jansson.h>
+
+#include "conf/base/sender.h"
+#include "shm/util/json_fields.h"
+#include "tools/lib/safe_call.h"
+
+#define TIME_MAX_S (INT64_C(1) << 40) /* so that no sum of times overflows */
+
+/* ---- words ---- */
+
+static bool copy_word(char *out, size_t size, const char *word, size_t length) {
+    if (length == 0 || length >= size) {
+        return false;
+    }
+    memcpy(out, word, length);
+    out[length] = '\0';
+    return true;
+}
+
+/* Read up to the next of the characters in `ends`, and skip that. */
+static bool read_until(const char **text, const char *ends, char *out, size_t size) {
+    const char *word = *text;
+    const size_t length = strcspn(word, ends);
+    *text += length + (word[length] != '\0');
+    return copy_word(out, size, word, length);
+}
+
+static bool read_name(const char **text, const char *ends, char out[NAME_BYTES]) {
+    const bool found = read_until(text, ends, out, NAME_BYTES);
+    for (char *at = out; found && *at != '\0'; at++) {
+        *at = (char)tolower((unsigned char)*at);
+    }
+    return found;
+}
+
+static bool read_sender(const char **text, const char *ends, char out[SENDER_BYTES]) {
+    char word[SENDER_BYTES];
+    const bool found = read_until(text, ends, word, sizeof word);
+    sender_normalize(found ? word : "", out);
+    return found;
+}
+
+static bool read_number(const char **text, const char *ends, uint64_t high, uint64_t *out) {
+    char word[sizeof "18446744073709551615"];
+    if (!read_until(text, ends, word, sizeof word) || word[strspn(word, "0123456789")] != '\0') {
+        return false;
+    }
+    errno = 0;
+    *out = strtoull(word, NULL, 10);
+    return errno == 0 && *out <= high;
+}
+
+/* It becomes an argument of postqueue. */
+static bool is_queue_id(const char *text) {
+    const char *end = text;
+    while (isalnum((unsigned char)*end) || *end == '_') {
+        end++;
+    }
+    return *end == '\0' && end > text && end - text < QUEUE_ID_BYTES;
+}
+
+/* ---- requests ---- */
+
+static bool parse_job_request(const char *text, struct request *out) {
+    uint64_t version, birth, recipients, due;
+    if (!read_number(&text, " ", PROTOCOL_VERSION, &version) ||
+        !read_until(&text, " ", out->service, sizeof out->service)) {
+        return false;
+    }
+    if (!read_until(&text, " ", out->queue_id, sizeof out->queue_id) ||
+        !is_queue_id(out->queue_id)) {
+        out->queue_id[0] = '\0';
+    }
+    out->born_at = read_number(&text, " ", TIME_MAX_S, &birth) ? (int64_t)birth : 0;
+    out->recipients =
+        read_number(&text, " ", RECIPIENTS_MAX, &recipients) ? (unsigned)recipients : 0;
+    out->due_at = read_number(&text, " ", TIME_MAX_S, &due) ? (int64_t)due : 0;
+    (void)read_sender(&text, " ", out->sender);
+
+    for (enum loss loss = 0; loss < LOSSES; loss++) {
+        if (strcmp(text, loss_name(loss)) == 0) {
+            out->loss = loss;
+        }
+    }
+    return true;
+}
+
+static bool parse_domain_and_hosts(const char *text, struct request *out) {
+    if (!read_name(&text, " ", out->domain)) {
+        return false;
+    }
+    for (uint64_t preference; *text != '\0' && out->hosts < MX_HOSTS_MAX; out->hosts++) {
+        struct mx_host *host = &out->host[out->hosts];
+        if (!read_number(&text, ":", UINT16_MAX, &preference) ||
+            !read_name(&text, " ", host->name)) {
+            return false;
+        }
+        host->preference = (unsigned)preference;
+    }
+    return out->hosts > 0;
+}
+
+static bool parse_socket_fields(const char **text, struct request *out) {
+    uint64_t port;
+    if (!read_number(text, " ", UINT64_MAX, &out->cookie) ||
+        !read_until(text, " ", out->address, sizeof out->address) ||
+        !read_number(text, " ", UINT16_MAX, &port)) {
+        return false;
+    }
+    out->port = (uint16_t)port;
+    if (strcmp(out->address, "-") == 0) {
+        out->address[0] = '\0';
+    }
+    return true;
+}
+
+static bool parse_send_request(const char *text, struct request *out) {
+    uint64_t recipients;
+    if (!read_number(&text, " ", RECIPIENTS_MAX, &recipients) || recipients == 0) {
+        return false;
+    }
+
+    out->recipients = (unsigned)recipients;
+    for (enum stage stage = 0; stage < STAGES; stage++) {
+        if (strcmp(text, stage_name(stage)) == 0) {
+            out->stage = stage;
+        }
+    }
+    return true;
+}
+
+static bool parse_session_ending(const char *text, struct request *out) {
+    out->ending = ENDING_OTHER;
+    for (enum ending ending = 0; ending < ENDINGS; ending++) {
+        out->ending = strcmp(text, session_ending_name(ending)) == 0 ? ending : out->ending;
+    }
+    return true;
+}
+
+static bool parse_outcome(const char *text, struct request *out) {
+    char word[sizeof "refused"] = "";
+    (void)read_until(&text, " ", word, sizeof word);
+    (void)read_name(&text, " ", out->domain);
+
+    for (enum outcome outcome = 0; outcome < OUTCOMES; outcome++) {
+        if (strcmp(word, outcome_name(outcome)) == 0) {
+            out->outcome = outcome;
+        }
+    }
+    return true;
+}
+
+bool request_parse(char *packet, struct request *out) {
+    static const char *const verbs[VERBS] = {"",      "job",    "turn", "connect", "tie",
+                                             "alias", "reuse",  "send", "reply",   "left",
+                                             "done",  "status", "log"};
+    const char *verb = strsep(&packet, " ");
+    const char *text = packet != NULL ? packet : "";
+    memset(out, 0, sizeof *out);
+    for (enum verb i = VERB_JOB; i < VERBS; i++) {
+        out->verb = strcmp(verb, verbs[i]) == 0 ? i : out->verb;
+    }
+    switch (out->verb) {
+    case VERB_JOB:
+        return parse_job_request(text, out);
+    case VERB_TURN:
+        return parse_domain_and_hosts(text, out);
+    case VERB_CONNECT:
+        return parse_socket_fields(&text, out) && parse_domain_and_hosts(text, out);
+    case VERB_TIE: /* after a connect() that has failed at once, there is no local port */
+        out->ends.family =
+            connection_parse_endpoints(&out->ends, text) ? out->ends.family : AF_UNSPEC;
+        return true;
+    case VERB_ALIAS:
+        return read_number(&text, " ", UINT64_MAX, &out->cookie);
+    case VERB_REUSE:
+        return parse_socket_fields(&text, out);
+    case VERB_SEND:
+        return parse_send_request(text, out);
+    case VERB_REPLY:
+        out->reply = text;
+        return true;
+    case VERB_LEFT:
+        return parse_session_ending(text, out);
+    case VERB_DONE:
+        return parse_outcome(text, out);
+    default:
+        return out->verb != VERB_NONE;
+    }
+}
+
+/* ---- the listing of the queue ---- */
+
+static bool skip_prefix(const char **text, const char *words) {
+    const bool found = strncmp(*text, words, strlen(words)) == 0;
+    *text += found ? strlen(words) : 0;
+    return found;
+}
+
+/* Postfix begins the reason with words of its own, so a receiver's reply cannot imitate a refusal.
+ * It copies the reason of one message to others when it suspends their destination. */
+static bool parse_deferral_reason(const char *text, struct deferral *out) {
+    const bool is_copy = skip_prefix(&text, "delivery temporarily suspended: ");
+    if (is_copy && skip_prefix(&text, "lost connection with ")) {
+        return read_name(&text, "[", out->host);
+    }
+    if (!skip_prefix(&text, "connect to ")) {
+        return false;
+    }
+    text += strcspn(text, " ");
+    if (!skip_prefix(&text, " " DEFERRAL_MARK) || (text = strrchr(text, '<')) == NULL) {
+        return false;
+    }
+    text++;
+    if (!read_until(&text, " ", out->service, sizeof out->service) ||
+        !read_name(&text, " ", out->domain) || !read_name(&text, " >", out->host)) {
+        return false;
+    }
+    text--;
+    if (skip_prefix(&text, SENDER_FIELD)) {
+        if (!read_sender(&text, " >", out->sender)) {
+            return false;
+        }
+        text--;
+    }
+    if (is_copy) { /* it can be from another sender's message */
+        out->sender[0] = '\0';
+    }
+    return strcmp(text, ">") == 0 || (is_copy && strcmp(text, NO_RETRY ">") == 0);
+}
+
+static bool is_same_route(const struct deferral *a, const struct deferral *b) {
+    return strcmp(a->host, b->host) == 0 && strcmp(a->domain, b->domain) == 0 &&
+           strcmp(a->service, b->service) == 0;
+}
+
+static bool parse_listed_message(const json_t *line, struct listed_message *out) {
+    const char *id = field_text(line, "queue_id");
+    const int64_t arrival = json_integer_value(json_object_get(line, "arrival_time"));
+    /* Postfix lists the null sender as empty_address_recipient, which is MAILER-DAEMON. */
+    *out =
+        (struct listed_message){.arrival = arrival > 0 && arrival <= TIME_MAX_S ? arrival : 0,
+                                .is_active = strcmp(field_text(line, "queue_name"), "active") == 0,
+                                .is_held = strcmp(field_text(line, "queue_name"), "hold") == 0,
+                                .is_notice = strchr(field_text(line, "sender"), '@') == NULL};
+    return is_queue_id(id) && copy_word(out->queue_id, sizeof out->queue_id, id, strlen(id));
+}
+
+void parse_postqueue_json_line(const char *line, size_t length,
+                               const struct listing_handlers *found) {
+    enum { ROUTES_MAX = 16 }; /* the others leave with these, or are found afterwards */
+    struct deferral routes[ROUTES_MAX];
+    struct listed_message message;
+    size_t count = 0;
+    json_t *parsed = json_loadb(line, length, 0, NULL);
+    if (!parse_listed_message(parsed, &message)) {
+        json_decref(parsed);
+        return;
+    }
+    /* A message that was in delivery during `postfix reload` ends up in the incoming queue. */
+    const char *queue = field_text(parsed, "queue_name");
+    bool waits = strcmp(queue, "deferred") == 0 || strcmp(queue, "incoming") == 0;
+    const json_t *recipients = json_object_get(parsed, "recipients");
+    for (size_t i = 0; i < json_array_size(recipients); i++) {
+        const char *reason = field_text(json_array_get(recipients, i), "delay_reason");
+        struct deferral next = {.arrival = message.arrival};
+        /* `postqueue -i` would override that. */
+        waits = waits && strcmp(reason, "deferred transport") != 0;
+        if (!parse_deferral_reason(reason, &next)) {
+            next = (struct deferral){.arrival = message.arrival};
+        }
+        message.has_route_tag |= next.service[0] != '\0';
+        size_t at = 0;
+        while (at < count && !is_same_route(&routes[at], &next)) {
+            at++;
+        }
+        if (at == count && count < ROUTES_MAX) {
+            memcpy(next.queue_id, message.queue_id, sizeof next.queue_id);
+            routes[count++] = next;
+        }
+        if (at < count) {
+            routes[at].recipients++;
+        }
+    }
+    message.line = parsed;
+    found->message(&message);
+    json_decref(parsed);
+    for (size_t i = 0; waits && i < count; i++) {
+        found->deferral(&routes[i]);
+    }
+}

@@ -1,0 +1,213 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * A *route* is the binding, the sender, the domain and the MX host of a connection, together with a
+ * snapshot of the limits that apply to these. The watcher uses the snapshot only to choose which
+ * delivery tries next. Whether it gets a slot is always decided by the library.
+ */
+#include <stdio.h>
+#include <string.h>
+
+#include "conf/base/sender.h"
+#include "include/private/check.h"
+#include "shm/util/text.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/route.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+
+struct slotshare_connection route_connection_names(const struct route *route) {
+    return (struct slotshare_connection){route->identity,
+                                         route->omits_domain ? NULL : route->domain,
+                                         route->omits_host ? NULL : route->host};
+}
+
+static int explain_route(struct route *route, unsigned recipients,
+                         struct slotshare_explanation *why) {
+    if (segment.handle == NULL) {
+        why->count = 0;
+        route->limits = (struct limits_view){0};
+        return segment.result;
+    }
+    char binding[SERVICE_BYTES];
+    identity_join_binding_address(binding, route->binding,
+                                  settings_find_service(route->service)->address);
+    const char *sender = strlen(binding) <= IDENTITY_BINDING_MAX ? route->sender : NULL;
+    if (slotshare_with_sender(route->identity, binding, sender) != SLOTSHARE_OK) {
+        route->limits = (struct limits_view){0};
+        return SLOTSHARE_ENAME;
+    }
+    struct slotshare_connection names = route_connection_names(route);
+    const int result = limits_read(segment.handle, &names, recipients, why, &route->limits);
+    route->omits_domain = names.domain == NULL;
+    route->omits_host = names.host == NULL;
+    return segment_note_result(result);
+}
+
+/* @return a hash of the sections that set its limits */
+static uint64_t snapshot_route_limits(struct route *route, unsigned recipients) {
+    struct slotshare_explanation why;
+    uint64_t sections = 0;
+    route->result = explain_route(route, recipients, &why);
+    route->read_at = now;
+
+    const struct bound *pace = route_find_pace(route);
+    route->is_paused = pace != NULL && why.counter[pace->index].reserve == 0;
+    route->probe_may_bounce =
+        route->is_paused &&
+        get_limit_details(segment.handle, &why.counter[pace->index], NULL).reply[0] == '5';
+
+    for (uint32_t i = 0; route->result == SLOTSHARE_OK && i < why.count - (pace != NULL); i++) {
+        sections += limits_hash_name(why.counter[i].section);
+    }
+    /* Deferred mail is retried as soon as it can leave, so expect the worst of an unknown time. */
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        struct bound *bound = &route->limits.bound[i];
+        bound->retry_ms = bound->retry_ms >= 0 ? bound->retry_ms : bound->window_ms;
+    }
+    return sections;
+}
+
+static bool has_same_priority(const struct route *one, const struct route *other) {
+    return route_has_flag(one, SLOTSHARE_DETAIL_GOES_FIRST) ==
+           route_has_flag(other, SLOTSHARE_DETAIL_GOES_FIRST);
+}
+
+/* Hosting panels generate names that leave no room for the address and the sender. Such a name is
+ * shortened, unless the configuration spells it out: then another ending would change its limits.
+ */
+static void set_binding(struct route *route, const char *name) {
+    enum { HASH_BYTES = sizeof "-01234567" - 1 };
+    const char *address = settings_find_service(route->service)->address;
+    const size_t room = IDENTITY_BINDING_MAX - (*address != '\0' ? strlen(address) + 1 : 0);
+    (void)snprintf(route->binding, sizeof route->binding, "%s", name);
+    if (strlen(name) <= room) {
+        return;
+    }
+
+    struct route other = *route;
+    const size_t kept = room - HASH_BYTES;
+    memset(other.binding + kept, '-', strlen(other.binding + kept));
+    if (snapshot_route_limits(&other, 1) == snapshot_route_limits(route, 1) &&
+        has_same_priority(&other, route)) {
+        (void)snprintf(route->binding + kept, HASH_BYTES + 1, "-%08x",
+                       (unsigned)limits_hash_name(name));
+    }
+}
+
+/* A receiver counts by source address, so services with one address share the limits that count per
+ * binding. A service keeps its own name if the configuration treats it differently. */
+static void choose_shared_binding(struct route *route, uint64_t sections, unsigned recipients) {
+    const struct service *leader = settings_find_service(route->service)->leader;
+    if (route->limits.key == 0 || leader == NULL || strcmp(leader->name, route->service) == 0) {
+        return;
+    }
+    struct route shared = *route;
+    set_binding(&shared, leader->name);
+    if (snapshot_route_limits(&shared, recipients) == sections &&
+        shared.limits.key != route->limits.key && has_same_priority(&shared, route)) {
+        *route = shared;
+    }
+}
+
+void route_init_and_read_limits(struct route *route, const char *service, const char *sender,
+                                const char *domain, const char *host, unsigned recipients) {
+    *route = (struct route){.result = SLOTSHARE_OK};
+    (void)snprintf(route->service, sizeof route->service, "%s", service);
+    (void)snprintf(route->sender, sizeof route->sender, "%s", sender);
+    (void)snprintf(route->domain, sizeof route->domain, "%s", domain);
+    (void)snprintf(route->host, sizeof route->host, "%s", host);
+    set_binding(route, settings->binding != NULL ? settings->binding : service);
+    const uint64_t sections = snapshot_route_limits(route, recipients);
+    if (settings->binding == NULL) {
+        choose_shared_binding(route, sections, recipients);
+    }
+}
+
+void route_refresh_limits(struct route *route, unsigned recipients, int max_age_ms) {
+    if (now - route->read_at >= max_age_ms) {
+        (void)snapshot_route_limits(route, recipients);
+    }
+}
+
+uint64_t route_wait_queue_id(const struct route *route, const struct bound *bound) {
+    if (bound_is_pace(bound) && route->is_paused) {
+        return bound->id + 3 * limits_hash_name(route->identity) + limits_hash_name(route->domain);
+    }
+    return bound->id + (bound->window_ms == 0 ? limits_hash_name(route->binding) : 0);
+}
+
+const struct bound *route_find_pace(const struct route *route) {
+    const struct limits_view *limits = &route->limits;
+    if (limits->count == 0 || !bound_is_pace(&limits->bound[limits->count - 1])) {
+        return NULL;
+    }
+    return &limits->bound[limits->count - 1];
+}
+
+bool route_has_message_rate_limit(const struct route *route) {
+    return route->limits.message_key != 0;
+}
+
+bool route_has_flag(const struct route *route, enum slotshare_detail_flag flag) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        if ((route->limits.bound[i].flags & (unsigned)flag) != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool route_sender_is_over_own_limit(const struct route *route) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        const struct bound *bound = &route->limits.bound[i];
+        const bool is_storing =
+            (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0 && bound->in_use < bound->share;
+        if (!bound->admits && bound_is_by_sender(bound) && !is_storing) {
+            return true;
+        }
+    }
+    return false;
+}
+
+unsigned route_max_recipients(const struct route *route, unsigned recipients) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        const struct bound *bound = &route->limits.bound[i];
+        if (bound->limit > 0 && bound_cost_of_message(bound, recipients) > bound->limit) {
+            recipients = (unsigned)bound->limit;
+        }
+    }
+    return recipients;
+}
+
+void route_provoke_refusal(const struct route *route, unsigned recipients) {
+    const struct slotshare_connection names = route_connection_names(route);
+    (void)segment_note_result(
+        slotshare_private_check_connection(segment.handle, &names, recipients));
+}
+
+void route_explain_refusal(const struct route *route, unsigned recipients, char *out, size_t size) {
+    struct route copy = *route;
+    struct slotshare_explanation why;
+    const int result = explain_route(&copy, recipients, &why);
+    if (segment.handle == NULL || result != SLOTSHARE_OK) {
+        (void)snprintf(out, size, "%s",
+                       segment.handle == NULL ? segment.reason : slotshare_strerror(result));
+    } else if (why.would_admit) {
+        (void)snprintf(out, size, "no slot for %s is free: other mail is ahead", route->host);
+    } else if (why.counter[why.decisive].limit == 0) {
+        const struct slotshare_limit *limit = &why.counter[why.decisive];
+        const int64_t until = get_limit_details(segment.handle, limit, route->binding).until;
+        (void)snprintf(out, size, "no slot for %s, so not tried: mail under %s is paused%s%s",
+                       route->host, limit->counter, until != 0 ? " until " : " by its limit of 0",
+                       until != 0 ? text_local_time(until, "%Y-%m-%d %H:%M %Z").text : "");
+    } else {
+        (void)snprintf(out, size, "no slot for %s is free: %s: %s", route->host,
+                       why.counter[why.decisive].counter, why.reason);
+    }
+}
+
+bool limit_is_slow_to_admit(const struct bound *bound, unsigned messages) {
+    enum { SLOW_MS = 5 * 60 * 1000 };
+    return bound_is_futile_to_wait_for(bound, SLOW_MS) ||
+           (bound->limit > 0 && bound->window_ms * messages / bound->limit > SLOW_MS);
+}

@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The watcher's one segment. */
+#include <stdbool.h>
+
+#include "tools/adapters/lib/service/supervisor.h"
+
+/** It is never closed. When it retires, this watcher finishes its connections and exits. */
+extern struct supervisor segment;
+
+const char *segment_directory(void);
+
+/** Open the segment if it is not open, and look at its health. */
+void segment_open_or_check_health(void);
+
+/** Does this host have no limits, so that mail leaves without slots? */
+bool segment_is_absent(void);
+
+/** Does a limit, `first` or a pace depend on the sender? */
+bool segment_limits_depend_on_sender(void);
+
+/** The same without paces. */
+bool segment_config_depends_on_sender(void);
+
+/** Note the result of a call of the library. @return result */
+int segment_note_result(int result);

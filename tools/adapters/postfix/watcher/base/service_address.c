@@ -1,0 +1,156 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Work out from which address each SMTP client of master.cf connects, as smtp_connect_addr() of
+ * Postfix does: smtp_bind_address, else the only address of inet_interfaces, else the host's
+ * default address. The same holds for IPv6.
+ *
+ * A delivery waits for its slot before Postfix chooses between IPv4 and IPv6. So services that have
+ * either address in common count as one address.
+ */
+#include <netdb.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "conf/base/default_address.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+
+enum { VALUE_BYTES = 1024 };
+static const char separators[] = ", \t[]";
+
+/* Read a parameter from the service's line, as "-o NAME=VALUE" or "-o {NAME=VALUE}", or else from
+ * main.cf. The last one wins. */
+static void read_parameter(const char *main_cf, const char *line, const char *name,
+                           char out[VALUE_BYTES]) {
+    const char *value = find_postconf_value(main_cf, name);
+    const char *ends = "\n";
+    for (const char *at = line; (at = strstr(at, " -o ")) != NULL; at++) {
+        const char *option = at + strlen(" -o ");
+        const bool has_braces = *option == '{';
+        option += has_braces ? 1 : 0;
+        if (strncmp(option, name, strlen(name)) == 0 && option[strlen(name)] == '=') {
+            value = option + strlen(name) + 1;
+            ends = has_braces ? "}" : " ";
+        }
+    }
+    (void)snprintf(out, VALUE_BYTES, "%.*s", (int)strcspn(value, ends), value);
+}
+
+/* The different addresses of one family that a list names. */
+struct listed_addresses {
+    char first[INET6_ADDRSTRLEN];
+    bool has_more;
+};
+
+static void add_addresses_of_host(const char *host, int family, struct listed_addresses *listed) {
+    const struct addrinfo hints = {.ai_family = family, .ai_socktype = SOCK_STREAM};
+    struct addrinfo *found = NULL;
+    if (strcasecmp(host, "all") == 0 || strcasecmp(host, "loopback-only") == 0 ||
+        getaddrinfo(host, NULL, &hints, &found) != 0) {
+        return;
+    }
+
+    for (const struct addrinfo *each = found; each != NULL; each = each->ai_next) {
+        char address[INET6_ADDRSTRLEN] = "";
+        (void)getnameinfo(each->ai_addr, each->ai_addrlen, address, sizeof address, NULL, 0,
+                          NI_NUMERICHOST);
+        if (listed->first[0] == '\0') {
+            memcpy(listed->first, address, sizeof address);
+        }
+        listed->has_more |= strcmp(listed->first, address) != 0;
+    }
+    freeaddrinfo(found);
+}
+
+/* Write the only address of this family in a list, if there is one. A loopback address in
+ * inet_interfaces counts as one of several, but Postfix never binds to it. */
+static void find_sole_address_of_family(char *list, int family, bool takes_loopback,
+                                        char out[INET6_ADDRSTRLEN]) {
+    struct listed_addresses listed = {.first = ""};
+    char *rest = NULL;
+    for (const char *word = strtok_r(list, separators, &rest); word != NULL;
+         word = strtok_r(NULL, separators, &rest)) {
+        if (strcasecmp(word, "localhost") == 0) { /* the usual name, which must not wait for DNS */
+            word = family == AF_INET ? "127.0.0.1" : "::1";
+        }
+        add_addresses_of_host(word, family, &listed);
+    }
+
+    const bool is_any = strcmp(listed.first, "0.0.0.0") == 0 || strcmp(listed.first, "::") == 0;
+    const bool binds =
+        !listed.has_more && !is_any && (takes_loopback || !is_loopback(listed.first));
+    (void)stpcpy(out, binds ? listed.first : "");
+}
+
+void service_read_addresses(const char *main_cf, const char *line, struct service *out) {
+    static const struct {
+        int family;
+        const char *parameter, *protocol;
+    } families[FAMILIES] = {{AF_INET, "smtp_bind_address", "ipv4"},
+                            {AF_INET6, "smtp_bind_address6", "ipv6"}};
+    char value[VALUE_BYTES];
+    for (int i = 0; i < FAMILIES; i++) {
+        read_parameter(main_cf, line, "inet_protocols", value);
+        out->uses[i] =
+            strcasestr(value, families[i].protocol) != NULL || strcasestr(value, "ipv") == NULL;
+        read_parameter(main_cf, line, families[i].parameter, value);
+        const bool is_bound = *value != '\0';
+        if (!is_bound) {
+            read_parameter(main_cf, line, "inet_interfaces", value);
+        }
+        if (out->uses[i]) {
+            find_sole_address_of_family(value, families[i].family, is_bound, out->local[i]);
+        }
+    }
+}
+
+/* Does the service use this address? "" is an unknown one, which nobody shares. */
+static bool has_address(const struct service *service, int family, const char *address) {
+    return *address != '\0' && strcmp(service->local[family], address) == 0;
+}
+
+/* Let all services that count like `other` count like `one`, or the reverse if `other` counts as
+ * the host's default address. Other programs on the host count under that name, too. */
+static void merge_services_source_addresses(struct settings *all, const struct service *one,
+                                            const struct service *other) {
+    char from[INET6_ADDRSTRLEN], to[INET6_ADDRSTRLEN];
+    const bool reverses = *other->address == '\0';
+    memcpy(from, reverses ? one->address : other->address, sizeof from);
+    memcpy(to, reverses ? other->address : one->address, sizeof to);
+    for (size_t i = 0; i < all->services; i++) {
+        if (strcmp(all->service[i].address, from) == 0) {
+            memcpy(all->service[i].address, to, sizeof to);
+        }
+    }
+}
+
+void services_choose_addresses(struct settings *all) {
+    const struct default_addresses found = find_default_source_addresses();
+    const char *const defaults[FAMILIES] = {found.ipv4, found.ipv6};
+    struct service *const end = all->service + all->services;
+    for (struct service *service = all->service; service < end; service++) {
+        bool uses_default = false;
+        for (int i = 0; i < FAMILIES; i++) {
+            if (service->uses[i] && *service->local[i] == '\0') {
+                memcpy(service->local[i], defaults[i], INET6_ADDRSTRLEN);
+            }
+            uses_default |= has_address(service, i, defaults[i]);
+        }
+        if (!uses_default) {
+            memcpy(service->address, service->local[*service->local[0] != '\0' ? 0 : 1],
+                   sizeof service->address);
+        }
+    }
+    for (struct service *service = all->service; service < end; service++) {
+        for (const struct service *other = all->service; other < end; other++) {
+            if (has_address(other, 0, service->local[0]) ||
+                has_address(other, 1, service->local[1])) {
+                merge_services_source_addresses(all, service, other);
+            }
+            if (strcmp(other->local[0], service->local[0]) == 0 &&
+                strcmp(other->local[1], service->local[1]) == 0 &&
+                (service->leader == NULL || strcmp(other->name, "smtp") == 0)) {
+                service->leader = other;
+            }
+        }
+    }
+}

@@ -1,0 +1,365 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Read the watcher's own settings (`slotshare postfix --set`), and the parameters of main.cf and
+ * master.cf that it must know. They come from postconf and not from smtp(8), so that Postfix's user
+ * cannot choose which files the watcher opens.
+ */
+#include <limits.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <time.h>
+
+#include "shm/monitor/mail/receiver_health.h"
+#include "shm/system/smtp_ports.h"
+#include "tools/adapters/lib/key_value.h"
+#include "tools/adapters/postfix/watcher/base/child.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+
+static struct settings *loaded;
+const struct settings *settings;
+static time_t loaded_at;
+static struct stat loaded_file; /* main.cf */
+
+enum { SETTLED_S = 2 }; /* postconf would block until a file is so old */
+
+#define AT(field) offsetof(struct settings, field)
+static const struct key_value_row rows[] = {
+    {"binding=", KEY_VALUE_TEXT, AT(binding), 0, SLOTSHARE_BINDING_MAX, 0},
+    {"config=", KEY_VALUE_TEXT, AT(place.config), 1, PATH_MAX, 0},
+    {"directory=", KEY_VALUE_TEXT, AT(place.directory), 1, PATH_MAX, 0},
+    {"name=", KEY_VALUE_TEXT, AT(place.name), 1, SLOTSHARE_NAME_MAX, 0},
+    {"missing=hold", KEY_VALUE_FLAG, AT(hold), 0, 0, 1},
+    {"missing=deliver", KEY_VALUE_FLAG, AT(hold), 0, 0, 0},
+    {"port=", KEY_VALUE_NUMBER, AT(port), 1, UINT16_MAX, 1},
+    {"wait=", KEY_VALUE_NUMBER, AT(wait_ms), 0, 1000000, 1000},
+    {0}};
+#undef AT
+
+/* ---- main.cf ---- */
+
+const char *find_postconf_value(const char *lines, const char *name) {
+    const size_t length = strlen(name);
+    for (const char *at = lines; (at = strstr(at, name)) != NULL; at++) {
+        if ((at == lines || at[-1] == '\n') && strncmp(at + length, " = ", 3) == 0) {
+            return at + length + 3;
+        }
+    }
+    return "";
+}
+
+static int64_t parse_positive_number(const char *text, int64_t fallback) {
+    const long number = strtol(text, NULL, 10);
+    return *text >= '1' && *text <= '9' && number <= INT_MAX ? number : fallback;
+}
+
+/* default_unit: of a number without one, and of the fallback */
+static int64_t parse_postfix_time_ms(const char *text, int64_t fallback, char default_unit) {
+    static const char units[] = "mhdw";
+    static const int64_t seconds[] = {60, 3600, 86400, 604800};
+    const char letter = text[strspn(text, "0123456789")];
+    const char *unit = strchr(units, letter != '\0' && letter != '\n' ? letter : default_unit);
+    return 1000 * parse_positive_number(text, fallback) *
+           (unit != NULL ? seconds[unit - units] : 1);
+}
+
+static int64_t parse_queue_lifetime_s(const char *text) {
+    return *text == '0' ? 0 : parse_postfix_time_ms(text, 5, 'd') / 1000;
+}
+
+static void copy_line(char *out, size_t size, const char *text) {
+    (void)snprintf(out, size, "%.*s", (int)strcspn(text, "\n"), text);
+}
+
+/* In a list of Postfix, a word with a comma or a space is in braces. */
+static void read_slotshare_settings(const char *lines, struct settings *out) {
+    static const char name[] = "SLOTSHARE_PRELOAD=";
+    const char *word = strstr(lines, name);
+    if (word != NULL) {
+        const char *before = word;
+        while (before > lines && before[-1] == ' ') {
+            before--;
+        }
+        word += strlen(name);
+        size_t length = strcspn(word, before > lines && before[-1] == '{' ? "}\n" : " ,\n");
+        while (length > 0 && word[length - 1] == ' ') {
+            length--;
+        }
+        (void)snprintf(out->given, sizeof out->given, "%.*s", (int)length, word);
+    }
+}
+
+static void read_main_cf(const char *lines, struct settings *out) {
+    /* While Postfix runs with the shim, a main.cf without it does not change the settings. */
+    const char *earlier = loaded != NULL ? loaded->given : getenv("SLOTSHARE_PRELOAD");
+    /* postconf shows slotshare_environment only while another parameter refers to it. */
+    out->loads_shim =
+        strstr(lines, "libslotshare-") != NULL || strstr(lines, "SLOTSHARE_PRELOAD=") != NULL;
+    if (out->loads_shim) {
+        read_slotshare_settings(lines, out);
+    } else if (earlier != NULL) {
+        (void)snprintf(out->given, sizeof out->given, "%s", earlier);
+    }
+    memcpy(out->text, out->given, sizeof out->text);
+    /* An invalid value keeps its default, and `slotshare postfix check` reports it. */
+    (void)key_value_parse(rows, out, out->text, ",");
+    /* Postfix kills a process whose delivery takes daemon_timeout, and its queue manager with it.
+     */
+    int64_t most_ms =
+        parse_postfix_time_ms(find_postconf_value(lines, "daemon_timeout"), 18000, 's') / 2;
+    most_ms = most_ms < INT64_C(1000) * WAIT_MAX_S ? most_ms : INT64_C(1000) * WAIT_MAX_S;
+    out->longest_wait_ms = most_ms;
+    out->wait_ms = out->wait_ms < most_ms ? out->wait_ms : most_ms;
+    out->lifetime_s = parse_queue_lifetime_s(find_postconf_value(lines, "maximal_queue_lifetime"));
+    out->notice_lifetime_s =
+        parse_queue_lifetime_s(find_postconf_value(lines, "bounce_queue_lifetime"));
+    out->smtp_port = parse_positive_number(find_postconf_value(lines, "smtp_tcp_port"), PORT_SMTP);
+    out->kept_ms = parse_postfix_time_ms(
+        find_postconf_value(lines, "smtp_connection_cache_time_limit"), 2, 's');
+    const int64_t cached_ms =
+        parse_postfix_time_ms(find_postconf_value(lines, "connection_cache_ttl_limit"), 2, 's');
+    out->kept_ms = out->kept_ms < cached_ms ? out->kept_ms : cached_ms;
+    out->backoff_ms =
+        parse_postfix_time_ms(find_postconf_value(lines, "minimal_backoff_time"), 300, 's');
+    out->recipient_limit = parse_positive_number(
+        find_postconf_value(lines, "smtp_destination_recipient_limit"), RECIPIENTS_MAX);
+    out->address_limit =
+        parse_positive_number(find_postconf_value(lines, "smtp_mx_address_limit"), INT_MAX);
+    out->session_limit =
+        parse_positive_number(find_postconf_value(lines, "smtp_mx_session_limit"), INT_MAX);
+    out->process_limit =
+        parse_positive_number(find_postconf_value(lines, "default_process_limit"), INT_MAX);
+    out->active_limit =
+        parse_positive_number(find_postconf_value(lines, "qmgr_message_active_limit"), INT_MAX);
+    out->has_log_file = *find_postconf_value(lines, "maillog_file") == '/';
+    copy_line(out->relays, sizeof out->relays, find_postconf_value(lines, "relayhost"));
+    copy_line(out->filter, sizeof out->filter, find_postconf_value(lines, "content_filter"));
+    copy_line(out->paused, sizeof out->paused, find_postconf_value(lines, "defer_transports"));
+    copy_line(out->mail_owner, sizeof out->mail_owner, find_postconf_value(lines, "mail_owner"));
+    copy_line(out->setgid_group, sizeof out->setgid_group,
+              find_postconf_value(lines, "setgid_group"));
+    copy_line(out->directory, sizeof out->directory,
+              find_postconf_value(lines, "config_directory"));
+}
+
+/* ---- master.cf ---- */
+
+/* @return false: the line is not that of an SMTP client */
+static bool parse_master_cf_service(const char *main_cf, char *line, int64_t process_limit,
+                                    struct service *out) {
+    enum { NAME, PROCESS_LIMIT = 6, COMMAND };
+    const char *field[COMMAND + 1] = {NULL};
+    char *rest = NULL;
+    size_t count = 0;
+    *out = (struct service){.leader = NULL};
+    service_read_addresses(main_cf, line, out);
+    for (const char *word = strtok_r(line, " ", &rest); word != NULL && count <= COMMAND;
+         word = strtok_r(NULL, " ", &rest)) {
+        field[count++] = word;
+    }
+    if (count <= COMMAND || strcmp(field[COMMAND], "smtp") != 0) {
+        return false;
+    }
+    (void)snprintf(out->name, sizeof out->name, "%s", field[NAME]);
+    out->processes = (unsigned)parse_positive_number(
+        field[PROCESS_LIMIT], field[PROCESS_LIMIT][0] == '-' ? process_limit : INT_MAX);
+    return true;
+}
+
+static bool read_master_cf(const char *main_cf, char *lines, struct settings *out) {
+    size_t most = 1;
+    for (const char *at = lines; *at != '\0'; at++) {
+        most += *at == '\n';
+    }
+    out->service = calloc(most, sizeof *out->service);
+    for (char *line; out->service != NULL && (line = strsep(&lines, "\n")) != NULL;) {
+        out->services += parse_master_cf_service(main_cf, line, out->process_limit,
+                                                 &out->service[out->services]);
+    }
+    if (out->service != NULL) {
+        services_choose_addresses(out);
+    }
+    return out->service != NULL;
+}
+
+/* ---- rate delays ---- */
+
+static int64_t rate_delay_ms(const char *lines, const char *transport, const char *kind) {
+    char name[sizeof loaded->service->name + 32];
+    (void)snprintf(name, sizeof name, "%s_%s_rate_delay", transport, kind);
+    const char *value = find_postconf_value(lines, name);
+    if (*value == '\0') {
+        (void)snprintf(name, sizeof name, "default_%s_rate_delay", kind);
+        value = find_postconf_value(lines, name);
+    }
+    return parse_postfix_time_ms(value, 0, 's');
+}
+
+/* Only the report needs these, so a failure is no reason to keep the old settings. */
+static void read_rate_delays(struct settings *out) {
+    char *lines = child_run_and_capture_output((const char *const[]){"postconf", "-nx", NULL});
+    for (size_t i = 0; lines != NULL && i < out->services; i++) {
+        struct service *service = &out->service[i];
+        service->rate_delay_ms = rate_delay_ms(lines, service->name, "destination") +
+                                 rate_delay_ms(lines, service->name, "transport");
+        if (service->rate_delay_ms > out->longest_rate_delay_ms) {
+            out->longest_rate_delay_ms = service->rate_delay_ms;
+        }
+    }
+    free(lines);
+}
+
+/* ---- loading ---- */
+
+static bool strings_differ(const char *one, const char *other) {
+    return strcmp(one != NULL ? one : "", other != NULL ? other : "") != 0;
+}
+
+/* @return all zero: there is no such file */
+static struct stat stat_config_file(const char *name) {
+    char path[PATH_MAX];
+    struct stat status;
+    (void)snprintf(path, sizeof path, "%s/%s", settings->directory, name);
+    return stat(path, &status) == 0 ? status : (struct stat){0};
+}
+
+static void forget_replaced_receivers(const struct settings *next) {
+    if (strings_differ(loaded->relays, next->relays)) {
+        receiver_health_forget_relay();
+    }
+    if (strings_differ(loaded->filter, next->filter)) {
+        receiver_health_forget_filter();
+    }
+}
+
+static bool load_settings(bool *has_moved) {
+    enum { WAIT_MS = 20000 };
+    const time_t began = time(NULL);
+    struct settings *next = calloc(1, sizeof *next);
+    char *main_cf =
+        child_run_and_capture_output((const char *const[]){"postconf",
+                                                           "-x",
+                                                           "slotshare_environment",
+                                                           "import_environment",
+                                                           "config_directory",
+                                                           "daemon_timeout",
+                                                           "default_process_limit",
+                                                           "mail_owner",
+                                                           "setgid_group",
+                                                           "maillog_file",
+                                                           "minimal_backoff_time",
+                                                           "smtp_connection_cache_time_limit",
+                                                           "smtp_destination_recipient_limit",
+                                                           "smtp_tcp_port",
+                                                           "qmgr_message_active_limit",
+                                                           "maximal_queue_lifetime",
+                                                           "bounce_queue_lifetime",
+                                                           "defer_transports",
+                                                           "relayhost",
+                                                           "content_filter",
+                                                           "connection_cache_ttl_limit",
+                                                           "smtp_mx_address_limit",
+                                                           "smtp_mx_session_limit",
+                                                           "smtp_bind_address",
+                                                           "smtp_bind_address6",
+                                                           "inet_interfaces",
+                                                           "inet_protocols",
+                                                           NULL});
+    char *master_cf = child_run_and_capture_output((const char *const[]){"postconf", "-Mx", NULL});
+    bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
+    if (is_read) {
+        next->wait_ms = WAIT_MS;
+        read_main_cf(main_cf, next);
+        is_read = read_master_cf(main_cf, master_cf, next);
+    }
+    free(main_cf);
+    free(master_cf);
+    loaded_at = began;
+    if (!is_read) {
+        free(next);
+        return false;
+    }
+    read_rate_delays(next);
+    if (loaded != NULL) {
+        *has_moved = strings_differ(loaded->place.name, next->place.name) ||
+                     strings_differ(loaded->place.directory, next->place.directory);
+        forget_replaced_receivers(next);
+        free(loaded->service);
+        free(loaded);
+    }
+    settings = loaded = next;
+    loaded_file = stat_config_file("main.cf");
+    return true;
+}
+
+bool settings_load(void) {
+    bool has_moved;
+    return load_settings(&has_moved);
+}
+
+bool settings_are_stale(void) {
+    const struct stat file = stat_config_file("main.cf");
+    const time_t age = time(NULL) - file.st_ctime;
+    return (file.st_ino != loaded_file.st_ino || file.st_size != loaded_file.st_size) && age >= 0 &&
+           age <= SETTLED_S + 2;
+}
+
+time_t settings_last_change(void) {
+    const time_t main_cf = stat_config_file("main.cf").st_ctime;
+    const time_t master_cf = stat_config_file("master.cf").st_ctime;
+    return main_cf > master_cf ? main_cf : master_cf;
+}
+
+bool settings_have_changed(void) {
+    return settings_last_change() >= loaded_at;
+}
+
+bool settings_update(void) {
+    const time_t changed = settings_last_change();
+    bool has_moved = false;
+    if (changed >= loaded_at && changed + SETTLED_S <= time(NULL)) {
+        (void)load_settings(&has_moved);
+    }
+    return has_moved;
+}
+
+const struct service *settings_find_service(const char *name) {
+    static struct service unknown;
+    for (size_t i = 0; i < settings->services; i++) {
+        if (strcmp(settings->service[i].name, name) == 0) {
+            return &settings->service[i];
+        }
+    }
+    unknown.processes = (unsigned)settings->process_limit;
+    return &unknown;
+}
+
+bool next_hop_is_relayhost(const char *name) {
+    static const char separators[] = "[]:, \t";
+    const char *at = *name != '\0' ? strcasestr(settings->relays, name) : NULL;
+    return at != NULL && (at == settings->relays || strchr(separators, at[-1]) != NULL) &&
+           strchr(separators, at[strlen(name)]) != NULL;
+}
+
+bool service_is_in_defer_transports(const char *service) {
+    static const char separators[] = ", \t";
+    for (const char *at = settings->paused; *at != '\0'; at += strspn(at, separators)) {
+        const size_t length = strcspn(at, separators);
+        if (length == strlen(service) && memcmp(at, service, length) == 0) {
+            return true;
+        }
+        at += length;
+    }
+    return false;
+}
+
+bool is_loopback(const char *address) {
+    return strncmp(address, "127.", strlen("127.")) == 0 || strcmp(address, "::1") == 0;
+}
+
+bool address_needs_slot(const char *address, uint16_t port) {
+    return !is_loopback(address) || (port_is_for_mail(port) && port != PORT_RELAY) ||
+           port == settings->port || port == settings->smtp_port;
+}

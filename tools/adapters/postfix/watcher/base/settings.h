@@ -1,0 +1,89 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The settings, from main.cf and master.cf. */
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <time.h>
+
+#include "tools/adapters/postfix/watcher/base/request.h"
+#include "tools/lib/safe_call.h"
+
+enum { FAMILIES = 2 }; /* IPv4 and IPv6 */
+
+struct service {
+    int64_t rate_delay_ms; /**< the pause that Postfix itself makes between two deliveries */
+    char name[SERVICE_BYTES];
+    unsigned processes; /**< the most smtp processes that it can run */
+    /** The first service with the same source address; NULL: unknown. */
+    const struct service *leader;
+    bool uses[FAMILIES]; /**< inet_protocols has this family */
+    /** The source address that it connects from, by family; "": none, or unknown. */
+    char local[FAMILIES][INET6_ADDRSTRLEN];
+    /** The source address that limits count it under; "": the host's default one. */
+    char address[INET6_ADDRSTRLEN];
+};
+
+struct settings {
+    char given[2048]; /**< the value of SLOTSHARE_PRELOAD */
+    char text[2048];  /**< its words, which other fields point to */
+    const char *binding;
+    struct segment_location place;
+    int64_t wait_ms, hold, port;
+    int64_t address_limit; /**< smtp_mx_address_limit */
+    int64_t session_limit; /**< smtp_mx_session_limit */
+    int64_t smtp_port, kept_ms, backoff_ms, recipient_limit, process_limit, active_limit;
+    int64_t longest_wait_ms; /**< the longest wait that Postfix allows a delivery */
+    /** Postfix's maximal_queue_lifetime and bounce_queue_lifetime. */
+    int64_t lifetime_s, notice_lifetime_s;
+    int64_t longest_rate_delay_ms; /**< the longest rate_delay_ms of all transports */
+    bool has_log_file;
+    bool loads_shim;   /**< main.cf loads the shim at the next start of Postfix */
+    char paused[1024]; /**< the value of defer_transports */
+    char relays[1024]; /**< the value of relayhost */
+    char filter[256];  /**< the value of content_filter */
+    char mail_owner[64], setgid_group[64];
+    char directory[1024]; /**< the directory of main.cf */
+    struct service *service;
+    size_t services;
+};
+extern const struct settings *settings;
+
+/** Return the value in the lines "NAME = VALUE", up to its newline; "": there is none. */
+const char *find_postconf_value(const char *lines, const char *name);
+
+/** Set `uses` and `local` from a line of `postconf -Mx` (service_address.c). */
+void service_read_addresses(const char *main_cf, const char *line, struct service *out);
+
+/** After that, complete `local`, and set `address` and `leader` of each service. */
+void services_choose_addresses(struct settings *all);
+
+/** @return false: postconf has failed, and the settings stay */
+bool settings_load(void);
+
+/** Load them again if the files have changed. @return true: they name another segment now */
+bool settings_update(void);
+
+/** Return when main.cf or master.cf was last changed. */
+time_t settings_last_change(void);
+
+/** May the files have changed since they were loaded? */
+bool settings_have_changed(void);
+
+/** Has main.cf just been changed, so that the settings are about to be loaded again? */
+bool settings_are_stale(void);
+
+/** Does relayhost name this host or domain? */
+bool next_hop_is_relayhost(const char *name);
+
+/** Is this service in defer_transports? */
+bool service_is_in_defer_transports(const char *service);
+
+/** Return a service of master.cf, or the defaults. It is valid until the next update. */
+const struct service *settings_find_service(const char *name);
+
+bool is_loopback(const char *address);
+
+/** Does a connection of smtp(8) to this address need a slot? Other ports on this host are content
+ * filters, and need none. */
+bool address_needs_slot(const char *address, uint16_t port);

@@ -1,0 +1,346 @@
+/* SPDX-License-Identifier: MIT */
+/* Idle connections, which wait in Postfix's cache with their slots.
+ *
+ * A new connection often takes longer than a message, so an idle one is first promised to a job for
+ * the same destination. That job then goes on to look in the cache, and Postfix finds the
+ * connection by its own rules. A promise is only a guess: if it is wrong, the job waits again in
+ * connect().
+ *
+ * Other mail that needs the slot gets it after TURN_MS, or at once if its binding goes first.
+ *
+ * Other nodes get it when this one has run out of mail. While Postfix has more, it follows each
+ * delivery that ends with a new one. So the mail has run out if none has followed for
+ * OTHER_NODES_MS. At the end of a backlog, that time passes while the connections still serve the
+ * waiting jobs, and the slots need not stay idle for it. */
+#include <stdio.h>
+#include <string.h>
+
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/connection.h"
+#include "tools/adapters/postfix/watcher/base/route.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/deliveries/idle.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+#include "tools/adapters/postfix/watcher/deliveries/rates.h"
+
+enum {
+    TURN_MS = 1000,
+    /* An ended connection stays in Postfix's cache, and the job that finds it must connect. Ending
+     * another one for that job at once would go on for ever. */
+    MISSED_TURN_MS = 2000,
+    NEXT_MESSAGE_MS = 20, /* the queue manager hands out the next message sooner */
+    OTHER_NODES_MS = 200,
+    SNAPSHOT_MS = 20
+};
+
+static bool is_idle_and_unpromised(const struct connection *connection) {
+    return connection->use == USE_IDLE && connection->promised_to == NULL;
+}
+
+static bool connection_exceeds_share(const struct connection *connection) {
+    return slotshare_excess(segment.handle, connection->slot, NULL) != SLOTSHARE_OK;
+}
+
+static bool job_has_mx_host(const struct job *job, const char *name) {
+    for (unsigned i = 0; i < job->hosts; i++) {
+        if (strcmp(job->host[i].name, name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Postfix finds a connection by next hop, or else by address. */
+enum match { MATCH_NONE, MATCH_HOST, MATCH_DOMAIN };
+
+static enum match match_connection_to_job(const struct connection *connection,
+                                          const struct job *job, const struct route *route) {
+    if (job->request.verb != VERB_TURN || connection->route.limits.key != route->limits.key ||
+        strcmp(connection->route.service, job->service) != 0 ||
+        !job_has_mx_host(job, connection->host)) {
+        return MATCH_NONE;
+    }
+    return strcmp(connection->last_domain, job->domain) == 0 ? MATCH_DOMAIN : MATCH_HOST;
+}
+
+/* Would the slot of this connection be all that the candidate lacks? */
+static bool idle_slot_would_unblock_job(const struct connection *connection,
+                                        const struct candidate *candidate) {
+    bool helps = false;
+    for (unsigned i = 0; candidate->is_queued && i < candidate->route.limits.count; i++) {
+        const struct bound *bound = &candidate->route.limits.bound[i];
+        const struct bound *shared =
+            bound->window_ms == 0 ? limits_find(&connection->route.limits, bound->id) : NULL;
+        if (shared == NULL && !bound->admits) {
+            return false;
+        }
+        helps = helps || (shared != NULL && !shared->admits);
+    }
+    return helps;
+}
+
+/* The jobs that wait for a slot like that of a connection, and cannot use the connection itself. */
+struct rivals {
+    int count;
+    bool is_due, goes_first;
+};
+
+static struct rivals find_competing_jobs(const struct connection *connection) {
+    struct rivals rivals = {0};
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        const struct candidate *helped = NULL;
+        bool matches = false;
+        for (unsigned i = 0; i < job->candidates; i++) {
+            helped = idle_slot_would_unblock_job(connection, &job->candidate[i])
+                         ? &job->candidate[i]
+                         : helped;
+            matches = matches || match_connection_to_job(connection, job,
+                                                         &job->candidate[i].route) != MATCH_NONE;
+        }
+        if (helped != NULL && !matches) {
+            const bool has_missed = job->request.verb == VERB_CONNECT &&
+                                    strcmp(job->domain, connection->last_domain) == 0;
+            rivals.count++;
+            rivals.is_due |= now - job->asked_at >= (has_missed ? MISSED_TURN_MS : TURN_MS);
+            rivals.goes_first |= route_has_flag(&helped->route, SLOTSHARE_DETAIL_GOES_FIRST);
+        }
+    }
+    return rivals;
+}
+
+/* Count the connections whose slots will soon be free for the same waiters. */
+static int count_closing_connections(const struct connection *connection) {
+    int count = 0;
+    const struct connection *other;
+    TAILQ_FOREACH(other, &connections, link) {
+        bool shares = false;
+        for (unsigned i = 0; other->use == USE_ENDING && i < connection->route.limits.count; i++) {
+            const struct bound *bound = &connection->route.limits.bound[i];
+            shares = shares || (bound->window_ms == 0 && !bound->admits &&
+                                limits_find(&other->route.limits, bound->id) != NULL);
+        }
+        count += shares;
+    }
+    return count;
+}
+
+static bool any_job_waits_for_counter(uint64_t id) {
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        for (unsigned i = 0; i < job->candidates; i++) {
+            if (job->candidate[i].is_queued &&
+                limits_find(&job->candidate[i].route.limits, id) != NULL) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Does another program on this host wait for its slot? The watcher's queue counts as one waiter. */
+static bool other_program_waits_for_slot(const struct connection *connection) {
+    for (unsigned i = 0; i < connection->route.limits.count; i++) {
+        const struct bound *bound = &connection->route.limits.bound[i];
+        if (bound->window_ms == 0 && bound->waiting > 0 &&
+            bound->waiting > any_job_waits_for_counter(bound->id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A share does not shrink below the equal part while it is in use, so other nodes may want the slot
+ * although it is not in excess. */
+static bool other_nodes_may_want_slot(const struct connection *connection) {
+    for (unsigned i = 0; i < connection->route.limits.count; i++) {
+        const struct bound *bound = &connection->route.limits.bound[i];
+        if (bound->window_ms == 0 && bound->cluster_in_use >= bound->limit &&
+            bound->in_use < bound->limit) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool must_give_up_idle_slot(struct connection *connection) {
+    route_refresh_limits(&connection->route, 1, SNAPSHOT_MS);
+    if (connection_exceeds_share(connection)) {
+        return true;
+    }
+
+    const struct rivals rivals = find_competing_jobs(connection);
+    const bool has_outsider = other_program_waits_for_slot(connection);
+    const bool goes_first = route_has_flag(&connection->route, SLOTSHARE_DETAIL_GOES_FIRST);
+    const bool yields = !goes_first && route_has_flag(&connection->route, SLOTSHARE_DETAIL_YIELDS);
+
+    const bool is_outranked = yields || (rivals.goes_first && !goes_first);
+    const bool turn_is_over =
+        now - connection->opened_at >= TURN_MS && (rivals.is_due || has_outsider);
+    if (!is_outranked && !turn_is_over) {
+        return false;
+    }
+
+    /* All waiters that are not jobs of this watcher count as one. */
+    int waiters = rivals.count;
+    if (has_outsider || (yields && rivals.count == 0)) {
+        waiters++;
+    }
+    return count_closing_connections(connection) < waiters;
+}
+
+static bool idle_connection_is_unneeded(const struct connection *connection) {
+    return (connection->spare_at != 0 && now >= connection->spare_at) ||
+           (now - connection->left_at >= OTHER_NODES_MS && other_nodes_may_want_slot(connection));
+}
+
+void idle_on_new_delivery(const struct route *route) {
+    struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        connection->spare_at =
+            connection->route.limits.key == route->limits.key ? 0 : connection->spare_at;
+    }
+}
+
+void idle_close_for_other_waiters(void) {
+    struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        if (!is_idle_and_unpromised(connection)) {
+            continue;
+        }
+        if (must_give_up_idle_slot(connection)) {
+            connection_send_quit(connection);
+        } else if (connection->spare_at == 0 && other_nodes_may_want_slot(connection)) {
+            connection->spare_at = now + OTHER_NODES_MS;
+        }
+    }
+}
+
+/* A job waits for the turn of a pace before it has a session, and not within one. */
+static bool waits_for_pace(const struct route *route) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        if (bound_is_pace(&route->limits.bound[i]) && !route->limits.bound[i].admits) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool idle_promise_connection_to_job(struct job *job, const struct route *route, bool by_domain) {
+    struct connection *connection;
+    if (waits_for_pace(route)) {
+        return false;
+    }
+
+    TAILQ_FOREACH(connection, &connections, link) {
+        if (is_idle_and_unpromised(connection) && match_connection_to_job(connection, job, route) >=
+                                                      (by_domain ? MATCH_DOMAIN : MATCH_HOST)) {
+            connection->promised_to = job;
+            return true;
+        }
+    }
+    return false;
+}
+
+void idle_close_unwanted_connections(void) {
+    struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        const int64_t idle_ms = now - connection->left_at;
+        if (is_idle_and_unpromised(connection) && idle_ms >= NEXT_MESSAGE_MS &&
+            (count_closing_connections(connection) <
+                 find_competing_jobs(connection).count + other_program_waits_for_slot(connection) ||
+             idle_connection_is_unneeded(connection))) {
+            connection_send_quit(connection);
+        }
+    }
+}
+
+/* ---- reuse ---- */
+
+/* Postfix also reuses a connection of another domain with the same MX address. That is right only
+ * if the same counters apply to both. route: set to the job's own names */
+static bool job_may_reuse_connection(struct job *job, struct connection *connection,
+                                     struct route *route) {
+    if (resume_passes_over(job, job->domain, &connection->path)) {
+        return false;
+    }
+
+    const bool knows_host = job->hosts == 0 || job_has_mx_host(job, connection->host);
+    route_refresh_limits(&connection->route, job->recipients, 0);
+    *route = connection->route;
+    if (job->hosts == 0 && strcmp(route->sender, job_sender(job)) != 0) {
+        route_init_and_read_limits(route, job->service, job_sender(job), connection->route.domain,
+                                   connection->route.host, job->recipients);
+    }
+    for (unsigned i = 0; i < job->hosts && job->host[i].preference == job->host[0].preference;
+         i++) {
+        route_init_and_read_limits(route, job->service, job_sender(job), job->domain,
+                                   knows_host ? connection->host : job->host[i].name,
+                                   job->recipients);
+        if (route->limits.key != connection->route.limits.key &&
+            route->limits.count + connection->route.limits.count > 0) {
+            return false;
+        }
+        if (knows_host) {
+            break;
+        }
+    }
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        if (route->limits.bound[i].limit == 0) {
+            return false;
+        }
+    }
+    if (waits_for_pace(route) && !job->has_slot && job_find_promised_idle_connection(job) == NULL) {
+        return false;
+    }
+    return route->result == SLOTSHARE_OK && job->standing != STANDING_BEHIND &&
+           !connection_exceeds_share(connection) && rates_reserve_for_message(job, route) == NULL;
+}
+
+/* Postfix may have given the job a connection that was promised to another. That one then gets
+ * what this job had. */
+static void swap_promised_connections(struct job *job, const struct connection *connection) {
+    struct job *other = connection->promised_to != job ? connection->promised_to : NULL;
+    struct connection *promised = job_find_promised_idle_connection(job);
+    if (promised != NULL) {
+        promised->promised_to = other;
+    } else if (other != NULL && job->has_slot) {
+        job_hold_slot(other, job->slot, &job->slot_route);
+        other->slot_at = job->slot_at;
+        job->has_slot = false;
+    }
+}
+
+void idle_try_to_grant_reuse(struct job *job) {
+    const struct request *request = &job->request;
+    struct connection *connection = connection_by_cookie(request->cookie);
+    struct route route;
+    if (connection == NULL) {
+        const bool counts =
+            request->address[0] == '\0' || address_needs_slot(request->address, request->port);
+        job_send_verdict(job, counts && !segment_is_absent() ? VERDICT_NOT_THIS : VERDICT_UNCOUNTED,
+                         "the connection has ended");
+        return;
+    }
+    if (connection->use != USE_ENDING && job_may_reuse_connection(job, connection, &route)) {
+        char names[2 * NAME_BYTES];
+        (void)snprintf(names, sizeof names, "%s %s", route.domain, route.host);
+        swap_promised_connections(job, connection);
+        connection_assign_to_job(connection, job);
+        memcpy(connection->last_domain, route.domain, sizeof connection->last_domain);
+        if (segment_limits_depend_on_sender()) { /* the message counts by its own names */
+            connection->route = route;
+        }
+        job->counted = 0;
+        job_send_verdict(job, route_has_message_rate_limit(&route) ? VERDICT_GO_RATED : VERDICT_GO,
+                         names);
+        return;
+    }
+    connection_send_quit(connection);
+    /* After the failed write, Postfix shuts the socket down, which would hide the receiver's FIN.
+     * If the connection is still busy, the "left" of its last job is on the way. */
+    if ((connection->copy < 0 && connection->use != USE_BUSY) || now - job->asked_at >= CLOSE_MS) {
+        job_send_verdict(job, VERDICT_NOT_THIS, "the connection has other limits");
+    }
+}

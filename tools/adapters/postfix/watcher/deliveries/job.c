@@ -1,0 +1,493 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * A *job* is one delivery of an smtp(8) process, as the watcher sees it. This file keeps the state
+ * of each job, and handles the shim's notifications. scheduler.c answers the requests that may have
+ * to wait. The states are drawn in job.h.
+ */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/connection.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/recent.h"
+#include "tools/adapters/postfix/watcher/base/route.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+#include "tools/adapters/postfix/watcher/deliveries/logins.h"
+#include "tools/adapters/postfix/watcher/queue/census.h"
+#include "tools/adapters/postfix/watcher/queue/queue.h"
+
+struct jobs jobs = TAILQ_HEAD_INITIALIZER(jobs);
+
+void job_cancel_slot_requests(struct job *job) {
+    for (unsigned i = 0; i < job->candidates; i++) {
+        if (job->candidate[i].is_queued) {
+            (void)slotshare_queue_cancel(segment.queue, &job->candidate[i]);
+            job->candidate[i].is_queued = false;
+        }
+    }
+}
+
+void job_release_slot(struct job *job) {
+    if (job->has_slot) {
+        (void)slotshare_release(segment.handle, job->slot);
+    }
+    job->has_slot = false;
+}
+
+void job_hold_slot(struct job *job, slotshare_slot slot, const struct route *route) {
+    job_cancel_slot_requests(job);
+    job_release_slot(job);
+    job->has_slot = true;
+    job->slot = slot;
+    job->slot_route = *route;
+    job->slot_at = now;
+}
+
+struct connection *job_find_promised_idle_connection(const struct job *job) {
+    struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        if (connection->promised_to == job) {
+            break;
+        }
+    }
+    return connection;
+}
+
+static void job_drop_promise(struct job *job) {
+    struct connection *connection = job_find_promised_idle_connection(job);
+    if (connection != NULL) {
+        connection->promised_to = NULL;
+    }
+}
+
+bool job_may_hold(const struct job *job, enum holding holding) {
+    static const unsigned allowed[] = {
+        [JOB_WORKING] = HOLDS_PROMISE | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_HAS_TURN] = HOLDS_PROMISE | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_STALLED] = 0,
+        [JOB_CONNECTED] = HOLDS_BOOKING,
+        [JOB_REFUSED] = 0,
+        [JOB_ASKING] = HOLDS_REQUEST | HOLDS_PROMISE | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_TRYING] = HOLDS_REQUEST | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_WAITING] = HOLDS_REQUEST | HOLDS_PLACE | HOLDS_SLOT | HOLDS_BOOKING,
+        [JOB_PARKED] = HOLDS_REQUEST,
+        [JOB_ENDED] = 0,
+    };
+    return (allowed[job->state] & holding) != 0;
+}
+
+void job_enter_state(struct job *job, enum job_state state) {
+    if (job->state == state) {
+        return;
+    }
+
+    job->state = state;
+    if (state == JOB_HAS_TURN) {
+        job->turn_at = now;
+    }
+
+    if (!job_may_hold(job, HOLDS_REQUEST)) {
+        job->request.verb = VERB_NONE;
+    }
+    if (!job_may_hold(job, HOLDS_PLACE)) {
+        job_cancel_slot_requests(job);
+    }
+    if (!job_may_hold(job, HOLDS_PROMISE)) {
+        job_drop_promise(job);
+    }
+    if (!job_may_hold(job, HOLDS_SLOT)) {
+        job_release_slot(job);
+    }
+    if (!job_may_hold(job, HOLDS_BOOKING)) {
+        booking_cancel(&job->booking);
+    }
+}
+
+const char *job_sender(const struct job *job) {
+    return segment_limits_depend_on_sender() ? job->sender : "";
+}
+
+bool job_was_retried_by_watcher(const struct job *job) {
+    return job->retried_for[0] != '\0' || recent_facts_contain(RECENT_RETRIED, job->queue_id);
+}
+
+static enum job_state state_after_verdict(enum verb verb, enum verdict verdict) {
+    switch (verdict) {
+    case VERDICT_DEFER:
+    case VERDICT_NEVER:
+        return JOB_REFUSED;
+    case VERDICT_NOT_THIS:
+    case VERDICT_EQUAL_HOST:
+        return JOB_WORKING;
+    default:
+        return verb == VERB_TURN ? JOB_HAS_TURN : JOB_CONNECTED;
+    }
+}
+
+void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
+    job_enter_state(job, state_after_verdict(job->request.verb, verdict));
+
+    char packet[1024];
+    if (job->due_at != 0 && segment_limits_depend_on_sender()) {
+        (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
+    }
+    (void)snprintf(packet, sizeof packet, "%c%s", verdict, text);
+    /* A client that does not read its answers only blocks itself. */
+    (void)send(job->client, packet, strlen(packet), MSG_DONTWAIT | MSG_NOSIGNAL);
+}
+
+/* An equal host is a reason for a retry if it has limits of its own, and has not just failed. */
+static void add_to_backlog(const struct job *job, const struct route *route, bool is_aborted) {
+    struct equal_hosts equal = {0};
+    for (unsigned i = 0; i < job->hosts && equal.count < CANDIDATES_MAX - 1; i++) {
+        const char *host = job->host[i].name;
+        if (job->is_equal[i] && !job->was_admitted[i] && !resume_is_active(job) &&
+            strcmp(route->domain, job->domain) == 0 && !recent_facts_contain(RECENT_DEAD, host) &&
+            !recent_facts_contain(RECENT_PUT_OFF, host)) {
+            struct route other;
+            route_init_and_read_limits(&other, job->service, route->sender, job->domain, host,
+                                       job->recipients);
+            if (other.limits.key != route->limits.key) {
+                memcpy(equal.name[equal.count++], host, NAME_BYTES);
+            }
+        }
+    }
+    backlog_add(job->queue_id, job->born_at, route, &equal, job->recipients, is_aborted);
+}
+
+/* A receiver that says "too fast" at the next host, too, has asked for the wait itself. If turns
+ * are scarce, that attempt would take the one of untried mail, and probably be refused again. */
+static bool is_left_to_back_off(const struct job *job, const struct route *route) {
+    enum { SCARCE_GAP_MS = 1000 };
+    const struct bound *pace = route_find_pace(route);
+    if (pace == NULL || !job->was_put_off || !recent_facts_contain(RECENT_PUT_OFF, route->host)) {
+        return false;
+    }
+    return route->is_paused || pace->window_ms > (int64_t)SCARCE_GAP_MS * pace->limit;
+}
+
+void job_defer(struct job *job, const struct route *route, const char *reason) {
+    const bool is_in_session = job->request.verb == VERB_SEND;
+    if (is_in_session) {
+        problem_set(PROBLEM_ABORTED, "%s: %s; Postfix logs this deferral as a lost connection",
+                    job->queue_id, reason);
+    }
+
+    job->is_on_detour = false;
+    if (is_left_to_back_off(job, route)) {
+        resume_forget(job);
+        backlog_add("", job->born_at, route, &(struct equal_hosts){0}, job->recipients,
+                    is_in_session);
+        job_send_verdict(job, VERDICT_NEVER, reason);
+        return;
+    }
+
+    const struct path path =
+        is_in_session ? connection_of_job(job)->path : network_path_of_job(job);
+    resume_save(job, &path);
+    add_to_backlog(job, route, is_in_session);
+    job_send_verdict(job, VERDICT_DEFER, reason);
+}
+
+void job_refuse(struct job *job, const struct route *route) {
+    char reason[768];
+    route_explain_refusal(route, job->recipients, reason, sizeof reason);
+    job_defer(job, route, reason);
+}
+
+/* Return the first job that is the second one of its sender; NULL: there is none, or `sender` has a
+ * job already. Senders with the same hash count as one. */
+static struct job *find_fair_position_for_sender(const char *sender) {
+    enum { HASHES = 16384 };
+    bool is_seen[HASHES] = {false};
+    struct job *job, *place = NULL;
+    TAILQ_FOREACH(job, &jobs, link) {
+        bool *seen = &is_seen[limits_hash_name(job->sender) % HASHES];
+        if (strcmp(job->sender, sender) == 0) {
+            return NULL;
+        }
+        if (*seen && place == NULL) {
+            place = job;
+        }
+        *seen = true;
+    }
+    return place;
+}
+
+/* The first job of a sender is served before the second one of any other. */
+static void insert_job_round_robin_by_sender(struct job *job) {
+    struct job *next =
+        segment_limits_depend_on_sender() ? find_fair_position_for_sender(job->sender) : NULL;
+    if (next != NULL) {
+        TAILQ_INSERT_BEFORE(next, job, link);
+    } else {
+        TAILQ_INSERT_TAIL(&jobs, job, link);
+    }
+}
+
+/* A delivery that has outlived a watcher has its sender, but can have counted its recipients. */
+static void check_sender_is_known(const struct request *request) {
+    const bool is_known =
+        request->due_at != 0 && (request->recipients > 0 || request->sender[0] != '\0');
+    if (segment_config_depends_on_sender() && !is_known) {
+        problem_set(PROBLEM_SENDERS,
+                    "limits for senders do not apply, because slotshare cannot read the sender of "
+                    "a delivery: after an upgrade of slotshare, run 'postfix reload'; otherwise, "
+                    "this version of Postfix is not supported");
+    } else {
+        problem_clear(PROBLEM_SENDERS);
+    }
+}
+
+struct job *job_begin(int client, const struct request *request) {
+    struct job *job = calloc(1, sizeof *job);
+    if (job == NULL) {
+        return NULL;
+    }
+    job->client = client;
+    memcpy(job->service, request->service, sizeof job->service);
+    memcpy(job->queue_id, request->queue_id, sizeof job->queue_id);
+    memcpy(job->sender, request->sender, sizeof job->sender);
+    job->due_at = request->due_at;
+    job->recipients = clamp_recipient_count(request->recipients);
+    job->announced = request->recipients;
+    job->deadline = now + settings->wait_ms;
+    job->last_deadline = now + settings->longest_wait_ms;
+    job->born_at = request->born_at != 0 ? request->born_at : time(NULL);
+    job->is_original = request->born_at != 0 && postfix_was_running_at(request->born_at);
+    check_sender_is_known(request);
+    logins_check_job(request);
+    insert_job_round_robin_by_sender(job);
+    return job;
+}
+
+/* Postfix does not come back to a host that the job was turned away from, so the watcher does. */
+static void retry_after_detour(const struct job *job) {
+    backlog_expect_more_deferrals();
+    if (job->sent_to == NULL) {
+        /* No limit, but a silent address. A retry would only ask the others again too soon. */
+        if (job->visits.count == 0 && !job->was_put_off) {
+            add_to_backlog(job, &job->detour, false);
+        }
+        return;
+    }
+
+    /* Postfix skips a host that has no address, or that a TLS policy excludes. One that it has
+     * tried in vain may be unfit for such mail, for example for lack of SMTPUTF8. */
+    const bool was_tried = job->was_tried[job->sent_to - job->host];
+    recent_facts_set(was_tried ? RECENT_PUT_OFF : RECENT_DEAD, job->sent_to->name, true);
+
+    if (resume_has_session_left(job)) {
+        resume_save(job, NULL);
+        add_to_backlog(job, &job->detour, false);
+    }
+}
+
+void job_end(struct job *job) {
+    struct connection *connection = connection_of_job(job);
+    if (connection != NULL) {
+        connection_on_smtp_client_close(connection, ENDING_OTHER, -1);
+        connection->job = NULL;
+    }
+    if (job->state != JOB_REFUSED) {
+        resume_forget(job);
+    }
+    if (job->is_on_detour) {
+        retry_after_detour(job);
+    }
+
+    receipt_close(&job->receipt);
+    job_enter_state(job, JOB_ENDED);
+    backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
+    census.delivery_at = now;
+    TAILQ_REMOVE(&jobs, job, link);
+    free(job);
+}
+
+/* ---- requests ---- */
+
+/* The slot of an address that fails at once, as IPv6 does without a route, serves the next address.
+ * So the job keeps its place, and a rate limit counts one connection. */
+static void on_connect_failed(struct job *job, struct connection *connection) {
+    enum { TIMEOUT_MS = 1000 };
+    const bool has_timed_out = now - connection->opened_at >= TIMEOUT_MS;
+    recent_facts_set(RECENT_DEAD, connection->host, true);
+    recent_facts_set(RECENT_DEAD, connection->path.text, has_timed_out);
+    result_note(job, &connection->route, PROGRESS_UNREACHABLE);
+    resume_note_visit(job, connection);
+
+    job_enter_state(job, JOB_WORKING);
+    job_hold_slot(job, connection->slot, &connection->route);
+    job->slot_at = connection->opened_at;
+    connection_forget(connection);
+}
+
+/* The shim cannot read an opaque session, and before 0.5.0 it reports only refusals. */
+static bool is_presumed_accepted(const struct job *job, enum ending ending) {
+    return ending == ENDING_OPAQUE ||
+           (job->counted > 0 && job->request.stage == STAGE_ONLY && ending != ENDING_OTHER &&
+            job->result.progress < PROGRESS_MAIL_REJECTED);
+}
+
+static void on_smtp_client_closed_connection(struct job *job, struct connection *connection,
+                                             enum ending ending, int copy) {
+    receipt_close(&job->receipt);
+    recent_facts_set(RECENT_DEAD, connection->path.text, false);
+    if (job->counted > 0 && !job->was_put_off) {
+        recent_facts_set(RECENT_PUT_OFF, connection->host, false);
+    }
+    result_note(job, &connection->route,
+                is_presumed_accepted(job, ending) ? PROGRESS_ACCEPTED : PROGRESS_CONNECTED);
+    resume_note_visit(job, connection);
+
+    if (job->counted > 0 || ending == ENDING_OPAQUE) {
+        booking_cancel(&job->booking);
+    }
+    if (ending == ENDING_OPAQUE) {
+        problem_set(
+            PROBLEM_TLS,
+            "this Postfix does not call SSL_write() of a shared OpenSSL, so each "
+            "TLS connection counts as one message with one recipient, and its replies lower no "
+            "limit: set smtp_tls_connection_reuse = yes");
+        (void)slotshare_message(segment.handle, connection->slot, NULL);
+    }
+    connection_on_smtp_client_close(connection, ending, copy);
+}
+
+static void on_acceptance(struct job *job, const struct connection *connection) {
+    const struct request *last = &job->request;
+    if (last->stage == STAGE_ACCEPTED && last->recipients < job->recipients) {
+        job->recipients -= last->recipients; /* the next MX host needs no quota for these */
+    }
+    result_note(job, &connection->route, PROGRESS_ACCEPTED);
+}
+
+/* A pace holds the job's own sender and domain. The slot can have been acquired for others. */
+static void report_reply(const struct job *job, const struct connection *connection,
+                         const char *reply) {
+    struct route own;
+    route_init_and_read_limits(&own, job->service, job->sender, connection->last_domain,
+                               connection->route.host, 1);
+    const struct slotshare_connection names = route_connection_names(&own);
+    (void)slotshare_report_for(segment.handle, &connection->slot, &names, 0, reply);
+}
+
+/* A pace must not hold mail that some of its recipients accept. So a refusal waits for the end of
+ * its session if the delivery has several. */
+static void note_refusal(struct job *job, const struct connection *connection, const char *reply) {
+    if (job->counted == 0 || (job->recipients == 1 && job->result.progress != PROGRESS_ACCEPTED)) {
+        report_reply(job, connection, reply);
+    } else if (job->refusal[0] == '\0' || (job->refusal[0] == '5' && reply[0] == '4')) {
+        (void)snprintf(job->refusal, sizeof job->refusal, "%s", reply);
+    }
+}
+
+static void report_refusal_of_session(struct job *job, const struct connection *connection) {
+    if (job->refusal[0] != '\0' && job->result.progress != PROGRESS_ACCEPTED) {
+        report_reply(job, connection, job->refusal);
+    }
+    job->refusal[0] = '\0';
+}
+
+static void on_reply(struct job *job, struct connection *connection, const char *reply) {
+    connection->in_transaction = false;
+    if (reply[0] == '4') {
+        receipt_refund(&job->receipt, segment.handle, 0, job_mail_id(job));
+    }
+    receipt_close(&job->receipt);
+    if (reply[0] == '2') {
+        on_acceptance(job, connection);
+        return;
+    }
+
+    note_refusal(job, connection, reply);
+    if (job->counted == 0) { /* it refuses the session */
+        recent_facts_set(RECENT_DEAD, connection->host, true);
+    } else if (reply[0] == '4') {
+        job->was_put_off = true;
+        job->is_on_detour = job->sent_to != NULL;
+        recent_facts_set(RECENT_DEFERRED, job->queue_id, true);
+        recent_facts_set(RECENT_PUT_OFF, connection->host, true);
+    }
+    result_note_refusal(job, &connection->route, reply);
+}
+
+/* Postfix makes a delivery for each next hop of a retried message, and only one is expected. */
+static void note_next_hop(struct job *job, const char *domain) {
+    const bool is_first = job->next_hop == 0;
+    if (is_first) {
+        job->next_hop = next_hop_id(job->service, domain);
+    }
+    if (job->retried_for[0] == '\0' &&
+        backlog_on_delivery_begin(job->queue_id, job->service, domain)) {
+        (void)snprintf(job->retried_for, sizeof job->retried_for, "%s", domain);
+    }
+    if (is_first && job_was_retried_by_watcher(job)) {
+        resume_begin(job);
+    }
+}
+
+static void begin_waiting_for_verdict(struct job *job, const struct request *request) {
+    enum { SLOW_LOOKUPS_MS = 250 };
+    if (job->state == JOB_HAS_TURN || job->state == JOB_STALLED) {
+        recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, now - job->turn_at >= SLOW_LOOKUPS_MS);
+        job->deadline += now - job->turn_at; /* that was no wait for a limit */
+    }
+    if (request->verb == VERB_TURN || request->verb == VERB_CONNECT) {
+        note_next_hop(job, request->domain);
+    }
+    if (request->verb != VERB_SEND && !job->was_put_off) {
+        receipts_note_retry(segment.handle, job_mail_id(job));
+    }
+
+    job_enter_state(job, JOB_ASKING);
+    job->request = *request;
+    job->asked_at = now;
+    job->next_try = 0;
+    job->candidates = 0;
+    if (request->verb == VERB_TURN) {
+        memcpy(job->domain, request->domain, sizeof job->domain);
+        memcpy(job->host, request->host, sizeof job->host);
+        job->hosts = request->hosts;
+    }
+    if (job->queue_id[0] == '\0') {
+        problem_set(
+            PROBLEM_QUEUE_FILE,
+            "this Postfix does not open its queue files as slotshare expects, "
+            "so mail that a limit refuses can go to a backup MX host: use slotshare-gate instead");
+    }
+}
+
+void job_handle_request(struct job *job, const struct request *request, int copy) {
+    struct connection *connection = connection_of_job(job);
+    const bool is_busy = connection != NULL && connection->use == USE_BUSY;
+    if (request->verb == VERB_TURN || request->verb == VERB_CONNECT ||
+        request->verb == VERB_REUSE || request->verb == VERB_SEND) {
+        begin_waiting_for_verdict(job, request);
+    } else if (request->verb == VERB_TIE && is_busy) {
+        connection_set_endpoints(connection, &request->ends);
+    } else if (request->verb == VERB_ALIAS && request->cookie == 0 && is_busy) {
+        connection_keep_duplicate_tcp_fd(connection, copy);
+        return;
+    } else if (request->verb == VERB_ALIAS && connection != NULL) {
+        connection_assign_to_job(connection, job);
+        connection->alias = request->cookie;
+    } else if (request->verb == VERB_REPLY && connection != NULL) {
+        on_reply(job, connection, request->reply);
+    } else if (request->verb == VERB_LEFT && is_busy && request->ending == ENDING_FAILED) {
+        on_connect_failed(job, connection);
+    } else if (request->verb == VERB_LEFT && is_busy) {
+        report_refusal_of_session(job, connection);
+        on_smtp_client_closed_connection(job, connection, request->ending, copy);
+        return;
+    }
+    if (copy >= 0) {
+        (void)close(copy);
+    }
+}

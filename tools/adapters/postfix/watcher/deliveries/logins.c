@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/watcher/deliveries/logins.h"
+
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+
+/* Readable mail proves nothing, because a filter may hide only the login of spam. */
+enum { WARNING_MS = 60 * 60 * 1000 };
+
+static const char *const remedies[LOSSES] = {
+    [LOSS_UNNAMED] = "does not name it. Where users log in, run 'postconf -e "
+                     "smtpd_sasl_authenticated_header=yes'; receivers see that header",
+    [LOSS_UNREADABLE] = "is missing or hidden. Let no header_checks remove it, set "
+                        "smtpd_hide_client_session = no, and let filters neither wrap mail "
+                        "(SpamAssassin: report_safe 0) nor take it on a UNIX socket",
+    [LOSS_UNTRUSTED] = "comes from a hop that is not trusted. Follow 'slotshare postfix check', or "
+                       "name the hop: 'slotshare postfix on --set trust=ADDRESS', or "
+                       "trust=port:NUMBER for a local filter",
+};
+
+static void end_warning(struct event_timer *timer) {
+    (void)timer;
+    problem_clear(PROBLEM_LOGINS);
+}
+
+void logins_check_job(const struct request *job) {
+    static struct event_timer timer = {.handle = end_warning};
+    if (job->loss == LOSS_NONE || !segment_config_depends_on_sender()) {
+        return;
+    }
+
+    problem_set(PROBLEM_LOGINS,
+                "mail loses its login or local user, and so passes their limits (within the last "
+                "hour: %s). Its Received header %s. 'postfix reload' ends this warning, until the "
+                "next such message",
+                job->queue_id, remedies[job->loss]);
+    events_set_timer(&timer, WARNING_MS);
+}

@@ -1,0 +1,279 @@
+/* SPDX-License-Identifier: MIT */
+/* Rate limits for messages and recipients.
+ *
+ * A message is counted when MAIL FROM is about to leave, so it counts once however many addresses
+ * Postfix tries. But a refusal at that point loses the connection. So a job first gets a
+ * reservation inside the watcher, and does not connect without it. Jobs get reservations in their
+ * order: one with 50 recipients holds back later ones with 1 until the limit admits it.
+ *
+ * The first session of a delivery counts all its recipients at once. A further session has only
+ * those that are left, and nobody says how many. So it reserves for all, and keeps that reservation
+ * while it counts them as they are sent.
+ *
+ * Quotas count later, so that retries do not use them up: the job keeps their reservation until the
+ * content is about to leave, and then counts the recipients that the receiver has accepted.
+ * If it defers the content, that count is refunded. After a rejection or no reply, it stays. */
+#include <stdio.h>
+#include <string.h>
+
+#include "base/macros.h"
+#include "include/private/check.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/connection.h"
+#include "tools/adapters/postfix/watcher/base/recent.h"
+#include "tools/adapters/postfix/watcher/base/route.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+#include "tools/adapters/postfix/watcher/deliveries/rates.h"
+#include "tools/adapters/postfix/watcher/queue/queue.h"
+
+enum {
+    BLOCKED_MAX = 256,
+    DEMAND_EVERY_MS = 200,
+    SESSION_WAIT_MS = 15000,      /* even after the deadline */
+    LAST_SESSION_WAIT_MS = 240000 /* in a last attempt; receivers wait 5 minutes (RFC 5321) */
+};
+
+/* The limits that a job waits for, in this pass. */
+static uint64_t blocked[BLOCKED_MAX];
+static size_t blocked_count;
+
+void rates_begin_scheduler_pass(void) {
+    blocked_count = 0;
+}
+
+static bool rate_limit_is_blocked(uint64_t id) {
+    for (size_t i = 0; i < blocked_count; i++) {
+        if (blocked[i] == id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void mark_rate_limit_blocked(const struct bound *bound) {
+    if (blocked_count < BLOCKED_MAX && !rate_limit_is_blocked(bound->id)) {
+        blocked[blocked_count++] = bound->id;
+    }
+}
+
+static const struct bound *find_blocked_rate_limit(const struct route *route) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        if (rate_limit_is_blocked(route->limits.bound[i].id)) {
+            return &route->limits.bound[i];
+        }
+    }
+    return NULL;
+}
+
+static const struct bound *find_exhausted_rate_limit(const struct route *route) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        if (bound_counts_messages(&route->limits.bound[i]) && !route->limits.bound[i].admits) {
+            return &route->limits.bound[i];
+        }
+    }
+    return NULL;
+}
+
+const struct bound *rates_reserve_for_message(struct job *job, struct route *route) {
+    /* If the next MX host gets no attempt, a refund would let the sender try a further message. */
+    if (job->was_put_off && !route->is_paused && limits_find_closed(&route->limits) == NULL) {
+        receipts_note_retry(segment.handle, job_mail_id(job));
+    }
+
+    if (!route_has_message_rate_limit(route)) {
+        return NULL;
+    }
+    const bool is_booked = job->booking.key == route->limits.message_key;
+    if (!is_booked && find_blocked_rate_limit(route) != NULL) {
+        return find_blocked_rate_limit(route);
+    }
+    if (!is_booked || find_exhausted_rate_limit(route) != NULL) {
+        route_refresh_limits(route, job->recipients, 0);
+    }
+
+    const struct bound *lack = find_exhausted_rate_limit(route);
+    if (lack == NULL) {
+        lack = booking_find_exhausted_limit(&job->booking, &route->limits, job->recipients);
+    }
+    if (lack == NULL) {
+        booking_reserve(&job->booking, &route->limits, job->recipients);
+    } else if (is_booked) {
+        booking_cancel(&job->booking);
+    }
+    return lack;
+}
+
+/* The first job in line shows the demand to the bridge. */
+void rates_register_demand(struct job *job, const struct route *route, const struct bound *bound) {
+    if (!bound->admits && !rate_limit_is_blocked(bound->id) && now >= job->next_try &&
+        !bound_is_claimed(bound, job->recipients)) {
+        job->next_try = now + DEMAND_EVERY_MS;
+        route_provoke_refusal(route, job->recipients);
+    }
+    mark_rate_limit_blocked(bound);
+}
+
+/* ---- counting ---- */
+
+static void send_verdict_allowing_message(struct job *job) {
+    if (job->request.stage == STAGE_ACCEPTED) {
+        job->owes_quota = false;
+        booking_cancel(&job->booking);
+        job_send_verdict(job, VERDICT_GO, "");
+        return;
+    }
+
+    job->announced = 0;
+    job->counted = MAX(job->counted, job->request.recipients);
+    if (job->counted >= job->recipients && job->owes_quota) {
+        booking_keep_quotas(&job->booking);
+    } else if (job->counted >= job->recipients) {
+        booking_cancel(&job->booking);
+    }
+
+    backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
+    job_send_verdict(job, job->owes_quota ? VERDICT_GO_TO_CONTENT : VERDICT_GO, "");
+}
+
+bool rates_refuse_oversized_message(struct job *job, const struct route *route,
+                                    unsigned recipients) {
+    char reason[768];
+    if (route_max_recipients(route, recipients) == recipients) {
+        return false;
+    }
+    route_explain_refusal(route, recipients, reason, sizeof reason);
+    backlog_warn_of_oversized_message(job->queue_id, reason);
+    backlog_add("", job->born_at, route, &(struct equal_hosts){0}, 1,
+                job->request.verb == VERB_SEND);
+    job_send_verdict(job, VERDICT_NEVER, reason);
+    return true;
+}
+
+/* Return the recipients that this request has to count. */
+static unsigned uncounted_recipients(const struct job *job) {
+    const unsigned total = job->request.recipients;
+    if (job->request.stage == STAGE_ACCEPTED) {
+        return job->owes_quota ? total : 0;
+    }
+    return total - MIN(total, job->counted);
+}
+
+/* Further recipients need no capacity for a message, and reserved content waits for no other job.
+ */
+static bool limit_holds_back_request(const struct job *job, const struct bound *bound) {
+    if (job->request.stage == STAGE_ACCEPTED) {
+        return bound_counts_accepted(bound) && !bound->admits;
+    }
+    if (job->counted > 0 && job->owes_quota && bound_counts_accepted(bound)) {
+        return false;
+    }
+
+    const bool applies =
+        job->counted == 0 ? bound_counts_messages(bound) : bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
+    return applies && (!bound->admits || rate_limit_is_blocked(bound->id));
+}
+
+/* @return the limit that refuses; NULL: none */
+static const struct bound *find_exhausted_limit(const struct job *job, const struct route *route) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        if (limit_holds_back_request(job, &route->limits.bound[i])) {
+            return &route->limits.bound[i];
+        }
+    }
+    return NULL;
+}
+
+static int count_message(const struct job *job, const struct route *route) {
+    enum slotshare_counting what =
+        job->counted == 0 ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS;
+    if (job->request.stage == STAGE_ACCEPTED) {
+        what = SLOTSHARE_COUNT_MESSAGE | SLOTSHARE_COUNT_ACCEPTED;
+    } else if (job->owes_quota) {
+        what |= SLOTSHARE_COUNT_ATTEMPT;
+    }
+
+    const struct slotshare_connection names = route_connection_names(route);
+    return slotshare_count(segment.handle, &names, uncounted_recipients(job), what, NULL);
+}
+
+/* A quota counts only the content, but an exhausted one keeps the transaction from beginning. */
+static int ask_exhausted_limit(const struct job *job, const struct route *route) {
+    if (job->counted == 0 && job->owes_quota) {
+        const struct slotshare_connection names = route_connection_names(route);
+        const int result = slotshare_private_check_message(
+            segment.handle, &names, uncounted_recipients(job), SLOTSHARE_COUNT_ACCEPTED);
+        if (result == SLOTSHARE_FULL) {
+            return result;
+        }
+    }
+    return count_message(job, route);
+}
+
+static void note_transaction(struct job *job, struct connection *connection) {
+    connection->in_transaction = true;
+    recent_facts_set(RECENT_DEAD, connection->host, false);
+    recent_facts_set(RECENT_DEAD, connection->path.text, false);
+    job->is_on_detour = false;
+}
+
+static void wait_in_session_or_refuse(struct job *job, const struct route *route,
+                                      const struct bound *lack) {
+    const int64_t least =
+        job->asked_at + (job->is_last_attempt ? LAST_SESSION_WAIT_MS : SESSION_WAIT_MS);
+    const int64_t left = MAX(job->deadline, least) - now;
+    if (left <= 0 || route->result != SLOTSHARE_OK ||
+        (lack != NULL && bound_is_futile_to_wait_for(lack, left))) {
+        job_refuse(job, route);
+    } else if (lack != NULL) {
+        mark_rate_limit_blocked(lack);
+    }
+}
+
+void rates_try_to_admit_message(struct job *job) {
+    const unsigned total = job->request.recipients;
+    struct connection *connection = connection_of_job(job);
+    if (connection == NULL) { /* the receiver has closed it before tlsproxy had it ready */
+        job_send_verdict(job, VERDICT_NEVER, "the connection has ended");
+        return;
+    }
+
+    note_transaction(job, connection);
+    if (uncounted_recipients(job) == 0) {
+        send_verdict_allowing_message(job);
+        return;
+    }
+
+    struct route *route = &connection->route;
+    const bool was_rated = route_has_message_rate_limit(route);
+    job->recipients = MAX(total, job->recipients);
+    /* A pace can have begun since the connection did. */
+    (void)snprintf(route->sender, sizeof route->sender, "%s", job_sender(job));
+    memcpy(route->domain, connection->last_domain, sizeof route->domain);
+    route_refresh_limits(route, uncounted_recipients(job), 0);
+    if (rates_refuse_oversized_message(job, route, total)) {
+        return;
+    }
+    if (job->counted == 0) {
+        job->owes_quota = job->request.stage == STAGE_ATTEMPT && route->limits.has_quota;
+    }
+
+    const struct bound *lack = find_exhausted_limit(job, route);
+    /* A call that is expected to fail shows the demand to the bridge. */
+    const bool shows_demand =
+        lack != NULL && !rate_limit_is_blocked(lack->id) && now >= job->next_try;
+    if (lack == NULL || shows_demand) {
+        job->next_try = now + DEMAND_EVERY_MS;
+        const int result = segment_note_result(shows_demand ? ask_exhausted_limit(job, route)
+                                                            : count_message(job, route));
+        if (result == SLOTSHARE_OK && job->request.stage == STAGE_ACCEPTED) {
+            receipt_open(&job->receipt, segment.handle);
+        }
+        if (result == SLOTSHARE_OK ||
+            (result < 0 && !was_rated && !route_has_message_rate_limit(route))) {
+            send_verdict_allowing_message(job);
+            return;
+        }
+    }
+    wait_in_session_or_refuse(job, route, lack);
+}

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Rate limits for messages and recipients. */
+#include <stdbool.h>
+
+#include "tools/adapters/postfix/watcher/base/route.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+
+/** Begin a pass over the jobs, in which the older ones keep the younger ones from their rate
+ * limits. */
+void rates_begin_scheduler_pass(void);
+
+/** Reserve capacity for the job's message. @return NULL: it has it; else the limit that lacks it */
+const struct bound *rates_reserve_for_message(struct job *job, struct route *route);
+
+/** Note that the job waits for this limit. It can call route_provoke_refusal(). */
+void rates_register_demand(struct job *job, const struct route *route, const struct bound *bound);
+
+/** Refuse a message with so many recipients for good, if a limit never admits them at once.
+ * @return false: they fit */
+bool rates_refuse_oversized_message(struct job *job, const struct route *route,
+                                    unsigned recipients);
+
+/** Answer "send", if that is possible by now. */
+void rates_try_to_admit_message(struct job *job);

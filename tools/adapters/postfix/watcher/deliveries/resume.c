@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/watcher/deliveries/resume.h"
+
+#include <string.h>
+
+#include "shm/util/cache.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+
+/* These messages are the oldest of their lines, so few of them wait at a time. */
+enum { STOPPED_MAX = 8192 };
+
+static struct stopped {
+    struct cached cached; /* by job_mail_id() */
+    struct visits visits;
+    unsigned recipients;
+} stopped_deliveries[STOPPED_MAX];
+
+static struct stopped *find_stopped(const struct job *job) {
+    struct stopped *stopped = CACHE_PLACE(stopped_deliveries, job_mail_id(job));
+    return stopped->cached.key == job_mail_id(job) ? stopped : NULL;
+}
+
+static bool contains(const uint64_t *paths, unsigned count, uint64_t path) {
+    for (unsigned i = 0; i < count; i++) {
+        if (paths[i] == path) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void resume_begin(struct job *job) {
+    /* Postfix splits a long list into several deliveries, which share the record. A host that has
+     * put off a few recipients may well take a larger batch. */
+    const struct stopped *stopped = find_stopped(job);
+    if (stopped != NULL && job->recipients <= stopped->recipients) {
+        job->visits = stopped->visits;
+        job->visits.inherited = job->visits.count;
+    }
+}
+
+bool resume_is_active(const struct job *job) {
+    return job->visits.inherited > 0;
+}
+
+void resume_note_visit(struct job *job, const struct connection *connection) {
+    /* No batch of the message may pass over a host that takes mail. A cached connection can just
+     * have been too old. */
+    const bool has_had_transaction = job->counted > 0;
+    const bool is_from_cache = connection->opened_at < job->asked_at;
+    if (job->result.progress == PROGRESS_ACCEPTED || (!has_had_transaction && is_from_cache)) {
+        return;
+    }
+
+    struct visits *visits = &job->visits;
+    const uint64_t path = limits_hash_name(connection->path.text);
+    if (visits->count < VISITS_MAX && !contains(visits->path, visits->count, path)) {
+        visits->path[visits->count++] = path;
+    }
+    if (has_had_transaction) {
+        visits->sessions++;
+    }
+}
+
+bool resume_has_session_left(const struct job *job) {
+    return job->visits.sessions < settings->session_limit;
+}
+
+bool resume_passes_over(const struct job *job, const char *domain, const struct path *path) {
+    const struct visits *visits = &job->visits;
+    if (!resume_is_active(job) || job->is_last_attempt) {
+        return false;
+    }
+
+    /* Postfix counts only the sessions since the retry, and begins again at each next hop. */
+    if (strcmp(domain, job->domain) == 0 && !resume_has_session_left(job)) {
+        return true;
+    }
+    return contains(visits->path, visits->inherited, limits_hash_name(path->text));
+}
+
+void resume_save(const struct job *job, const struct path *stopped_at) {
+    /* Postfix comes back to an address, for example without TLS after a failed handshake. */
+    struct visits visits = job->visits;
+    if (stopped_at != NULL && visits.count > visits.inherited &&
+        visits.path[visits.count - 1] == limits_hash_name(stopped_at->text)) {
+        visits.count--;
+    }
+
+    if (visits.count > 0 && job->queue_id[0] != '\0') {
+        struct stopped *stopped = CACHE_PLACE(stopped_deliveries, job_mail_id(job));
+        *stopped =
+            (struct stopped){{.key = job_mail_id(job), .used_at = now}, visits, job->recipients};
+    }
+}
+
+void resume_forget(const struct job *job) {
+    struct stopped *stopped = find_stopped(job);
+    if (stopped != NULL) {
+        *stopped = (struct stopped){0};
+    }
+}

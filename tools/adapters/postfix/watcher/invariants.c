@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: MIT */
+/* What is true after each request and each pass of the scheduler, whatever the clients send.
+ *
+ * The slots in the segment are not compared here, because the queue's thread acquires them
+ * meanwhile. */
+#include "tools/adapters/postfix/watcher/invariants.h"
+
+#include "base/invariant.h"
+#include "tools/adapters/postfix/watcher/base/connection.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+
+static bool job_exists(const struct job *wanted) {
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        if (job == wanted) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void check_job(const struct job *job) {
+    INVARIANT(job->state != JOB_ENDED);
+    INVARIANT((job->request.verb != VERB_NONE) == job_may_hold(job, HOLDS_REQUEST));
+    INVARIANT(!job->has_slot || job_may_hold(job, HOLDS_SLOT));
+    INVARIANT(!booking_is_reserved(&job->booking) || job_may_hold(job, HOLDS_BOOKING));
+    INVARIANT(job->state != JOB_WAITING || job->candidates > 0);
+
+    for (unsigned i = 0; i < CANDIDATES_MAX; i++) {
+        INVARIANT(!job->candidate[i].is_queued ||
+                  (i < job->candidates && job_may_hold(job, HOLDS_PLACE)));
+    }
+}
+
+static void check_connection(const struct connection *connection) {
+    INVARIANT(connection->job == NULL || job_exists(connection->job));
+    INVARIANT(connection->use != USE_BUSY || (connection->job != NULL && connection->copy < 0));
+    INVARIANT(connection->use != USE_IDLE || connection->copy >= 0);
+
+    if (connection->promised_to != NULL) {
+        INVARIANT(connection->use == USE_IDLE);
+        INVARIANT(job_exists(connection->promised_to));
+        INVARIANT(job_may_hold(connection->promised_to, HOLDS_PROMISE));
+    }
+}
+
+void watcher_check_invariants(void) {
+    if (!CHECKS_INVARIANTS) {
+        return;
+    }
+
+    unsigned bookings = 0;
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        check_job(job);
+        bookings += booking_is_reserved(&job->booking);
+    }
+    INVARIANT(bookings == booking_count());
+
+    const struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        check_connection(connection);
+    }
+}

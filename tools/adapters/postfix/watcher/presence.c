@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: MIT */
+/* Warn if Postfix sends without the shim, or will after its next start. A template or a start
+ * script that writes main.cf has that effect, and nothing else would show it. */
+#include <stdio.h>
+#include <time.h>
+
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/presence.h"
+#include "tools/adapters/postfix/watcher/queue/queue.h"
+
+/* The watcher's first listing of the queue starts a daemon. With the shim, that daemon runs the
+ * starter, whose watcher replaces this one long before this time is over. */
+enum { PATIENCE_MS = 10000 };
+
+static bool has_seen_shim;
+
+void presence_note_shim_is_loaded(void) {
+    has_seen_shim = true;
+}
+
+const char *presence_missing_shim_warning(void) {
+    static char text[sizeof settings->given + 256];
+    (void)snprintf(text, sizeof text,
+                   "main.cf no longer loads slotshare, so a restart of Postfix can end the limits: "
+                   "run 'slotshare postfix on%s%s', and if a tool writes main.cf, give it the "
+                   "lines of 'slotshare postfix on --print main.cf'",
+                   settings->given[0] != '\0' ? " --set " : "", settings->given);
+    return text;
+}
+
+void presence_warn_if_shim_is_missing(void) {
+    static int64_t began_at;
+    began_at = began_at != 0 ? began_at : now;
+    const bool is_overdue =
+        !has_seen_shim && now - began_at >= PATIENCE_MS && postfix_was_running_at(time(NULL));
+    if (is_overdue || (!has_seen_shim && !settings->loads_shim)) {
+        problem_set(PROBLEM_PRESENCE,
+                    "Postfix runs without slotshare, so mail leaves without limits: run 'slotshare "
+                    "postfix on' before each start of Postfix, and restart it now");
+    } else if (!settings->loads_shim) {
+        problem_set(PROBLEM_PRESENCE, "%s", presence_missing_shim_warning());
+    } else {
+        problem_clear(PROBLEM_PRESENCE);
+    }
+}

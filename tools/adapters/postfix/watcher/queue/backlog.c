@@ -1,0 +1,416 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/watcher/queue/backlog.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/macros.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/recent.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+
+enum {
+    MESSAGES_MAX = 1000000,
+    DESTINATIONS_MAX = 2 * MESSAGES_MAX, /* some have no mail any more */
+    SETTLE_MS =
+        700, /* Postfix takes about so long at most to move a message to its deferred queue */
+    MISSED_MS = 5000,    /* a listing can miss a message that was refused so long before it */
+    KEPT_MS = 65000,     /* the refusal of a message that no listing shows */
+    SUSPENDED_MS = 10000 /* after minimal_backoff_time, until a listing shows suspended mail */
+};
+
+/* A refusal that Postfix's reason may not name. */
+struct refusal {
+    struct keyed keyed;
+    uint64_t destination;
+    int64_t at;
+    unsigned recipients;
+};
+
+static struct table messages, destinations;
+static TAILQ_HEAD(, deferred) settling = TAILQ_HEAD_INITIALIZER(settling);
+
+/* The last refusal of each queue ID. The reason lacks the tag after a lost connection, and if
+ * Postfix has failed at another next hop afterwards. Listings of the message renew its time. */
+static struct table refusals;
+
+/* The last refusal within a session for each host. Postfix calls that a lost connection, and copies
+ * this reason to the mail that it suspends. */
+static struct table aborts;
+
+/* The deliveries that have begun during the present listing, which can be out of date for them. */
+static struct table attempts;
+
+static int64_t listing_began_at; /* 0: none is under way */
+static int64_t expected_more_at;
+static bool has_overflowed; /* since the last listing began */
+
+size_t backlog_count(void) {
+    return table_count(&messages);
+}
+
+void backlog_expect_more_deferrals(void) {
+    expected_more_at = now;
+}
+
+int64_t backlog_expected_more_at(void) {
+    return expected_more_at;
+}
+
+static void warn_of_overflow(void) {
+    has_overflowed = true;
+    problem_set(PROBLEM_LISTING,
+                "slotshare retries at most %d deferred messages, and has room for no more than the "
+                "present %zu, so the others wait for Postfix's own retries: raise their limit, or "
+                "hold mail with 'postsuper -h'",
+                MESSAGES_MAX, backlog_count());
+}
+
+/* ---- destinations ---- */
+
+struct route_names {
+    const char *service, *sender, *domain, *host;
+};
+
+static struct route_names names_of_route(const struct route *route) {
+    return (struct route_names){route->service, route->sender, route->domain, route->host};
+}
+
+static uint64_t destination_key(struct route_names names) {
+    const uint64_t origin = table_key(table_key(0, names.service), names.sender);
+    return table_key(table_key(origin, names.domain), names.host);
+}
+
+/* Find a destination, and keep it for a while. */
+static struct destination *use_destination(uint64_t key) {
+    struct destination *destination = table_find(&destinations, key);
+    if (destination != NULL) {
+        destination->used_at = now;
+    }
+    return destination;
+}
+
+static const char *append_name(char **end, const char *name) {
+    const char *copy = *end;
+    *end = stpcpy(*end, name) + 1;
+    return copy;
+}
+
+/* @return NULL: there is no room */
+static struct destination *find_or_add_destination(struct route_names names) {
+    const uint64_t key = destination_key(names);
+    struct destination *destination = use_destination(key);
+    if (destination != NULL || table_count(&destinations) >= DESTINATIONS_MAX) {
+        return destination;
+    }
+
+    const size_t size = strlen(names.service) + strlen(names.sender) + strlen(names.domain) +
+                        strlen(names.host) + 4;
+    destination = table_find_or_add(&destinations, key, sizeof *destination + size);
+    if (destination != NULL) {
+        char *end = destination->names;
+        destination->service = append_name(&end, names.service);
+        destination->sender = append_name(&end, names.sender);
+        destination->domain = append_name(&end, names.domain);
+        destination->host = append_name(&end, names.host);
+        destination->used_at = now;
+    }
+    return destination;
+}
+
+static void set_equal_hosts(struct destination *destination, struct route_names names,
+                            const struct equal_hosts *equal) {
+    destination->equals = 0;
+    for (unsigned i = 0; i < equal->count; i++) {
+        names.host = equal->name[i];
+        const struct destination *other = find_or_add_destination(names);
+        if (other != NULL) {
+            destination->equal[destination->equals++] = other->keyed.key;
+        }
+    }
+}
+
+static struct destination *destination_of(const struct route *route) {
+    return table_find(&destinations, destination_key(names_of_route(route)));
+}
+
+bool backlog_has_mail_for(const struct route *route) {
+    const struct destination *destination = destination_of(route);
+    return destination != NULL && destination->messages > 0;
+}
+
+struct hold backlog_find_hold(const struct route *route) {
+    const struct destination *destination = destination_of(route);
+    const struct line *line = destination != NULL ? lanes_find_line(destination->line) : NULL;
+    return line != NULL ? line->hold : (struct hold){0};
+}
+
+void backlog_leave_former_limit(const struct route *route) {
+    struct destination *destination = destination_of(route);
+    const struct line *line = destination != NULL ? lanes_find_line(destination->line) : NULL;
+    if (line != NULL && line->limit != 0 && limits_find(&route->limits, line->limit) == NULL) {
+        destination->line = 0;
+        lanes_update(destination);
+    }
+}
+
+/* ---- messages ---- */
+
+uint64_t delivery_key(const char *queue_id, const char *service, const char *domain) {
+    return table_key(next_hop_id(service, domain), queue_id);
+}
+
+void backlog_remove(struct deferred *message) {
+    if (message->is_settling) {
+        TAILQ_REMOVE(&settling, message, link);
+    }
+    for (unsigned i = 0; i < message->places; i++) {
+        message->place[i].destination->messages--;
+        if (!message->is_settling) {
+            lanes_remove(&message->place[i]);
+        }
+    }
+    table_delete(&messages, message);
+}
+
+void backlog_visit(void (*visit)(struct deferred *message)) {
+    TABLE_FOREACH(struct deferred, message, &messages) {
+        visit(message);
+    }
+}
+
+static void forget_message(uint64_t key) {
+    struct deferred *message = table_find(&messages, key);
+    if (message != NULL) {
+        backlog_remove(message);
+    }
+}
+
+static void add_place(struct deferred *message, struct destination *destination, struct age age) {
+    if (destination == NULL) {
+        return;
+    }
+
+    /* Of the messages of one second, those that had an attempt count as older. Otherwise a receiver
+     * that greylists would get only untried messages as probes, and refuse them all. */
+    const bool is_untried = !recent_facts_contain(RECENT_DEFERRED, message->queue_id);
+    if (is_untried) {
+        age.serial += UINT64_MAX / 2;
+    }
+
+    message->place[message->places++] = (struct place){
+        .node.age = age, .destination = destination, .message = message, .is_untried = is_untried};
+    destination->messages++;
+}
+
+/* Replace what is known of a message by one that is settling. @return NULL: there is no room */
+static struct deferred *add_message(const char *queue_id, struct destination *destination,
+                                    int64_t arrival) {
+    static uint64_t serial;
+    const uint64_t key = delivery_key(queue_id, destination->service, destination->domain);
+    const size_t size = sizeof(struct deferred) + (1 + destination->equals) * sizeof(struct place);
+    forget_message(key);
+    struct deferred *message =
+        backlog_count() < MESSAGES_MAX ? table_find_or_add(&messages, key, size) : NULL;
+    if (message == NULL) {
+        warn_of_overflow();
+        return NULL;
+    }
+
+    (void)snprintf(message->queue_id, sizeof message->queue_id, "%s", queue_id);
+    message->noted_at = now;
+    message->is_settling = true;
+    TAILQ_INSERT_TAIL(&settling, message, link);
+
+    const struct age age = {arrival, serial++};
+    add_place(message, destination, age);
+    for (unsigned i = 0; i < destination->equals; i++) {
+        add_place(message, use_destination(destination->equal[i]), age);
+    }
+    return message;
+}
+
+static void settle_message(struct deferred *message) {
+    TAILQ_REMOVE(&settling, message, link);
+    message->is_settling = false;
+    for (unsigned i = 0; i < message->places; i++) {
+        lanes_add(&message->place[i]);
+    }
+}
+
+void backlog_settle(void) {
+    while (!TAILQ_EMPTY(&settling) && now - TAILQ_FIRST(&settling)->noted_at >= SETTLE_MS) {
+        settle_message(TAILQ_FIRST(&settling));
+    }
+}
+
+/* ---- what deliveries show ---- */
+
+static void note_refusal(struct table *table, const char *name,
+                         const struct destination *destination, unsigned recipients) {
+    struct refusal *refusal = table_find_or_add(table, table_key(0, name), sizeof *refusal);
+    if (refusal != NULL) {
+        refusal->destination = destination->keyed.key;
+        refusal->recipients = recipients;
+        refusal->at = now;
+    }
+}
+
+void backlog_add(const char *queue_id, int64_t born_at, const struct route *route,
+                 const struct equal_hosts *equal, unsigned recipients, bool is_aborted) {
+    backlog_expect_more_deferrals();
+    struct destination *destination = find_or_add_destination(names_of_route(route));
+    if (destination == NULL) {
+        warn_of_overflow();
+        return;
+    }
+
+    destination->goes_first = route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST);
+    set_equal_hosts(destination, names_of_route(route), equal);
+    if (is_aborted) {
+        note_refusal(&aborts, route->host, destination, recipients);
+    }
+
+    struct deferred *message =
+        queue_id[0] != '\0' ? add_message(queue_id, destination, born_at) : NULL;
+    if (message != NULL) {
+        message->recipients = recipients;
+        note_refusal(&refusals, queue_id, destination, recipients);
+    }
+}
+
+void backlog_note_attempt(const char *queue_id, const char *service, const char *domain) {
+    const uint64_t key = delivery_key(queue_id, service, domain);
+    forget_message(key);
+    if (listing_began_at != 0) {
+        (void)table_find_or_add(&attempts, key, sizeof(struct keyed));
+    }
+
+    struct refusal *refusal = table_find(&refusals, table_key(0, queue_id));
+    const struct destination *refused =
+        refusal != NULL ? use_destination(refusal->destination) : NULL;
+    if (refused != NULL && strcmp(refused->domain, domain) == 0) {
+        table_delete(&refusals, refusal);
+    }
+}
+
+/* ---- what listings show ---- */
+
+void backlog_begin_listing(void) {
+    listing_began_at = now;
+    has_overflowed = false;
+}
+
+static const struct refusal *renew_refusal(const char *queue_id) {
+    struct refusal *refusal = table_find(&refusals, table_key(0, queue_id));
+    if (refusal != NULL) {
+        refusal->at = now;
+        (void)use_destination(refusal->destination);
+    }
+    return refusal;
+}
+
+/* A refused message stays in the active queue while Postfix tries its other recipients, which can
+ * take hours. Only a later listing finds it in the deferred queue. */
+void backlog_note_message(const struct listed_message *message) {
+    if (!message->is_active) {
+        return;
+    }
+
+    const struct refusal *refusal = renew_refusal(message->queue_id);
+    if (refusal != NULL || message->has_route_tag) {
+        backlog_expect_more_deferrals();
+    }
+}
+
+bool backlog_complete_deferral(struct deferral *deferral) {
+    const bool is_suspended = deferral->host[0] != '\0';
+    const struct refusal *refusal = is_suspended ? table_find(&aborts, table_key(0, deferral->host))
+                                                 : renew_refusal(deferral->queue_id);
+    const struct destination *destination =
+        refusal != NULL ? use_destination(refusal->destination) : NULL;
+    if (destination == NULL) {
+        return false;
+    }
+
+    (void)snprintf(deferral->service, sizeof deferral->service, "%s", destination->service);
+    (void)snprintf(deferral->sender, sizeof deferral->sender, "%s", destination->sender);
+    (void)snprintf(deferral->domain, sizeof deferral->domain, "%s", destination->domain);
+    (void)snprintf(deferral->host, sizeof deferral->host, "%s", destination->host);
+    if (!is_suspended) {
+        deferral->recipients = refusal->recipients;
+    }
+    return true;
+}
+
+void backlog_note_deferral(const struct deferral *deferral) {
+    const uint64_t key = delivery_key(deferral->queue_id, deferral->service, deferral->domain);
+    if (table_find(&attempts, key) != NULL) {
+        return;
+    }
+
+    struct destination *destination = find_or_add_destination((struct route_names){
+        deferral->service, deferral->sender, deferral->domain, deferral->host});
+    if (destination == NULL) {
+        warn_of_overflow();
+        return;
+    }
+
+    struct deferred *message = table_find(&messages, key);
+    if (message == NULL || message->place[0].destination != destination ||
+        message->places != 1 + destination->equals) {
+        message = add_message(deferral->queue_id, destination, deferral->arrival);
+    }
+    if (message == NULL) {
+        return;
+    }
+
+    message->recipients = (unsigned)MIN((int64_t)deferral->recipients, settings->recipient_limit);
+    message->noted_at = now;
+    message->is_listed = true;
+    if (message->is_settling) {
+        settle_message(message);
+    }
+}
+
+static void forget_unlisted_messages(void) {
+    TABLE_FOREACH(struct deferred, message, &messages) {
+        if (message->noted_at < listing_began_at - (message->is_listed ? 0 : MISSED_MS)) {
+            backlog_remove(message);
+        }
+    }
+}
+
+static void forget_refusals(struct table *table, int64_t before) {
+    TABLE_FOREACH(struct refusal, refusal, table) {
+        if (refusal->at < before) {
+            table_delete(table, refusal);
+        }
+    }
+}
+
+/* A destination outlasts the refusals that name it, and the suspension that can follow them. */
+static void forget_unused_destinations(void) {
+    const int64_t before = listing_began_at - KEPT_MS - settings->backoff_ms;
+    TABLE_FOREACH(struct destination, destination, &destinations) {
+        if (destination->messages == 0 && destination->used_at < before) {
+            table_delete(&destinations, destination);
+        }
+    }
+}
+
+void backlog_end_listing(bool succeeded) {
+    if (succeeded) {
+        forget_unlisted_messages();
+        forget_refusals(&refusals, listing_began_at - KEPT_MS);
+    }
+    forget_refusals(&aborts, now - settings->backoff_ms - SUSPENDED_MS);
+    forget_unused_destinations();
+    table_clear(&attempts);
+    listing_began_at = 0;
+
+    if (succeeded && !has_overflowed) {
+        problem_clear(PROBLEM_LISTING);
+    }
+}

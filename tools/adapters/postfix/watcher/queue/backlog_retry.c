@@ -1,0 +1,522 @@
+/* SPDX-License-Identifier: MIT */
+/* Retry the mail of the backlog (backlog.h) as soon as its limits admit it, in the order of its
+ * lanes (lanes.h). A retry takes a while to reach smtp(8), so those on their way count as if they
+ * had used their limits already. */
+#include "base/macros.h"
+#include "tools/adapters/lib/service/booking.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/recent.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/queue/backlog.h"
+#include "tools/adapters/postfix/watcher/queue/flush.h"
+#include "tools/adapters/postfix/watcher/queue/listing.h"
+
+enum {
+    ARRIVAL_MS = 5000, /* a retry that has not reached smtp(8) by then is no longer expected */
+    RETRIES_MAX = 128,
+    PASS_EVERY_MS = 20,
+    REST_MS = 125, /* after a whole pass, unless a retry ends or more mail is deferred */
+    SNAPSHOTS_MAX = 2 * RETRIES_MAX, /* in one pass, so that it does not block the loop */
+    VISITS_MAX = 1000,
+    SEARCH_EVERY_MS = 1000 /* for smaller messages; longer with a large backlog */
+};
+
+/* The lines for mail that waits for something else than a limit or a next hop. */
+enum { LINE_UNLISTED = 1, LINE_DEFERRED_TRANSPORT, LINE_ERRORS };
+
+/* A message that was given back to Postfix, until it has used its limits. */
+static struct retry {
+    uint64_t key;     /* delivery_key() */
+    uint64_t service; /* the hash of its name */
+    uint64_t line[SLOTSHARE_LIMITS_MAX];
+    unsigned lines, recipients;
+    int64_t expires_at; /* 0: its delivery has begun */
+} retries[RETRIES_MAX];
+static size_t retry_count;
+static bool has_spare_quota; /* a line has had some since the last search */
+
+/* ---- retries on their way ---- */
+
+static struct retry *find_retry(uint64_t key) {
+    for (size_t i = 0; i < retry_count; i++) {
+        if (retries[i].key == key) {
+            return &retries[i];
+        }
+    }
+    return NULL;
+}
+
+static void start_retry(struct deferred *message, const struct route *route) {
+    struct retry *retry = &retries[retry_count++];
+    *retry = (struct retry){.key = message->keyed.key,
+                            .service = limits_hash_name(route->service),
+                            .lines = route->limits.count,
+                            .recipients = message->recipients,
+                            .expires_at = now + ARRIVAL_MS};
+    for (unsigned i = 0; i < retry->lines; i++) {
+        retry->line[i] = route_wait_queue_id(route, &route->limits.bound[i]);
+    }
+
+    flush_message(message->queue_id);
+    recent_facts_set(RECENT_RETRIED, message->queue_id, true);
+    backlog_remove(message);
+    backlog_expect_more_deferrals(); /* Postfix ignores the retry of a message in delivery */
+}
+
+bool backlog_on_delivery_begin(const char *queue_id, const char *service, const char *domain) {
+    struct retry *retry = find_retry(delivery_key(queue_id, service, domain));
+    backlog_note_attempt(queue_id, service, domain);
+    if (retry != NULL) {
+        retry->expires_at = 0;
+    }
+    return retry != NULL;
+}
+
+void backlog_on_retry_end(const char *queue_id, const char *service, const char *domain) {
+    struct retry *retry = find_retry(delivery_key(queue_id, service, domain));
+    if (retry != NULL && retry->expires_at == 0) {
+        *retry = retries[--retry_count];
+    }
+}
+
+static void forget_lost_retries(void) {
+    for (size_t i = retry_count; i-- > 0;) {
+        if (retries[i].expires_at != 0 && now >= retries[i].expires_at) {
+            retries[i] = retries[--retry_count];
+        }
+    }
+}
+
+/* The retries that are on their way to one line. */
+struct ahead {
+    int weight, count;
+    int unreserved; /* the weight of those whose delivery has not begun */
+};
+
+static struct ahead count_retries_in_line(uint64_t line, const struct bound *bound) {
+    struct ahead ahead = {0};
+    for (const struct retry *retry = retries; retry < retries + retry_count; retry++) {
+        for (unsigned i = 0; i < retry->lines; i++) {
+            if (retry->line[i] == line) {
+                const int cost = bound_cost_of_message(bound, retry->recipients);
+                ahead.weight += cost;
+                ahead.unreserved += retry->expires_at != 0 ? cost : 0;
+                ahead.count++;
+            }
+        }
+    }
+    return ahead;
+}
+
+static unsigned count_retries_of_service(const char *service) {
+    const uint64_t hash = limits_hash_name(service);
+    unsigned count = 0;
+    for (size_t i = 0; i < retry_count; i++) {
+        count += retries[i].service == hash;
+    }
+    return count;
+}
+
+/* Retries may wait even if their service is crowded, so they get at most half of its processes. */
+static bool service_has_room(const char *service) {
+    const unsigned count = count_retries_of_service(service);
+    return count == 0 || count < settings_find_service(service)->processes / 2;
+}
+
+/* ---- what one limit admits ---- */
+
+/* How long before a rate limit admits it may a retry begin? */
+static int64_t retry_lead_ms(const struct bound *bound) {
+    enum { PRESSED_MS = 500 }; /* a waiting retry can keep a full active queue from moving */
+    const int64_t lead_ms = settings->wait_ms / 2;
+    /* Many senders can wait for limits of their own at one destination. */
+    const bool is_pressed = listing_pressure() != PRESSURE_NONE || bound_is_by_sender(bound);
+    return is_pressed ? MIN(lead_ms, PRESSED_MS) : lead_ms;
+}
+
+/* Could this limit only admit a retry in time if this node got a larger share? */
+static bool retry_needs_larger_share(const struct bound *bound) {
+    return !bound->admits && !bound_is_futile_to_wait_for(bound, retry_lead_ms(bound)) &&
+           (bound->window_ms == 0 ? bound->share == 0 : bound->retry_ms > retry_lead_ms(bound));
+}
+
+/* The share may never come, and each retry also asks the message's other receivers again. So the
+ * watcher shows the demand itself. */
+static void request_larger_share(const struct route *route, const struct bound *bound,
+                                 unsigned recipients) {
+    if (bound->reserved == 0 && !bound_is_claimed(bound, recipients)) {
+        route_provoke_refusal(route, recipients);
+    }
+}
+
+/* A retry that has begun usually has a reservation, and must not count twice. */
+static bool fits_behind(struct ahead ahead, const struct bound *bound, unsigned recipients) {
+    const int taken = MAX(ahead.weight, booking_reserved_in(bound) + ahead.unreserved);
+    return taken + bound_cost_of_message(bound, recipients) <= bound->share - bound->in_use;
+}
+
+/* Keep three messages per slot on their way, and what a rate limit admits now. If it admits none,
+ * one goes ahead shortly before it does. A pace gets the mail for its next few seconds. */
+static bool route_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
+    enum { PER_SLOT = 3, PACED_MS = 5000 };
+    if (bound_is_futile_to_wait_for(bound, retry_lead_ms(bound)) ||
+        retry_needs_larger_share(bound) ||
+        (settings->wait_ms == 0 && !bound->admits && bound->share >= bound->limit)) {
+        return false;
+    }
+
+    if (bound->window_ms == 0) {
+        return ahead.count < PER_SLOT * MAX(bound->share, 1);
+    }
+    if (bound_is_pace(bound)) {
+        const int64_t span_ms = MIN(retry_lead_ms(bound), PACED_MS);
+        return ahead.count == 0 || ahead.count < bound->limit * span_ms / bound->window_ms;
+    }
+    return ahead.count == 0 || (bound->admits && fits_behind(ahead, bound, recipients));
+}
+
+/* A paused stream gets one message, when its pause is about to end. */
+static bool pause_admits_retry(const struct route *route, const struct bound *bound,
+                               struct ahead ahead) {
+    enum { LEAD_MS = 1000 };
+    return !route->is_paused || !bound_is_pace(bound) ||
+           (ahead.count == 0 && bound->retry_ms <= LEAD_MS);
+}
+
+/* The second quarter of the processes is for lines that have few, so that the largest backlog does
+ * not starve the others. A sender's limit is no such line: all receivers of its campaign share it.
+ */
+static bool retry_fits_process_budget(const struct route *route, const struct bound *bound,
+                                      struct ahead ahead) {
+    const unsigned processes = settings_find_service(route->service)->processes;
+    return bound_is_by_sender(bound) || ahead.count == 0 ||
+           count_retries_of_service(route->service) < processes / 4 ||
+           (ahead.count < bound->share && (unsigned)ahead.count < processes / 8);
+}
+
+/* ---- mail outside a line ---- */
+
+static const struct line *find_line_of(const struct route *route, const struct bound *bound) {
+    return lanes_find_line(route_wait_queue_id(route, bound));
+}
+
+/* Small messages may pass a large one until it would have fitted without them. From then on, the
+ * capacity is saved for it. shm/wait/rate_claim.h has the same rule for callers that wait. */
+static bool line_saves_capacity(const struct line *line, const struct bound *bound) {
+    return line->fits_at != 0 && now > line->fits_at &&
+           (bound->flags & SLOTSHARE_DETAIL_GOES_FIRST) == 0;
+}
+
+bool backlog_saves_capacity_of(const struct route *route) {
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        const struct bound *bound = &route->limits.bound[i];
+        const struct line *line = find_line_of(route, bound);
+        if (line != NULL && line_saves_capacity(line, bound)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum pressure backlog_is_waiting_for_route(const struct route *route) {
+    if (listing_pressure() == PRESSURE_NONE || segment_limits_depend_on_sender()) {
+        return PRESSURE_NONE;
+    }
+
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        const struct line *line = find_line_of(route, &route->limits.bound[i]);
+        if (line != NULL && line_was_full_lately(line)) {
+            return listing_pressure();
+        }
+    }
+    return PRESSURE_NONE;
+}
+
+/* Must a destination stand behind the mail in this line, even if the limit admits it? */
+static bool must_join_line(const struct destination *destination, uint64_t key,
+                           const struct bound *bound) {
+    const struct line *line = key != destination->line ? lanes_find_line(key) : NULL;
+    return line != NULL && !line_is_empty(line) &&
+           (destination->line == 0 || line_saves_capacity(line, bound));
+}
+
+/* ---- what keeps a message from its retry ---- */
+
+struct obstacle {
+    uint64_t line;             /* 0: there is none */
+    const struct bound *bound; /* NULL: it is no limit */
+    struct ahead ahead;
+};
+
+/* A retry overrides defer_transports, for all recipients of the message. Only a listing shows
+ * whether it has some on another transport. @return a line; 0: none */
+static uint64_t find_pause(const struct deferred *message, const struct route *route) {
+    const uint64_t next_hop = next_hop_id(route->service, route->domain);
+    if (service_is_in_defer_transports(route->service)) {
+        return table_key(LINE_DEFERRED_TRANSPORT, route->service);
+    }
+    if (settings->paused[0] != '\0' && !message->is_listed) {
+        return LINE_UNLISTED;
+    }
+    if (route->result != SLOTSHARE_OK && !segment_is_absent()) {
+        return (uint64_t)(LINE_ERRORS - route->result);
+    }
+    return next_hop_is_paused(next_hop) ? next_hop : 0;
+}
+
+static struct obstacle check_limit(const struct place *place, const struct route *route,
+                                   const struct bound *bound) {
+    const unsigned recipients = place->message->recipients;
+    const uint64_t line = route_wait_queue_id(route, bound);
+
+    /* A message keeps its turn for a slot while it waits for another limit. Otherwise, it could go
+     * back and forth between two busy lines for ever. */
+    const bool has_turn = bound->window_ms == 0 && line == place->destination->passed_line;
+    const struct ahead ahead = has_turn ? (struct ahead){0} : count_retries_in_line(line, bound);
+    if (route_admits_retry(bound, recipients, ahead) && pause_admits_retry(route, bound, ahead) &&
+        retry_fits_process_budget(route, bound, ahead) &&
+        !must_join_line(place->destination, line, bound)) {
+        return (struct obstacle){0};
+    }
+
+    /* The share may never grow, so mail that exceeds it has a line of its own. */
+    const bool exceeds_share = bound_cost_of_message(bound, recipients) > MAX(bound->share, 1);
+    return (struct obstacle){line + exceeds_share, bound, ahead};
+}
+
+/* Among several limits, prefer that in whose line the message stands. */
+static struct obstacle find_obstacle(const struct place *place, const struct route *route) {
+    struct obstacle found = {.line = find_pause(place->message, route)};
+    if (found.line != 0) {
+        return found;
+    }
+
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        const struct obstacle next = check_limit(place, route, &route->limits.bound[i]);
+        if (next.line != 0 && (found.line == 0 || found.line != place->destination->line)) {
+            found = next;
+        }
+    }
+    return found;
+}
+
+/* ---- a pass ---- */
+
+static void read_route(const struct place *place, struct route *route) {
+    struct destination *destination = place->destination;
+    struct deferred *message = place->message;
+    route_init_and_read_limits(route, destination->service, destination->sender,
+                               destination->domain, destination->host, message->recipients);
+    if (route_max_recipients(route, message->recipients) < message->recipients) {
+        message->recipients = route_max_recipients(route, message->recipients);
+        route_refresh_limits(route, message->recipients, 0);
+    }
+    destination->goes_first = route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST);
+
+    /* A short window opens while a retry may wait, so that stands in line with new mail. */
+    for (unsigned i = 0; i < route->limits.count; i++) {
+        struct bound *bound = &route->limits.bound[i];
+        if (bound->window_ms > retry_lead_ms(bound)) {
+            booking_add_to_view(bound, message->recipients);
+        }
+    }
+}
+
+/* Retries that Postfix ignores are no reason to wait: that mail is stuck. */
+static bool is_kept_for_retries(const struct bound *bound, unsigned recipients,
+                                struct ahead ahead) {
+    return ahead.weight > ahead.unreserved && bound->window_ms != 0 &&
+           !fits_behind(ahead, bound, recipients);
+}
+
+static enum visit keep_waiting(struct line *line, const struct route *route, unsigned recipients,
+                               struct obstacle obstacle) {
+    const struct bound *bound = obstacle.bound;
+    line->refused_at = now;
+    if (bound == NULL) {
+        line->hold = (struct hold){.at = now};
+        return VISIT_FULL;
+    }
+
+    line->limit = bound->id;
+    if (!bound->admits || is_kept_for_retries(bound, recipients, obstacle.ahead)) {
+        /* A quota that waits for the bridge to store more of it is not full, so it is not named. */
+        const uint64_t limit = (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0 ? 0 : bound->id;
+        line->hold = (struct hold){now, limit, now + bound->retry_ms, recipients, bound->reserved};
+    }
+    if (obstacle.ahead.count > 0) {
+        return VISIT_BUSY;
+    }
+
+    const int room = MAX(bound->share - bound->in_use, bound->limit - bound->cluster_in_use);
+    const bool is_too_large =
+        bound_counts_accepted(bound) && !bound->is_closed && !bound_has_room(bound, recipients);
+    line->spare = is_too_large ? MIN(room, bound_cost_of_message(bound, recipients) - 1) : 0;
+    has_spare_quota |= line->spare > 0;
+
+    /* The bridge knows only the size of the last refused message. */
+    if (retry_needs_larger_share(bound) && now - line->spare_asked_at > SEARCH_EVERY_MS / 2) {
+        request_larger_share(route, bound, recipients);
+    }
+    if (bound->is_closed ||
+        (bound_cost_of_message(bound, recipients) == 1 && bound->reserved == 0)) {
+        line->fits_at = 0;
+    } else if (line->fits_at == 0 || now + bound->retry_ms < line->fits_at) {
+        line->fits_at = now + bound->retry_ms;
+    }
+    return VISIT_FULL;
+}
+
+/* The operator has not chosen a pace, so it must not put a password mail behind a whole campaign.
+ * The newest untried message and the oldest take turns. Only a probe that is likely to bounce is
+ * always the oldest. */
+static bool lets_newest_pass(const struct place *oldest, const struct route *route) {
+    if (oldest->destination->was_passed || route->probe_may_bounce) {
+        return false;
+    }
+    return route_find_pace(route) != NULL;
+}
+
+/* A destination waits as a whole, so its newest message passes only if it can go now.
+ * @param route  that of the oldest; it becomes that of the result */
+static const struct place *choose_newest(const struct place *oldest, struct route *route) {
+    const struct place *newest = lanes_newest_untried(oldest);
+    read_route(newest, route);
+
+    if (newest->destination == oldest->destination && find_obstacle(newest, route).line != 0) {
+        read_route(oldest, route);
+        return oldest;
+    }
+    return newest;
+}
+
+static void move_to_line_of(struct destination *destination, struct obstacle obstacle) {
+    destination->passed_line = obstacle.bound != NULL ? destination->line : 0;
+    destination->line = obstacle.line;
+    lanes_update(destination);
+}
+
+/* Retry one message of the line, after moving those before it that wait for something else. */
+static enum visit visit_line(struct line *line, unsigned *snapshots) {
+    if (now - line->hold.at > ARRIVAL_MS) {
+        line->hold = (struct hold){0}; /* it has lasted while the retries were on their way */
+    }
+
+    while (*snapshots < SNAPSHOTS_MAX) {
+        const struct place *place = line_next_place(line, service_has_room);
+        if (place == NULL) {
+            return VISIT_BUSY;
+        }
+
+        const struct place *oldest = place;
+        struct route route;
+        read_route(place, &route);
+        ++*snapshots;
+
+        if (lets_newest_pass(oldest, &route)) {
+            place = choose_newest(oldest, &route);
+        }
+        if (find_retry(place->message->keyed.key) != NULL) {
+            backlog_remove(place->message); /* a listing has shown it on its way */
+            continue;
+        }
+
+        const struct obstacle obstacle = find_obstacle(place, &route);
+        if (obstacle.line == line->keyed.key) {
+            return keep_waiting(line, &route, place->message->recipients, obstacle);
+        }
+
+        struct destination *destination = place->destination;
+        lanes_end_turn(destination);
+        if (obstacle.line == 0) {
+            destination->passed_line = 0;
+            oldest->destination->was_passed = place != oldest;
+            start_retry(place->message, &route);
+            break;
+        }
+        move_to_line_of(destination, obstacle);
+    }
+    return VISIT_SERVED;
+}
+
+static void retry_mail_that_limits_admit(void) {
+    static struct {
+        int64_t until;
+        size_t retries, messages;
+    } rest;
+    if (now < rest.until && retry_count == rest.retries && backlog_count() == rest.messages) {
+        return;
+    }
+
+    unsigned snapshots = 0;
+    struct line *line = lanes_begin_pass();
+    if (line == NULL || settings_are_stale()) {
+        return;
+    }
+
+    for (unsigned visits = 0; line != NULL && visits < VISITS_MAX && snapshots < SNAPSHOTS_MAX &&
+                              retry_count < RETRIES_MAX && flush_has_room();
+         visits++) {
+        line = lanes_end_visit(line, visit_line(line, &snapshots));
+    }
+
+    rest.until = line == NULL ? now + REST_MS : 0;
+    rest.retries = retry_count;
+    rest.messages = backlog_count();
+}
+
+/* A quota may have room for a large message only tomorrow. So deferred mail passes it as new mail
+ * does. */
+static void pass_larger_message(struct deferred *message) {
+    const struct place *place = &message->place[0];
+    struct destination *destination = place->destination;
+    struct line *line = lanes_find_line(destination->line);
+    if (line == NULL || line->spare < (int)message->recipients || message->is_settling ||
+        retry_count == RETRIES_MAX || !flush_has_room() || find_retry(message->keyed.key) != NULL ||
+        !service_has_room(destination->service)) {
+        return;
+    }
+
+    struct route route;
+    read_route(place, &route);
+    const struct obstacle obstacle = find_obstacle(place, &route);
+    const bool may_pass = !backlog_saves_capacity_of(&route);
+    if (obstacle.line == 0 && may_pass) {
+        start_retry(message, &route);
+        return;
+    }
+    if (obstacle.line != 0 && (obstacle.bound == NULL || obstacle.bound->id != line->limit)) {
+        move_to_line_of(destination, obstacle);
+        return;
+    }
+
+    line->spare = (int)message->recipients - 1;
+    if (may_pass && retry_needs_larger_share(obstacle.bound)) {
+        request_larger_share(&route, obstacle.bound, message->recipients);
+        line->spare_asked_at = now;
+    }
+}
+
+static void search_for_smaller_messages(void) {
+    static int64_t next;
+    if (has_spare_quota && now >= next && !settings_are_stale()) {
+        has_spare_quota = false;
+        backlog_visit(pass_larger_message);
+        next = now + SEARCH_EVERY_MS + (int64_t)backlog_count() / 50;
+    }
+}
+
+bool backlog_tick(void) {
+    static int64_t next;
+    if (now >= next) {
+        flush_tick();
+        forget_lost_retries();
+        backlog_settle();
+        retry_mail_that_limits_admit();
+        search_for_smaller_messages();
+        listing_start_if_due();
+        next = now + PASS_EVERY_MS;
+    }
+    return backlog_count() > 0;
+}

@@ -1,0 +1,439 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/watcher/queue/census.h"
+
+#include <ctype.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <jansson.h>
+
+#include "base/macros.h"
+#include "shm/monitor/mail/rows.h"
+#include "shm/util/json_fields.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/connection.h"
+#include "tools/adapters/postfix/watcher/base/route.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+#include "tools/adapters/postfix/watcher/queue/queue.h"
+
+enum {
+    CLASSES_MAX = 20000,
+    NAMES_MAX = 50000,
+    FORGET_MS = 3600 * 1000, /* a class without mail */
+    DOMAINS_MAX = 16,        /* of one message */
+};
+
+#define ANY "*"
+
+struct census census;
+static int64_t messages_in_listing, messages_in_last_listing;
+
+struct known_class {
+    struct keyed keyed;
+    uint64_t class_key; /* 0: no limits */
+};
+static struct table learned;       /* by the domains of sender and recipient; either can be ANY */
+static struct table listed_routes; /* by the names of a route, during one listing */
+
+/* Messages of this listing that name no route, and have the same domains. They are placed at its
+ * end, when most is known. */
+struct group {
+    struct keyed keyed;
+    struct tally mail;
+    uint64_t sender; /* the hash of its domain */
+    size_t domains;
+    struct {
+        uint64_t hash;
+        int64_t recipients;
+    } domain[];
+};
+static struct table groups;
+
+/* A message of census_note_retry(). */
+struct retry {
+    struct keyed keyed; /* by its queue ID */
+    uint64_t class_key;
+    int64_t seen_at;
+    int64_t recipients; /* 0: no listing has had it yet */
+};
+static struct table retries;
+
+/* The message that is being listed. */
+static struct {
+    char sender[NAME_BYTES], domain[DOMAINS_MAX][NAME_BYTES];
+    int64_t recipients[DOMAINS_MAX];
+    size_t domains;
+    const struct mail_class *counted[DOMAINS_MAX]; /* the classes that have it already */
+    size_t classes;
+} current;
+
+/* ---- classes ---- */
+
+/* The key of the limits omits those for senders, but these decide whether mail waits, too. */
+static uint64_t class_key(const struct route *route) {
+    return route->limits.key + route->limits.message_key;
+}
+
+static struct mail_class *find_class(uint64_t key) {
+    return table_find(&census.classes, key);
+}
+
+static struct mail_class *make_class(const struct route *route) {
+    if (table_count(&census.classes) >= CLASSES_MAX) {
+        return NULL;
+    }
+
+    struct mail_class *class = table_find_or_add(&census.classes, class_key(route), sizeof *class);
+    if (class != NULL) {
+        class->route = *route;
+        class->holding_id = limits_holding_id(&route->limits);
+    }
+    return class;
+}
+
+struct mail_class *census_class_of(const struct route *route) {
+    struct mail_class *class = find_class(class_key(route));
+    if (class == NULL && class_key(route) != 0) {
+        class = make_class(route);
+    }
+    if (class != NULL) {
+        class->used_at = now;
+    }
+    return class;
+}
+
+/* ---- which class a message will be in ---- */
+
+static void remember_class(struct table *table, uint64_t key, const struct route *route) {
+    if (table_count(table) >= NAMES_MAX) {
+        table_clear(table);
+    }
+
+    struct known_class *known = table_find_or_add(table, key, sizeof *known);
+    if (known != NULL) {
+        known->class_key = class_key(route);
+    }
+}
+
+static uint64_t key_of_domains(uint64_t sender, uint64_t recipient) {
+    return 3 * sender + recipient;
+}
+
+static void remember_class_of_sender_domain(const char *sender, const char *domain,
+                                            const struct route *route) {
+    (void)census_class_of(route);
+    remember_class(&learned, key_of_domains(limits_hash_name(sender), limits_hash_name(domain)),
+                   route);
+}
+
+/* A next hop that is not the domain of a recipient is a relay. Postfix tries each next hop soon, so
+ * mail for a domain that stays unknown waits for a relay, too. */
+static void learn_class_from_listed_message(const struct route *route) {
+    for (size_t i = 0; i < current.domains; i++) {
+        if (strcmp(current.domain[i], route->domain) == 0) {
+            remember_class_of_sender_domain(current.sender, route->domain, route);
+            remember_class_of_sender_domain(ANY, route->domain, route);
+            return;
+        }
+    }
+    if (current.domains == 1) {
+        remember_class_of_sender_domain(current.sender, current.domain[0], route);
+    }
+    remember_class_of_sender_domain(current.sender, ANY, route);
+    remember_class_of_sender_domain(ANY, ANY, route);
+}
+
+/* @return NULL: unknown */
+static const struct known_class *guess_class(uint64_t sender, uint64_t domain) {
+    const uint64_t any = limits_hash_name(ANY);
+    const uint64_t order[][2] = {{sender, domain}, {any, domain}, {sender, any}, {any, any}};
+    const struct known_class *known = NULL;
+    for (size_t i = 0; i < ARRAY_SIZE(order) && known == NULL; i++) {
+        known = table_find(&learned, key_of_domains(order[i][0], order[i][1]));
+    }
+    return known;
+}
+
+/* ---- mail that leaves ---- */
+
+void census_note_sent(const struct route *route) {
+    struct mail_class *class = census_class_of(route);
+    if (class == NULL) {
+        return;
+    }
+    if (class->meter.sent_at == 0 || now / 1000 != class->meter.sent_at / 1000) {
+        remember_class_of_sender_domain(ANY, route->domain, route);
+    }
+    if (class->is_draining && class->queued.messages > 1) {
+        class->queued.recipients -= class->queued.recipients / class->queued.messages;
+        class->queued.messages--;
+    }
+}
+
+/* ---- mail that receivers defer ---- */
+
+void census_note_retry(const struct route *route, const char *queue_id) {
+    if (route->sender[0] == '\0' || table_count(&retries) >= NAMES_MAX) {
+        return;
+    }
+
+    struct retry *retry = table_find_or_add(&retries, table_key(0, queue_id), sizeof *retry);
+    if (retry != NULL) {
+        retry->class_key = class_key(route);
+        retry->seen_at = now;
+    }
+}
+
+static void note_listed_retry(const struct listed_message *message) {
+    struct retry *retry = table_find(&retries, table_key(0, message->queue_id));
+    if (retry != NULL && !message->is_held && !message->has_route_tag) {
+        retry->seen_at = now;
+        retry->recipients = (int64_t)json_array_size(json_object_get(message->line, "recipients"));
+    }
+}
+
+static void count_retries(int64_t listed_at) {
+    TABLE_FOREACH(struct retry, retry, &retries) {
+        struct mail_class *class = find_class(retry->class_key);
+        if (class == NULL || retry->seen_at < listed_at) {
+            table_delete(&retries, retry);
+        } else if (retry->recipients > 0) {
+            class->retrying.messages++;
+            class->retrying.recipients += retry->recipients;
+            class->used_at = now;
+        }
+    }
+}
+
+/* ---- mail that waits ---- */
+
+static void track_oldest_arrival_time(struct tally *sum, int64_t arrival) {
+    if (sum->messages == 0 || arrival < sum->first_arrival) {
+        sum->first_arrival = arrival;
+    }
+}
+
+static void count_message_once_per_class(struct mail_class *class, struct tally mail) {
+    struct tally *sum = &class->being_listed;
+    bool is_repeated = false;
+    size_t at = 0;
+    while (at < current.classes && current.counted[at] != class) {
+        is_repeated |= current.counted[at]->holding_id == class->holding_id;
+        at++;
+    }
+    track_oldest_arrival_time(sum, mail.first_arrival);
+    sum->recipients += mail.recipients;
+    if (at == current.classes && at < DOMAINS_MAX) {
+        current.counted[current.classes++] = class;
+        sum->messages += mail.messages;
+        sum->repeated += is_repeated ? mail.messages : 0;
+    }
+}
+
+/* Write the domain of an address in lower case; "-": it has none. */
+static void copy_domain(const char *address, char out[NAME_BYTES]) {
+    const char *at = strrchr(address, '@');
+    (void)snprintf(out, NAME_BYTES, "%s", at != NULL && at[1] != '\0' ? at + 1 : "-");
+    for (char *c = out; *c != '\0'; c++) {
+        *c = (char)tolower((unsigned char)*c);
+    }
+}
+
+static void read_sender_and_rcpt_domains(const json_t *line) {
+    size_t i;
+    json_t *recipient;
+    current.domains = current.classes = 0;
+    copy_domain(field_text(line, "sender"), current.sender);
+    json_array_foreach(json_object_get(line, "recipients"), i, recipient) {
+        char domain[NAME_BYTES];
+        size_t at = 0;
+        copy_domain(field_text(recipient, "address"), domain);
+        while (at < current.domains && strcmp(current.domain[at], domain) != 0) {
+            at++;
+        }
+        if (at == DOMAINS_MAX) {
+            continue;
+        }
+        if (at == current.domains) {
+            memcpy(current.domain[current.domains++], domain, NAME_BYTES);
+            current.recipients[at] = 0;
+        }
+        current.recipients[at]++;
+    }
+}
+
+static void add_current_message_to_group(int64_t arrival) {
+    uint64_t key = table_key(0, current.sender);
+    for (size_t i = 0; i < current.domains; i++) {
+        key = table_key(key, current.domain[i]);
+    }
+
+    struct group *group =
+        table_find_or_add(&groups, key, sizeof *group + current.domains * sizeof *group->domain);
+    if (group == NULL) {
+        return;
+    }
+    if (group->mail.messages == 0) {
+        group->sender = limits_hash_name(current.sender);
+        group->domains = current.domains;
+    }
+
+    track_oldest_arrival_time(&group->mail, arrival);
+    group->mail.messages++;
+    for (size_t i = 0; i < group->domains; i++) {
+        group->domain[i].hash = limits_hash_name(current.domain[i]);
+        group->domain[i].recipients += current.recipients[i];
+    }
+}
+
+/* @return the route on which a job sends or waits; NULL: it has none yet */
+static const struct route *route_of_job(const struct job *job) {
+    const struct connection *connection = connection_of_job(job);
+    if (connection != NULL) {
+        return &connection->route;
+    }
+    return job->candidates > 0 ? &job->candidate[0].route : NULL;
+}
+
+static void learn_class_from_running_jobs(const char *queue_id) {
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        if (strcmp(job->queue_id, queue_id) == 0 && route_of_job(job) != NULL) {
+            learn_class_from_listed_message(route_of_job(job));
+        }
+    }
+}
+
+void census_note_message(const struct listed_message *message) {
+    const bool has_deferrals = !message->is_active && message->has_route_tag;
+    const bool is_deferred = field_equals(message->line, "queue_name", "deferred");
+    messages_in_listing++;
+    note_listed_retry(message);
+    read_sender_and_rcpt_domains(message->line);
+    if (message->is_active) {
+        learn_class_from_running_jobs(message->queue_id);
+    }
+    if (!message->is_held && !is_deferred && !has_deferrals) {
+        add_current_message_to_group(message->arrival);
+    }
+}
+
+/* A snapshot for each message would double the cost of a listing, so take one for each route. */
+static struct mail_class *learn_class_of_deferral(const struct deferral *deferral) {
+    const uint64_t origin = table_key(table_key(0, deferral->service), deferral->sender);
+    const uint64_t key = table_key(table_key(origin, deferral->domain), deferral->host);
+    const struct known_class *known = table_find(&listed_routes, key);
+    if (known != NULL) {
+        return find_class(known->class_key);
+    }
+
+    struct route route;
+    route_init_and_read_limits(&route, deferral->service, deferral->sender, deferral->domain,
+                               deferral->host, 1);
+    remember_class(&listed_routes, key, &route);
+    backlog_leave_former_limit(&route);
+
+    struct mail_class *class = census_class_of(&route);
+    if (class == NULL) {
+        return NULL;
+    }
+    if (class->being_listed.messages == 0) {
+        learn_class_from_listed_message(&route);
+    }
+
+    /* A pace or a failing next hop holds only some routes of a class. */
+    if (class->being_listed.messages == 0 || backlog_find_hold(&class->route).at == 0) {
+        class->route = route;
+    }
+    return class;
+}
+
+void census_note_deferral(const struct deferral *deferral) {
+    struct mail_class *class = learn_class_of_deferral(deferral);
+    if (class == NULL) {
+        return;
+    }
+
+    count_message_once_per_class(class, (struct tally){.messages = 1,
+                                                       .recipients = deferral->recipients,
+                                                       .first_arrival = deferral->arrival});
+}
+
+static void add_group_to_mail_classes(const struct group *group) {
+    struct tally mail = group->mail;
+    bool is_known = false;
+    current.classes = 0;
+    for (size_t i = 0; i < group->domains; i++) {
+        const struct known_class *known = guess_class(group->sender, group->domain[i].hash);
+        struct mail_class *class = known != NULL ? find_class(known->class_key) : NULL;
+        is_known |= class != NULL || (known != NULL && known->class_key == 0);
+        if (class != NULL) {
+            mail.recipients = group->domain[i].recipients;
+            count_message_once_per_class(class, mail);
+        }
+    }
+
+    if (!is_known) {
+        track_oldest_arrival_time(&census.untried, mail.first_arrival);
+        census.untried.messages += mail.messages;
+    }
+}
+
+/* A job can have ended, or not begun, when its message was listed. */
+static void learn_classes_from_next_hops(void) {
+    const struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        const struct route *route = route_of_job(job);
+        if (route != NULL) {
+            remember_class_of_sender_domain(ANY, route->domain, route);
+        }
+    }
+}
+
+void census_end_listing(bool succeeded, int64_t began_at) {
+    /* Outsiders choose the senders, each of which can have classes of its own. */
+    const int64_t forget_ms = table_count(&census.classes) < CLASSES_MAX / 2 ? FORGET_MS : 0;
+    const struct tally untried = census.untried;
+    messages_in_last_listing = messages_in_listing;
+    messages_in_listing = 0;
+    census.untried = (struct tally){0};
+    census.listed_at = succeeded ? began_at : 0;
+
+    TABLE_FOREACH(struct mail_class, class, &census.classes) {
+        class->deferred = class->being_listed;
+        class->retrying = (struct tally){0};
+    }
+    count_retries(census.listed_at);
+    learn_classes_from_next_hops();
+    TABLE_FOREACH(struct group, group, &groups) {
+        add_group_to_mail_classes(group);
+    }
+    table_clear(&groups);
+    table_clear(&listed_routes);
+
+    if (untried.messages == 0 || census.untried.messages < untried.messages ||
+        census.untried.first_arrival != untried.first_arrival) {
+        census.untried_since = now;
+    }
+
+    TABLE_FOREACH(struct mail_class, class, &census.classes) {
+        class->queued = class->being_listed;
+        class->is_draining = class->queued.messages <= class->listed_messages;
+        class->listed_messages = class->queued.messages;
+        class->being_listed = (struct tally){0};
+        if (class->queued.messages > 0) {
+            class->used_at = now;
+        } else if (now - class->used_at > forget_ms) {
+            table_delete(&census.classes, class);
+        }
+    }
+}
+
+/* Three processes work on a listing at once, so its duration alone understates its cost. */
+int64_t census_max_listing_interval_ms(int64_t took_ms) {
+    enum { PAUSE_MS = 10000, MS_PER_MESSAGE = 5, DUTY = 50 };
+    const int64_t by_size_ms = messages_in_last_listing * MS_PER_MESSAGE;
+    const int64_t pause_ms = by_size_ms > took_ms * DUTY ? by_size_ms : took_ms * DUTY;
+    return pause_ms > PAUSE_MS ? pause_ms : PAUSE_MS;
+}

@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Postfix bounces a message at the first deferral after its lifetime has ended, whatever the
+ * reason. That happens to mail that was on hold, or whose Postfix was down, and to all mail if the
+ * lifetime is 0. This file tells whether a delivery is such a last attempt.
+ *
+ * Bounce messages have a lifetime of their own, and our library in smtp(8) reports only the age of
+ * a queue file, not whether it is a bounce. So the shorter of the two lifetimes is assumed until a
+ * listing of the queue shows the message's sender.
+ *
+ * `postsuper -r` starts a new lifetime in a new file, but the listing keeps the first arrival. A
+ * copy of a queue has new files, too, and no new lifetimes. So the age of a file overrides the
+ * listing only if the file was made while this Postfix ran.
+ *
+ * Only root can keep Postfix from that bounce if a limit stays closed, so the operator is warned
+ * when three quarters of the lifetime have passed, and again during the last attempt, for which
+ * Postfix lists no reason.
+ */
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <time.h>
+
+#include "shm/util/text.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/queue/queue.h"
+#include "tools/adapters/postfix/watcher/queue/table.h"
+
+enum { MARGIN_S = 60 }; /* Postfix decides when it has tried the other recipients, too */
+
+/* A listed message that is near the shorter lifetime. */
+struct old_message {
+    struct keyed keyed; /* by its queue ID */
+    int64_t arrival, lifetime_s;
+};
+static struct table listed, being_listed;
+
+/* In the present listing: the mail to warn of, and which of it expires first. */
+static struct endangered {
+    unsigned count;
+    int64_t expires_at, first_arrival;
+    char queue_id[QUEUE_ID_BYTES];
+} endangered;
+
+struct command {
+    char text[128];
+};
+
+/* Return the command that lets a message of this age wait for as long again as it was allowed to.
+ */
+static struct command command_to_extend_lifetimes(int64_t age_s) {
+    enum { DAY_S = 86400, MOST_DAYS = 100 }; /* with more, the queue manager does not start */
+    struct command command;
+    const int64_t wanted = (age_s + lifetime_of_mail_s()) / DAY_S + 1;
+    const int days = wanted < MOST_DAYS ? (int)wanted : MOST_DAYS;
+    (void)snprintf(
+        command.text, sizeof command.text,
+        "postconf -e maximal_queue_lifetime=%dd bounce_queue_lifetime=%dd; postfix reload", days,
+        days);
+    return command;
+}
+
+void expiry_note_queued_message(const struct listed_message *message) {
+    enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
+    const int64_t age = time(NULL) - message->arrival;
+    const int64_t lifetime = message->is_notice ? lifetime_of_bounces_s() : lifetime_of_mail_s();
+    const int64_t expires_at = message->arrival + lifetime;
+    if (message->has_route_tag && !message->is_held && age >= lifetime - lifetime / 4 &&
+        (endangered.count++ == 0 || expires_at < endangered.expires_at)) {
+        endangered.expires_at = expires_at;
+        endangered.first_arrival = message->arrival;
+        memcpy(endangered.queue_id, message->queue_id, sizeof endangered.queue_id);
+    }
+    if (age + MARGIN_S + AHEAD_S >= lifetime_of_bounces_s()) {
+        struct old_message *old =
+            table_find_or_add(&being_listed, table_key(0, message->queue_id), sizeof *old);
+        if (old != NULL) {
+            old->arrival = message->arrival;
+            old->lifetime_s = lifetime;
+        }
+    }
+}
+
+void expiry_on_queue_listing_end(void) {
+    if (endangered.count == 0) {
+        problem_clear(PROBLEM_EXPIRY);
+    } else {
+        problem_set(PROBLEM_EXPIRY,
+                    "a limit has held back %u message%s for so long that Postfix can bounce the "
+                    "first, %s, from %s on, unless it was requeued: raise the limit that 'mailq' "
+                    "names, hold such mail with 'postsuper -h' and release it later with "
+                    "'postsuper -r', or keep it for "
+                    "longer: %s",
+                    endangered.count, endangered.count == 1 ? "" : "s", endangered.queue_id,
+                    text_day_and_time(endangered.expires_at).text,
+                    command_to_extend_lifetimes(time(NULL) - endangered.first_arrival).text);
+    }
+    endangered.count = 0;
+    table_clear(&listed);
+    listed = being_listed;
+    being_listed = (struct table){0};
+}
+
+bool postfix_was_running_at(int64_t time_s) {
+    struct stat lock;
+    return stat("pid/master.pid", &lock) == 0 && lock.st_mtime <= time_s;
+}
+
+bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_original) {
+    const uint64_t key = table_key(0, queue_id);
+    const struct old_message *known = table_find(&being_listed, key);
+    if (known == NULL) {
+        known = table_find(&listed, key);
+    }
+
+    if (known == NULL) {
+        return time(NULL) + MARGIN_S >= born_at + lifetime_of_bounces_s();
+    }
+    const int64_t began_at = is_original ? born_at : known->arrival;
+    return time(NULL) + MARGIN_S >= began_at + known->lifetime_s;
+}
+
+void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t born_at) {
+    if (count == 0) {
+        problem_clear(PROBLEM_LAST_ATTEMPT);
+        return;
+    }
+    problem_set(
+        PROBLEM_LAST_ATTEMPT,
+        "mail that is past its lifetime waits for a closed or slow limit in %u smtp "
+        "process%s, the oldest being %s. Postfix bounces it if it has to wait for %d minutes, "
+        "and more such mail at once. Raise the limit, or keep the mail for longer: %s",
+        count, count == 1 ? "" : "es", queue_id, (int)(settings->longest_wait_ms / 60000),
+        command_to_extend_lifetimes(time(NULL) - born_at).text);
+}

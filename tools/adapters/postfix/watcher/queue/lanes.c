@@ -1,0 +1,230 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/watcher/queue/lanes.h"
+
+#include "tools/adapters/lib/service/events.h"
+
+enum {
+    FIRST_TURNS = 3, /* as in shm/wait/priority.h */
+    SLEEP_MS = 250,
+    LATELY_MS = 3000,
+    SKIPPED_MAX = 16 /* lanes whose service has no room, in one visit */
+};
+
+struct lane {
+    struct keyed keyed;
+    TAILQ_ENTRY(lane) link;
+    struct line *line;
+    struct lane_list *list; /* one of those of its line */
+    struct heap_node *destinations;
+    struct heap_node *by_newest; /* those that have untried mail */
+};
+
+static struct table lines, lanes;
+TAILQ_HEAD(line_list, line);
+static struct line_list awake = TAILQ_HEAD_INITIALIZER(awake);
+static struct line_list asleep = TAILQ_HEAD_INITIALIZER(asleep);
+static int64_t asleep_count;
+
+/* ---- lines ---- */
+
+struct line *lanes_find_line(uint64_t key) {
+    return table_find(&lines, key);
+}
+
+bool line_is_empty(const struct line *line) {
+    return TAILQ_EMPTY(&line->first) && TAILQ_EMPTY(&line->others);
+}
+
+bool line_was_full_lately(const struct line *line) {
+    return line->refused_at != 0 && now - line->refused_at < LATELY_MS;
+}
+
+static struct line *find_or_add_line(uint64_t key) {
+    struct line *line = table_find(&lines, key);
+    if (line != NULL) {
+        return line;
+    }
+
+    line = table_find_or_add(&lines, key, sizeof *line);
+    if (line != NULL) {
+        TAILQ_INIT(&line->first);
+        TAILQ_INIT(&line->others);
+        TAILQ_INSERT_TAIL(&awake, line, link);
+    }
+    return line;
+}
+
+static void wake_line(struct line *line) {
+    TAILQ_REMOVE(&asleep, line, link);
+    TAILQ_INSERT_TAIL(&awake, line, link);
+    line->slept_at = 0;
+    asleep_count--;
+}
+
+/* Each sleeping line lengthens the sleep by a millisecond, which bounds the work of waking them. */
+struct line *lanes_begin_pass(void) {
+    const int64_t latest = now - SLEEP_MS - asleep_count;
+    while (!TAILQ_EMPTY(&asleep) && TAILQ_FIRST(&asleep)->slept_at <= latest) {
+        wake_line(TAILQ_FIRST(&asleep));
+    }
+    return TAILQ_FIRST(&awake);
+}
+
+struct line *lanes_end_visit(struct line *line, enum visit visit) {
+    struct line *next = TAILQ_NEXT(line, link);
+    const bool is_empty = line_is_empty(line);
+    if (visit == VISIT_BUSY && !is_empty) {
+        return next;
+    }
+
+    TAILQ_REMOVE(&awake, line, link);
+    if (is_empty && !line_was_full_lately(line)) {
+        table_delete(&lines, line);
+        return next;
+    }
+    if (is_empty || visit == VISIT_FULL) {
+        TAILQ_INSERT_TAIL(&asleep, line, link);
+        line->slept_at = now;
+        asleep_count++;
+        return next;
+    }
+
+    TAILQ_INSERT_TAIL(&awake, line, link);
+    return next != NULL ? next : line;
+}
+
+/* ---- lanes ---- */
+
+/* Mail that nothing has refused yet has a line for each service. @return NULL: no memory */
+static struct lane *find_or_add_lane(const struct destination *destination) {
+    const uint64_t line_key =
+        destination->line != 0 ? destination->line : table_key(0, destination->service);
+    const uint64_t key = table_key(table_key(line_key, destination->service), destination->sender) +
+                         destination->goes_first;
+    struct line *line = find_or_add_line(line_key);
+    struct lane *lane = line != NULL ? table_find_or_add(&lanes, key, sizeof *lane) : NULL;
+    if (lane == NULL || lane->line != NULL) {
+        return lane;
+    }
+
+    if (line->slept_at != 0 && (line_is_empty(line) || destination->goes_first)) {
+        wake_line(line);
+    }
+    if (destination->goes_first) { /* or it could wait for the turns of thousands of lines */
+        TAILQ_REMOVE(&awake, line, link);
+        TAILQ_INSERT_HEAD(&awake, line, link);
+    }
+
+    lane->line = line;
+    lane->list = destination->goes_first ? &line->first : &line->others;
+    TAILQ_INSERT_TAIL(lane->list, lane, link);
+    return lane;
+}
+
+static void delete_lane(struct lane *lane) {
+    TAILQ_REMOVE(lane->list, lane, link);
+    if (line_is_empty(lane->line)) {
+        lane->line->fits_at = 0;
+        lane->line->hold = (struct hold){0};
+    }
+    table_delete(&lanes, lane);
+}
+
+static void update_newest(struct destination *destination) {
+    if (destination->by_newest.link != NULL) {
+        heap_remove(&destination->by_newest);
+        destination->by_newest.link = NULL;
+    }
+
+    if (destination->lane != NULL && destination->untried != NULL) {
+        destination->by_newest.age = destination->untried->age;
+        heap_insert(&destination->lane->by_newest, &destination->by_newest);
+    }
+}
+
+/* The old lane is deleted last, so that it keeps its turn if the destination stays in it. */
+void lanes_update(struct destination *destination) {
+    struct lane *old = destination->lane;
+    if (old != NULL) {
+        heap_remove(&destination->in_lane);
+    }
+
+    const struct heap_node *oldest = destination->places;
+    destination->lane = oldest != NULL ? find_or_add_lane(destination) : NULL;
+    if (destination->lane != NULL) {
+        destination->in_lane.age = oldest->age;
+        heap_insert(&destination->lane->destinations, &destination->in_lane);
+    }
+    update_newest(destination);
+
+    if (old != NULL && old->destinations == NULL) {
+        delete_lane(old);
+    }
+}
+
+const struct place *lanes_newest_untried(const struct place *place) {
+    struct heap_node *first = place->destination->lane->by_newest;
+    if (first == NULL) {
+        return place;
+    }
+
+    const struct destination *destination =
+        (void *)((char *)first - offsetof(struct destination, by_newest));
+    return (void *)((char *)destination->untried - offsetof(struct place, in_untried));
+}
+
+void lanes_add(struct place *place) {
+    const struct age age = place->node.age;
+    if (place->is_untried) {
+        place->in_untried.age = (struct age){~age.arrival, ~age.serial}; /* reverses the order */
+        heap_insert(&place->destination->untried, &place->in_untried);
+    }
+
+    heap_insert(&place->destination->places, &place->node);
+    lanes_update(place->destination);
+}
+
+void lanes_remove(struct place *place) {
+    if (place->is_untried) {
+        heap_remove(&place->in_untried);
+    }
+
+    heap_remove(&place->node);
+    lanes_update(place->destination);
+}
+
+void lanes_end_turn(const struct destination *destination) {
+    struct lane *lane = destination->lane;
+    struct line *line = lane->line;
+    const bool has_passed_others = lane->list == &line->first && !TAILQ_EMPTY(&line->others);
+    line->first_turns = has_passed_others ? line->first_turns + 1 : 0;
+    line->fits_at = 0;
+    line->spare = 0;
+    line->hold.until = now;
+
+    TAILQ_REMOVE(lane->list, lane, link);
+    TAILQ_INSERT_TAIL(lane->list, lane, link);
+}
+
+static struct place *next_place_in(const struct lane_list *list,
+                                   bool (*has_room)(const char *service)) {
+    const struct lane *lane = TAILQ_FIRST(list);
+    for (int i = 0; lane != NULL && i < SKIPPED_MAX; i++, lane = TAILQ_NEXT(lane, link)) {
+        const struct destination *destination =
+            (void *)((char *)lane->destinations - offsetof(struct destination, in_lane));
+        if (has_room(destination->service)) {
+            return (struct place *)destination->places;
+        }
+    }
+    return NULL;
+}
+
+struct place *line_next_place(const struct line *line, bool (*has_room)(const char *service)) {
+    struct place *first = next_place_in(&line->first, has_room);
+    if (first != NULL && line->first_turns < FIRST_TURNS) {
+        return first;
+    }
+
+    struct place *other = next_place_in(&line->others, has_room);
+    return other != NULL ? other : first;
+}

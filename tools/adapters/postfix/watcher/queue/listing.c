@@ -1,0 +1,206 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/watcher/queue/listing.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+
+#include <slotshare/stat.h>
+
+#include "base/macros.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/postfix/watcher/base/child.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/queue/backlog.h"
+#include "tools/adapters/postfix/watcher/queue/census.h"
+
+enum {
+    SOON_MS = 1000,
+    USUAL_MS = 10000,
+    RARE_MS = 60000,
+    EMPTY_MS = 5 * 60 * 1000,
+    MS_PER_MESSAGE = 5,
+    DUTY = 10 /* the pause after a listing is so many times as long as the listing */
+};
+
+/* The present listing, or else the last one. */
+static struct listing {
+    int64_t began_at, ended_at;
+    int64_t messages, active;
+    uint64_t stamp; /* read_queue_stamp() before it; 0: unknown, or it has failed */
+    uint64_t loads; /* count_loads() before it */
+    bool is_running;
+} listing;
+
+static enum pressure pressure;
+static int64_t waited_at; /* when mail last waited in an smtp process */
+
+/* The last message that a limit can never admit, and when it was last known to be queued. */
+static struct {
+    char queue_id[QUEUE_ID_BYTES];
+    int64_t at;
+} oversized;
+
+void backlog_warn_of_oversized_message(const char *queue_id, const char *reason) {
+    problem_set(PROBLEM_RECIPIENTS, "%s: %s", queue_id, reason);
+    (void)snprintf(oversized.queue_id, sizeof oversized.queue_id, "%s", queue_id);
+    oversized.at = now;
+}
+
+/* ---- the pressure on the active queue ---- */
+
+enum pressure listing_pressure(void) {
+    return pressure;
+}
+
+enum pressure active_queue_pressure(void) {
+    if (segment_limits_depend_on_sender()) {
+        return PRESSURE_NONE;
+    }
+    waited_at = now;
+    return pressure;
+}
+
+static int64_t active_queue_high_water_mark(void) {
+    return settings->active_limit - settings->active_limit / 4;
+}
+
+static enum pressure measure_pressure(void) {
+    if (listing.active >= active_queue_high_water_mark()) {
+        return PRESSURE_ACUTE;
+    }
+    const int64_t waiting = listing.active + (int64_t)backlog_count();
+    return waiting >= settings->active_limit / 2 ? PRESSURE_LATENT : PRESSURE_NONE;
+}
+
+/* ---- one listing ---- */
+
+static void on_message(const struct listed_message *message) {
+    listing.messages++;
+    listing.active += message->is_active;
+    if (!message->is_held && strcmp(message->queue_id, oversized.queue_id) == 0) {
+        oversized.at = now;
+    }
+
+    backlog_note_message(message);
+    expiry_note_queued_message(message);
+    census_note_message(message);
+}
+
+static void on_deferral(const struct deferral *listed) {
+    struct deferral deferral = *listed;
+    if (deferral.service[0] != '\0' || backlog_complete_deferral(&deferral)) {
+        backlog_note_deferral(&deferral);
+        census_note_deferral(&deferral);
+    }
+}
+
+static void on_end(bool succeeded) {
+    backlog_end_listing(succeeded);
+    expiry_on_queue_listing_end();
+    census_end_listing(succeeded, listing.began_at);
+
+    if (!succeeded) {
+        listing.stamp = 0;
+        problem_set(PROBLEM_LISTING,
+                    "'postqueue -j' fails for the user slotshare (%s), so some mail that it has "
+                    "deferred waits for Postfix's next retry; if that user is not allowed, add it "
+                    "to authorized_mailq_users",
+                    child_last_error());
+    } else if (oversized.at < listing.began_at) {
+        problem_clear(PROBLEM_RECIPIENTS);
+    }
+
+    pressure = measure_pressure();
+    listing.is_running = false;
+    listing.ended_at = now;
+}
+
+/* ---- when the next one is due ---- */
+
+/* Return a number that changes when mail enters the queue; 0: unknown. The watcher may not read
+ * these directories, but it can see their times. */
+static uint64_t read_queue_stamp(void) {
+    static const char *const queues[] = {"maildrop", "incoming", "active", "deferred", "hold"};
+    uint64_t stamp = 0;
+    for (size_t i = 0; i < ARRAY_SIZE(queues); i++) {
+        struct stat status;
+        if (stat(queues[i], &status) != 0) {
+            return 0;
+        }
+        stamp += (uint64_t)status.st_mtim.tv_sec * 1000000000 + (uint64_t)status.st_mtim.tv_nsec;
+    }
+    return stamp;
+}
+
+static bool queue_is_still_empty(void) {
+    return listing.messages == 0 && backlog_count() == 0 &&
+           backlog_expected_more_at() <= listing.began_at && now - listing.ended_at < EMPTY_MS &&
+           listing.stamp != 0 && listing.stamp == read_queue_stamp();
+}
+
+/* Postfix suspends a destination for up to minimal_backoff_time after a refusal. With senders, it
+ * suspends none, and a listing only finds the few retries that came too early. */
+static int64_t pause_for_backlog_ms(void) {
+    const int64_t quiet = now - backlog_expected_more_at();
+    const int64_t by_size = MS_PER_MESSAGE * (int64_t)backlog_count();
+    if (quiet >= settings->backoff_ms + USUAL_MS) {
+        return backlog_count() > 0 ? RARE_MS + by_size : INT64_MAX;
+    }
+    if (segment_limits_depend_on_sender()) {
+        return USUAL_MS + by_size;
+    }
+    return MIN(SOON_MS + quiet / 4, USUAL_MS);
+}
+
+static int64_t ms_until_active_queue_can_fill(void) {
+    enum { MESSAGES_PER_MS = 5 }; /* assumed to be the most that the queue manager reads */
+    const int64_t ms = (active_queue_high_water_mark() - listing.active) / MESSAGES_PER_MS;
+    return pressure == PRESSURE_NONE ? MAX(ms, SOON_MS) : SOON_MS;
+}
+
+/* Return how often limits were loaded, as of the last second. */
+static uint64_t count_loads(void) {
+    static struct slotshare_segment_stat stat;
+    static int64_t read_at;
+    if (now - read_at >= SOON_MS) {
+        read_at = now;
+        (void)slotshare_stat_segment(segment.handle, &stat);
+    }
+    return stat.rules;
+}
+
+static bool listing_is_due(void) {
+    if (backlog_count() > 0 && listing.loads != count_loads()) {
+        return true; /* for backlog_leave_former_limit() */
+    }
+
+    const int64_t took = listing.ended_at - listing.began_at;
+    const int64_t rested = now - listing.ended_at;
+    const bool may_clog = !segment_limits_depend_on_sender() &&
+                          (pressure == PRESSURE_ACUTE || now - waited_at < SOON_MS);
+    const bool is_wanted = rested >= pause_for_backlog_ms() ||
+                           (may_clog && rested >= ms_until_active_queue_can_fill());
+
+    /* A large backlog takes seconds to list, so the active queue could fill in the usual pause. */
+    const int64_t duty = may_clog && pressure == PRESSURE_LATENT ? 1 : DUTY;
+    return (is_wanted && rested >= duty * took) || rested >= census_max_listing_interval_ms(took);
+}
+
+void listing_start_if_due(void) {
+    static const struct listing_handlers handlers = {on_message, on_deferral};
+    if (listing.began_at == 0) {
+        backlog_expect_more_deferrals(); /* after the refusals of an earlier watcher */
+    } else if (listing.is_running || !listing_is_due() || queue_is_still_empty()) {
+        return;
+    }
+
+    listing = (struct listing){
+        .began_at = now, .stamp = read_queue_stamp(), .loads = count_loads(), .is_running = true};
+    backlog_begin_listing();
+    if (!queue_scan_start(&handlers, on_end)) {
+        on_end(false);
+    }
+}

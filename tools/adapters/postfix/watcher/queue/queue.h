@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The mail in Postfix's queue: when it expires, and when the watcher retries it. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/types.h>
+
+#include "tools/adapters/postfix/watcher/base/request.h"
+#include "tools/adapters/postfix/watcher/base/route.h"
+
+/* ---- next hops that refuse sessions (next_hops.c) ---- */
+
+/** Identify a next hop as Postfix's queue manager does: by its service and its domain or relay. */
+uint64_t next_hop_id(const char *service, const char *domain);
+
+void next_hops_note_outcome(uint64_t id, enum outcome outcome);
+
+/** Would Postfix have suspended it, if the watcher had retried no mail? */
+bool next_hop_is_paused(uint64_t id);
+
+/* ---- the lifetimes of mail (lifetimes.c) ---- */
+
+/** names: end with NULL. @return a child with one of them; 0: none runs, or /proc hides it */
+pid_t postfix_find_daemon(pid_t master, const char *const *names);
+
+/** Notice when the queue manager among the children of this process has been replaced. */
+void lifetimes_detect_qmgr_restart(pid_t master);
+
+/** Return the lifetime in main.cf, or that of the running queue manager if it is shorter. */
+int64_t lifetime_of_mail_s(void);
+int64_t lifetime_of_bounces_s(void);
+
+/* ---- mail that a deferral would bounce (expiry.c) ---- */
+
+/** Note each message of a listing of the queue, and then its end, which warns of mail that a limit
+ * has held back for most of its lifetime. */
+void expiry_note_queued_message(const struct listed_message *message);
+void expiry_on_queue_listing_end(void);
+
+/** Had the present master(8) started by then? time_s: seconds since 1970 */
+bool postfix_was_running_at(int64_t time_s);
+
+/** May this be the last attempt for a message? born_at, is_original: as in struct job */
+bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_original);
+
+/** Warn of so many last attempts that wait for a closed or slow limit, or end that warning.
+ * queue_id, born_at: of the oldest message */
+void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t born_at);
+
+/* ---- our own deferrals (backlog.c, backlog_retry.c, listing.c, queue_scan.c) ---- */
+
+enum { CANDIDATES_MAX = 5 }; /* Postfix's default for smtp_mx_address_limit */
+
+/** Start `postqueue -j`. ended: called once, unless this fails */
+bool queue_scan_start(const struct listing_handlers *found, void (*ended)(bool succeeded));
+
+/** Note that a delivery to a next hop begins.
+ * @return true: the watcher has retried the message for it */
+bool backlog_on_delivery_begin(const char *queue_id, const char *service, const char *domain);
+
+/** Note that such a retry has used its limits, or has ended. */
+void backlog_on_retry_end(const char *queue_id, const char *service, const char *domain);
+
+/** Note that Postfix may defer more mail with a reason of ours, which only a listing shows. */
+void backlog_expect_more_deferrals(void);
+
+/** The other MX hosts that Postfix can choose for a deferred message at its next attempt. */
+struct equal_hosts {
+    unsigned count;
+    char name[CANDIDATES_MAX - 1][NAME_BYTES];
+};
+
+/** Note that a message is deferred. queue_id: "": retry only the mail that Postfix suspends
+ * @param born_at     as in struct job
+ * @param is_aborted  within a session, so Postfix only knows that the connection was lost */
+void backlog_add(const char *queue_id, int64_t born_at, const struct route *route,
+                 const struct equal_hosts *equal, unsigned recipients, bool is_aborted);
+
+/** Warn of a message with more recipients than a limit ever admits, while listings show it. */
+void backlog_warn_of_oversized_message(const char *queue_id, const char *reason);
+
+/** How near the waiting mail is to keeping other mail out of Postfix's active queue. */
+enum pressure {
+    PRESSURE_NONE,
+    PRESSURE_LATENT, /**< Postfix's next run through its deferred queue could fill it */
+    PRESSURE_ACUTE   /**< it is nearly full */
+};
+
+/** Call this while mail waits, so that the result stays current. */
+enum pressure active_queue_pressure(void);
+
+/** Under pressure: does deferred mail stand in line for a limit of this route? */
+enum pressure backlog_is_waiting_for_route(const struct route *route);
+
+/** Must new mail leave a limit of this route to a large message in the deferred queue? */
+bool backlog_saves_capacity_of(const struct route *route);
+
+/** A *hold* records why the watcher has made a message wait. Only the code that does so knows the
+ * message's size and the reservations, so the report shows its record. No record keeps
+ * mail waiting: each decision takes a new snapshot. */
+struct hold {
+    int64_t at;     /**< when it was recorded; 0: nothing is held */
+    uint64_t limit; /**< the id of the limit or pace; 0: none, as at a failing next hop */
+    int64_t until;  /**< when that is expected to admit the message */
+    unsigned recipients;
+    int reserved; /**< as in struct bound */
+};
+
+/** Return why the deferred mail with these names waits. */
+struct hold backlog_find_hold(const struct route *route);
+
+/** Take that mail out of the line of a limit that a reload has taken from its route. */
+void backlog_leave_former_limit(const struct route *route);
+
+/** Does mail with these names, and so of this sender, wait in the deferred queue? */
+bool backlog_has_mail_for(const struct route *route);
+
+/** Retry what the limits admit, and list the queue if that is due. @return true: mail is waiting */
+bool backlog_tick(void);

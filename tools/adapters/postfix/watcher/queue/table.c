@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/postfix/watcher/queue/table.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+uint64_t table_key(uint64_t before, const char *name) {
+    return XXH3_64bits_withSeed(name, strlen(name), before);
+}
+
+/* The lowest bit of some keys is always set. */
+static unsigned bucket_hash(uint64_t key) {
+    return (unsigned)(key >> 32);
+}
+
+/* NOLINTBEGIN(readability-function-*): the size is that of uthash's macros */
+void *table_find(const struct table *table, uint64_t key) {
+    const unsigned hash = bucket_hash(key);
+    struct keyed *entry;
+    HASH_FIND_BYHASHVALUE(hh, table->head, &key, sizeof key, hash, entry);
+    return entry;
+}
+
+void *table_find_or_add(struct table *table, uint64_t key, size_t size) {
+    struct keyed *entry = table_find(table, key);
+    if (entry != NULL) {
+        return entry;
+    }
+
+    entry = calloc(1, size);
+    if (entry == NULL) {
+        return NULL;
+    }
+
+    const unsigned hash = bucket_hash(key);
+    entry->key = key;
+    HASH_ADD_BYHASHVALUE(hh, table->head, key, sizeof key, hash, entry);
+    if (entry->hh.tbl == NULL) {
+        free(entry);
+        return NULL;
+    }
+    return entry;
+}
+
+void table_delete(struct table *table, void *entry) {
+    struct keyed *keyed = entry;
+    HASH_DEL(table->head, keyed);
+    free(keyed);
+}
+/* NOLINTEND(readability-function-*) */
+
+void table_clear(struct table *table) {
+    struct keyed *entry = table->head;
+    HASH_CLEAR(hh, table->head);
+    while (entry != NULL) {
+        struct keyed *next = entry->hh.next;
+        free(entry);
+        entry = next;
+    }
+}
+
+size_t table_count(const struct table *table) {
+    return HASH_COUNT(table->head);
+}

@@ -1,0 +1,337 @@
+/* SPDX-License-Identifier: MIT */
+/* Accept the connections of Postfix's smtp processes on the watcher's socket, and shut the watcher
+ * down without failing a delivery.
+ *
+ * A watcher retires when its program, its segment or its Postfix is replaced. It removes its socket
+ * and drops the clients that have no connection, so these start the next watcher. It serves the
+ * others until their connections have ended. No delivery fails because of that. */
+#include <errno.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/stat.h>
+#include <sys/un.h>
+#include <sysexits.h>
+#include <syslog.h>
+#include <unistd.h>
+
+#include "shm/system/fd_passing.h"
+#include "tools/adapters/lib/service/events.h"
+#include "tools/adapters/lib/service/service.h"
+#include "tools/adapters/postfix/watcher/base/child.h"
+#include "tools/adapters/postfix/watcher/base/connection.h"
+#include "tools/adapters/postfix/watcher/base/keeper.h"
+#include "tools/adapters/postfix/watcher/base/problems.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/deliveries/job.h"
+#include "tools/adapters/postfix/watcher/deliveries/scheduler.h"
+#include "tools/adapters/postfix/watcher/invariants.h"
+#include "tools/adapters/postfix/watcher/presence.h"
+#include "tools/adapters/postfix/watcher/queue/census.h"
+#include "tools/adapters/postfix/watcher/queue/queue.h"
+#include "tools/adapters/postfix/watcher/watcher.h"
+
+enum { URGENT_MS = 10, BUSY_MS = 50, QUIET_MS = 1000 };
+
+struct client {
+    struct event_source source;
+    LIST_ENTRY(client) link;
+    int fd;
+    struct job *job; /* NULL: between deliveries */
+};
+
+static LIST_HEAD(, client) clients;
+static int listener = -1; /* -1: this watcher retires */
+static int starter_line = -1;
+static pid_t master_group; /* of Postfix's daemons; 0: unknown */
+static struct stat own_socket;
+static volatile sig_atomic_t was_signalled;
+
+/* ---- clients ---- */
+
+static void end_job(struct client *client) {
+    if (client->job != NULL) {
+        job_end(client->job);
+    }
+    client->job = NULL;
+}
+
+static void drop_client(struct client *client) {
+    end_job(client);
+    events_close(&client->fd);
+    LIST_REMOVE(client, link);
+    free(client);
+}
+
+/* copy: set to the attached descriptor; -1: none. */
+static ssize_t receive_packet(int fd, char packet[PACKET_BYTES], int *copy) {
+    const ssize_t size = fd_passing_receive(fd, packet, PACKET_BYTES - 1, copy, MSG_DONTWAIT);
+    packet[size > 0 ? size : 0] = '\0';
+    return size;
+}
+
+static void send_status(int fd) {
+    char packet[PACKET_BYTES] = {VERDICT_GO};
+    segment_open_or_check_health();
+    problems_list(packet + 1, sizeof packet - 1);
+    (void)send(fd, packet, strlen(packet), MSG_DONTWAIT | MSG_NOSIGNAL);
+}
+
+/* @return false: drop the client */
+static bool handle_request(struct client *client, const struct request *request) {
+    if (request->verb == VERB_STATUS) {
+        send_status(client->fd);
+        return true;
+    }
+    if (client->job != NULL) {
+        next_hops_note_outcome(client->job->next_hop, request->outcome);
+        result_record_failure(client->job, request);
+    }
+    presence_note_shim_is_loaded();
+    end_job(client);
+    if (request->outcome ==
+        OUTCOME_REFUSED) { /* also for deleted mail, which can suspend its destination */
+        backlog_expect_more_deferrals();
+    }
+    if (request->verb == VERB_JOB) {
+        client->job = job_begin(client->fd, request);
+    }
+    return client->job != NULL || request->verb == VERB_DONE;
+}
+
+static void read_request(struct client *client) {
+    char packet[PACKET_BYTES];
+    struct request request;
+    int copy;
+    const ssize_t size = receive_packet(client->fd, packet, &copy);
+    if (size < 0 && errno == EAGAIN) {
+        return;
+    }
+    const bool is_valid = size > 0 && request_parse(packet, &request);
+    if (is_valid && request.verb == VERB_LOG) {
+        problems_set_postlog_socket(copy);
+        return;
+    }
+    if (is_valid && client->job != NULL && request.verb != VERB_JOB && request.verb != VERB_DONE &&
+        request.verb != VERB_STATUS) {
+        job_handle_request(client->job, &request, copy);
+        return;
+    }
+    if (size > 0 && !is_valid) {
+        problem_set(PROBLEM_PROTOCOL,
+                    "an smtp process has sent the invalid request \"%.20s\"; if its "
+                    "slotshare has another version, run 'postfix reload'",
+                    packet);
+    }
+    if (copy >= 0) {
+        (void)close(copy);
+    }
+    if (!is_valid || !handle_request(client, &request)) {
+        drop_client(client);
+    }
+}
+
+static void on_client_readable(struct event_source *source) {
+    read_request((struct client *)source);
+    watcher_check_invariants();
+}
+
+static void accept_client(struct event_source *source) {
+    (void)source;
+    const int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
+    struct client *client = fd >= 0 ? calloc(1, sizeof *client) : NULL;
+    if (client != NULL && events_add(fd, EPOLLIN, &client->source)) {
+        client->source.handle = on_client_readable;
+        client->fd = fd;
+        LIST_INSERT_HEAD(&clients, client, link);
+        return;
+    }
+    if (errno != EAGAIN && errno != ECONNABORTED) {
+        problem_set(PROBLEM_RESOURCES, "slotshare-watcher cannot serve another smtp process: %s",
+                    strerror(errno));
+        (void)usleep(1000); /* the listener stays readable */
+    }
+    free(client);
+    (void)close(fd);
+}
+
+/* ---- retiring ---- */
+
+static void on_stop_signal(int number) {
+    (void)number;
+    was_signalled = 1;
+}
+
+static bool listening_socket_is_still_ours(void) {
+    struct stat named;
+    return stat(WATCHER_SOCKET, &named) == 0 && named.st_ino == own_socket.st_ino &&
+           named.st_ctim.tv_nsec == own_socket.st_ctim.tv_nsec;
+}
+
+static bool program_file_was_replaced(void) {
+    static const char mark[] = " (deleted)";
+    char program[4096];
+    const ssize_t length = readlink("/proc/self/exe", program, sizeof program);
+    return length >= (ssize_t)strlen(mark) &&
+           memcmp(program + length - strlen(mark), mark, strlen(mark)) == 0;
+}
+
+static bool postfix_has_ended(void) {
+    return master_group > 1 && kill(-master_group, 0) != 0 && errno == ESRCH;
+}
+
+static void stop_listening(void) {
+    if (listening_socket_is_still_ours()) {
+        (void)unlink(WATCHER_SOCKET);
+    }
+    report_close();
+    events_close(&listener);
+    (void)close(starter_line);
+}
+
+static void drop_clients_without_connection(void) {
+    struct connection *connection;
+    for (struct client *client = LIST_FIRST(&clients), *next; client != NULL; client = next) {
+        next = LIST_NEXT(client, link);
+        const struct job *job = client->job;
+        if (job == NULL || job->request.verb == VERB_CONNECT || job->request.verb == VERB_REUSE ||
+            connection_of_job(job) == NULL) {
+            drop_client(client);
+        }
+    }
+    TAILQ_FOREACH(connection, &connections, link) {
+        connection_send_quit(connection);
+    }
+}
+
+/* ---- the loop ---- */
+
+static void look_for_changes(struct event_timer *timer) {
+    if (listener < 0) {
+        return;
+    }
+    if (program_file_was_replaced() || !listening_socket_is_still_ours() || postfix_has_ended()) {
+        stop_listening();
+        return;
+    }
+
+    const bool segment_has_moved = settings_update();
+    if (segment_has_moved) {
+        stop_listening();
+    }
+    events_set_timer(timer, QUIET_MS);
+}
+
+/* Draw the consequences of the last events. @return when to do so again without one, in ms */
+static int run_pass(void) {
+    segment_open_or_check_health();
+    if (listener >= 0 && (was_signalled || supervisor_is_retiring(&segment))) {
+        stop_listening();
+    }
+
+    receipts_tick(segment.handle, now);
+    lifetimes_detect_qmgr_restart(master_group);
+    if (listener < 0) {
+        drop_clients_without_connection();
+    } else {
+        presence_warn_if_shim_is_missing();
+        report_update(master_group);
+    }
+
+    const bool is_closing = connections_sweep();
+    const bool is_waiting = scheduler_run();
+    const bool has_backlog = listener >= 0 && backlog_tick();
+    watcher_check_invariants();
+
+    if (is_closing || is_waiting) {
+        return URGENT_MS;
+    }
+    return has_backlog || !TAILQ_EMPTY(&connections) ? BUSY_MS : QUIET_MS;
+}
+
+static void serve_until_retired(void) {
+    static struct event_timer next_pass, next_look = {.handle = look_for_changes};
+    events_set_timer(&next_look, 0);
+    while (listener >= 0 || !TAILQ_EMPTY(&connections)) {
+        events_run();
+        events_set_timer(&next_pass, run_pass());
+    }
+}
+
+/* ---- starting ---- */
+
+void log_outside_watcher(int priority, const char *text) {
+    syslog(priority, "%s", text);
+    if (geteuid() == 0 && settings != NULL && settings->has_log_file) {
+        (void)child_run_and_capture_output(
+            (const char *const[]){"postlog", "-t", service_program, text, NULL});
+    }
+}
+
+int log_failure(const char *what, const char *reason) {
+    char text[512];
+    (void)snprintf(text, sizeof text, "fatal: %s: %s; run 'slotshare postfix on'", what, reason);
+    log_outside_watcher(LOG_ERR, text);
+    return EX_UNAVAILABLE;
+}
+
+int log_fatal_error(const char *what) {
+    return log_failure(what, strerror(errno));
+}
+
+/* Only Postfix's group can enter the directory, so the socket itself is open to all. */
+int server_listen(void) {
+    static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = WATCHER_SOCKET};
+    const int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    (void)unlink(WATCHER_SOCKET);
+    const mode_t mask = umask(0111);
+    const bool is_bound =
+        fd >= 0 && bind(fd, (const struct sockaddr *)&address, sizeof address) == 0;
+    (void)umask(mask);
+    return is_bound && stat(WATCHER_SOCKET, &own_socket) == 0 && listen(fd, SOMAXCONN) == 0 ? fd
+                                                                                            : -1;
+}
+
+/* If the watcher may not, it gets the socket from the first smtp process. */
+static void connect_to_postlog(void) {
+    static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = "public/postlog"};
+    const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    if (connect(fd, (const struct sockaddr *)&address, sizeof address) == 0) {
+        problems_set_postlog_socket(fd);
+    } else {
+        (void)close(fd);
+    }
+}
+
+int server_run(int fd, pid_t master, int starter) {
+    static struct event_source accepting = {accept_client};
+    (void)setsid();
+    (void)service_raise_fd_limit();
+    if (!events_open()) {
+        return log_fatal_error("epoll_create1");
+    }
+
+    listener = fd;
+    master_group = master;
+    starter_line = starter;
+    if (starter >= 0) {
+        presence_note_shim_is_loaded();
+    }
+    connect_to_postlog();
+    (void)signal(SIGTERM, on_stop_signal);
+    if (!events_add(listener, EPOLLIN, &accepting)) {
+        stop_listening();
+    }
+
+    serve_until_retired();
+    receipts_refund_postponed(segment.handle);
+
+    /* Nothing is held, so the slots need not wait for the keeper. */
+    keeper_end();
+    slotshare_queue_close(segment.queue);
+    slotshare_close(segment.handle);
+    return EX_OK;
+}

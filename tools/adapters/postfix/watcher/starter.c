@@ -1,0 +1,234 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The starter keeps a watcher running for as long as Postfix loads the shim.
+ *
+ * master(8) keeps the shim until it stops, but a reload can take the watcher's service away, and a
+ * boot or `chown -R` its directories. So the shim runs the starter, while a new daemon is still
+ * root (tools/adapters/postfix/lib/starter.h). The starter mends the directories, and forks a
+ * watcher without root's rights. When that one retires or dies, the starter runs its own program
+ * again, which may be a newer one. It stays in the process group of master(8), and so ends with it.
+ *
+ * As root, it reads only Postfix's configuration, the environment that master(8) has given it, and
+ * the two times in its own note about header_checks.
+ */
+#include <errno.h>
+#include <grp.h>
+#include <limits.h>
+#include <poll.h>
+#include <pwd.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <sysexits.h>
+#include <syslog.h>
+
+#include "shm/system/clock.h"
+#include "tools/adapters/postfix/lib/starter.h"
+#include "tools/adapters/postfix/watcher/base/child.h"
+#include "tools/adapters/postfix/watcher/base/segment.h"
+#include "tools/adapters/postfix/watcher/base/settings.h"
+#include "tools/adapters/postfix/watcher/header_checks.h"
+#include "tools/adapters/postfix/watcher/presence.h"
+#include "tools/adapters/postfix/watcher/watcher.h"
+
+#define USER "slotshare"
+
+enum { GROUPS_MAX = 64, PAUSE_MS = 1000 };
+
+struct account {
+    uid_t uid;
+    gid_t gid;
+    gid_t group[GROUPS_MAX + 1]; /* the last one is for setgid_group */
+    size_t groups;
+};
+
+/* ---- the watcher's rights ---- */
+
+static bool find_account(const char *name, struct account *out) {
+    const struct passwd *entry = getpwnam(name);
+    int count = GROUPS_MAX;
+    if (entry == NULL) {
+        errno = ENOENT;
+        return false;
+    }
+    *out = (struct account){.uid = entry->pw_uid, .gid = entry->pw_gid};
+    (void)getgrouplist(name, out->gid, out->group, &count);
+    out->groups = count < GROUPS_MAX ? (size_t)count : GROUPS_MAX;
+    return true;
+}
+
+/* The real group is that of postqueue(1), and child.c gives it to Postfix's commands. So postqueue
+ * needs no set-group-ID bit, which no_new_privs ignores, and accepts any MAIL_CONFIG. */
+static bool switch_to_account(struct account account) {
+    const struct group *postdrop = getgrnam(settings->setgid_group);
+    const gid_t real = postdrop != NULL ? postdrop->gr_gid : account.gid;
+    account.group[account.groups++] = real;
+    return setgroups(account.groups, account.group) == 0 && setregid(real, account.gid) == 0 &&
+           setuid(account.uid) == 0;
+}
+
+static bool can_write_segment(const struct account *account) {
+    char path[PATH_MAX + SLOTSHARE_NAME_MAX];
+    int status = -1;
+    (void)snprintf(path, sizeof path, "%s/%s.seg", segment_directory(),
+                   settings->place.name != NULL ? settings->place.name : "slotshare");
+    const pid_t child = fork();
+    if (child == 0) {
+        const bool can = switch_to_account(*account) &&
+                         access(segment_directory(), W_OK | X_OK) == 0 &&
+                         (access(path, R_OK | W_OK) == 0 || errno == ENOENT);
+        _exit(can ? EX_OK : EX_NOPERM);
+    }
+    return child > 0 && waitpid(child, &status, 0) == child && status == 0;
+}
+
+/* ---- its directories ---- */
+
+static void create_segment_directory(const struct account *owner) {
+    if (mkdir(segment_directory(), 0700) != 0) {
+        return; /* it exists, or the watcher reports that */
+    }
+    const int fd = open(segment_directory(), O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    if (fchmod(fd, 02770) != 0) { /* a sandbox can refuse the set-group-ID bit */
+        (void)fchmod(fd, 0770);
+    }
+    (void)!fchown(fd, owner->uid, owner->gid);
+    (void)close(fd);
+}
+
+/* The unit of Debian 13 lacks CAP_FOWNER, so root can change only the mode of its own files. */
+static bool set_directory_owner_and_mode(int fd, uid_t owner, gid_t group, mode_t mode) {
+    struct stat status;
+    if (fstat(fd, &status) == 0 && (status.st_mode & ALLPERMS) == mode && status.st_uid == owner &&
+        status.st_gid == group) {
+        return true;
+    }
+    return fchown(fd, 0, group) == 0 && fchmod(fd, mode) == 0 && fchown(fd, owner, group) == 0;
+}
+
+/* Before 0.3.0, Postfix's own user opened the segment, so an operator's directory can be made for
+ * that user alone. The watcher then runs as that user. */
+static bool prepare_directories(int lock, struct account *watcher, const struct account *postfix) {
+    const uid_t owner = watcher->uid;
+    create_segment_directory(watcher);
+    const bool is_postfix = !can_write_segment(watcher) && can_write_segment(postfix);
+    if (is_postfix) {
+        *watcher = *postfix;
+    }
+    return set_directory_owner_and_mode(lock, owner, postfix->gid, is_postfix ? 0770 : 0750);
+}
+
+/* ---- its life ---- */
+
+/* The directory can have been replaced since the lock was taken. */
+static int inherit_lock(int inherited) {
+    struct stat held, named;
+    if (fstat(inherited, &held) == 0 && lstat(WATCHER_DIRECTORY, &named) == 0 &&
+        held.st_dev == named.st_dev && held.st_ino == named.st_ino) {
+        return inherited;
+    }
+    (void)close(inherited);
+    return watcher_directory_lock();
+}
+
+static volatile sig_atomic_t is_stopping;
+
+static void on_stop_signal(int number) {
+    (void)number;
+    is_stopping = 1;
+}
+
+/* If Postfix is about to start without the shim and the service, nothing of ours can say so then.
+ */
+static void warn_before_restart(void) {
+    char text[sizeof settings->given + 512];
+    if (settings_have_changed()) {
+        (void)settings_load();
+    }
+    if (!settings->loads_shim && access(WATCHER_OFF, F_OK) != 0) {
+        (void)snprintf(text, sizeof text, "warning: %s", presence_missing_shim_warning());
+        log_outside_watcher(LOG_WARNING, text);
+    }
+}
+
+/* @return false: Postfix has ended first */
+static bool wait_for_watcher_to_exit(int line, pid_t master, int lock) {
+    struct pollfd closed = {.fd = line, .events = POLLIN};
+    const int64_t earliest = clock_ms() + PAUSE_MS; /* in case each watcher fails at once */
+    while (closed.revents == 0) {
+        (void)poll(&closed, 1, PAUSE_MS);
+        if (is_stopping || kill(master, 0) != 0) {
+            return false;
+        }
+        (void)settings_update();
+        header_checks_update(lock);
+    }
+    const int64_t left = earliest - clock_ms();
+    (void)poll(NULL, 0, left > 0 ? (int)left : 0);
+    return !is_stopping;
+}
+
+static int reexec_starter(char *program, int lock) {
+    enum { TRIES = 10 }; /* an installation from source removes the file for a moment */
+    (void)setenv("SLOTSHARE_PRELOAD", settings->given, 1); /* main.cf may no longer have them */
+    (void)signal(SIGTERM, SIG_DFL);
+    (void)dup2(lock, STDIN_FILENO);
+    for (int i = 0; i < TRIES; i++) {
+        (void)execv(program, (char *[]){program, NULL});
+        (void)poll(NULL, 0, PAUSE_MS);
+    }
+    return EX_UNAVAILABLE; /* slotshare was removed */
+}
+
+int starter_run(char *program, int inherited) {
+    const pid_t master = getpgrp();
+    const int lock = inherit_lock(inherited);
+    struct account account, postfix;
+    int line[2];
+    if (lock < 0) {
+        return errno == EWOULDBLOCK ? EX_OK : log_fatal_error("cannot lock " WATCHER_DIRECTORY);
+    }
+    if (!settings_load()) {
+        return log_failure("postconf has failed", child_last_error());
+    }
+    if (access(WATCHER_OFF, F_OK) == 0 && !settings->loads_shim) {
+        return EX_OK;
+    }
+    if (!find_account(USER, &account) || !find_account(settings->mail_owner, &postfix)) {
+        return log_fatal_error("cannot find the user " USER ", which systemd-sysusers creates");
+    }
+    if (!prepare_directories(lock, &account, &postfix)) {
+        return log_fatal_error("cannot prepare " WATCHER_DIRECTORY
+                               " in the queue directory for the user " USER);
+    }
+    (void)unlinkat(lock, basename(WATCHER_OFF), 0); /* a template has turned slotshare on again */
+    header_checks_update(lock);
+    const int listener = server_listen(); /* a watcher that spawn(8) has started retires now */
+    if (listener < 0 || pipe2(line, O_CLOEXEC) != 0) {
+        return log_fatal_error("cannot listen on " WATCHER_SOCKET " in the queue directory");
+    }
+    pid_t child = fork();
+    if (child != 0) { /* the daemon goes on */
+        return child > 0 ? EX_OK : log_fatal_error("fork");
+    }
+    child = fork();
+    if (child == 0) {
+        (void)close(lock);
+        (void)close(line[0]);
+        return switch_to_account(account) ? server_run(listener, master, line[1])
+                                          : log_fatal_error("cannot give up root's rights");
+    }
+    (void)close(listener);
+    (void)close(line[1]);
+    (void)prctl(PR_SET_NAME, "slotshare-start");
+    (void)signal(SIGTERM, on_stop_signal);
+    if (wait_for_watcher_to_exit(line[0], master, lock)) {
+        return reexec_starter(program, lock);
+    }
+    (void)close(lock); /* for the next Postfix */
+    warn_before_restart();
+    return EX_OK;
+}

@@ -1,0 +1,261 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/socket/base/backlog.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/macros.h"
+#include "shm/monitor/mail/rows.h"
+#include "tools/adapters/lib/service/service.h"
+
+enum {
+    MESSAGES = 1 << 18,
+    FORGET_S = 300,
+    RETRY_S = 1200, /* Exim retries after 15 minutes */
+    MISSED_ATTEMPTS = 3,
+    REPORTED_S = 35, /* Haraka repeats each number after 20 s */
+    SILENT_S = 15    /* and sends some report after 5 s */
+};
+
+/* The recipients of one message in one domain. */
+static struct waiting {
+    struct cached cached; /* in seconds */
+    uint64_t class;       /* 0: it is not tried yet */
+    int32_t arrived_s;
+    int32_t forget_s;    /* 0: it is from backlog_replace() */
+    uint32_t recipients; /* of each message */
+    uint32_t count;      /* messages that share this name */
+    uint32_t name;       /* a hash of the name of the message alone */
+    bool is_retrying;    /* it is from backlog_note_retry() */
+} messages[MESSAGES];
+
+static struct backlog_class classes[BACKLOG_CLASSES];
+static bool any_has_waited; /* until then, the pages of `messages` need no memory */
+static int32_t reported_s;  /* the last call of backlog_replace(); 0: none */
+
+static int32_t now_s(void) {
+    return (int32_t)(service_clock() / 1000 % INT32_MAX);
+}
+
+static uint64_t key_of_message(const struct request *request) {
+    return (limits_hash_name(request->message) +
+            3 * limits_hash_name(empty_if_null(request->to.domain))) |
+           1;
+}
+
+struct backlog_class *backlog_class_of_request(struct service *service,
+                                               const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||
+        limits.count == 0) {
+        return NULL;
+    }
+    const uint64_t key = (limits.key + limits.message_key) | 1;
+    struct backlog_class *class = CACHE_PLACE(classes, key);
+    const bool is_new = class->cached.key != key;
+    if (is_new) {
+        *class = (struct backlog_class){.cached.key = key};
+    }
+
+    /* A pace holds single streams, so only their names show why mail waits. */
+    if (is_new || !why.would_admit) {
+        const struct slotshare_connection to = names_for_limits(service, request);
+        (void)snprintf(class->binding, sizeof class->binding, "%s", empty_if_null(to.binding));
+        (void)snprintf(class->domain, sizeof class->domain, "%s", empty_if_null(to.domain));
+        (void)snprintf(class->host, sizeof class->host, "%s", empty_if_null(to.host));
+    }
+    class->cached.used_at = now_s();
+    class->holding_id = limits_holding_id(&limits);
+    return class;
+}
+
+static struct waiting *note_waits(struct service *service, const struct request *request,
+                                  uint64_t class, uint32_t count) {
+    const uint64_t key = key_of_message(request);
+    struct waiting *message = CACHE_PLACE(messages, key);
+    if (message->cached.key != key) {
+        const int64_t age_s = request->queued_ms > 0 ? request->queued_ms / 1000 : 0;
+        *message = (struct waiting){.cached = {key, now_s()},
+                                    .arrived_s = (int32_t)(now_s() - age_s),
+                                    .forget_s = FORGET_S};
+    }
+    const int64_t pause_s = now_s() - message->cached.used_at; /* grows with the queue */
+    if (MISSED_ATTEMPTS * pause_s > message->forget_s && pause_s < INT32_MAX / MISSED_ATTEMPTS) {
+        message->forget_s = (int32_t)(MISSED_ATTEMPTS * pause_s);
+    }
+    message->cached.used_at = now_s();
+    message->class = class;
+    message->recipients = clamp_recipient_count((unsigned)request->recipients);
+    message->count = count;
+    message->name = (uint32_t)limits_hash_name(request->message);
+    message->is_retrying = false;
+    service->names_messages = any_has_waited = true;
+    return message;
+}
+
+void backlog_note_message_waiting(struct service *service, const struct request *request) {
+    struct backlog_class *class =
+        request->message != NULL ? backlog_class_of_request(service, request) : NULL;
+    if (class != NULL) {
+        class->held_at = service_clock();
+        (void)note_waits(service, request, class->cached.key, 1);
+    }
+}
+
+void backlog_note_retry(struct service *service, const struct request *request,
+                        const struct backlog_class *class) {
+    const bool client_counts = reported_s != 0; /* its grants do not name single messages */
+    if (class != NULL && request->message != NULL && service->names_messages && !client_counts) {
+        struct waiting *message = note_waits(service, request, class->cached.key, 1);
+        message->is_retrying = true;
+        message->forget_s = RETRY_S;
+    }
+}
+
+void backlog_replace(struct service *service, const struct request *request) {
+    reported_s = now_s();
+    backlog_note_slot_granted(service, request);
+    if (request->message == NULL || request->waiters <= 0) {
+        return;
+    }
+    const bool is_tried = request->to.domain != NULL;
+    const struct backlog_class *class =
+        is_tried ? backlog_class_of_request(service, request) : NULL;
+    if (class != NULL || !is_tried) {
+        const uint64_t key = class != NULL ? class->cached.key : 0;
+        note_waits(service, request, key, (uint32_t)request->waiters)->forget_s = 0;
+    }
+}
+
+bool backlog_client_is_silent(void) {
+    return reported_s != 0 && now_s() - reported_s > SILENT_S;
+}
+
+struct message_name {
+    char text[128];
+};
+
+static struct message_name name_of_message(const struct request *request) {
+    struct message_name name;
+    (void)snprintf(name.text, sizeof name.text, "message %.40s for %.64s ",
+                   empty_if_null(request->message), empty_if_null(request->to.domain));
+    return name;
+}
+
+void backlog_note_oversized(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    if (slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
+        service_warn("%shas more recipients than %s allows: write SLOTSHARE_MAX_RCPT = %d into "
+                     "/etc/exim4/exim4.conf.localmacros (split configuration: "
+                     "conf.d/main/000_localmacros; single file: at its top), and reload Exim",
+                     name_of_message(request).text, why.counter[0].counter, why.counter[0].limit);
+    }
+}
+
+void backlog_note_slot_granted(struct service *service, const struct request *request) {
+    if (request->message != NULL) {
+        service_end_warning(name_of_message(request).text);
+    }
+    service->names_messages |= request->message != NULL;
+    if (request->message != NULL && any_has_waited) {
+        const uint64_t key = key_of_message(request);
+        struct waiting *message = CACHE_PLACE(messages, key);
+        if (message->cached.key == key) {
+            *message = (struct waiting){0};
+        }
+    }
+}
+
+void backlog_note_sent(struct service *service, const struct request *request) {
+    const bool is_mail = request->message != NULL || (request->attempt && service->names_messages);
+    struct backlog_class *class = is_mail ? backlog_class_of_request(service, request) : NULL;
+    if (class != NULL) {
+        sent_meter_count(&class->meter, service_clock());
+    }
+}
+
+int64_t backlog_stuck_s(const struct service *service) {
+    enum { QUEUE_RUN_MS = 45000 }; /* with the rule's own time, a minute and a half */
+    const int64_t now = service_clock();
+    int64_t held_at = service->started_at;
+    for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
+        held_at = MAX(held_at, classes[i].held_at);
+    }
+    return mail_stuck_s(held_at, service->delivery_at, now - QUEUE_RUN_MS, now);
+}
+
+static bool is_forgotten(const struct waiting *message, int64_t now) {
+    return message->forget_s != 0 ? now - message->cached.used_at > message->forget_s
+                                  : reported_s - message->cached.used_at > REPORTED_S;
+}
+
+bool backlog_has_mail_since(int64_t at) {
+    for (const struct waiting *message = messages; message < messages + MESSAGES; message++) {
+        if (message->cached.key != 0 && !message->is_retrying &&
+            !is_forgotten(message, at / 1000)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Has another domain of this message been counted under the same limit?
+ * @param seen  a cache of MESSAGES entries; NULL: there was no memory */
+static bool note_and_find_repeat(struct cached *seen, const struct backlog_class *class,
+                                 const struct waiting *message) {
+    const uint64_t key = (class->holding_id + 2 * (uint64_t)message->name) | 1;
+    if (seen == NULL || message->forget_s == 0) {
+        return false;
+    }
+
+    struct cached *place = cache_place(seen, MESSAGES, sizeof *seen, key);
+    const bool is_repeat = place->key == key;
+    *place = (struct cached){key, 1};
+    return is_repeat;
+}
+
+static void add_to_class(struct backlog_class *class, const struct waiting *message,
+                         struct cached *seen, int64_t now) {
+    if (message->is_retrying) {
+        class->retrying++;
+        class->retrying_recipients += message->recipients;
+        return;
+    }
+
+    class->repeated += note_and_find_repeat(seen, class, message);
+    class->is_certain |= message->forget_s == 0;
+    class->queued += message->count;
+    class->recipients += (int64_t)message->count * message->recipients;
+    if (now - message->arrived_s >= class->oldest_s) {
+        class->next_recipients = message->recipients;
+        class->oldest_s = now - message->arrived_s;
+    }
+}
+
+struct backlog_class *backlog_sum_by_class(struct backlog_class *untried) {
+    const int64_t now = now_s();
+    *untried = (struct backlog_class){0};
+    for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
+        if (classes[i].cached.key != 0) {
+            classes[i].queued = classes[i].recipients = classes[i].oldest_s = 0;
+            classes[i].repeated = classes[i].retrying = classes[i].retrying_recipients = 0;
+            classes[i].is_certain = false;
+        }
+    }
+
+    struct cached *seen = any_has_waited ? calloc(MESSAGES, sizeof *seen) : NULL;
+    for (size_t i = 0; i < MESSAGES && any_has_waited; i++) {
+        const struct waiting *message = &messages[i];
+        if (message->cached.key == 0 || is_forgotten(message, now)) {
+            continue;
+        }
+        struct backlog_class *class =
+            message->class != 0 ? CACHE_PLACE(classes, message->class) : untried;
+        if (class->cached.key == message->class) {
+            add_to_class(class, message, seen, now);
+        }
+    }
+    free(seen);
+    return classes;
+}

@@ -1,0 +1,215 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/socket/base/lease.h"
+
+#include <poll.h>
+#include <stdlib.h>
+#include <sys/epoll.h>
+#include <unistd.h>
+
+#include "base/invariant.h"
+#include "base/macros.h"
+#include "shm/system/syscalls.h"
+
+enum {
+    SWEEP_MS = 1000,
+    POLL_MS = 100 /* longest interval of checks for the connection of a tied lease */
+};
+
+/* ---- processes ---- */
+
+static bool client_process_is_running(struct process *process) {
+    struct pollfd look = {.fd = process->pidfd, .events = POLLIN};
+    if (process->pidfd >= 0 && poll(&look, 1, 0) > 0) {
+        (void)close(process->pidfd);
+        process->pidfd = -1;
+    }
+    return process->pidfd >= 0;
+}
+
+struct process *watch_for_process_exit(struct service *service, pid_t pid) {
+    struct epoll_event event = {.events = EPOLLIN | EPOLLONESHOT, .data.ptr = &service->processes};
+    for (struct process *process = service->processes; process != NULL; process = process->next) {
+        if (process->pid == pid && client_process_is_running(process)) {
+            return process;
+        }
+    }
+    struct process *process = malloc(sizeof *process);
+    const int pidfd = (int)syscall(SYS_pidfd_open, pid, 0);
+    if (process == NULL || epoll_ctl(service->epoll, EPOLL_CTL_ADD, pidfd, &event) != 0) {
+        (void)close(pidfd);
+        free(process);
+        return NULL;
+    }
+    *process = (struct process){.next = service->processes, .pid = pid, .pidfd = pidfd};
+    service->processes = process;
+    return process;
+}
+
+static void forget_exited_processes(struct service *service) {
+    for (struct process **link = &service->processes; *link != NULL;) {
+        struct process *process = *link;
+        if (process->pidfd >= 0) {
+            link = &process->next;
+        } else {
+            *link = process->next;
+            if (process->exim != NULL) {
+                process->free_exim(service, process->exim);
+            }
+            free(process);
+        }
+    }
+}
+
+/* ---- leases ---- */
+
+struct lease *lease_add(struct service *service, struct lease **list, const struct lease_kind *kind,
+                        const struct client *client, bool until_exit) {
+    struct lease *lease = calloc(1, kind->size);
+    const struct process *process =
+        until_exit ? watch_for_process_exit(service, client->pid) : NULL;
+    if (lease == NULL || (until_exit && process == NULL)) {
+        free(lease);
+        return NULL;
+    }
+
+    lease->kind = kind;
+    lease->client = until_exit ? NULL : client;
+    lease->process = process;
+    lease->user = client->user;
+    lease->same_netns = client->same_netns;
+    lease->since = service_clock();
+    lease->until = INT64_MAX;
+    lease->next = *list;
+    *list = lease;
+    return lease;
+}
+
+void lease_set_slots(struct service *service, struct lease *lease, const struct site_slots *slots) {
+    lease->segment = service->segment.generation;
+    lease->slots = *slots;
+    struct holdings *holdings = service->holdings;
+    if (holdings->leases == 0) {
+        holdings->since = lease->since;
+        holdings->other_netns = false;
+    }
+    holdings->other_netns = holdings->other_netns || !lease->same_netns;
+    holdings->users |= user_bit(lease->user);
+    holdings->leases++;
+}
+
+static void release_slots(struct service *service, struct lease *lease) {
+    if (lease->segment == service->segment.generation && service->segment.handle != NULL) {
+        site_release(service->segment.handle, &lease->slots);
+        service->try_at = 0;
+    }
+    service->holdings->leases -= lease->segment != 0;
+}
+
+static void lease_enter_state(struct service *service, struct lease *lease,
+                              enum lease_state state) {
+    INVARIANT(state >= lease->state && lease_is_over(lease) == (state == LEASE_RELEASED));
+    lease->state = state;
+
+    if (state == LEASE_RELEASED) {
+        release_slots(service, lease);
+        if (lease->kind->free_own_fields != NULL) {
+            lease->kind->free_own_fields(lease);
+        }
+    } else if (lease_is_over(lease)) {
+        booking_cancel(&lease->booking);
+        lease->client = NULL;
+        lease->process = NULL;
+        lease->over_at = service_clock();
+    }
+}
+
+void lease_tie(struct service *service, struct lease *lease, const struct connection_ends *ends) {
+    lease->ends = *ends;
+    lease_enter_state(service, lease, LEASE_TIED);
+}
+
+void lease_end(struct service *service, struct lease *lease) {
+    if (!lease_is_over(lease)) {
+        lease_enter_state(service, lease, lease_is_tied(lease) ? LEASE_CLOSING : LEASE_ENDED);
+    }
+    lease->check_at = lease->over_at;
+}
+
+static bool lease_has_expired(const struct lease *lease, int64_t now) {
+    return lease->until <= now || (lease->process != NULL && lease->process->pidfd < 0);
+}
+
+/* Does the connection of a lease that is over still count? At the receiver it counts until the
+ * receiver has closed it, too. One that takes long to do so does not block the slot for longer than
+ * CLOSE_MS. */
+static bool receiver_still_counts_connection(struct service *service, struct lease *lease,
+                                             int64_t now) {
+    const bool is_recent = now - lease->over_at < CLOSE_MS;
+    if (lease->state == LEASE_ENDED) {
+        return is_recent && lease->kind->may_be_connected != NULL &&
+               lease->kind->may_be_connected(service, lease, now);
+    }
+    const enum connection_state state = connection_state(&lease->ends);
+    return state == CONNECTION_CLOSING ? is_recent : state != CONNECTION_GONE;
+}
+
+static void advance_lease(struct service *service, struct lease *lease, int64_t now) {
+    if (!lease_is_over(lease) && lease_has_expired(lease, now)) {
+        lease_end(service, lease);
+    }
+    if (!lease_is_over(lease) || lease->check_at > now) {
+        return;
+    }
+
+    if (receiver_still_counts_connection(service, lease, now)) {
+        /* Most receivers close at once, and then another connection can use the slot. */
+        lease->check_at = now + MAX(1, MIN((now - lease->over_at) / 16, POLL_MS));
+    } else {
+        lease_enter_state(service, lease, LEASE_RELEASED);
+    }
+}
+
+unsigned lease_sweep(struct service *service, struct lease **list) {
+    const int64_t now = service_clock();
+    unsigned count = 0;
+    for (struct lease **link = list; *link != NULL;) {
+        struct lease *lease = *link;
+        advance_lease(service, lease, now);
+        if (lease->state == LEASE_RELEASED) {
+            *link = lease->next;
+            free(lease);
+            continue;
+        }
+
+        if (lease_is_over(lease)) {
+            service->sweep_at = MIN(service->sweep_at, lease->check_at);
+        }
+        if (lease->segment != 0) {
+            service->oldest = MIN(service->oldest, lease->since);
+        }
+        link = &lease->next;
+        count++;
+    }
+    return count;
+}
+
+int lease_sweep_all(struct service *service, bool process_ended,
+                    void (*sweep_others)(struct service *)) {
+    const int64_t now = service_clock();
+    int64_t next = now + SWEEP_MS;
+    const bool all = process_ended || now >= service->sweep_at;
+    for (struct process *process = service->processes; all && process != NULL;
+         process = process->next) {
+        (void)client_process_is_running(process);
+    }
+    service->sweep_at = all ? next : service->sweep_at;
+    service->oldest = now;
+    (void)lease_sweep(service, &service->leases);
+    if (all) {
+        sweep_others(service);
+        service->holdings->since = service->oldest;
+        forget_exited_processes(service); /* their leases are over */
+    }
+    next = MIN(next, service->sweep_at);
+    return next > now ? (int)(next - now) : 0;
+}

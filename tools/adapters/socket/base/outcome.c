@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/socket/base/outcome.h"
+
+#include "shm/monitor/mail/receiver_health.h"
+#include "tools/adapters/socket/base/backlog.h"
+
+void record_outcome(struct service *service, const struct request *request,
+                    enum mail_outcome outcome) {
+    const int64_t now = service_clock();
+    struct backlog_class *class = backlog_class_of_request(service, request);
+    sent_meter_record(class != NULL ? &class->meter : NULL, outcome, request->reply, now);
+    if (outcome == MAIL_DEFERRED) {
+        backlog_note_retry(service, request, class);
+    }
+
+    const struct delivery_result result = {.outcome = outcome,
+                                           .reply = request->reply,
+                                           .to = names_for_limits(service, request),
+                                           .message = request->message,
+                                           .age_s = request->queued_ms / 1000,
+                                           .is_relay = request->alias != NULL};
+    receiver_health_note(service->segment.handle, &result, now / 1000);
+    service->knows_outcomes = true;
+}

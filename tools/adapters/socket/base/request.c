@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/socket/base/request.h"
+
+#include <string.h>
+
+#include "tools/lib/smarthost.h"
+
+/* In the line protocol, an alias is only another name of the host. */
+static bool is_of_exim(const struct request *request) {
+    return strcmp(empty_if_null(request->verb), "exim") == 0;
+}
+
+struct slotshare_connection names_for_limits(struct service *service,
+                                             const struct request *request) {
+    struct slotshare_connection to = request->to;
+    if (request->alias == NULL || service_ensure_segment_open(service) != SLOTSHARE_OK) {
+        return to;
+    }
+
+    slotshare *handle = service->segment.handle;
+    use_host_alias_if_it_has_limits(handle, &to, request->alias);
+    if (is_of_exim(request) && smarthost_counts_as_domain(handle, to, request->alias)) {
+        to.domain = request->alias;
+    }
+    return to;
+}
+
+int explain_connection(struct service *service, struct slotshare_connection *to,
+                       unsigned recipients, struct slotshare_explanation *why,
+                       struct limits_view *limits) {
+    const int result = service_ensure_segment_open(service);
+    return result == SLOTSHARE_OK
+               ? limits_read(service->segment.handle, to, recipients, why, limits)
+               : result;
+}
+
+int read_limits_of_request(struct service *service, const struct request *request,
+                           struct slotshare_explanation *why, struct limits_view *limits) {
+    struct slotshare_connection to = names_for_limits(service, request);
+    return explain_connection(service, &to, clamp_recipient_count(count_recipients(request)), why,
+                              limits);
+}
+
+static bool is_learned_or_written_pace(const struct bound *bound) {
+    return bound_is_pace(bound) ||
+           (bound->window_ms > 0 && bound->window_ms <= WRITTEN_PACE_MAX_MS && !bound->is_closed);
+}
+
+bool request_waits_only_for_pace(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    bool waits = false;
+    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
+        if (!at->admits && !is_learned_or_written_pace(at)) {
+            return false;
+        }
+        waits |= !at->admits;
+    }
+    return waits;
+}

@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/socket/kumomta/lease_name.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "tools/adapters/lib/key_value.h"
+#include "tools/adapters/socket/kumomta/site.h"
+
+/* ---- names ---- */
+
+/* Cut the text at the first separator. @return what follows it; NULL: there is none */
+static char *cut_at_separator(char *text, const char *separator) {
+    char *found = strstr(text, separator);
+    if (found == NULL) {
+        return NULL;
+    }
+    *found = '\0';
+    return found + strlen(separator);
+}
+
+/* A source can have any name, but a binding cannot. */
+const char *kumomta_binding_of_source(char *text) {
+    if (text == NULL) {
+        return NULL;
+    }
+    text[strnlen(text, SLOTSHARE_BINDING_MAX)] = '\0';
+    for (char *at = text; *at != '\0'; at++) {
+        if ((unsigned char)*at <= ' ' || strchr("\",\177", *at) != NULL) {
+            *at = '_';
+        }
+    }
+    return text;
+}
+
+const char *kumomta_domain_without_port(char *text) {
+    if (text != NULL) {
+        site_drop_port(text);
+    }
+    return text;
+}
+
+/* KumoMTA names the site of a queue with another protocol after the queue. */
+static bool is_non_smtp_queue(const struct lease_name *name) {
+    static const char *const endings[] = {".kumomta.internal", ".tsa.kumomta", ".log_hook"};
+    const size_t length = name->site != NULL ? strlen(name->site) : 0;
+    for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
+        if (length > strlen(endings[i]) &&
+            strcmp(name->site + length - strlen(endings[i]), endings[i]) == 0) {
+            return name->to.domain != NULL && strcmp(name->site, name->to.domain) == 0;
+        }
+    }
+    return false;
+}
+
+enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name) {
+    enum { BINDING, DOMAIN, HOST, MX, IDLE, READY, SKIP, KEYS };
+    enum { USUAL_CAPACITY = 1024 };
+    static const char *const keys[KEYS] = {
+        " binding=", " domain=", " host=", " mx=", " idle=", " ready=", " skip="};
+    static const char slot[] = "slotshare", mail[] = "slotshare-mail";
+    char *text = out->text;
+    *out = (struct lease_name){0};
+    (void)snprintf(text, sizeof out->text, "%s", name);
+    /* kumo.make_throttle() puts a prefix of its own before the name. */
+    const size_t word = strcspn(text, " ");
+    const bool is_mail =
+        word >= strlen(mail) && strncmp(text + word - strlen(mail), mail, strlen(mail)) == 0;
+    text += is_mail ? word - strlen(mail) : 0;
+    const char *first = is_mail ? mail : slot;
+    char *value[KEYS];
+    double idle_s = 0, capacity = USUAL_CAPACITY;
+    if (strcspn(text, " ") != strlen(first) || strncmp(text, first, strlen(first)) != 0) {
+        return NAME_OWN;
+    }
+    for (int i = 0; i < KEYS; i++) {
+        value[i] = strstr(text, keys[i]);
+    }
+    for (int i = 0; i < KEYS; i++) {
+        if (value[i] != NULL) {
+            *value[i] = '\0';
+            value[i] += strlen(keys[i]);
+        }
+    }
+    out->site = value[HOST];
+    out->to.domain = value[DOMAIN];
+    if (is_non_smtp_queue(out)) {
+        return NAME_OWN;
+    }
+    out->to = (struct slotshare_connection){kumomta_binding_of_source(value[BINDING]),
+                                            kumomta_domain_without_port(value[DOMAIN]),
+                                            value[MX] != NULL ? value[MX] : value[HOST]};
+    /* A misspelt key must not pass as a part of a name, because then limits would not apply. */
+    for (int i = 0; i < KEYS; i++) {
+        if (value[i] != NULL && strchr(value[i], '=') != NULL && i != BINDING) {
+            return NAME_INVALID;
+        }
+    }
+    if ((value[IDLE] != NULL && !parse_number_in_range(value[IDLE], 1, 1e9, &idle_s)) ||
+        (value[READY] != NULL && !parse_number_in_range(value[READY], 0, 1e15, &capacity)) ||
+        strcmp(text, first) != 0) {
+        return NAME_INVALID;
+    }
+    out->skip = value[SKIP];
+    out->idle_s = (int64_t)idle_s;
+    out->capacity = (int64_t)capacity;
+    return is_mail ? NAME_MAIL : NAME_SLOT;
+}
+
+/* ---- log records ---- */
+
+bool kumomta_parse_log_record(struct slotshare_connection *out, char *site, char *queue) {
+    char *hosts = cut_at_separator(site, "->");
+    const char *protocol = hosts != NULL ? cut_at_separator(hosts, "@") : NULL;
+    char *routing = cut_at_separator(queue, "!");
+    char *domain = strrchr(queue, '@');
+    char *colon = strchr(queue, ':');
+    if (domain == NULL && colon != NULL && strchr(queue, '[') == NULL) {
+        domain = colon;
+    }
+    domain = domain != NULL ? domain + 1 : queue;
+    /* Leases have the routing domain, too. */
+    *out = (struct slotshare_connection){
+        kumomta_binding_of_source(site),
+        kumomta_domain_without_port(routing != NULL ? routing : domain), hosts};
+    return protocol != NULL && strcmp(protocol, "smtp_client") == 0;
+}
+
+/* Return what follows the first such text; NULL: there is none. */
+static const char *text_after(const char *text, const char *wanted) {
+    const char *found = text != NULL ? strstr(text, wanted) : NULL;
+    return found != NULL ? found + strlen(wanted) : NULL;
+}
+
+static int count_digits(const char *text) {
+    return (int)strspn(text, "0123456789");
+}
+
+bool kumomta_next_smtp_reply_in_log(const char **rest, char *out, size_t size) {
+    const char *text = *rest;
+    *rest = "";
+    /* KumoMTA's own texts have codes, too. One of them speaks of too many connection failures. */
+    if (count_digits(text) == 3 && strstr(text, "KumoMTA internal") == NULL &&
+        strstr(text, "bulk delay of ready queue") == NULL) {
+        (void)snprintf(out, size, "%s", text);
+        return true;
+    }
+    const char *code = text_after(text, "Response { code: ");
+    const char *content = text_after(code, "content: \"");
+    if (content == NULL) {
+        return false;
+    }
+    (void)snprintf(out, size, "%.3s ", code);
+    /* The parts of an enhanced status code, such as 4.7.0 */
+    const char *kind = text_after(code, "class: "), *subject = text_after(kind, "subject: ");
+    const char *detail = text_after(subject, "detail: ");
+    if (detail != NULL && detail < content) {
+        (void)snprintf(out, size, "%.3s %.1s.%.*s.%.*s ", code, kind, count_digits(subject),
+                       subject, count_digits(detail), detail);
+    }
+    size_t length = strlen(out);
+    for (; *content != '\0' && *content != '"'; content++) {
+        const bool escaped = content[0] == '\\' && content[1] != '\0';
+        content += escaped;
+        if (length + 1 < size) {
+            out[length++] = (char)(escaped && strchr("nrt", *content) != NULL ? ' ' : *content);
+        }
+    }
+    out[length] = '\0';
+    *rest = content;
+    return true;
+}

@@ -1,0 +1,393 @@
+/* SPDX-License-Identifier: MIT */
+/* Answer the requests that KumoMTA sends to a Redis server (docs/mta/kumomta.md). KumoMTA acquires
+ * a lease before it connects, and chooses the lease's name and id. */
+#include <hiredis.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+#include <time.h>
+
+#include "conf/base/sender.h"
+#include "shm/system/clock.h"
+#include "tools/adapters/lib/key_value.h"
+#include "tools/adapters/socket/base/outcome.h"
+#include "tools/adapters/socket/kumomta/kumomta.h"
+#include "tools/adapters/socket/kumomta/redis_names.h"
+#include "tools/adapters/socket/kumomta/redis_pending_lease.h"
+#include "tools/adapters/socket/kumomta/redis_ready_queue.h"
+#include "tools/adapters/socket/kumomta/redis_reply.h"
+#include "tools/adapters/socket/kumomta/redis_slow_start.h"
+#include "tools/adapters/socket/kumomta/redis_throttle.h"
+#include "tools/lib/safe_call.h"
+
+enum { WORDS_MAX = 8 };
+
+void redis_sweep_leases_and_names(struct service *service) {
+    for (struct limited **hash = service->kumomta->limited;
+         hash < service->kumomta->limited + NAME_HASHES; hash++) {
+        for (struct limited **link = hash; *link != NULL;) {
+            struct limited *limited = *link;
+            ready_queue_expire_old_entries(service, limited);
+            if (lease_sweep(service, &limited->leases) > 0 ||
+                limited->whole_at > (double)service_clock() ||
+                limited->shared_until > service_clock() || limited->site != NULL ||
+                limited->quiet_until > service_clock() || limited->slow_until > service_clock()) {
+                link = &limited->next;
+                continue;
+            }
+            *link = limited->next;
+            service->kumomta->limited_count--;
+            free(limited);
+        }
+    }
+}
+
+/* ---- leases ---- */
+
+/* Answer EVALSHA SCRIPT 1 NAME NOW EXPIRES LIMIT ID: give a lease if there are fewer than LIMIT.
+ * The script differs between versions of KumoMTA, but its arguments do not. */
+static void answer_acquire(struct service *service, struct client *client, char **word) {
+    const char *name = word[3], *id = word[7];
+    double start = 0, expires = 0, limit = 0;
+    if (strcmp(word[2], "1") != 0 || strlen(id) != sizeof((struct lease *)0)->id - 1 ||
+        strlen(name) > NAME_LENGTH_MAX || !parse_number_in_range(word[4], 0, 1e12, &start) ||
+        !parse_number_in_range(word[5], 0, 1e12, &expires) ||
+        !parse_number_in_range(word[6], 0, 1e18, &limit)) {
+        append_error(client, "not a lease of KumoMTA");
+        return;
+    }
+    struct lease_name parts;
+    const int64_t lasts = (int64_t)((expires - start) * 1000);
+    const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
+    struct limited *limited = *find_lease_name_entry(service, name);
+    if (kind == NAME_INVALID) {
+        static const char advice[] = "write the name as: slotshare binding=B domain=D host=SITE";
+        log_why_mail_waits(service, name, advice);
+        append_error(client, advice);
+    } else if ((limited != NULL && lease_sweep(service, &limited->leases) >= limit) ||
+               (kind == NAME_SLOT && service->kumomta->end_at != 0)) {
+        append_number(client, 1);
+    } else if (kind == NAME_SLOT) {
+        acquire_slots(service, client, name, id, lasts);
+    } else {
+        grant_redis_lease(service, client, name, id, lasts, &(struct site_slots){0});
+    }
+}
+
+/* Find the lease if its slots are still valid. NULL: there is none. */
+static struct lease *find_lease(struct service *service, const char *name, const char *id) {
+    struct limited *limited = *find_lease_name_entry(service, name);
+    if (limited == NULL || id[0] == '\0') {
+        return NULL;
+    }
+    (void)lease_sweep(service, &limited->leases);
+    struct lease *lease = limited->leases;
+    while (lease != NULL &&
+           (lease_is_over(lease) || strcmp(lease->id, id) != 0 ||
+            (lease->segment != 0 && lease->segment != service->segment.generation))) {
+        lease = lease->next;
+    }
+    return lease;
+}
+
+/* Must its connection end, because more slots are in use than this node may have, or because this
+ * program ends? A node that begins to send gets a slot at once. But a slot that moves back and
+ * forth would spend its time on greetings. So then a connection has a turn, which ends early enough
+ * for its last message to end before the deadline. */
+static bool lease_must_be_given_up(const struct service *service, struct limited *limited,
+                                   struct lease *lease) {
+    enum { SHARED_MS = 60000 };
+    const int64_t now = service_clock();
+    struct kumomta_lease *own = kumomta_lease_of(lease);
+    bool excess = service->kumomta->end_at != 0 && lease->slots.count > 0;
+    for (unsigned i = 0; i < lease->slots.count && !excess; i++) {
+        uint64_t deadline = UINT64_MAX;
+        excess = slotshare_excess(service->segment.handle, lease->slots.slot[i], &deadline) ==
+                 SLOTSHARE_EXCESS;
+        if (excess && deadline != UINT64_MAX) {
+            const int64_t latest = now + ((int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME)) / 3;
+            own->turn_until = latest < own->turn_until ? latest : own->turn_until;
+            limited->shared_until = now + SHARED_MS;
+            excess = now >= own->turn_until;
+        }
+    }
+    return excess;
+}
+
+/* Note that a connection of this lease is active. @return its ready queue; NULL: there is none */
+static const struct ready_queue *
+record_queue_activity(struct service *service, const struct client *client, const char *text) {
+    struct lease_name name;
+    return kumomta_parse_lease_name(&name, text) == NAME_SLOT
+               ? ready_queue_find_and_update(service, client->pid, &name,
+                                             (*find_lease_name_entry(service, text))->leases,
+                                             SILENT_MS)
+               : NULL;
+}
+
+/* Answer ZADD NAME XX CH EXPIRES ID: extend a lease. KumoMTA does that before it connects, and
+ * before each message. If it cannot, it ends the connection. */
+static void answer_lease_extension(struct service *service, struct client *client, char **word) {
+    struct lease *lease = find_lease(service, word[1], word[5]);
+    double expires = 0;
+    if (!parse_number_in_range(word[4], 0, 1e12, &expires)) {
+        append_error(client, "not a time");
+        return;
+    }
+    struct limited *limited = *find_lease_name_entry(service, word[1]);
+    if (lease != NULL) {
+        for (struct lease *other = limited->leases; other != NULL; other = other->next) {
+            if (lease_is_over(other)) {
+                candidates_on_lease_extension(&kumomta_lease_of(other)->candidates,
+                                              service_clock());
+            }
+        }
+
+        struct kumomta_lease *own = kumomta_lease_of(lease);
+        own->used_at = service_clock();
+        lease->until = own->used_at + (int64_t)(expires * 1000) - clock_read_ms(CLOCK_REALTIME);
+        if (lease->segment != 0) {
+            own->search =
+                lease->same_netns && lease->slots.limited ? CANDIDATES_LATER : CANDIDATES_FOUND;
+        }
+    }
+    append_number(client, lease != NULL && !lease_must_be_given_up(service, limited, lease) &&
+                              slots_cover_ready_queue_domains(
+                                  record_queue_activity(service, client, word[1]), &lease->slots));
+}
+
+/* Answer ZREM NAME ID: release a lease. KumoMTA does that just after it has closed the connection,
+ * or before it sends QUIT. So look at the connections before the answer. */
+static void answer_release(struct service *service, struct client *client, char **word) {
+    struct lease *lease = find_lease(service, word[1], word[2]);
+    if (lease != NULL) {
+        (void)record_queue_activity(service, client, word[1]);
+        lease_end(service, lease);
+        service->kumomta->outgoing_table.at = 0; /* read them again, even in the same millisecond */
+        (void)lease_sweep(service, &(*find_lease_name_entry(service, word[1]))->leases);
+    }
+    append_number(client, lease != NULL);
+}
+
+/* Answer DOMAIN SITE DOMAIN: KumoMTA has mail for this domain, which belongs to the site. */
+static void answer_domain_command(struct service *service, struct client *client, char **word) {
+    ready_queue_note_domain(service, word[1], kumomta_domain_without_port(word[2]));
+    client_append(client, "+OK\r\n");
+}
+
+static enum counted_before parse_counted_before(const char *word) {
+    if (strcmp(word, "1") == 0) {
+        return COUNTED_FOR_THIS_ATTEMPT;
+    }
+    return strcmp(word, "2") == 0 ? COUNTED_FOR_EARLIER_ATTEMPT : COUNTED_NEVER;
+}
+
+/* Answer SENDER TENANT DOMAIN SITE COUNTED: a message is about to enter a ready queue, in which
+ * its tenant is no longer known. The answer is -1 if it must wait, and otherwise the seconds for
+ * which it counts. */
+static void answer_tenant_admission_query(struct service *service, struct client *client,
+                                          char **word) {
+    char identity[SLOTSHARE_BINDING_MAX + 1];
+    const struct slotshare_connection to = {identity, kumomta_domain_without_port(word[2]),
+                                            word[3]};
+    int64_t window_ms = 0;
+    (void)slotshare_with_sender(identity, NULL, word[1]);
+    int result = service_ensure_segment_open(service);
+    if (result == SLOTSHARE_OK) {
+        result = site_count_message_for_sender(service->segment.handle, &to,
+                                               parse_counted_before(word[4]), &window_ms);
+        service_handle_error(service, result);
+    }
+    if (result != SLOTSHARE_OK) {
+        struct slotshare_explanation why;
+        char text[REASON_BYTES];
+        (void)snprintf(text, sizeof text, "mail of KumoMTA waits for its tenant %s: %s",
+                       identity_split(identity).sender, explain_refusal(service, result, &why));
+        log_rate_limited_per_name(service, "\ntenants",
+                                  text); /* one name for all, or tenants could fill the table */
+    }
+    client_append(client, ":%" PRId64 "\r\n", result == SLOTSHARE_OK ? window_ms / 1000 : -1);
+}
+
+/* Answer START: this kumod has no mail in its ready queues yet. */
+static void answer_kumod_started(struct service *service, struct client *client, char **word) {
+    (void)word;
+    ready_queue_note_kumod_start(service, client->pid);
+    client_append(client, "+OK\r\n");
+}
+
+/* Answer CLOSED SOURCE SITE BEST ALL with those of ALL hosts that are closed, or with none if the
+ * BEST ones all are, because their mail must not go to a backup. */
+static void answer_closed_hosts_query(struct service *service, struct client *client, char **word) {
+    struct slotshare_connection to = {.binding = kumomta_binding_of_source(word[1]),
+                                      .host = word[3]};
+    char closed[LINE_BYTES / 4] = "";
+    if (service->segment.handle != NULL &&
+        !site_all_hosts_are_closed(service->segment.handle, &to, -1)) {
+        to.host = word[4];
+        site_list_closed_hosts(service->segment.handle, &to, NULL, closed, sizeof closed);
+    }
+    if (closed[0] != '\0') {
+        note_skipped_hosts(service, to.binding, word[2]);
+    }
+    client_append(client, "$%zu\r\n%s\r\n", strlen(closed), closed);
+}
+
+static void answer_blocked_requests_query(struct service *service, struct client *client,
+                                          char **word) {
+    (void)word;
+    client_append(client, ":%" PRIu32 "\r\n",
+                  hash_requests_awaiting_closed_host(service, client->pid));
+}
+
+/* Have replies lowered a limit of this connection? They do not with `back_off = no`, or if the
+ * limit is only observed. */
+static bool is_throttled_by_reply(struct service *service, const struct slotshare_connection *to) {
+    struct slotshare_explanation why;
+    const bool known = slotshare_explain(service->segment.handle, to, &why) == SLOTSHARE_OK;
+    for (uint32_t i = 0; known && i < why.count; i++) {
+        if (get_limit_details(service->segment.handle, &why.counter[i], NULL).cause ==
+            SLOTSHARE_CAUSE_REPLY) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Answer REPORT SITE QUEUE PEER RESPONSE, which are fields of a log record, with the number of
+ * receivers' replies in it. The record names no peer if all hosts have refused the connection. */
+static void answer_log_record(struct service *service, struct client *client, char **word) {
+    struct slotshare_connection to;
+    char host[HOST_BYTES], reply[REASON_BYTES];
+    const char *rest = word[4];
+    int count = 0;
+    if (service->segment.handle != NULL && kumomta_parse_log_record(&to, word[1], word[2])) {
+        const struct slotshare_connection queue = to;
+        const bool has_peer = word[3][0] != '\0';
+        bool refused = false;
+        to.host = has_peer ? word[3] : to.host;
+        site_choose_host(service->segment.handle, &to, host);
+        to.host = host;
+        while (omit_invalid_name(service->segment.handle, &to)) {
+        }
+        while (kumomta_next_smtp_reply_in_log(&rest, reply, sizeof reply)) {
+            const int meaning = slotshare_report_closed(service->segment.handle, &to, reply);
+            count += meaning >= 0;
+            refused = refused || meaning == SLOTSHARE_REPLY_TOO_MANY ||
+                      (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
+        }
+        if (refused && is_throttled_by_reply(service, &to)) {
+            reduce_queue_connections(service, queue.binding, queue.host);
+        }
+    }
+    append_number(client, count);
+}
+
+/* Answer OUTCOME SITE QUEUE PEER RESPONSE ID AGE, which are from the log record of an attempt, with
+ * whether it was recorded. A response without a receiver's reply means that no host was reached. */
+static void answer_outcome_of_attempt(struct service *service, struct client *client, char **word) {
+    struct request request = {.message = word[5]};
+    double age_s = 0;
+    if (service->segment.handle == NULL || !parse_number_in_range(word[6], 0, INT32_MAX, &age_s) ||
+        !kumomta_parse_log_record(&request.to, word[1], word[2])) {
+        append_number(client, 0);
+        return;
+    }
+
+    char host[HOST_BYTES], reply[REASON_BYTES];
+    if (word[3][0] != '\0') {
+        request.to.host = word[3];
+    }
+    site_choose_host(service->segment.handle, &request.to, host);
+    request.to.host = host;
+    request.queued_ms = 1000 * (int64_t)age_s;
+
+    const char *rest = word[4];
+    enum mail_outcome outcome = MAIL_UNREACHABLE;
+    if (kumomta_next_smtp_reply_in_log(&rest, reply, sizeof reply)) {
+        outcome = reply[0] == '2' ? MAIL_ACCEPTED : outcome_of_refusal(reply);
+        request.reply = reply;
+    }
+    record_outcome(service, &request, outcome);
+    if (service->server == NULL) {
+        service->server = "KumoMTA";
+    }
+    append_number(client, 1);
+}
+
+/* Answer HELLO [2|3 [AUTH USER PASSWORD] [SETNAME NAME]]. The other answers are the same in both
+ * versions of the protocol. */
+static void answer_hello(struct service *service, struct client *client, char **word) {
+    const char *version = word[1] != NULL ? word[1] : "2";
+    (void)service;
+    if (strcmp(version, "2") != 0 && strcmp(version, "3") != 0) {
+        client_append(client, "-NOPROTO unsupported protocol version\r\n");
+        return;
+    }
+    client_append(client, version[0] == '3' ? "%%7\r\n" : "*14\r\n");
+    client_append(client,
+                  "$6\r\nserver\r\n$9\r\nslotshare\r\n$7\r\nversion\r\n$%zu\r\n%s\r\n"
+                  "$5\r\nproto\r\n:%s\r\n$2\r\nid\r\n:1\r\n$4\r\nmode\r\n$10\r\nstandalone\r\n"
+                  "$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n",
+                  strlen(slotshare_version()), slotshare_version(), version);
+}
+
+/* Answer COMMAND INFO NAME. If CL.THROTTLE were missing, KumoMTA would send a script for it. CLOSED
+ * tells the Lua module that this service knows all its requests. */
+static void answer_command_info(struct service *service, struct client *client, char **word) {
+    (void)service;
+    client_append(client, strcasecmp(word[2], "CL.THROTTLE") == 0
+                              ? "*1\r\n*1\r\n$11\r\ncl.throttle\r\n"
+                          : strcasecmp(word[2], "CLOSED") == 0 ? "*1\r\n*1\r\n$6\r\nclosed\r\n"
+                                                               : "*1\r\n*-1\r\n");
+}
+
+/* AUTH, SELECT and CLIENT come first if the URL has a password or a database. The permissions of
+ * the socket decide who can connect, and there is only one database. */
+static const struct {
+    const char *verb;
+    size_t least, most; /* words */
+    void (*answer)(struct service *, struct client *, char **word);
+    const char *text; /* instead of `answer` */
+} requests[] = {{"EVALSHA", 8, 8, answer_acquire, NULL},
+                {"ZADD", 6, 6, answer_lease_extension, NULL},
+                {"ZREM", 3, 3, answer_release, NULL},
+                {"CL.THROTTLE", 6, 6, answer_cl_throttle, NULL},
+                {"COMMAND", 3, 3, answer_command_info, NULL},
+                {"HELLO", 1, 7, answer_hello, NULL},
+                {"PING", 1, 1, NULL, "+PONG\r\n"},
+                {"AUTH", 2, 3, NULL, "+OK\r\n"},
+                {"SELECT", 2, 2, NULL, "+OK\r\n"},
+                {"CLIENT", 2, 4, NULL, "+OK\r\n"},
+                {"DOMAIN", 3, 3, answer_domain_command, NULL},
+                {"SENDER", 5, 5, answer_tenant_admission_query, NULL},
+                {"START", 1, 1, answer_kumod_started, NULL},
+                {"CLOSED", 5, 5, answer_closed_hosts_query, NULL},
+                {"BLOCKED", 1, 1, answer_blocked_requests_query, NULL},
+                {"OUTCOME", 7, 7, answer_outcome_of_attempt, NULL},
+                {"REPORT", 5, 5, answer_log_record, NULL}};
+
+void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {
+    char *words[WORDS_MAX + 1] = {0}; /* ends with NULL */
+    bool good =
+        reply->type == REDIS_REPLY_ARRAY && reply->elements > 0 && reply->elements <= WORDS_MAX;
+    for (size_t i = 0; good && i < reply->elements; i++) {
+        const struct redisReply *word = reply->element[i];
+        good = word->type == REDIS_REPLY_STRING && strlen(word->str) == (size_t)word->len;
+        words[i] = word->str;
+    }
+    for (size_t i = 0; good && i < sizeof requests / sizeof *requests; i++) {
+        if (reply->elements < requests[i].least || reply->elements > requests[i].most ||
+            strcasecmp(words[0], requests[i].verb) != 0) {
+            continue;
+        }
+        if (requests[i].text != NULL) {
+            client_append(client, "%s", requests[i].text);
+        } else {
+            requests[i].answer(service, client, words);
+        }
+        return;
+    }
+    append_error(client, "unknown command: this is slotshare-socket, and answers KumoMTA only");
+}

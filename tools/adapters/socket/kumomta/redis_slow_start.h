@@ -1,0 +1,18 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Back off and restart slowly after a receiver has refused a connection of KumoMTA.
+ *
+ * KumoMTA defers the message of a refused connection, by default for 20 minutes, and connects again
+ * at once. While slotshare's limit is still higher than what the receiver accepts, that would defer
+ * the whole queue within seconds. So each refusal takes one connection from that queue. It gets one
+ * back after 1 s, three after 2 s, and so on.
+ */
+#include "tools/adapters/socket/kumomta/redis_names.h"
+
+/** Note that the receiver has refused a connection of this queue. */
+void reduce_queue_connections(struct service *service, const char *binding, const char *site);
+
+/** Must a further lease of this name wait? */
+bool queue_is_in_slow_start(struct service *service, const char *text,
+                            const struct lease_name *name);

@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/adapters/socket/line/counting.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <slotshare/stat.h>
+
+#include "include/private/check.h"
+#include "tools/adapters/lib/sender_word.h"
+
+static void drop_quotas(struct limits_view *limits) {
+    unsigned kept = 0;
+    limits->can_count_later = true;
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (!bound_counts_accepted(at)) {
+            limits->can_count_later &=
+                !bound_counts_messages(at) || (at->admits && at->waiting == 0);
+            limits->bound[kept++] = *at;
+        }
+    }
+    limits->count = kept;
+}
+
+/* Only the library's queue gives turns and priority, and it counts all limits at once. So new mail
+ * that must wait for a rate limit pays its quotas there. A retry waits outside. */
+static bool can_count_quotas_before_data(const struct client *client) {
+    const struct request *request = &client->request;
+    const struct limits_view *limits = &client->limits;
+    bool has_quotas = false, all_have_room = true;
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (bound_counts_accepted(at)) {
+            has_quotas = true;
+            all_have_room &= bound_has_room(at, client->cost.recipients);
+        }
+    }
+
+    return request->staged && has_quotas &&
+           (limits->can_count_later || (request->is_retry && all_have_room));
+}
+
+static void set_cost_of_attempt(struct service *service, struct client *client,
+                                struct slotshare_connection to) {
+    const struct request_hooks *hooks = client->request.hooks;
+    if (hooks != NULL && hooks->price != NULL) {
+        client->cost = hooks->price(service, client, service->leases);
+    } else if (can_count_quotas_before_data(client)) {
+        client->cost.quotas = QUOTAS_BEFORE_DATA;
+    }
+
+    if (client->cost.recipients != count_recipients(&client->request)) {
+        struct slotshare_explanation why;
+        (void)explain_connection(service, &to, client->cost.recipients, &why, &client->limits);
+    }
+    if (client->cost.quotas == QUOTAS_COUNTED) {
+        drop_quotas(&client->limits);
+    }
+}
+
+enum counting choose_when_to_count_message(struct service *service, struct client *client,
+                                           struct slotshare_connection to) {
+    const struct request *request = &client->request;
+    struct limits_view *limits = &client->limits;
+    struct slotshare_explanation why;
+    *limits = (struct limits_view){0};
+    client->cost = (struct cost){.recipients = count_recipients(request)};
+    if (!request->attempt) {
+        return request->sends || request->recipients != 0 ? COUNT_NOW : COUNT_NEVER;
+    }
+
+    if (explain_connection(service, &to, client->cost.recipients, &why, limits) != SLOTSHARE_OK ||
+        limits->message_key == 0) {
+        return COUNT_NOW;
+    }
+    if (limits->message_key == strtoull(empty_if_null(request->counted), NULL, 16)) {
+        return COUNT_NEVER;
+    }
+
+    set_cost_of_attempt(service, client, to);
+    const unsigned recipients = client->cost.recipients;
+    const enum counting with_slot =
+        client->cost.quotas == QUOTAS_WITH_ATTEMPT ? COUNT_NOW : COUNT_APART;
+    if (!limits->can_count_later) {
+        return with_slot;
+    }
+    if (booking_find_exhausted_limit(NULL, limits, recipients) != NULL) {
+        return COUNT_BLOCKED;
+    }
+    return request->sends ? with_slot : COUNT_LATER;
+}
+
+void note_message_counted(struct service *service, const struct client *client) {
+    const struct request_hooks *hooks = client->request.hooks;
+    if (hooks != NULL && hooks->counted != NULL && client->limits.message_key != 0) {
+        hooks->counted(service, client);
+    }
+}
+
+int count_stage(slotshare *handle, struct slotshare_connection to, unsigned recipients,
+                int64_t stage, uint64_t *retry_ms) {
+    const enum slotshare_counting what = (enum slotshare_counting)(SLOTSHARE_COUNT_MESSAGE | stage);
+    int result;
+    do {
+        result = slotshare_count(handle, &to, recipients, what, retry_ms);
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    return result;
+}
+
+static int check_attempt(slotshare *handle, struct slotshare_connection to, unsigned recipients) {
+    int result;
+    do {
+        result = slotshare_private_check_message(handle, &to, recipients, SLOTSHARE_COUNT_ATTEMPT);
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    return result;
+}
+
+bool attempt_awaits_rate(struct service *service, const struct client *client,
+                         struct slotshare_connection to) {
+    const struct limits_view *limits = &client->limits;
+    const unsigned recipients = client->cost.recipients;
+    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+        if (bound_counts_messages(at) && !bound_counts_accepted(at) && !bound_is_pace(at) &&
+            !bound_has_room(at, recipients)) {
+            return check_attempt(service->segment.handle, to, recipients) == SLOTSHARE_FULL;
+        }
+    }
+    return false;
+}
+
+int count_message_of_lease(struct service *service, const struct client *client,
+                           struct lease *lease, uint64_t *retry_ms) {
+    slotshare *handle = service->segment.handle;
+    const struct request *request = &client->request;
+    const unsigned recipients = client->cost.recipients;
+    const int64_t stage =
+        client->cost.quotas == QUOTAS_WITH_ATTEMPT ? request->stage : SLOTSHARE_COUNT_ATTEMPT;
+    char *identity = line_lease_of(lease)->last_identity;
+    identity[0] = '\0';
+    if (request->sender == NULL && stage == 0) {
+        return slotshare_message_for(handle, lease->slots.slot[0], recipients, retry_ms);
+    }
+
+    struct slotshare_connection to = names_of_lease(lease);
+    if (request->sender != NULL) {
+        to.binding = sender_word_join(line_lease_of(lease)->binding, request->sender, identity);
+    }
+
+    return count_stage(handle, to, recipients, stage, retry_ms);
+}

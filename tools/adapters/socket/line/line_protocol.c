@@ -1,0 +1,828 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * The line protocol of slotshare-socket: parse each request of a client, and answer it at once or
+ * when a slot is free. docs/reference/socket-protocol.md describes the requests.
+ */
+#include "tools/adapters/socket/line/line_protocol.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+
+#include "conf/base/sender.h"
+#include "tools/adapters/lib/key_value.h"
+#include "tools/adapters/lib/sender_word.h"
+#include "tools/adapters/socket/base/backlog.h"
+#include "tools/adapters/socket/base/outcome.h"
+#include "tools/adapters/socket/line/counting.h"
+#include "tools/lib/safe_call.h"
+
+/* ---- parse a line ---- */
+
+#define AT(field) offsetof(struct request, field)
+static const struct key_value_row rows[] = {
+    {"binding=", KEY_VALUE_TEXT, AT(to.binding), 0, LINE_BYTES, 0},
+    {"sender=", KEY_VALUE_TEXT, AT(sender), 0, LINE_BYTES, 0},
+    {"domain=", KEY_VALUE_TEXT, AT(to.domain), 0, LINE_BYTES, 0},
+    {"host=", KEY_VALUE_TEXT, AT(to.host), 0, LINE_BYTES, 0},
+    {"message=", KEY_VALUE_TEXT, AT(message), 0, MESSAGE_BYTES - 1, 0},
+    {"recipient=", KEY_VALUE_TEXT, AT(recipient), 0, MESSAGE_BYTES - 1, 0},
+    {"id=", KEY_VALUE_TEXT, AT(id), 0, LINE_BYTES, 0},
+    {"ends=", KEY_VALUE_TEXT, AT(ends), 0, LINE_BYTES, 0},
+    {"alias=", KEY_VALUE_TEXT, AT(alias), 0, LINE_BYTES, 0},
+    {"counted=", KEY_VALUE_TEXT, AT(counted), 0, LINE_BYTES, 0},
+    {"wait=", KEY_VALUE_NUMBER, AT(wait_ms), 0, WAIT_MAX_S, 1000},
+    {"age=", KEY_VALUE_NUMBER, AT(age_ms), 0, INT32_MAX, 1000},
+    {"queued=", KEY_VALUE_NUMBER, AT(queued_ms), 0, INT32_MAX, 1000},
+    {"waiters=", KEY_VALUE_NUMBER, AT(waiters), 0, 1000000, 1},
+    {"recipients=", KEY_VALUE_NUMBER, AT(recipients), 1, RECIPIENTS_MAX, 1},
+    {"until=exit", KEY_VALUE_FLAG, AT(until_exit), 0, 0, 1},
+    {"until=close", KEY_VALUE_FLAG, AT(until_exit), 0, 0, 0},
+    {"untied", KEY_VALUE_FLAG, AT(untied), 0, 0, 1},
+    {"send", KEY_VALUE_FLAG, AT(sends), 0, 0, 1},
+    {"attempt", KEY_VALUE_FLAG, AT(attempt), 0, 0, 1},
+    {"burst", KEY_VALUE_FLAG, AT(burst), 0, 0, 1},
+    {"equal", KEY_VALUE_FLAG, AT(equal), 0, 0, 1},
+    {"staged", KEY_VALUE_FLAG, AT(staged), 0, 0, 1},
+    {"retry", KEY_VALUE_FLAG, AT(is_retry), 0, 0, 1},
+    {"stage=attempt", KEY_VALUE_FLAG, AT(stage), 0, 0, SLOTSHARE_COUNT_ATTEMPT},
+    {"stage=accepted", KEY_VALUE_FLAG, AT(stage), 0, 0, SLOTSHARE_COUNT_ACCEPTED},
+    {"result=accepted", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_ACCEPTED},
+    {"result=deferred", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_DEFERRED},
+    {"result=rejected", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_REJECTED},
+    {"result=unreachable", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_UNREACHABLE},
+    {0}};
+#undef AT
+
+/* Parse a line. @return NULL; or the invalid word. */
+static const char *parse_request_line(struct request *request, char *line) {
+    static const char reply[] = " reply=";
+    static const char blanks[] = " \t\r";
+    const bool has_reply = strncmp(line, "report ", strlen("report ")) == 0 ||
+                           strncmp(line, "outcome ", strlen("outcome ")) == 0;
+    char *last = has_reply ? strstr(line, reply) : NULL;
+    *request = (struct request){.outcome = MAIL_OUTCOMES};
+    if (last != NULL) { /* the only value with spaces: it lasts to the end of the line */
+        *last = '\0';
+        request->reply = last + strlen(reply);
+    }
+    line += strspn(line, blanks);
+    request->verb = strsep(&line, blanks);
+    return request->verb[0] != '\0' ? key_value_parse(rows, request, line, blanks)
+                                    : "an empty line";
+}
+
+/* ---- waits ---- */
+
+enum { POLL_MS = 20, IDLE_MS = 1000 };
+
+static int ms_until_deadline(const struct client *client) {
+    const int64_t left = client->deadline - service_clock();
+    return left > 0 ? (int)left : 0;
+}
+
+bool schedule_request_retry(struct service *service, struct client *client,
+                            void (*resume)(struct service *, struct client *)) {
+    client->resume = resume;
+    client->waits = client->polls = ms_until_deadline(client) > 0;
+    if (client->polls && service->poll_at == 0) {
+        service->poll_at = service_clock() + POLL_MS;
+    }
+    return client->polls;
+}
+
+/* ---- refusals ---- */
+
+/* Find the refusal after which this recipient's mail waits for a slot. NULL: none. */
+static struct refusal *find_awaited_host(struct service *service, const struct request *request) {
+    return refused_hosts_find_awaited(&service->refused, request->message, request->recipient);
+}
+
+/* Must the mail wait for another host? A delivery that is older than this process may have been
+ * refused by the previous one, and could now get to a backup or fallback host. */
+static bool may_wait_for_other_host(struct service *service, const struct request *request) {
+    const struct refusal *awaited = find_awaited_host(service, request);
+    return (request->age_ms > 0 && request->age_ms > service_clock() - service->started_at) ||
+           (awaited != NULL && !request->equal &&
+            strcasecmp(awaited->host, empty_if_null(request->to.host)) != 0);
+}
+
+static void store_refusal(struct service *service, const struct request *request) {
+    /* Exim tries fallback hosts only after all other deliveries of the message have ended. */
+    enum { REFUSED_S = 60, OF_ATTEMPT_S = 24 * 60 * 60 };
+    refused_hosts_record(&service->refused, request->message, request->recipient, request->to.host,
+                         request->attempt ? OF_ATTEMPT_S : REFUSED_S);
+}
+
+/* ---- answers ---- */
+
+static void answer_hello(struct service *service, struct client *client) {
+    (void)service;
+    client_append(client, "ok protocol=1 version=%s\n", slotshare_version());
+}
+
+/* Answer why limits cannot be asked. Only without a segment and a configuration can a client choose
+ * to deliver. This is the one answer to which clients may react so, so every other problem is a
+ * refusal, with its reason. */
+static void answer_limits_unavailable(struct service *service, struct client *client,
+                                      const char *refusal, int result) {
+    if (slotshare_must_hold(result)) {
+        service_handle_error(service, result);
+        client_append(client, "%s %s\n", refusal, service_error_text(service, result));
+    } else {
+        client_append(client, "error there is no segment\n");
+    }
+}
+
+/* retry_ms: when a rate limit may have capacity; UINT64_MAX: unknown */
+static void answer_limit_is_full(struct service *service, struct client *client, int result,
+                                 uint64_t retry_ms) {
+    char reason[2 * REASON_BYTES];
+    if (result == SLOTSHARE_ERECIPIENTS) {
+        explain_too_many_recipients(service->segment.handle, reason, sizeof reason);
+        client_append(client, "full 60000 %s\n", reason);
+    } else if (result != SLOTSHARE_FULL) {
+        answer_limits_unavailable(service, client, "full 1000", result);
+    } else if (retry_ms != UINT64_MAX) {
+        client_append(client, "full %llu\n", (unsigned long long)retry_ms);
+    } else {
+        client_append(client, "full\n");
+    }
+}
+
+static int count_clients_waiting_for_limit(const struct service *service,
+                                           const struct slotshare_explanation *why) {
+    const struct slotshare_limit *limit = &why->counter[why->decisive];
+    int count = 0;
+    for (const struct client *client = service->clients; client != NULL; client = client->next) {
+        count += client->waits && strcmp(client->counter, limit->counter) == 0;
+    }
+    return limit->waiting > count ? limit->waiting : count;
+}
+
+/* Count the clients that wait for a counter, and have their turns together with this request. */
+static int count_waiters_with_same_turn(const struct service *service,
+                                        const struct request *request, const char *counter) {
+    const char *own = empty_if_null(request->to.binding);
+    const bool by_sender = slotshare_uses_senders(service->segment.handle) == 1;
+    int count = 0;
+    for (const struct client *client = service->clients; client != NULL; client = client->next) {
+        if (client->waits && strcmp(client->counter, counter) == 0) {
+            const char *other = empty_if_null(client->request.to.binding);
+            count += by_sender
+                         ? strcmp(own, other) == 0
+                         : strcmp(identity_split(own).binding, identity_split(other).binding) == 0;
+        }
+    }
+    return count;
+}
+
+/* Do as many clients wait for the limit that refuses as this request tolerates? Only mail that
+ * waits gets its turn, so a campaign in Exim must leave room for the new mail of others. */
+static bool has_too_many_waiters(const struct service *service, const struct request *request,
+                                 const struct slotshare_explanation *why) {
+    const struct slotshare_limit *limit = &why->counter[why->decisive];
+    int64_t most =
+        request->burst ? max_waiters_for_new_mail(limit, request->waiters) : request->waiters;
+    if (request->burst && request->hooks != NULL &&
+        count_waiters_with_same_turn(service, request, limit->counter) < request->waiters) {
+        most *= 2;
+    }
+    return count_clients_waiting_for_limit(service, why) >= most;
+}
+
+/* Is a slot available for this connection, or worth waiting for? */
+static int check_availability(struct service *service, struct slotshare_connection to,
+                              const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    const int result = explain_connection(service, &to, 1, &why, &limits);
+    if (result != SLOTSHARE_OK || why.would_admit) {
+        return result;
+    }
+    const bool in_vain =
+        request->wait_ms > 0 && limits_find_futile(&limits, request->wait_ms) != NULL;
+    return in_vain || has_too_many_waiters(service, request, &why) ? SLOTSHARE_FULL : result;
+}
+
+int check_slot_availability(struct service *service, const struct request *request) {
+    return check_availability(service, names_for_limits(service, request), request);
+}
+
+int check_any_host_has_slot(struct service *service, struct client *client) {
+    struct slotshare_connection to = client->request.to;
+    char none[] = "";
+    char *rest = to.host != NULL ? client->line + (to.host - client->line) : none;
+    int result = SLOTSHARE_FULL;
+    to.host = strtok_r(NULL, ",", &rest);
+    do {
+        result = check_availability(service, to, &client->request);
+        to.host = strtok_r(NULL, ",", &rest);
+    } while (result == SLOTSHARE_FULL && to.host != NULL);
+    return result;
+}
+
+/* Answer "look": is a slot available for any of the hosts? A message that is retried was not
+ * refused yet. */
+static void answer_slot_availability_query(struct service *service, struct client *client) {
+    struct refusal *refusal = NULL;
+    while ((refusal = refused_hosts_next(&service->refused, client->request.message, refusal)) !=
+           NULL) {
+        refusal->until = 0;
+    }
+    recipient_count_add(&service->looks, client->request.message, client->request.to.domain,
+                        client->pid);
+    const int result = check_any_host_has_slot(service, client);
+    if (result == SLOTSHARE_FULL) {
+        backlog_note_message_waiting(service, &client->request);
+    }
+    if (result == SLOTSHARE_OK || result == SLOTSHARE_FULL) {
+        client_append(client, result == SLOTSHARE_OK ? "yes\n" : "no\n");
+    } else {
+        answer_limits_unavailable(service, client, "no", result);
+    }
+}
+
+static void answer_recipient_count(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    client_append(client, "ok %u\n",
+                  recipient_count_get(&service->looks, request->message, request->to.domain));
+}
+
+/* Refuse an attempt, and name the limit that it will probably wait for longest. */
+static void answer_full_with_limit_key(struct service *service, struct client *client) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    const int result = read_limits_of_request(service, &client->request, &why, &limits);
+    if (result != SLOTSHARE_OK) {
+        answer_limits_unavailable(service, client, "full 1000", result);
+        return;
+    }
+    const struct bound *futile = limits_find_futile(&limits, 0);
+    if (futile != NULL) {
+        client_append(client, "full %" PRId64 " limit=%" PRIx64 "%s\n",
+                      futile == limits_find_exhausted_rate(&limits, 0) ? futile->retry_ms : 0,
+                      futile->id, futile->is_closed ? " closed" : "");
+        return;
+    }
+    const struct slotshare_limit *limit = &why.counter[why.decisive];
+    for (uint32_t i = 0; i < why.count; i++) {
+        if (!why.counter[i].would_admit && why.counter[i].limit < limit->limit) {
+            limit = &why.counter[i];
+        }
+    }
+    client_append(client, "full 0 limit=%" PRIx64 "\n", limits_hash_name(limit->counter));
+}
+
+static void refuse_slot(struct service *service, struct client *client, int result,
+                        uint64_t retry_ms) {
+    if (client->request.hooks != NULL) {
+        client->request.hooks->refused(service, client, result);
+        return;
+    }
+    if (result == SLOTSHARE_FULL) {
+        backlog_note_message_waiting(service, &client->request);
+    }
+    if (slotshare_must_hold(result)) {
+        store_refusal(service, &client->request);
+    }
+    if (result == SLOTSHARE_FULL && client->request.attempt) {
+        answer_full_with_limit_key(service, client);
+    } else {
+        answer_limit_is_full(service, client, result, retry_ms);
+    }
+}
+
+struct lease *find_own_lease(const struct service *service, const struct client *client) {
+    const char *id = client->request.id;
+    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
+        const bool own = lease->client == client ||
+                         (lease->process != NULL && lease->process->pid == client->pid);
+        if (!lease_is_over(lease) && own &&
+            (id != NULL ? strcmp(lease->id, id) == 0 : !lease_is_tied(lease))) {
+            return lease;
+        }
+    }
+    return NULL;
+}
+
+/* The same, if its slot is still valid. */
+static struct lease *find_lease_with_valid_slot(const struct service *service,
+                                                const struct client *client) {
+    struct lease *lease = find_own_lease(service, client);
+    return lease != NULL && lease->segment == service->segment.generation &&
+                   service->segment.handle != NULL
+               ? lease
+               : NULL;
+}
+
+static void answer_with_lease(struct service *service, struct client *client, struct lease *lease) {
+    const struct request *request = &client->request;
+    const bool owes_quotas = client->cost.quotas == QUOTAS_BEFORE_DATA;
+    if (client->counting == COUNT_LATER || owes_quotas) {
+        booking_reserve(&lease->booking, &client->limits, client->cost.recipients);
+    }
+    if (client->counting == COUNT_NOW || client->counting == COUNT_APART) {
+        booking_keep_quotas(&lease->booking);
+        note_message_counted(service, client);
+    }
+
+    client_append(client, "ok %s", lease->id);
+    if (owes_quotas) { /* no key, because the next attempt must count again */
+        client_append(client, " stages=%saccepted",
+                      client->counting == COUNT_LATER ? "attempt," : "");
+    } else if (client->limits.message_key != 0) {
+        client_append(client, " %s=%" PRIx64, client->counting == COUNT_LATER ? "due" : "counted",
+                      client->limits.message_key);
+    }
+    client_append(client, "\n");
+
+    backlog_note_slot_granted(service, request);
+    if (request->hooks == NULL && !request->staged) {
+        backlog_note_sent(service, request);
+    } else if (request->hooks != NULL && request->hooks->granted != NULL) {
+        request->hooks->granted(service, client, lease);
+    }
+}
+
+static bool count_may_succeed_in_time(const struct client *client, int result, uint64_t retry_ms) {
+    return result == SLOTSHARE_FULL &&
+           (retry_ms == UINT64_MAX || retry_ms <= (uint64_t)ms_until_deadline(client));
+}
+
+/* The second half of COUNT_APART. */
+static void count_and_answer_with_lease(struct service *service, struct client *client) {
+    struct lease *lease = find_lease_with_valid_slot(service, client);
+    uint64_t retry_ms = UINT64_MAX;
+    if (lease == NULL) {
+        refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
+        return;
+    }
+
+    const int result = count_message_of_lease(service, client, lease, &retry_ms);
+    if (result == SLOTSHARE_OK) {
+        lease->until = INT64_MAX;
+        answer_with_lease(service, client, lease);
+    } else if (!count_may_succeed_in_time(client, result, retry_ms) ||
+               !schedule_request_retry(service, client, count_and_answer_with_lease)) {
+        lease_end(service, lease);
+        refuse_slot(service, client, result, retry_ms);
+    }
+}
+
+static void close_receipt(struct lease *lease) {
+    receipt_close(&line_lease_of(lease)->receipt);
+}
+
+static void grant_lease(struct service *service, struct client *client, slotshare_slot slot) {
+    static const struct lease_kind kind = {.size = sizeof(struct line_lease),
+                                           .free_own_fields = close_receipt};
+    const struct site_slots slots = {.count = 1, .slot = {slot}};
+    struct refusal *awaited = find_awaited_host(service, &client->request);
+    struct lease *lease =
+        lease_add(service, &service->leases, &kind, client, client->request.until_exit != 0);
+    if (awaited != NULL && !client->request.equal) {
+        awaited->recipient = 0; /* if the host is down, the next one can get the mail */
+    }
+    if (lease == NULL) {
+        (void)slotshare_release(service->segment.handle, slot);
+        client_append(client, "error the process has ended, or out of memory\n");
+        return;
+    }
+
+    lease_set_slots(service, lease, &slots);
+    const struct slotshare_connection to = names_for_limits(service, &client->request);
+    struct line_lease *own = line_lease_of(lease);
+    memcpy(own->binding, identity_split(to.binding).binding, sizeof own->binding);
+    (void)snprintf(own->identity, sizeof own->identity, "%s", empty_if_null(to.binding));
+    (void)snprintf(own->domain, sizeof own->domain, "%s", empty_if_null(to.domain));
+    (void)snprintf(own->host, sizeof own->host, "%s", empty_if_null(to.host));
+    (void)snprintf(lease->id, sizeof lease->id, "%llu", (unsigned long long)++service->last_id);
+
+    if (client->counting != COUNT_APART) {
+        answer_with_lease(service, client, lease);
+        return;
+    }
+    memcpy(client->lease_id, lease->id, sizeof client->lease_id);
+    client->request.id = client->lease_id;
+    lease->until = client->deadline + IDLE_MS; /* in case the client gives up */
+    count_and_answer_with_lease(service, client);
+}
+
+static void finish_acquire(struct service *service, struct client *client, int result,
+                           slotshare_slot slot, uint64_t retry_ms) {
+    if (result == SLOTSHARE_OK) {
+        grant_lease(service, client, slot);
+    } else {
+        refuse_slot(service, client, result, retry_ms);
+    }
+}
+
+/* If the segment was replaced, open the new one. */
+static int try_acquire(struct service *service, const struct client *client,
+                       struct slotshare_connection *to, slotshare_slot *slot) {
+    const unsigned recipients = client->cost.recipients;
+    int result = SLOTSHARE_EGONE;
+    for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
+        result = service_ensure_segment_open(service);
+        if (result == SLOTSHARE_OK) {
+            do {
+                result = client->counting == COUNT_NOW
+                             ? slotshare_acquire_for(service->segment.handle, to, recipients, slot,
+                                                     0, -1)
+                             : slotshare_acquire(service->segment.handle, to, slot);
+            } while (result == SLOTSHARE_ENAME && omit_invalid_name(service->segment.handle, to));
+        }
+        service_handle_error(service, result);
+    }
+    return result;
+}
+
+static int begin_wait(struct service *service, struct client *client,
+                      const struct slotshare_connection *to) {
+    const int left = ms_until_deadline(client);
+    const int wait_ms = client->request.burst && left > BURST_SLICE_MS ? BURST_SLICE_MS : left;
+    return client->counting == COUNT_NOW
+               ? slotshare_queue_add_for(service->segment.queue, to, client->cost.recipients,
+                                         client, wait_ms)
+               : slotshare_queue_add(service->segment.queue, to, client, wait_ms);
+}
+
+/* Should a refused client get its answer at once? why: has the limit that has refused it */
+static bool waiting_is_futile(struct service *service, const struct client *client,
+                              struct slotshare_connection to,
+                              const struct slotshare_explanation *why) {
+    const struct request *request = &client->request;
+    struct slotshare_explanation all;
+    struct limits_view refusing, limits;
+    limits_from_explanation(service->segment.handle, &to, why, &refusing);
+    if (!request->attempt) {
+        /* For a rate limit of connections, only a process of one delivery gets its answer at once,
+         * because other clients may ask again at once. */
+        const struct bound *rate = limits_find_exhausted_rate(&refusing, request->wait_ms);
+        return rate != NULL && (request->until_exit || bound_counts_messages(rate));
+    }
+    if (explain_connection(service, &to, client->cost.recipients, &all, &limits) != SLOTSHARE_OK) {
+        return false;
+    }
+    const bool is_new = client->counter[0] == '\0'; /* has not waited yet */
+    if (is_new && request->waiters > 0 && has_too_many_waiters(service, request, &all)) {
+        return true;
+    }
+    /* Unless the message is counted with the slot, its rate limits do not matter. */
+    return limits_find_closed(&limits) != NULL ||
+           limits_find_exhausted_rate(client->counting == COUNT_NOW ? &limits : &refusing,
+                                      ms_until_deadline(client)) != NULL;
+}
+
+void answer_take_slot(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    struct slotshare_connection to = names_for_limits(service, request);
+    struct slotshare_explanation why;
+    slotshare_slot slot = {0};
+    uint64_t retry_ms = UINT64_MAX;
+    if (may_wait_for_other_host(service, request)) {
+        refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
+        return;
+    }
+
+    client->counting = choose_when_to_count_message(service, client, to);
+    if (client->counting == COUNT_APART &&
+        limits_find_futile(&client->limits, ms_until_deadline(client)) != NULL) {
+        refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
+        return;
+    }
+    if (client->counting == COUNT_BLOCKED ||
+        (client->counting == COUNT_APART && attempt_awaits_rate(service, client, to))) {
+        if (!schedule_request_retry(service, client, answer_take_slot)) {
+            refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
+        }
+        return;
+    }
+
+    const int result = try_acquire(service, client, &to, &slot);
+    if (result == SLOTSHARE_FULL &&
+        slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
+        const struct slotshare_limit *limit = &why.counter[0];
+        if (ms_until_deadline(client) > 0 && !waiting_is_futile(service, client, to, &why) &&
+            begin_wait(service, client, &to) == SLOTSHARE_OK) {
+            client->waits = true;
+            backlog_note_message_waiting(service, request);
+            memcpy(client->counter, limit->counter, sizeof client->counter);
+            client->takes =
+                request->burst ? count_acquires(service->segment.handle, client->counter) : 0;
+            return;
+        }
+        retry_ms = limit->seconds != 0 ? limit->retry_ms : UINT64_MAX;
+    }
+    finish_acquire(service, client, result, slot, retry_ms);
+}
+
+void finish_waiting_request(struct service *service, struct client *client, int result,
+                            slotshare_slot slot) {
+    client->waits = client->polls = false;
+    const bool advances =
+        result == SLOTSHARE_FULL && client->request.burst &&
+        (count_acquires(service->segment.handle, client->counter) != client->takes ||
+         request_waits_only_for_pace(service, &client->request));
+    if (advances ||
+        result == SLOTSHARE_ERECIPIENTS) { /* only the queue knows the latter's reason */
+        answer_take_slot(service, client);
+    } else if (result == SLOTSHARE_OK && client->counting == COUNT_LATER &&
+               choose_when_to_count_message(service, client,
+                                            names_for_limits(service, &client->request)) !=
+                   COUNT_LATER) { /* others have used the capacity meanwhile */
+        (void)slotshare_release(service->segment.handle, slot);
+        answer_take_slot(service, client);
+    } else {
+        finish_acquire(service, client, result, slot, UINT64_MAX);
+    }
+}
+
+static void answer_unknown_slot_id(struct client *client) {
+    client_append(client, "error no such slot\n");
+}
+
+/* Answer "tie": release the newest slot (or id) only after this connection has ended. */
+static void answer_tie_slot_to_connection(struct service *service, struct client *client) {
+    const char *text = client->request.ends;
+    struct lease *lease = find_own_lease(service, client);
+    struct connection_ends ends;
+    if (lease == NULL) {
+        answer_unknown_slot_id(client);
+    } else if (text == NULL || !connection_parse_endpoints(&ends, text)) {
+        client_append(client, "error ends=LOCALADDRESS,PORT,REMOTEADDRESS,PORT\n");
+    } else if (connection_state(&ends) == CONNECTION_UNKNOWN) {
+        client_append(client, "error cannot ask the kernel for connections: %s\n", strerror(errno));
+    } else {
+        lease_tie(service, lease, &ends);
+        client_append(client, "ok\n");
+    }
+}
+
+/* Find the lease that is tied to the connection in the request, of any client. The kernel reports
+ * open connections, so no slot in use is released. NULL: none. */
+static struct lease *find_lease_of_connection(const struct service *service, const char *text) {
+    struct connection_ends ends;
+    struct lease *lease = connection_parse_endpoints(&ends, text) ? service->leases : NULL;
+    while (lease != NULL &&
+           (!lease_is_tied(lease) || memcmp(&lease->ends, &ends, sizeof ends) != 0)) {
+        lease = lease->next;
+    }
+    return lease;
+}
+
+static void answer_release_slot(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    struct lease *lease =
+        request->ends != NULL ? find_lease_of_connection(service, request->ends) : NULL;
+    lease = lease != NULL ? lease : find_own_lease(service, client);
+    if (request->ends == NULL && !request->untied && (lease == NULL || request->id == NULL)) {
+        answer_unknown_slot_id(client);
+        return;
+    }
+    while (lease != NULL) {
+        lease_end(service, lease);
+        lease = request->untied ? find_own_lease(service, client) : NULL;
+    }
+    (void)lease_sweep(service, &service->leases);
+    client_append(client, "ok\n");
+}
+
+/* Report a reply to a closed connection with these names. Exim has several events about one reply,
+ * so a message reports each host once in a while. */
+static int report_reply_of_closed_connection(struct service *service,
+                                             const struct request *request) {
+    enum { REPORTED_S = 10 };
+    const char *host = empty_if_null(request->to.host);
+    int result = service_ensure_segment_open(service);
+    if (result == SLOTSHARE_OK &&
+        refused_hosts_find_awaited(&service->reported, request->message, host) == NULL) {
+        const struct slotshare_connection to = names_for_limits(service, request);
+        result = slotshare_report_for(service->segment.handle, NULL, &to, report_flags(request),
+                                      request->reply);
+    }
+    if (result > SLOTSHARE_REPLY_OTHER) {
+        refused_hosts_record(&service->reported, request->message, host, host, REPORTED_S);
+    }
+    return result;
+}
+
+/* The reply is about the last message of the connection. */
+static int report_reply_of_lease(struct service *service, const struct request *request,
+                                 struct lease *lease) {
+    slotshare *handle = service->segment.handle;
+    struct slotshare_connection to = names_of_lease(lease);
+    if (line_lease_of(lease)->last_identity[0] != '\0') {
+        to.binding = line_lease_of(lease)->last_identity;
+    }
+
+    int result;
+    do {
+        result = slotshare_report_for(handle, &lease->slots.slot[0], &to, report_flags(request),
+                                      request->reply);
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    return result;
+}
+
+static bool has_names(const struct request *request) {
+    return request->to.binding != NULL || request->to.domain != NULL || request->to.host != NULL;
+}
+
+/* Answer "report": of the slot, or of a closed connection with these names. */
+void answer_smtp_reply_report(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    const bool named = has_names(request);
+    struct lease *lease = named ? NULL : find_lease_with_valid_slot(service, client);
+    if (request->reply == NULL) {
+        client_append(client, "error reply=TEXT is missing\n");
+        return;
+    }
+    if (!named && lease == NULL) {
+        answer_unknown_slot_id(client);
+        return;
+    }
+    const int result = named ? report_reply_of_closed_connection(service, request)
+                             : report_reply_of_lease(service, request, lease);
+    if (result < 0) {
+        client_append(client, "error %s\n", service_error_text(service, result));
+    } else {
+        client_append(client, "ok\n");
+    }
+}
+
+static void answer_outcome(struct service *service, struct client *client) {
+    struct request *request = &client->request;
+    struct lease *lease = find_own_lease(service, client);
+    if (request->outcome == MAIL_OUTCOMES) {
+        client_append(client,
+                      "error result=accepted, deferred, rejected or unreachable is missing\n");
+    } else if (lease == NULL) {
+        answer_unknown_slot_id(client);
+    } else {
+        if (request->outcome == MAIL_DEFERRED && empty_if_null(request->reply)[0] == '4') {
+            receipt_refund(&line_lease_of(lease)->receipt, service->segment.handle, 0,
+                           REFUND_SENDER_NEVER);
+        }
+        close_receipt(lease);
+
+        struct request attempt = *request;
+        attempt.to = names_of_lease(lease);
+        record_outcome(service, &attempt, (enum mail_outcome)request->outcome);
+        client_append(client, "ok\n");
+    }
+}
+
+/* Answer "send": may a message be sent now in the connection of this slot? */
+void answer_send_request(struct service *service, struct client *client) {
+    struct request *request = &client->request;
+    struct lease *lease = find_lease_with_valid_slot(service, client);
+    uint64_t retry_ms = 0;
+    if (lease == NULL) {
+        answer_unknown_slot_id(client);
+        return;
+    }
+
+    const bool is_due = booking_is_reserved(&lease->booking);
+    client->cost = (struct cost){.recipients = count_recipients(request)};
+    if (request->hooks != NULL && request->hooks->price != NULL) {
+        struct slotshare_explanation why;
+        (void)read_limits_of_request(service, request, &why, &client->limits);
+        client->cost = request->hooks->price(service, client, NULL);
+    } else if (request->recipients == 0 && is_due) {
+        client->cost.recipients = lease->booking.recipients;
+    }
+
+    close_receipt(lease);
+    const int result = count_message_of_lease(service, client, lease, &retry_ms);
+    if (result == SLOTSHARE_OK && request->stage == SLOTSHARE_COUNT_ACCEPTED) {
+        receipt_open(&line_lease_of(lease)->receipt, service->segment.handle);
+    }
+    if (count_may_succeed_in_time(client, result, retry_ms) &&
+        schedule_request_retry(service, client, answer_send_request)) {
+        return;
+    }
+    if (result != SLOTSHARE_OK && request->hooks != NULL) {
+        lease_end(service, lease);
+        request->hooks->refused(service, client, result);
+        return;
+    }
+    if (result != SLOTSHARE_OK && is_due) {
+        request->attempt = true;
+        store_refusal(service, request);
+    }
+
+    if (result == SLOTSHARE_OK && request->stage == SLOTSHARE_COUNT_ATTEMPT) {
+        booking_keep_quotas(&lease->booking);
+    } else {
+        booking_cancel(&lease->booking);
+    }
+    if (result == SLOTSHARE_OK) {
+        note_message_counted(service, client);
+        client_append(client, "ok\n");
+    } else {
+        answer_limit_is_full(service, client, result, retry_ms);
+    }
+}
+
+int retry_waiting_requests(struct service *service) {
+    if (service->poll_at != 0 && service->poll_at <= service_clock()) {
+        struct client *oldest[CLIENTS_MAX];
+        size_t count = 0;
+        service->poll_at = 0;
+        for (struct client *client = service->clients; client != NULL; client = client->next) {
+            if (client->polls) {
+                oldest[count++] = client;
+            }
+        }
+        while (count > 0) {
+            struct client *client = oldest[--count];
+            if (client->polls) { /* the loss of the segment ends all waits */
+                client->waits = client->polls = false;
+                client->resume(service, client);
+                client_serve(service, client);
+            }
+        }
+    }
+    return service->poll_at != 0 ? POLL_MS : IDLE_MS;
+}
+
+static void answer_list_refused_hosts(struct service *service, struct client *client) {
+    const char *between = "";
+    struct refusal *refusal = NULL;
+    while ((refusal = refused_hosts_next(&service->refused, client->request.message, refusal)) !=
+           NULL) {
+        if (client->out_length + HOST_BYTES + 2 < sizeof client->out) {
+            client_append(client, "%s%s", between, refusal->host);
+            between = ",";
+        }
+    }
+    client_append(client, "\n");
+}
+
+/* Answer "waits". A client can skip a host that was refused for another recipient, so that is a
+ * refusal for this one, too. */
+static void answer_whether_recipient_waits(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+    bool waits = find_awaited_host(service, request) != NULL;
+    struct refusal *refusal = NULL;
+    while (!waits && request->recipient != NULL &&
+           (refusal = refused_hosts_next(&service->refused, request->message, refusal)) != NULL) {
+        waits = strcasecmp(refusal->host, empty_if_null(request->to.host)) == 0;
+    }
+    if (refusal != NULL) {
+        store_refusal(service, request);
+    }
+    client_append(client, waits ? "yes\n" : "no\n");
+}
+
+/* Answer "haraka", with which the plugin says how many messages it has parked in one line. */
+static void answer_backlog_of_haraka(struct service *service, struct client *client) {
+    service->server = "Haraka";
+    (void)service_ensure_segment_open(service);
+    backlog_replace(service, &client->request);
+    client_append(client, "ok\n");
+}
+
+void dispatch_line_request(struct service *service, struct client *client) {
+    static const struct {
+        const char *verb;
+        void (*answer)(struct service *, struct client *);
+    } verbs[] = {{"hello", answer_hello},
+                 {"look", answer_slot_availability_query},
+                 {"take", answer_take_slot},
+                 {"send", answer_send_request},
+                 {"tie", answer_tie_slot_to_connection},
+                 {"report", answer_smtp_reply_report},
+                 {"outcome", answer_outcome},
+                 {"give", answer_release_slot},
+                 {"refused", answer_list_refused_hosts},
+                 {"waits", answer_whether_recipient_waits},
+                 {"looks", answer_recipient_count},
+                 {"haraka", answer_backlog_of_haraka}};
+    const char *wrong = parse_request_line(&client->request, client->line);
+    if (wrong != NULL) {
+        client_append(client, "error invalid: %.200s\n", wrong);
+        return;
+    }
+    struct request *request = &client->request;
+    if (strcmp(request->verb, "report") != 0 || has_names(request)) {
+        request->to.binding =
+            sender_word_join(request->to.binding, request->sender, request->identity);
+    }
+    client->deadline = service_clock() + client->request.wait_ms;
+    client->counter[0] = '\0';
+    for (size_t i = 0; i < sizeof verbs / sizeof verbs[0]; i++) {
+        if (strcmp(client->request.verb, verbs[i].verb) == 0) {
+            verbs[i].answer(service, client);
+            return;
+        }
+    }
+    client_append(client,
+                  "error no such verb: hello, look, take, send, tie, report, give, refused, "
+                  "waits, looks, outcome\n");
+}

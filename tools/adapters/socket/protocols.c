@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: MIT */
+/* Cut a client's input into requests, and pass each to the layer that answers it. */
+#include "tools/adapters/socket/protocols.h"
+
+#include <hiredis.h>
+#include <string.h>
+
+#include "tools/adapters/exim/service/exim.h"
+#include "tools/adapters/socket/kumomta/kumomta.h"
+#include "tools/adapters/socket/line/line_protocol.h"
+
+/* ---- lines ---- */
+
+void answer_line(struct service *service, struct client *client) {
+    if (strncmp(client->line, "exim ", strlen("exim ")) == 0) {
+        exim_answer(service, client, client->line + strlen("exim "));
+    } else {
+        dispatch_line_request(service, client);
+    }
+}
+
+/* Answer the next line. @return false: there is no complete one. */
+static bool answer_next_line_request(struct service *service, struct client *client) {
+    char *end = memchr(client->in, '\n', client->in_length);
+    if (client->in_length == 0 ||
+        (end == NULL && !client->ended && client->in_length < sizeof client->in)) {
+        return false;
+    }
+    /* The last line may lack its newline. Of a line that is too long, answer the beginning, and
+     * ignore the rest: it can be a receiver's text, and is no request. */
+    size_t length = end != NULL ? (size_t)(end - client->in) : client->in_length;
+    memcpy(client->line, client->in, length);
+    client->line[length] = '\0';
+    size_t used = length + (end != NULL);
+    client->in_length -= used;
+    memmove(client->in, client->in + used, client->in_length);
+    if (!client->answered) {
+        answer_line(service, client);
+    }
+    client->answered = end == NULL;
+    return true;
+}
+
+static void cancel_line_wait(struct service *service, struct client *client) {
+    if (client->waits && service->segment.queue != NULL) {
+        (void)slotshare_queue_cancel(service->segment.queue, client);
+    }
+}
+
+static void refuse_line_wait(struct service *service, struct client *client, int result) {
+    cancel_line_wait(service, client);
+    finish_waiting_request(service, client, result, (slotshare_slot){0});
+}
+
+const struct protocol line_protocol = {.answer_next = answer_next_line_request,
+                                       .refuse_wait = refuse_line_wait,
+                                       .forget = cancel_line_wait};
+
+/* ---- Redis ---- */
+
+/* Answer the next request in Redis's protocol. Ignore the rest if the client violates it. */
+static bool answer_next_redis_request(struct service *service, struct client *client) {
+    void *reply = NULL;
+    int result = redisReaderGetReply(client->reader, &reply);
+    if (result == REDIS_OK && reply == NULL && client->in_length > 0) {
+        result = client->reader->len - client->reader->pos > LINE_BYTES
+                     ? REDIS_ERR
+                     : redisReaderFeed(client->reader, client->in, client->in_length);
+        client->in_length = 0;
+        result = result == REDIS_OK ? redisReaderGetReply(client->reader, &reply) : result;
+    }
+    if (result != REDIS_OK) {
+        client->ended = true;
+        client->in_length = 0;
+    } else if (reply != NULL) {
+        redis_answer(service, client, reply);
+        freeReplyObject(reply);
+    }
+    return result == REDIS_OK && reply != NULL;
+}
+
+/* KumoMTA can give up a request, and then uses the connection for the next one. */
+static bool interrupt_redis_wait(struct service *service, struct client *client) {
+    if (client->in_length == 0 && client->reader->pos >= client->reader->len) {
+        return false;
+    }
+    redis_cancel_pending_lease(service, client, true);
+    return true;
+}
+
+static void forget_redis_client(struct service *service, struct client *client) {
+    if (client->waits) {
+        redis_cancel_pending_lease(service, client, false);
+    }
+    service->holdings->redis_clients--;
+    redisReaderFree(client->reader);
+}
+
+const struct protocol redis_protocol = {.answer_next = answer_next_redis_request,
+                                        .interrupt_wait = interrupt_redis_wait,
+                                        .forget = forget_redis_client};

@@ -1,5 +1,0 @@
-# slotshare-socket: slots over a Unix socket. Uses only the public headers of the library.
-file(GLOB_RECURSE sources CONFIGURE_DEPENDS *.c)
-slotshare_program(slotshare_socket slotshare-socket ${sources} LIBS slotshare_dep::hiredis m)
-configure_file(slotshare-socket.service.in slotshare-socket.service @ONLY)
-install(FILES ${CMAKE_CURRENT_BINARY_DIR}/slotshare-socket.service DESTINATION lib/systemd/system)
