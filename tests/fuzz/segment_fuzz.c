@@ -15,8 +15,8 @@
 #include "conf/conf.h"
 #include "shm/api/handle.h"
 #include "shm/api/owners/reclaim_dead.h"
-#include "tests/control_open.h"
 #include "tests/fuzz/fuzz.h"
+#include "tests/kit/c/control_open.h"
 
 enum { PATIENCE_S = 120, HELD_MAX = 64, PATHS = 600 };
 

@@ -1,7 +1,7 @@
 # slotshare-watcher: holds the slots of Postfix's connections. Only Postfix starts it.
 file(GLOB_RECURSE sources CONFIGURE_DEPENDS *.c)
 list(FILTER sources EXCLUDE REGEX "/main\\.c$")
-add_library(slotshare_watcher_parts STATIC ${sources}) # also for tests/watcher
+add_library(slotshare_watcher_parts STATIC ${sources}) # also for tests/adapters/postfix/watcher
 target_link_libraries(slotshare_watcher_parts PUBLIC slotshare_service slotshare_postfix_lib)
 add_executable(slotshare_watcher main.c)
 target_link_libraries(slotshare_watcher PRIVATE slotshare_watcher_parts)

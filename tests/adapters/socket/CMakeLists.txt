@@ -1,0 +1,10 @@
+# slotshare-socket and its clients, without a mail server.
+if(NOT SLOTSHARE_SANITIZE)
+    add_library(skip_time MODULE skip_time.c)
+    target_link_libraries(skip_time PRIVATE slotshare_options)
+    set_target_properties(skip_time PROPERTIES PREFIX "" LIBRARY_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
+endif()
+slotshare_find_tests(AS tools)
+slotshare_label(quick test_tools_socket test_tools_node)
+slotshare_long(80 test_tools_socket_kumomta)
+slotshare_long(25 test_tools_socket)

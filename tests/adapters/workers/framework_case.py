@@ -1,0 +1,65 @@
+# SPDX-License-Identifier: MIT
+"""What the tests of Django and nodemailer share: a relay on loopback that wants TLS and a login, and the limits for it."""
+import socket
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+from kit.fake_receiver import Dialogue, Receiver
+from kit.paths import SOURCE
+
+TOOLS = Path(subprocess.check_output([SOURCE / "tools/setup", "--folder"], text=True).strip())
+RELAY = "127.0.0.1"
+
+
+def addresses(count):
+    return [f"{number}@example.org" for number in range(count)]
+
+
+class FrameworkCase(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.config, self.certificate = self.folder / "slotshare.ini", self.folder / "relay.pem"
+        self.relay = Receiver(port=0, message_s=0, closes_s=0.01, passwords={"me": "secret"}).listen(RELAY)
+        self.addCleanup(self.relay.close)
+        self.new_certificate()
+        self.set_limits("connections = 1")
+
+    def set_limits(self, lines):
+        self.config.write_text(f'[node]\ndirectory = {self.folder}\nstate = {self.folder}\ncounters = 64\n[host "{RELAY}"]\n{lines}\n')
+
+    def new_certificate(self):
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=relay", "-keyout", self.certificate,
+                        "-out", self.certificate, "-addext", f"subjectAltName=IP:{RELAY}"], check=True, capture_output=True)
+        self.relay.use_certificate(self.certificate)
+
+    def start(self, *command, **options):
+        process = self.enterContext(subprocess.Popen(command, text=True, **options))
+        self.addCleanup(process.terminate)
+        return process
+
+    def deferred_logins(self, *numbers):
+        """Return a context in which these logins get a 454. The first has the number 1."""
+        return self.faulty_logins(lambda _: "454 4.7.0 later", numbers)
+
+    def dropped_logins(self, *numbers):
+        def hang_up(dialogue):
+            dialogue.socket.shutdown(socket.SHUT_WR)
+            raise ConnectionResetError
+        return self.faulty_logins(hang_up, numbers)
+
+    def faulty_logins(self, fault, numbers):
+        logins, accept = iter(range(1, 10**9)), Dialogue.smtp_auth
+        return mock.patch.object(Dialogue, "smtp_auth",
+                                 lambda dialogue, text: fault(dialogue) if next(logins) in numbers else accept(dialogue, text))
+
+    def arrived(self):
+        return sorted(address for mail in self.relay.mails for address in mail.recipients)
+
+    def take_mail(self):
+        """Return all that must be the same without and with slotshare, and forget it."""
+        mails, self.relay.mails = self.relay.mails, []
+        return sorted((mail.sender, mail.recipients, mail.text, mail.session.tls, mail.session.login, mail.session.helo,
+                       mail.session.source) for mail in mails)

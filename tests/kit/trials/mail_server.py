@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: MIT
+"""What all mail servers of the comparison have in common.
+
+A subclass has these methods, besides those for the queue commands that its sites use:
+
+    fetch(cache, release)   return a directory with the unpacked server
+    configure(**settings)   write the site's configuration
+    turn_on()               add slotshare, as its manual says
+    start(), queued()
+"""
+
+import math
+import os
+import re
+import smtplib
+import socket
+
+from kit.members import Bridge
+from kit.namespaces import ENVIRONMENT
+from kit.polling import poll
+from kit.trials import fates
+
+CONFIG = "/etc/slotshare/slotshare.ini"
+SEGMENT = "/run/slotshare/slotshare.seg"
+OUTPUT = "/var/log/output.log"
+
+
+class MailServer:
+    own = ()  # directories in which this machine may have the files of its own mail server
+    logs = (OUTPUT,)
+    compares_attempts = False  # whether a site also fails if a receiver is asked much more often
+    queue_id = ""  # a pattern for the id in the reply to a submission
+
+    def __init__(self, host, options):
+        self.host, self.options = host, options
+        self.net = host.addresses[0].rpartition(".")[0]  # replaces {net} in a site's settings
+        self.config_option = ["--config", CONFIG] if options.nodes == 1 else []  # in a cluster, the bridge reads it
+        self.service = None
+        as_its_user = host.command("setpriv", "--reuid=slotshare", "--regid=slotshare", "--init-groups")
+        self.bridge = Bridge(CONFIG, host.path(OUTPUT), as_its_user, host.root, env=ENVIRONMENT, start_new_session=True)
+
+    @staticmethod
+    def install(root):
+        """Do what the scripts of the server's packages would, once for all trials."""
+
+    @staticmethod
+    def random_settings(_rng):
+        return {}
+
+    def start_service(self):
+        self.service = self.host.start("slotshare-socket", "--group", "slotshare", *self.config_option, log=OUTPUT)
+        files = [self.host.path(f"/run/slotshare/{name}") for name in ("socket", "slotshare.seg")]
+        poll(lambda: self.service.poll() is not None or all(map(os.path.exists, files)), math.inf, 0.1)
+
+    def restart_service(self, meanwhile):
+        """Stop slotshare-socket, run a script, and start it again."""
+        self.service.terminate()
+        self.service.wait()
+        self.host.run("sh", "-ec", meanwhile)
+        self.start_service()
+
+    def is_ready(self):
+        with self.host.network(), socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", 25)) == 0
+
+    def submit(self, messages, port=25, login=""):
+        """messages: (identity, sender, recipients). login: by XCLIENT, or with any password. Return their ids in the queue."""
+        with self.host.network():
+            client = smtplib.SMTP("127.0.0.1", port, local_hostname="client.example", timeout=self.options.patience)
+        ids = []
+        with client:
+            client.ehlo()
+            if login and client.has_extn("xclient"):
+                client.docmd("XCLIENT", f"LOGIN={login}")
+                client.ehlo()
+            elif login:
+                client.login(login, "any")
+            for identity, sender, recipients in messages:
+                client.mail(sender)
+                for recipient in recipients:
+                    client.rcpt(recipient)
+                found = re.search(self.queue_id, client.data(fates.text(identity, sender))[1].decode())
+                ids.append(found and found[1])
+        return ids
+
+    def files(self, *folders):
+        return [name for folder in folders for _, _, names in os.walk(self.host.path(folder)) for name in names]
+
+    def signal_service(self, number):
+        if self.service:
+            self.service.send_signal(number)
+
+    def kill_slotshare(self):
+        """Kill slotshare-socket, and start it again as systemd would."""
+        if self.service:
+            self.service.kill()
+            self.service.wait()
+            self.start_service()

@@ -1,0 +1,235 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/../../kit/python" "$0" "$@"'
+# SPDX-License-Identifier: MIT
+"""`slotshare quota set-used` ends each doubt about a quota, and a lost usage file is never taken for an empty one."""
+import json
+import pathlib
+import signal
+import unittest
+
+from kit.bridges import Cluster, wait_for
+from patch_day_test import OTHER_HOST, OTHER_QUOTA, QUOTA, Steps, breakdown, problems, reinstall
+from quota_test import FULL, HOST, finish, in_use, send
+
+COUNTER = f"host:{HOST},recipients"
+OFFER = f"if you know how much is used: slotshare quota set-used {COUNTER} NUMBER"
+EACH = '[limit "each"]\ncount_per = sender\nrecipient_rate = 200/1d\n'
+
+
+def sends_as(node, sender, count):
+    return node.ask("run", "--host", "mx.example", "--sender", sender, "--recipients", str(count), "--wait", "1", "true")[0] == 0
+
+
+def usage_file(node):
+    return next(pathlib.Path(node.state).glob("*.starts"))
+
+
+def damage(node):
+    usage_file(node).write_bytes(usage_file(node).read_bytes()[:-20])
+
+
+def boot(node, fault=lambda node: None):
+    node.kill()
+    node.reboot()
+    fault(node)
+    node.start(found=False)
+
+
+class Stating(Steps):
+    def state(self, node, used):
+        """The command says when to repeat it, as after an election on a busy machine. A member that is not in contact
+        just then keeps its own count."""
+        def total(member):
+            return json.loads(member.ask("explain", "--host", HOST, "--json")[1])["counters"][-1]["cluster_in_use"]
+
+        def is_stated():
+            answer = node.ask("quota", "set-used", COUNTER, str(used), "--reason", "dashboard")
+            return (answer[:2] == (0, f"{COUNTER}: {used} of 600 used\n")
+                    and all(each.ended() or total(each) == used for each in node.cluster.nodes))
+        wait_for("the statement", is_stated)
+
+    def is_refused(self, node, count):
+        self.assertEqual(finish(send(node, count, 0.5))[0], FULL)
+
+
+class SingleHost(Stating):
+    def host(self, limits=QUOTA, found=True):
+        cluster = self.enterContext(Cluster(limits, count=1, start=False))
+        node = cluster.nodes[0]
+        node.write_config(f"[node]\nname = {node.name}\nsegment = {node.segment}\ndirectory = {node.directory}\n"
+                          f"state = {node.state}\n{limits}")
+        return node.start(found=found)
+
+    def test_one_command_frees_all_senders_but_no_other_quota(self):
+        node = self.host(EACH + QUOTA)
+        self.sends(node, 1)
+        boot(node, damage)
+        self.assertFalse(sends_as(node, "anna", 1))
+        self.assertEqual(node.ask("quota", "set-used", "limit:each", "0")[0], 0)
+        for sender in "anna", "bob":
+            wait_for(sender, lambda sender=sender: sends_as(node, sender, 200))
+        self.is_refused(node, 1)
+
+    def test_one_command_drops_what_a_crash_has_cost_all_senders(self):
+        node = self.host(EACH)
+        wait_for("mail", lambda: sends_as(node, "first", 1))
+        boot(node)
+        wait_for("mail after the boot", lambda: sends_as(node, "anna", 1))
+        self.assertFalse(sends_as(node, "anna", 199))
+        self.assertEqual(node.ask("quota", "set-used", "limit:each", "0")[0], 0)
+        wait_for("the rest of a known sender", lambda: sends_as(node, "anna", 199))
+        wait_for("a new sender", lambda: sends_as(node, "bob", 1))
+        wait_for("its rest", lambda: sends_as(node, "bob", 199))
+
+    def test_a_damaged_file_holds_mail_until_the_usage_is_stated(self):
+        node = self.host(QUOTA + OTHER_QUOTA)
+        self.sends(node, 500)
+        boot(node, damage)
+        self.assertTrue(node.says("it is damaged"))
+        self.is_refused(node, 1)
+        self.assertIn(OFFER, " ".join(node.ask("explain", "--host", HOST)[1].split()))
+        self.state(node, 500)
+        self.sends(node, 40)
+        self.assertEqual(node.cluster.worker(0, OTHER_HOST).take(), 0)  # nobody has stated that one
+        node.kill(signal.SIGTERM)
+        node.start(found=False)
+        self.sends_the_rest(node, 60)
+        change = json.loads(node.ask("changes", "--json")[1])["changes"][0]
+        self.assertEqual([change[field] for field in ("kind", "what", "reason", "state")],
+                         ["quota", f"{COUNTER} stated as 500 used", "dashboard", "in force"])
+
+    def test_a_second_boot_does_not_forget_that_the_file_was_lost(self):
+        node = self.host()
+        self.sends(node, 500)
+        boot(node, damage)
+        wait_for("a new file", lambda: b"unknown" in usage_file(node).read_bytes())
+        boot(node)
+        self.is_refused(node, 1)
+        self.state(node, 500)
+        self.assertNotIn("quota-assumed", problems(node))
+        boot(node)
+        self.sends(node, 80)  # the crash has cost 2%
+        self.is_refused(node, 21)
+
+    def test_the_number_can_be_lower_or_higher(self):
+        node = self.host()
+        self.sends(node, 500)
+        self.state(node, 0)
+        self.sends(node, 300)
+        self.state(node, 590)
+        self.sends_the_rest(node, 10)
+
+    def test_wrong_input_changes_nothing(self):
+        node = self.host()
+        self.sends(node, 5)
+        for words, status in ((["set-used", COUNTER], 64), (["used", COUNTER, "1"], 64), (["set-used", COUNTER, "1k"], 64),
+                              (["set-used", COUNTER, ""], 64), (["set-used", COUNTER, "99999999999"], 78),
+                              (["set-used", f"host:{HOST}", "1"], 78), (["set-used", "relay", "1"], 78)):
+            self.assertEqual(node.ask("quota", *words)[0], status, words)
+        self.assertEqual(in_use(node), 5)
+
+
+class Members(Stating):
+    def test_one_command_frees_all_senders_of_a_limit(self):
+        with Cluster(EACH, session="20") as cluster:
+            first, lost, _ = self.started(cluster)
+            wait_for("mail before the loss", lambda: sends_as(first, "anna", 50))
+            lost.kill()
+            reinstall(lost)
+            wait_for("mail after it", lambda: sends_as(lost, "anna", 10))
+            self.assertFalse(sends_as(first, "anna", 140))
+            wait_for("the advice", lambda: "set-used limit:NAME 0" in first.ask("status")[1])
+            for node, used in (first, "0"), (lost, "1"):
+                self.assertEqual(node.ask("quota", "set-used", "limit:each", used)[0], 78)
+
+            wait_for("the statement", lambda: lost.ask("quota", "set-used", "limit:each", "0")[0] == 0)
+            wait_for("the rest of a known sender", lambda: sends_as(first, "anna", 140))
+            wait_for("all of a new one", lambda: sends_as(first, "bob", 200))
+            self.assertFalse(sends_as(lost, "anna", 1))
+            wait_for("status", lambda: "quota-assumed" not in problems(lost))
+
+    def test_the_number_replaces_what_the_members_count(self):
+        with Cluster(QUOTA) as cluster:
+            first, busy, last = self.started(cluster)
+            self.sends(busy, 550)
+            self.state(first, 100)
+            self.assertEqual(sum(map(in_use, cluster.nodes)), 100)
+            self.sends(busy, 400)
+            self.state(last, 700)
+            self.assertEqual(sum(map(in_use, cluster.nodes)), 700)
+            for node in cluster.nodes:
+                self.is_refused(node, 1)
+            self.state(busy, 580)
+            self.sends_the_rest(last, 20)
+            wait_for("the audit log", lambda: f"{COUNTER} stated as 580 used" in first.ask("changes")[1])
+
+    def test_a_damaged_or_missing_file_is_a_lost_state(self):
+        for fault in damage, lambda node: usage_file(node).unlink():
+            with self.subTest(), Cluster(QUOTA, session="20") as cluster:
+                first, busy, _ = self.started(cluster)
+                self.sends(busy, 500)
+                boot(busy, fault)
+                wait_for("its admission", lambda busy=busy: in_use(busy) >= 500)
+                self.assertTrue(busy.says("event=state_lost"))
+                self.is_refused(first, 101)
+                self.shows(first, OFFER)
+                self.state(first, 500)
+                self.assertNotIn("quota-assumed", problems(busy))
+                self.sends_the_rest(busy, 100)
+
+    def test_a_lost_state_is_not_assumed_again_after_a_restart(self):
+        with Cluster(QUOTA, session="20") as cluster:
+            first, lost, _ = self.started(cluster)
+            lost.kill()
+            reinstall(lost)
+            self.sends(lost, 10)
+            self.assertGreaterEqual(in_use(lost), 210)
+            self.state(first, 30)
+            lost.kill(signal.SIGTERM)
+            lost.start()
+            self.sends_the_rest(lost, 570)
+
+    def test_one_of_two_hosts_is_lost(self):
+        with Cluster(QUOTA, count=2) as cluster:
+            first, dead = cluster.nodes
+            for node in cluster.nodes:
+                self.sends(node, 20)
+            dead.kill()
+            wait_for("the advice", lambda: "member remove NAME --dead" in first.ask("quota", "set-used", COUNTER, "40")[2])
+            self.remove_dead(first, dead)
+            self.shows(first, OFFER)
+            self.state(first, 40)
+            self.assertEqual(breakdown(first), (40, 0, 0, []))
+            self.assertNotIn("quota-set-aside", problems(first))
+            self.sends_the_rest(first, 560)
+
+    def test_one_of_two_hosts_reboots_while_the_other_is_off(self):
+        with Cluster(QUOTA, count=2) as cluster:
+            first, off = cluster.nodes
+            for node in cluster.nodes:
+                self.sends(node, 20)
+            off.kill()
+            boot(first)
+            wait_for("the warning", lambda: "its reserves of quotas are set aside" in " ".join(first.ask("status")[1].split()))
+            self.is_refused(first, 1)
+            self.remove_dead(first, off)
+            self.state(first, 40)
+            self.sends_the_rest(first, 560)
+
+    def test_a_member_that_stops_halfway_leaves_too_much_counted(self):
+        with Cluster(QUOTA, session="3") as cluster:
+            first, second, stopped = self.started(cluster)
+            self.sends(first, 10)
+            self.sends(stopped, 1)
+            stopped.process.send_signal(signal.SIGSTOP)
+            self.addCleanup(stopped.process.send_signal, signal.SIGCONT)
+            status = first.ask("quota", "set-used", COUNTER, "500")[0]
+            stopped.process.send_signal(signal.SIGCONT)
+            if status != 78:  # on a busy machine, the session may have ended before
+                self.assertIn(status, (75, 0))  # or the contact, so that the others take the whole number
+                self.assertGreaterEqual(in_use(first) + in_use(second), 500)
+            self.state(second, 500)
+            self.sends_the_rest(second, 100)
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,13 @@
+# The short form of the comparison. Other programs cannot load a sanitized library.
+if(NOT SLOTSHARE_SANITIZE)
+    foreach(server postfix gate exim-light exim-heavy haraka hosting)
+        add_test(NAME same_mail_${server} COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/run ${server} --short
+                                                  --jobs 6 --build ${PROJECT_BINARY_DIR})
+        slotshare_label(servers same_mail_${server})
+    endforeach()
+    # This one measures how busy a receiver is, so no other site runs beside it.
+    add_test(NAME same_mail_unknown_limit COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/run postfix unknown_limit
+                                                  --short --build ${PROJECT_BINARY_DIR})
+    slotshare_label(servers same_mail_unknown_limit)
+endif()
+slotshare_find_tests()

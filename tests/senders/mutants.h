@@ -1,6 +1,0 @@
-/* SPDX-License-Identifier: MIT */
-#pragma once
-/** For the copies with mutants.diff: $OMIT names the one rule that is left out. */
-#include "tests/watcher/mutants.h"
-
-#define MUTANT(name) is_omitted(#name)
