@@ -2,7 +2,7 @@
 #pragma once
 /**
  * slotshare __select SENDER [MAIL_OWNER TRUST]: pick the messages that count for a sender. It is
- * private to the commands that are scripts (queued_mail.py).
+ * private to the adapters' commands (queued_mail.py), and only a build with the adapters has it.
  *
  * Each item of standard input ends with a NUL, and is the sender of a message as the mail server
  * spells it. With the fields of struct own_hops, it is the path of a queue file of Postfix instead,

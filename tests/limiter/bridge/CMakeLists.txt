@@ -1,14 +1,12 @@
 slotshare_test(bridge_log log_test.c LIBS slotshare_net)
 target_link_options(bridge_log PRIVATE LINKER:--wrap=syslog,--wrap=__syslog_chk)
-if(TARGET slotshare_daemon)
-    slotshare_test(bridge_totals totals_test.c LIBS slotshare_daemon)
-    slotshare_test(bridge_state state_test.c LIBS slotshare_daemon)
-    slotshare_test(bridge_week week_test.c LIBS slotshare_daemon)
-    slotshare_test(bridge_journal journal_test.c LIBS slotshare_daemon)
-    slotshare_test(bridge_watchdog_thread watchdog_test.c LIBS slotshare_daemon)
-    slotshare_test(bridge_memory memory_test.c wire_support.c LIBS slotshare_daemon)
-    slotshare_failing_alloc(bridge_memory)
-endif()
+slotshare_test(bridge_totals totals_test.c LIBS slotshare_daemon)
+slotshare_test(bridge_state state_test.c LIBS slotshare_daemon)
+slotshare_test(bridge_week week_test.c LIBS slotshare_daemon)
+slotshare_test(bridge_journal journal_test.c LIBS slotshare_daemon)
+slotshare_test(bridge_watchdog_thread watchdog_test.c LIBS slotshare_daemon)
+slotshare_test(bridge_memory memory_test.c wire_support.c LIBS slotshare_daemon)
+slotshare_failing_alloc(bridge_memory)
 slotshare_test(bridge_wire wire_test.c wire_support.c LIBS slotshare_wire)
 slotshare_test(bridge_wire_hostile wire_hostile_test.c wire_support.c
                LIBS slotshare_wire slotshare_wire_generated)
@@ -26,34 +24,32 @@ list(APPEND test_environment SLOTSHARE_SANITIZE=${SLOTSHARE_SANITIZE}
      TSAN_OPTIONS=suppressions=${CMAKE_CURRENT_SOURCE_DIR}/nng.tsan)
 
 # End-to-end tests of the programs, in Python.
-if(TARGET slotshare-bridge)
-    add_executable(bridge_holder holder.c)
-    target_link_libraries(bridge_holder PRIVATE slotshare_options slotshare)
-    set_target_properties(bridge_holder PROPERTIES
-                          RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
-    # Its watchdog waits for five seconds instead of a minute.
-    add_executable(bridge_impatient ${PROJECT_SOURCE_DIR}/bridge/main.c)
-    target_link_libraries(bridge_impatient PRIVATE slotshare_daemon)
-    target_compile_definitions(bridge_impatient PRIVATE WATCHDOG_TICKS=5)
-    add_executable(bridge_calendar ${PROJECT_SOURCE_DIR}/bridge/main.c calendar.c)
-    target_link_libraries(bridge_calendar PRIVATE slotshare_daemon)
-    target_link_options(bridge_calendar PRIVATE LINKER:--wrap=control_boot_id)
-    add_executable(bridge_turn_meter ${PROJECT_SOURCE_DIR}/bridge/main.c turn_meter.c)
-    target_link_libraries(bridge_turn_meter PRIVATE slotshare_daemon)
-    target_link_options(bridge_turn_meter PRIVATE LINKER:--wrap=watchdog_note_step)
-    add_executable(bridge_crashing ${PROJECT_SOURCE_DIR}/bridge/main.c crashing.c)
-    target_link_libraries(bridge_crashing PRIVATE slotshare_daemon)
-    target_link_options(bridge_crashing PRIVATE LINKER:--wrap=fsync)
-    set_target_properties(bridge_impatient bridge_crashing bridge_calendar bridge_turn_meter PROPERTIES
-                          RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
-    add_test(NAME bridge_end_to_end
-             COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/bridges_test.py -v)
-    set_tests_properties(bridge_end_to_end PROPERTIES TIMEOUT 600 ENVIRONMENT "${test_environment}")
-endif()
+add_executable(bridge_holder holder.c)
+target_link_libraries(bridge_holder PRIVATE slotshare_options slotshare)
+set_target_properties(bridge_holder PROPERTIES
+                      RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
+# Its watchdog waits for five seconds instead of a minute.
+add_executable(bridge_impatient ${PROJECT_SOURCE_DIR}/bridge/main.c)
+target_link_libraries(bridge_impatient PRIVATE slotshare_daemon)
+target_compile_definitions(bridge_impatient PRIVATE WATCHDOG_TICKS=5)
+add_executable(bridge_calendar ${PROJECT_SOURCE_DIR}/bridge/main.c calendar.c)
+target_link_libraries(bridge_calendar PRIVATE slotshare_daemon)
+target_link_options(bridge_calendar PRIVATE LINKER:--wrap=control_boot_id)
+add_executable(bridge_turn_meter ${PROJECT_SOURCE_DIR}/bridge/main.c turn_meter.c)
+target_link_libraries(bridge_turn_meter PRIVATE slotshare_daemon)
+target_link_options(bridge_turn_meter PRIVATE LINKER:--wrap=watchdog_note_step)
+add_executable(bridge_crashing ${PROJECT_SOURCE_DIR}/bridge/main.c crashing.c)
+target_link_libraries(bridge_crashing PRIVATE slotshare_daemon)
+target_link_options(bridge_crashing PRIVATE LINKER:--wrap=fsync)
+set_target_properties(bridge_impatient bridge_crashing bridge_calendar bridge_turn_meter PROPERTIES
+                      RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
+add_test(NAME bridge_end_to_end
+         COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/bridges_test.py -v)
+set_tests_properties(bridge_end_to_end PROPERTIES TIMEOUT 600 ENVIRONMENT "${test_environment}")
 
 # The same programs as if they were of another version. The few files that contain the version are
 # compiled again, and replace those of the libraries.
-if(TARGET slotshare-bridge AND NOT SLOTSHARE_PRETEND_NEXT)
+if(NOT SLOTSHARE_PRETEND_NEXT)
     set(shm ${PROJECT_SOURCE_DIR}/shm)
     set(bridge ${PROJECT_SOURCE_DIR}/bridge)
     set(next_layout ${shm}/segment/segment.c ${shm}/segment/create.c ${shm}/segment/layout.c
@@ -97,9 +93,7 @@ else()
     target_link_libraries(time_lapse PRIVATE slotshare_options)
     set_target_properties(time_lapse PROPERTIES LIBRARY_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/tests)
 endif()
-if(TARGET slotshare-bridge)
-    slotshare_find_tests(LIBS slotshare_daemon EXCEPT ${except})
-endif()
+slotshare_find_tests(LIBS slotshare_daemon EXCEPT ${except})
 
 slotshare_label(quick bridge_log bridge_totals bridge_state bridge_week bridge_journal bridge_watchdog_thread
                 bridge_memory bridge_wire bridge_wire_hostile bridge_net bridge_end_to_end bridge_alone bridge_first

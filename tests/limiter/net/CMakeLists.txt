@@ -1,6 +1,6 @@
 # tests/limiter/net/run: real bridges over real networks with faults. These are its helpers, and its short
 # form. With a sanitizer, its figures would be meaningless.
-if(SLOTSHARE_SANITIZE OR NOT TARGET slotshare-bridge)
+if(SLOTSHARE_SANITIZE)
     return()
 endif()
 

@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: MIT
 # Labels: cpu unsanitized
 """slotshare builds as C projects do: plainly, under any prefix, and as a part of another project."""
+import itertools
 import json
 import shutil
 import subprocess
@@ -83,6 +84,27 @@ class Project(unittest.TestCase):
         steps = json.loads((self.folder / "compile_commands.json").read_text())
         self.assertIn(f"{SOURCE}/bridge/main.c", [step["file"] for step in steps])
         self.assertEqual([step for step in steps if f"{SOURCE}/tests/" in step["file"] or "CHECKS_INVARIANTS" in step["command"]], [])
+
+    def test_each_combination_of_the_options_configures(self):
+        names = "BRIDGE", "TOOLS", "ADAPTERS", "TESTS"
+        for values in itertools.product(("OFF", "ON"), repeat=len(names)):
+            run("cmake", "-S", SOURCE, "-B", self.folder, "-G", "Ninja", *map("-DSLOTSHARE_{}={}".format, names, values))
+
+    def test_the_limiter_builds_and_installs_alone(self):
+        build, prefix = self.folder / "build", self.folder / "prefix"
+        run("cmake", "-S", SOURCE, "-B", build, "-G", "Ninja", "-DSLOTSHARE_ADAPTERS=OFF", "-DCMAKE_BUILD_TYPE=Debug")
+        run("cmake", "--build", build)
+        run("cmake", "--install", build, "--prefix", prefix)
+        self.assertNotRegex((build / "CMakeCache.txt").read_text(), "hiredis|libmnl|UTHASH")
+        self.assertNotRegex((build / "build.ninja").read_text(), r"tools/adapters/\S+\.c\b")
+
+        self.assertEqual({path.name.removeprefix("slotshare-") for path in prefix.glob("*bin/*")},
+                         {"slotshare", "shmstat", "bridge", "pki", "import", "init", "join", "leave", "enroll"})
+        self.assertIn("Usage: slotshare init", run(prefix / "bin/slotshare", "init", "--help"))
+        for server in "postfix", "exim", "haraka":
+            done = subprocess.run([prefix / "bin/slotshare", server, "on"], text=True, capture_output=True, check=False)
+            self.assertEqual(done.returncode, 69)
+            self.assertIn("build it with -DSLOTSHARE_ADAPTERS=ON", done.stderr)
 
     def test_units_and_commands_know_the_configuration_of_the_prefix(self):
         run("cmake", "-S", SOURCE, "-B", self.folder, "-G", "Ninja", "-DCMAKE_INSTALL_PREFIX=/srv/own")

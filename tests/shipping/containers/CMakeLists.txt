@@ -1,5 +1,5 @@
 # Without containers. For those, see tests/shipping/containers/run.
-if(TARGET slotshare_cli AND NOT SLOTSHARE_SANITIZE)
+if(NOT SLOTSHARE_SANITIZE)
     slotshare_find_tests()
     slotshare_label(quick containers_recipes)
 endif()

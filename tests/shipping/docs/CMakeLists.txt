@@ -1,9 +1,7 @@
 # Check the pages of docs/, and run their commands.
-if(TARGET slotshare-bridge AND TARGET slotshare_cli AND TARGET shmstat)
-    add_test(NAME docs COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/docs_test.py -v)
-    set_tests_properties(docs PROPERTIES TIMEOUT 600
-        ENVIRONMENT "SLOTSHARE_BUILD=${PROJECT_BINARY_DIR};SLOTSHARE_SOURCE=${PROJECT_SOURCE_DIR}")
-    slotshare_label(quick docs)
-    slotshare_find_tests(EXCEPT docs_test.py)
-    slotshare_long(35 docs_examples)
-endif()
+add_test(NAME docs COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/docs_test.py -v)
+set_tests_properties(docs PROPERTIES TIMEOUT 600
+    ENVIRONMENT "SLOTSHARE_BUILD=${PROJECT_BINARY_DIR};SLOTSHARE_SOURCE=${PROJECT_SOURCE_DIR}")
+slotshare_label(quick docs)
+slotshare_find_tests(EXCEPT docs_test.py)
+slotshare_long(35 docs_examples)

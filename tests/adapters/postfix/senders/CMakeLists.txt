@@ -1,8 +1,4 @@
 # For whom the Postfix adapter counts a message, and when a sender is refunded.
-if(NOT SLOTSHARE_TOOLS)
-    return()
-endif()
-
 slotshare_test(test_senders_headers headers_test.c LIBS slotshare_postfix_lib)
 slotshare_test(test_senders_receipts receipts_test.c ${PROJECT_SOURCE_DIR}/tools/adapters/lib/service/receipt.c)
 slotshare_label(quick test_senders_headers test_senders_receipts)

@@ -1,5 +1,5 @@
 # The seeded day of slotshare-watcher (day.h).
-if(NOT SLOTSHARE_TOOLS OR SLOTSHARE_SANITIZE STREQUAL "thread") # a day has one thread
+if(SLOTSHARE_SANITIZE STREQUAL "thread") # a day has one thread
     return()
 endif()
 
