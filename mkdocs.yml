@@ -62,6 +62,7 @@ nav:
   - Internals:
       - Contributing: CONTRIBUTING.md
       - Architecture: docs/internals/architecture.md
+      - The adapters: tools/adapters/README.md
       - Testing: docs/internals/testing.md
       - Shared memory: docs/internals/shared-memory.md
       - The protocol: docs/internals/protocol.md

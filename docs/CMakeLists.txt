@@ -4,7 +4,8 @@ add_subdirectory(man)
 file(GLOB pages RELATIVE ${PROJECT_SOURCE_DIR} CONFIGURE_DEPENDS
      ${PROJECT_SOURCE_DIR}/docs/*.md ${PROJECT_SOURCE_DIR}/docs/*/*.md ${PROJECT_SOURCE_DIR}/docs/*.svg ${PROJECT_SOURCE_DIR}/docs/*.png
      ${PROJECT_SOURCE_DIR}/docs/monitoring/* ${PROJECT_SOURCE_DIR}/tools/adapters/*/README.md ${PROJECT_SOURCE_DIR}/tools/containers/*
-     ${PROJECT_SOURCE_DIR}/tools/adapters/README.md ${PROJECT_SOURCE_DIR}/tests/*/*/README.md)
+     ${PROJECT_SOURCE_DIR}/tools/adapters/README.md ${PROJECT_SOURCE_DIR}/tests/README.md
+     ${PROJECT_SOURCE_DIR}/tests/*/*/README.md)
 set(workers tools/examples/prefork.c tools/examples/epoll.c tools/examples/outbox.h)
 foreach(page ${pages} README.md SECURITY.md CONTRIBUTING.md LICENSE ${workers})
     get_filename_component(folder ${page} DIRECTORY)
