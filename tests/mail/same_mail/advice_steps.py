@@ -3,7 +3,8 @@
 
 A command starts up to some hundred programs, so a step combines all faults that do not hide each other. Some lines of
 `postfix check` have other tests: a Postfix that is off or not restarted (the site on_and_off), a rule that removes Received headers
-(header_removed_before_a_pipe), SELinux (adapters/postfix/test_postfix.py), and what it passes on from the watcher (adapters/postfix/test_watcher*.py)."""
+(header_removed_before_a_pipe), SELinux (adapters/postfix/test_postfix.py),
+and what it passes on from the watcher (adapters/postfix/test_watcher*.py)."""
 
 import collections
 

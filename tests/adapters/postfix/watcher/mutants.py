@@ -61,7 +61,8 @@ def is_caught(program, name, call, expected):
         if failure is not None and expected in failure and failure_of(program, "", seed) is None:
             print(f"{name} {call}\n    seed {seed}: {failure}", flush=True)
             return True
-    print(f"{name} {call}\n    SURVIVES: remove the call, add a check, or add its file to tests/adapters/postfix/watcher/CMakeLists.txt", flush=True)
+    print(f"{name} {call}\n    SURVIVES: remove the call, add a check, or add its file to tests/adapters/postfix/watcher/CMakeLists.txt",
+          flush=True)
     return False
 
 
