@@ -39,13 +39,14 @@ class Clock(unittest.TestCase):
 
         (kind, entry), = problems(node).items()
         self.assertEqual((kind, entry["level"], entry["command"]), ("clock", "warning", ""))
-        self.assertRegex(entry["text"], r"the clock has jumped.* 2h\S* behind it; .* a reboot, or .* after \D*\S* 13:0\d$")
+        # The time is a sum of clocks in whole seconds, so it can be a second early.
+        self.assertRegex(entry["text"], r"the clock has jumped.* 2h\S* behind it; .* a reboot, or .* after \D*\S* (12:59|13:0\d)$")
 
         # Both times are within the hours.
         self.set_clocks(NOON + 2 * HOUR)
         self.assertEqual(worker.take(), 1)
         self.assertEqual({kind: entry["level"] for kind, entry in problems(node).items()}, {"clock": "note"})
-        self.assertRegex(problems(node)["clock"]["text"], r"after \D*\S* 14:0\d$")
+        self.assertRegex(problems(node)["clock"]["text"], r"after \D*\S* (13:59|14:0\d)$")
 
         # The hours have closed and opened since that time.
         self.set_clocks(NOON + 2 * DAY - HOUR // 2)
