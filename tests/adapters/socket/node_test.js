@@ -4,7 +4,7 @@
  * HOST: limit 2. The second socket is of a service without a usable segment. Exit status 0: all is well. */
 const assert = require('node:assert');
 const net = require('node:net');
-const { Slots } = require('../../tools/adapters/node/slotshare');
+const { Slots } = require('../../../tools/adapters/node/slotshare');
 
 const [, , path, host] = process.argv;
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -165,7 +165,7 @@ class Message {
 async function haraka(address) {
     const server = net.createServer((socket) => socket.on('error', () => {}).resume());
     await new Promise((resolve) => server.listen(0, address, resolve));
-    const plugin = require('../../tools/adapters/node/haraka');
+    const plugin = require('../../../tools/adapters/node/haraka');
     const log = [];
     const push = (message) => { message.next_cb = () => { message.places++; }; message._send(); };
     const timers = { queue: [], add: (id, ms, cb) => timers.queue[timers.queue.push({ id, cb, cancel() {} }) - 1] };
