@@ -37,6 +37,9 @@ class EximTest(Case):
         os.mkdir(self.path("run"))
         self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("run/socket"), "--config", self.config(LIMITS))
         eventually("the service listens", lambda: request(self.path("run/socket"), "hello"))
+        self.begin_delivery()
+
+    def begin_delivery(self):
         self.delivery = multiprocessing.get_context("fork").Pool(1)  # it must be younger than the service
         self.addCleanup(self.delivery.terminate)
 
@@ -127,14 +130,31 @@ class EximTest(Case):
     def test_mail_is_held_only_while_its_host_has_no_slot(self):
         self.assertEqual(self.ask("address"), "ok")
         self.assertEqual(self.ask("routed", "shut.example"), CLOSED)
+        self.begin_delivery()
         self.assertRegex(self.ask("address"), "^no")
         self.assertEqual(self.ask("address", message="other"), "ok")
         self.assertEqual(self.call(SLOTSHARE, "override", "set", "--host", "shut.example", "1", "--for", "1h")[0], 0)
+        self.begin_delivery()
+        self.assertEqual(self.ask("address"), "ok")
+
+    def test_the_addresses_of_one_delivery_are_held_together_or_not_at_all(self):
+        def set_limit(limit):
+            self.assertEqual(self.call(SLOTSHARE, "override", "set", "--host", "shut.example", limit, "--for", "1h")[0], 0)
+
+        self.assertEqual(self.ask("routed", "shut.example"), CLOSED)
+        self.assertRegex(self.ask("address"), "^no")
+        set_limit("1")
+        self.assertRegex(self.ask("address"), "^no")
+
+        self.begin_delivery()
+        self.assertEqual(self.ask("address"), "ok")
+        set_limit("0")
         self.assertEqual(self.ask("address"), "ok")
 
     def test_new_mail_is_held_if_all_hosts_that_the_operator_names_are_closed(self):
         self.assertRegex(self.ask("address", more="mxs=shut.example"), "^no")
         for more in "mxs=shut.example,one.example", "mxs=shut.example connected", "mxs=":
+            self.begin_delivery()
             self.assertEqual(self.ask("address", more=more), "ok")
 
     def test_postponed_mail_stays_off_the_fallback_host(self):

@@ -47,6 +47,7 @@ struct part {
     pid_t parent;
     unsigned recipients;   /**< 0: unknown, because the delivery is forced */
     unsigned greetings;    /**< of receivers, since the last event about an outcome */
+    bool is_held;          /**< its addresses are held before routing */
     bool is_postponed;     /**< some of its addresses have had no slot */
     bool can_start;        /**< as in struct facts */
     uint64_t stopped_host; /**< hash of the first host of batches that are postponed at once */

@@ -73,14 +73,18 @@ void exim_answer_before_routing(struct service *service, struct client *client,
         holds = check_any_host_has_slot(service, client) == SLOTSHARE_FULL;
     }
 
-    holds = holds && !receipts_await_retry(exim_hash(request->message, 0));
-    if (holds) {
+    /* The first address decides for all. Otherwise Exim would split the message, and its first
+     * part would count the held recipients, too. */
+    if (part->recipients == 1) {
+        part->is_held = holds && !receipts_await_retry(exim_hash(request->message, 0));
+    }
+    if (part->is_held) {
         request->recipients = part->recipients;
         backlog_note_message_waiting(service, request);
         queue_runs_note_deferral();
         starts_note_deferral(service, client);
     }
-    client_append(client, holds ? "no mail waits: its host has no slot\n" : "ok\n");
+    client_append(client, part->is_held ? "no mail waits: its host has no slot\n" : "ok\n");
 }
 
 /* ---- the reservation ---- */
