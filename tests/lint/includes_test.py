@@ -2,8 +2,6 @@
 # SPDX-License-Identifier: MIT
 """Check the direction of dependencies: no folder includes a header of a folder that builds on it, and
 the calls between folders form no cycle. In some folders, neither do the calls between files.
-
-Usage: includes_test.py [SOURCE_FOLDER]
 """
 import glob
 import graphlib
@@ -126,7 +124,7 @@ def cycles(edges, node_of):
 
 
 def main():
-    source = sys.argv[1] if len(sys.argv) > 1 else os.environ["SLOTSHARE_SOURCE"]
+    source = os.environ["SLOTSHARE_SOURCE"]
     wrong, files = [], []
     for top in sorted({folder.split("/")[0] for folder in MAY_USE}):
         for place, _, names in os.walk(os.path.join(source, top)):

@@ -5,8 +5,6 @@ docs/internals/protocol-rules.md, each has a mutant, and no comment names a rule
 
 Some headers have numbered rules, too. "Rule 4" means such a header if its name stands next to it, or
 if it is the header of the comment's file. Otherwise it means the protocol.
-
-Usage: rules_test.py [SOURCE_FOLDER]
 """
 import os
 import re
@@ -41,7 +39,7 @@ def references(path: Path, lists: dict[str, list[int]]) -> Iterator[tuple[int, s
 
 
 def main() -> int:
-    source = Path(sys.argv[1] if len(sys.argv) > 1 else os.environ["SLOTSHARE_SOURCE"])
+    source = Path(os.environ["SLOTSHARE_SOURCE"])
     files = sorted(path for folder in FOLDERS for path in (source / folder).rglob("*.[ch]"))
     lists = {path.name: rules for path in files if path.suffix == ".h"
              if (rules := numbers(path.read_text(encoding="utf-8"), r" \* +"))}

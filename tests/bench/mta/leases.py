@@ -11,7 +11,7 @@ from kit.servers import overlay
 from kit.servers.host import Host, write
 
 PORT = 6379
-SENDER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "sender.py")
+SENDER = os.path.join(os.environ["SLOTSHARE_SOURCE"], "tests/kit/sender.py")
 
 
 class Node(Host):

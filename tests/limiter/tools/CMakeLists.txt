@@ -31,10 +31,9 @@ slotshare_test(test_tools_periodic periodic_test.c LIBS slotshare_monitor slotsh
 target_link_options(test_tools_periodic PRIVATE LINKER:--wrap=clock_gettime)
 
 if(NOT SLOTSHARE_ADAPTERS) # run only the classes that start no adapter
-    set(except test_slotshare.py test_senders.py)
+    set(except test_slotshare.py)
     add_test(NAME test_tools_slotshare COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_slotshare.py Bridge Check)
-    add_test(NAME test_tools_senders COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/test_senders.py Commands)
-    set_tests_properties(test_tools_slotshare test_tools_senders PROPERTIES ENVIRONMENT "${test_environment}")
+    set_tests_properties(test_tools_slotshare PROPERTIES ENVIRONMENT "${test_environment}")
 endif()
 slotshare_find_tests(LIBS slotshare_monitor slotshare_shm EXCEPT ${except})
 foreach(part connections meter periodic receiver_health slotshare explain mx reply override run shmstat cluster monitor import pki)

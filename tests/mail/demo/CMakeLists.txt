@@ -7,6 +7,5 @@ target_link_libraries(demo-witness PRIVATE slotshare_options)
 foreach(name Witness Receiver CommandLine Delivery Trouble Override Verdict)
     add_test(NAME demo_${name}
              COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/demo_test.py ${name}Test)
-    set_tests_properties(demo_${name} PROPERTIES TIMEOUT 600
-        ENVIRONMENT "SLOTSHARE_BUILD=${PROJECT_BINARY_DIR};SLOTSHARE_SOURCE=${PROJECT_SOURCE_DIR}")
+    set_tests_properties(demo_${name} PROPERTIES TIMEOUT 600 ENVIRONMENT "${test_environment}")
 endforeach()

@@ -5,7 +5,6 @@
 
 import unittest
 
-from kit import paths  # noqa: F401, finds tests/kit
 from kit.fake_receiver import Ledger, Message, Open, Session
 from kit.trials import fates
 from kit.trials.limits import Limit
