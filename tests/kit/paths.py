@@ -8,6 +8,7 @@ from pathlib import Path
 SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
 BUILD = Path(os.environ["SLOTSHARE_BUILD"])
 BIN = BUILD / "bin"
+HAS_ADAPTERS = (BIN / "slotshare-socket").exists()
 PYTHON_ADAPTER = SOURCE / "tools/adapters/python"
 COMMAND_MODULES = BUILD / "share/slotshare"  # of the commands that are scripts
 

@@ -11,10 +11,6 @@ add_executable(slot-bench-bridge bridge.c)
 target_link_libraries(slot-bench-bridge PRIVATE slotshare_shm)
 add_dependencies(slot-bench slot-bench-cluster slot-bench-bridge)
 
-# The workers of many nodes, for bridge-cost.
-add_executable(slot-bench-crowd crowd.c)
-target_link_libraries(slot-bench-crowd PRIVATE slotshare_tools)
-
 slotshare_test(test_tools_bench test_bench.c LIBS slotshare_dep::jansson)
 add_dependencies(test_tools_bench slot-bench)
 slotshare_long(20 test_tools_bench)

@@ -47,6 +47,10 @@ add_test(NAME bridge_end_to_end
          COMMAND ${slotshare_python} ${CMAKE_CURRENT_SOURCE_DIR}/bridges_test.py -v)
 set_tests_properties(bridge_end_to_end PROPERTIES TIMEOUT 600 ENVIRONMENT "${test_environment}")
 
+# The workers of many nodes, also for the benchmark bridge-cost.
+add_executable(slot-bench-crowd crowd.c)
+target_link_libraries(slot-bench-crowd PRIVATE slotshare_tools)
+
 # The same programs as if they were of another version. The few files that contain the version are
 # compiled again, and replace those of the libraries.
 if(NOT SLOTSHARE_PRETEND_NEXT)

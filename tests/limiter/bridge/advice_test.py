@@ -15,6 +15,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -284,7 +285,7 @@ class SingleHost(Case):
         worker = node.cluster.worker(0)
         wait_for("a part of the quota", lambda: worker.take_all(30) == 30)
         worker.close()
-        disk = f"{node.state}.disk"
+        disk = self.enterContext(tempfile.TemporaryDirectory(dir="/var/tmp")) + "/state"  # /tmp can be in memory, too
         memory = os.open(f"/proc/{node.process.pid}/root{node.state}", os.O_RDONLY)
         with open(f"/proc/{node.process.pid}/ns/mnt", "rb"):  # keeps the tmpfs
             node.kill(signal.SIGTERM)

@@ -10,6 +10,7 @@ import unittest
 from pathlib import Path
 
 from kit.holder_report import reporting
+from kit.paths import HAS_ADAPTERS
 from kit.support import COUNTER, HOST, SHMSTAT, SIZES, SLOTSHARE, Case, eventually
 
 GOOGLE = {"name": "limit:google", "queued": 4210, "recipients": 4210, "oldest_s": 420, "sent": 610, "pace": 610,
@@ -202,6 +203,7 @@ class MailTableTest(Case):
             self.assertEqual([(entry["level"], entry["cost"]) for entry in self.status()["trouble"] if entry["kind"] == "holder"],
                              [("warning", "cannot end a connection")])
 
+    @unittest.skipUnless(HAS_ADAPTERS, "this build has no adapters")
     def test_a_warning_of_the_socket_service(self):
         """It has too few descriptors for its clients."""
         def connect():

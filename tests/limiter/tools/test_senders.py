@@ -13,12 +13,12 @@ import urllib.request
 
 from kit.members import start_bridge
 from kit.paths import SOURCE
+from kit.paths import HAS_ADAPTERS
 from kit.support import BAD_CONFIG, BUILD, FULL, PATIENCE, SHMSTAT, SIZES, SLOTSHARE, USAGE, Case, eventually, own_network
 
 EACH = '[limit "each"]\ncount_per = sender\nsenders = !*@acme.example\nmessage_rate = 3/1h\n'
 ACME = '[limit "acme"]\nsenders = *@acme.example\nmessage_rate = 4/1h\n'
 DOMAINS = '[limit "domains"]\ncount_per = sender_domain\nrecipient_rate = 50/1h\n'
-SERVICE = os.path.join(BUILD, "bin", "slotshare-socket")
 
 
 class SendersCase(Case):
@@ -36,9 +36,9 @@ class SendersCase(Case):
         return [self.send(sender, *more) for _ in range(5)].count(0)
 
     def start_service(self):
-        if not os.path.exists(SERVICE):
+        if not HAS_ADAPTERS:
             self.skipTest("this build has no adapters")
-        self.start(SERVICE, "--socket", self.path("socket"), stderr=subprocess.DEVNULL)
+        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("socket"), stderr=subprocess.DEVNULL)
         client = socket.socket(socket.AF_UNIX)
         self.addCleanup(client.close)
         eventually("the service listens", lambda: client.connect_ex(self.path("socket")) == 0)
