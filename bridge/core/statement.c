@@ -5,10 +5,11 @@
 #include "bridge/core/internal.h"
 
 enum {
-    PATIENCE_SESSIONS = 3,
+    PATIENCE_SESSIONS = 3, /* a statement fails if it is not done after so many session times */
     UNDER_WAY_MS = 1000, /* a statement counts as made so long before this node has learned of it */
 };
 
+/* Return the bit that stands for a member in sets of takers, or 0 if it is no taker. */
 static uint64_t bit_in_participant_list(const uint64_t *taker, size_t takers, uint64_t member) {
     for (size_t i = 0; i < takers; i++) {
         if (taker[i] == member) {
@@ -28,9 +29,9 @@ static int32_t members_part_of_stated_usage(const struct statement *statement,
     struct share_holders holders = {.count = 0};
 
     for (uint32_t i = 0; i < core->committed.members; i++) {
-        const struct core_member *one = &core->committed.member[i];
-        if (!one->witness && participant_bit(statement, one->hash) != 0) {
-            holders.hash[holders.count++] = one->hash;
+        const struct core_member *candidate = &core->committed.member[i];
+        if (!candidate->witness && participant_bit(statement, candidate->hash) != 0) {
+            holders.hash[holders.count++] = candidate->hash;
         }
     }
     return base_share_of(&holders, member, core->counter[statement->key].hash, statement->used);
@@ -42,18 +43,26 @@ void statement_draft(const struct core *core, uint64_t now, uint64_t taker[CORE_
                      struct statement_message *out) {
     *out = (struct statement_message){
         .epoch = core->committed.epoch, .term = core->persistent.term.number, .taker = taker};
+
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->committed && (peer->hash == core->self ||
-                                (core_in_contact(core, now, peer) && !peer->last.leaving))) {
+        if (!peer->committed) {
+            continue;
+        }
+        if (peer->hash == core->self || (core_in_contact(core, now, peer) && !peer->last.leaving)) {
             taker[out->takers++] = peer->hash;
         }
     }
 }
 
-/* A member that leaves forgets its part after the hand-over, and its heir may have replaced it. */
+/* No statement can run meanwhile: a member that leaves forgets its part after the hand-over, and
+ * its heir may have replaced that part. */
 static bool share_holders_will_change(const struct core *core) {
-    for (int i = 0; core->pending.members != 0 && i < core->peers; i++) {
+    if (core->pending.members == 0) {
+        return false;
+    }
+
+    for (int i = 0; i < core->peers; i++) {
         if (core->peer[i].holds != core->peer[i].pending_holds) {
             return true;
         }
@@ -76,25 +85,44 @@ static bool any_participant_holds_shares(const struct core *core,
     return false;
 }
 
+/* Return true if the message begins a statement that is new and current, and names this node. */
+static bool is_new_statement_for_this_node(const struct statement *statement,
+                                           const struct core *core,
+                                           const struct statement_message *message) {
+    if (message->done || message->id == statement->id || message->id == statement->previous_id) {
+        return false;
+    }
+    if (epoch_or_term_is_outdated(core, message->epoch, message->term)) {
+        return false;
+    }
+    return bit_in_participant_list(message->taker, message->takers, core->self) != 0;
+}
+
+static bool lacks_regular_session(const struct core *core, uint64_t now) {
+    if (core->member.leaving || core_has_minority_leader(core, now)) {
+        return true;
+    }
+    return core->holds && !core_in_session(core, now);
+}
+
 const char *statement_refusal_reason(const struct statement *statement, const struct core *core,
                                      uint64_t now, const struct statement_message *message) {
     if (statement_is_in_progress(statement)) {
         return "another such command is under way";
     }
-    if (message->done || message->id == statement->id || message->id == statement->previous_id ||
-        epoch_or_term_is_outdated(core, message->epoch, message->term) ||
-        bit_in_participant_list(message->taker, message->takers, core->self) == 0) {
+    if (!is_new_statement_for_this_node(statement, core, message)) {
         return "this host is no member";
     }
     if (share_holders_will_change(core)) {
         return "a change of the members is not committed yet";
     }
-    if (core->member.leaving || core_has_minority_leader(core, now) ||
-        (core->holds && !core_in_session(core, now))) {
+    if (lacks_regular_session(core, now)) {
         return "this host has no session";
     }
-    return any_participant_holds_shares(core, message) ? NULL
-                                                       : "no member that sends mail is in contact";
+    if (!any_participant_holds_shares(core, message)) {
+        return "no member that sends mail is in contact";
+    }
+    return NULL;
 }
 
 void statement_begin(struct statement *statement, const struct core *core, uint64_t now,
@@ -110,6 +138,7 @@ void statement_begin(struct statement *statement, const struct core *core, uint6
                                     .began = now,
                                     .count = core_max(before, message->used)};
     memcpy(statement->taker, message->taker, message->takers * sizeof *message->taker);
+
     statement->part = members_part_of_stated_usage(statement, core, core->self);
     statement->hidden = statement->count - core_max(before, statement->part);
 }
@@ -128,8 +157,11 @@ void statement_receive(struct statement *statement, uint64_t from,
     if (message->id != statement->id) {
         return;
     }
+
     statement->announced |= participant_bit(statement, from);
-    statement->covered = statement->covered || message->covered;
+    if (message->covered) {
+        statement->covered = true;
+    }
     if (message->done) {
         statement->done |= participant_bit(statement, from);
         statement->set_aside = message->set_aside;
@@ -157,11 +189,11 @@ struct statement_message statement_message(const struct statement *statement) {
 }
 
 uint64_t statement_awaited_member(const struct statement *statement) {
-    const uint64_t have =
+    const uint64_t answered =
         statement->stage == STATEMENT_DONE ? statement->done : statement->announced;
 
     for (uint32_t i = 0; i < statement->takers; i++) {
-        if ((have >> i & 1) == 0) {
+        if (((answered >> i) & 1) == 0) {
             return statement->taker[i];
         }
     }
@@ -175,13 +207,16 @@ uint64_t statement_awaited_member(const struct statement *statement) {
 static void expire_earlier_usage(const struct statement *statement, struct core *core, uint64_t now,
                                  struct account *account) {
     struct counter *counter = account->counter;
-    const struct core_limit limit = counter->limit, pending = counter->pending;
+    const struct core_limit saved_limit = counter->limit;
+    const struct core_limit saved_pending = counter->pending;
     const uint32_t since_ms = (uint32_t)(now - statement->began) + UNDER_WAY_MS;
 
-    counter->limit.window_ms = counter->pending.window_ms = since_ms;
+    counter->pending.window_ms = since_ms;
+    counter->limit.window_ms = since_ms;
     account_expire_usage(core, now, account);
-    counter->limit = limit;
-    counter->pending = pending;
+
+    counter->limit = saved_limit;
+    counter->pending = saved_pending;
     account_mark_dirty(core, account);
 }
 
@@ -212,10 +247,11 @@ static bool all_participants_reported_part(const struct statement *statement, st
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (is_share_holding_participant(statement, peer) &&
-            (peer->lead.state != PEER_LIVE ||
-             account->entry[i].in_use <
-                 members_part_of_stated_usage(statement, core, peer->hash))) {
+        if (!is_share_holding_participant(statement, peer)) {
+            continue;
+        }
+        if (peer->lead.state != PEER_LIVE ||
+            account->entry[i].in_use < members_part_of_stated_usage(statement, core, peer->hash)) {
             return false;
         }
     }
@@ -227,19 +263,20 @@ static bool all_participants_reported_part(const struct statement *statement, st
 static bool expire_usage_and_check_limit(struct statement *statement, struct core *core,
                                          uint64_t now) {
     struct account *account = account_find_or_create(core, now, statement->key);
-    bool spare = false;
+    bool any_taker_can_send = false;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (is_share_holding_participant(statement, peer) &&
             account->entry[i].outstanding >
                 members_part_of_stated_usage(statement, core, peer->hash)) {
-            spare = true;
+            any_taker_can_send = true;
         }
     }
+
     expire_earlier_usage(statement, core, now, account);
     statement->set_aside = slots_set_aside_above_reserves(core, account);
-    return account_free_slots(core, account) >= 0 || !spare;
+    return account_free_slots(core, account) >= 0 || !any_taker_can_send;
 }
 
 /* ---- stages ---- */
@@ -250,20 +287,34 @@ static void end_statement(struct statement *statement, enum statement_stage stag
     statement->hidden = 0;
 }
 
+static bool statement_has_failed(const struct statement *statement, const struct core *core,
+                                 uint64_t now) {
+    if (now > statement->began + (uint64_t)PATIENCE_SESSIONS * core->timers.session) {
+        return true;
+    }
+    if (epoch_or_term_is_outdated(core, statement->epoch, statement->term)) {
+        return true;
+    }
+    return share_holders_will_change(core) || local_counter_find(core, statement->key) == NULL;
+}
+
 int32_t statement_tick(struct statement *statement, struct core *core, uint64_t now) {
     if (!statement_is_in_progress(statement)) {
         return 0;
     }
-    if (now > statement->began + (uint64_t)PATIENCE_SESSIONS * core->timers.session ||
-        epoch_or_term_is_outdated(core, statement->epoch, statement->term) ||
-        share_holders_will_change(core) || local_counter_find(core, statement->key) == NULL) {
+    if (statement_has_failed(statement, core, now)) {
         end_statement(statement, STATEMENT_FAILED, now);
         return 0;
     }
-    const bool decides = core_is_coordinator(core, now) &&
-                         statement_awaited_member(statement) == 0 &&
-                         all_participants_reported_part(statement, core, now);
-    statement->covered = statement->covered || decides;
+
+    /* Only the coordinator can see that all parts are covered. The others learn it from messages.
+     */
+    const bool account_covers_parts = core_is_coordinator(core, now) &&
+                                      statement_awaited_member(statement) == 0 &&
+                                      all_participants_reported_part(statement, core, now);
+    if (account_covers_parts) {
+        statement->covered = true;
+    }
     if (statement->stage == STATEMENT_ANNOUNCED && statement->covered) {
         statement->stage = STATEMENT_DIVIDED;
         statement->hidden = statement->count - statement->part;
@@ -272,9 +323,17 @@ int32_t statement_tick(struct statement *statement, struct core *core, uint64_t 
     if (statement->stage != STATEMENT_DIVIDED) {
         return 0;
     }
-    if (statement->done == 0 && (!decides || !expire_usage_and_check_limit(statement, core, now))) {
-        return 0;
+
+    /* The coordinator is done first, and the others follow when they hear of that. */
+    if (statement->done == 0) {
+        if (!account_covers_parts) {
+            return 0;
+        }
+        if (!expire_usage_and_check_limit(statement, core, now)) {
+            return 0;
+        }
     }
+
     statement->done |= participant_bit(statement, core->self);
     end_statement(statement, STATEMENT_DONE, now);
     return statement->count - statement->part;

@@ -3,6 +3,7 @@
  * each known member holds (`outstanding`), and one on what all unknown members hold together
  * (`unaccounted`). The coordinator grants only what the limit leaves after both. Accounts live in
  * memory, and end with the leadership. */
+#include "base/macros.h"
 #include "bridge/core/internal.h"
 
 /* ---- what is known of the members ---- */
@@ -24,90 +25,115 @@ bool limit_rises_before_commit(const struct core *core, const struct counter *co
 }
 
 bool core_uses_pending_higher_limit(const struct core *core) {
-    bool raises = false;
-
-    for (uint32_t key = 0; !raises && key < core->keys; key++) {
-        raises = core->counter[key].defined && limit_rises_before_commit(core, &core->counter[key]);
+    for (uint32_t key = 0; key < core->keys; key++) {
+        const struct counter *counter = &core->counter[key];
+        if (counter->defined && limit_rises_before_commit(core, counter)) {
+            return true;
+        }
     }
-    return raises;
+    return false;
 }
 
 /* ---- the grant limit: the limit of which shares are a part ---- */
 
-/* Rules 47, 50. */
-int32_t account_next_grant_limit(const struct core *core, const struct counter *counter) {
-    bool lowers = local_limit_drops_while_members_absent(core, counter);
-
-    for (int i = 0; lowers && i < core->peers; i++) {
-        const struct coordinator_view *lead = &core->peer[i].lead;
-        lowers = lead->state != PEER_LIVE || lead->proposed == core->pending.digest;
+/* Rule 50: return true if the members can lend each other their shares of a lower limit, which
+ * requires that all live members have proposed it. */
+static bool lends_under_lower_limit(const struct core *core, const struct counter *counter) {
+    if (!local_limit_drops_while_members_absent(core, counter)) {
+        return false;
     }
-    return lowers || limit_rises_before_commit(core, counter) ? counter->pending.slots : 0;
+
+    for (int i = 0; i < core->peers; i++) {
+        const struct coordinator_view *lead = &core->peer[i].lead;
+        if (lead->state == PEER_LIVE && lead->proposed != core->pending.digest) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Rules 47 and 50: a share that is a part of the pending limit, not of the committed one, must name
+ * that limit. */
+int32_t account_next_grant_limit(const struct core *core, const struct counter *counter) {
+    if (lends_under_lower_limit(core, counter) || limit_rises_before_commit(core, counter)) {
+        return counter->pending.slots;
+    }
+    return 0;
 }
 
 int32_t account_base_share(const struct core *core, const struct account *account,
                            const struct peer *peer) {
     const struct counter *counter = account->counter;
-    int32_t base_share = account_entry(core, account, peer)->base_share;
+    const int32_t base_share = account_entry(core, account, peer)->base_share;
 
     if (!local_limit_drops_while_members_absent(core, counter)) {
         return base_share;
     }
-    return core_min(base_share, base_share_of(&core->slots.present, peer->hash, counter->hash,
-                                              counter->pending.slots));
+
+    const int32_t lower_base_share =
+        base_share_of(&core->slots.present, peer->hash, counter->hash, counter->pending.slots);
+    return core_min(base_share, lower_base_share);
 }
 
-/* Members without a session count with their new reserves, and absent ones with nothing. Unknown
- * members count with their new base shares, and `unaccounted` covers what they have borrowed. Rule
- * 50. */
+/* Rule 50: this is the second account, for the lower limit. Members without a session count with
+ * their new reserves, and absent ones with nothing. Unknown members count with their new base
+ * shares, and `unaccounted` covers what they have borrowed. */
 int64_t free_slots_under_lower_limit(const struct core *core, const struct account *account) {
-    int64_t left = account->grant_limit;
-
     if (!account_has_lower_grant_limit(account)) {
         return INT32_MAX;
     }
+
+    int64_t free_slots = account->grant_limit;
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        int32_t held = account->entry[i].held;
+        const int32_t held = account->entry[i].held;
+
         if (peer->lead.state == PEER_UNKNOWN) {
-            left -= account_base_share(core, account, peer);
+            free_slots -= account_base_share(core, account, peer);
         } else if (peer->lead.state == PEER_LIVE && peer->lead.reported) {
-            left -= held;
+            free_slots -= held;
         } else if (!peer->absent) {
-            left -= core_max(
-                held, base_reserve_of(&core->slots.present, peer->hash, account->grant_limit));
+            const int32_t reserve =
+                base_reserve_of(&core->slots.present, peer->hash, account->grant_limit);
+            free_slots -= core_max(held, reserve);
         }
     }
-    return left;
+    return free_slots;
 }
 
-/* Rule 47. */
-void account_raise_grant_limit(struct account *account, int32_t most) {
-    int32_t before = core_max(account->grant_limit, account->counter->limit.slots);
+/* Rule 47: an earlier coordinator may have granted all of a higher limit, so the increase counts as
+ * taken. */
+void account_raise_grant_limit(struct account *account, int32_t max_slots) {
+    const int32_t covered = core_max(account->grant_limit, account->counter->limit.slots);
 
-    if (most > before) {
-        account->unaccounted += most - before;
-        account->grant_limit = most;
+    if (max_slots > covered) {
+        account->unaccounted += max_slots - covered;
+        account->grant_limit = max_slots;
     }
 }
 
 /* Return true if the member may join the next coordinator in a session. */
 static bool may_have_session(const struct core *core, uint64_t now,
                              const struct coordinator_view *lead) {
-    bool unknown = lead->state == PEER_UNKNOWN && !lead->was_gone;
+    const bool is_unknown = lead->state == PEER_UNKNOWN && !lead->was_gone;
+    const bool is_lost = lead->state == PEER_LOST && !lead->left;
 
-    return (unknown || lead->state == PEER_LIVE || (lead->state == PEER_LOST && !lead->left)) &&
-           now <= core_later(lead->last_ack, core->lead.since) +
-                      core_add_clock_drift(core->timers.session);
+    if (!is_unknown && !is_lost && lead->state != PEER_LIVE) {
+        return false;
+    }
+
+    const uint64_t last_renewal = core_later(lead->last_ack, core->lead.since);
+    return now <= last_renewal + core_add_clock_drift(core->timers.session);
 }
 
-/* Return true if each member that can have a session has stored the grant limit. Rule 47. */
+/* Rule 47: return true if each member that can have a session has stored the grant limit, so that
+ * any of them can tell the next coordinator. */
 static bool all_stored_grant_limit(const struct core *core, uint64_t now,
                                    const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
-        if ((!entry->confirmed || entry->grant_limit != account->grant_limit) &&
-            may_have_session(core, now, &core->peer[i].lead)) {
+        const bool has_stored = entry->confirmed && entry->grant_limit == account->grant_limit;
+        if (!has_stored && may_have_session(core, now, &core->peer[i].lead)) {
             return false;
         }
     }
@@ -116,16 +142,19 @@ static bool all_stored_grant_limit(const struct core *core, uint64_t now,
 
 void account_assign_grant_number(struct core *core, const struct account *account,
                                  struct account_entry *entry) {
+    /* Rule 47: the number encodes the grant limit. See limit_encoded_in_grant_number(). */
     core->lead.grant_sequence += GRANT_NUMBER_STEP;
     entry->grant = core->lead.grant_sequence - (uint64_t)account->grant_limit;
-    entry->pending_cap =
-        entry->grant_limit == account->grant_limit ? entry->pending_cap : INT32_MAX;
+
+    if (entry->grant_limit != account->grant_limit) {
+        entry->pending_cap = INT32_MAX;
+    }
     entry->grant_limit = account->grant_limit;
     entry->held = core_max(entry->held, entry->share);
     entry->confirmed = false;
 }
 
-/* Rule 44. */
+/* Rule 44: parts of a rate limit change hands when a node starts or stops holding shares. */
 bool rate_shares_will_change(const struct core *core, const struct counter *counter) {
     return local_window_ms(counter) != 0 && local_limit_changes(core, counter);
 }
@@ -133,19 +162,20 @@ bool rate_shares_will_change(const struct core *core, const struct counter *coun
 int32_t min_share_after_raise(const struct core *core, const struct account *account,
                               const struct account_entry *entry) {
     uint64_t member = entry->peer->hash;
-    int32_t least = 0;
+    int32_t share_at_commit = 0;
 
     if (entry->peer->lead.state != PEER_LIVE) {
-        least = member_reserve(core, account->counter, member, true);
+        share_at_commit = member_reserve(core, account->counter, member, true);
     } else if (!entry->recorded) {
-        least = member_base_share(core, account->counter, member, true);
+        share_at_commit = member_base_share(core, account->counter, member, true);
     }
-    return core_max(entry->outstanding, least);
+    return core_max(entry->outstanding, share_at_commit);
 }
 
 int64_t sum_reserves_of_unknown_members(const struct core *core, const struct counter *counter,
                                         bool pending) {
     int64_t sum = 0;
+
     for (int i = 0; i < core->peers; i++) {
         if (peer_is_unknown_to_coordinator(&core->peer[i])) {
             sum += member_reserve(core, counter, core->peer[i].hash, pending);
@@ -158,59 +188,74 @@ bool member_will_only_observe(const struct counter *counter, const struct peer *
     return counter->pending.observed && peer->pending_holds;
 }
 
-/* Rule 35. */
+/* Rule 35: a limit is enforced until the commit, so a promised configuration that only observes it
+ * does not lower the reserve. */
 int32_t account_reserve(const struct core *core, const struct account *account,
                         const struct peer *peer) {
-    int32_t reserve = account_entry(core, account, peer)->reserve;
-    bool promised = peer->lead.ready != 0 && peer->lead.ready == core->pending.epoch &&
-                    peer->lead.ready_digest == core->pending.digest;
+    const int32_t reserve = account_entry(core, account, peer)->reserve;
+    const bool has_promised = peer->lead.ready != 0 && peer->lead.ready == core->pending.epoch &&
+                              peer->lead.ready_digest == core->pending.digest;
 
-    if (!promised || !local_limit_changes(core, account->counter) ||
-        member_will_only_observe(account->counter, peer)) {
+    if (!has_promised || !local_limit_changes(core, account->counter)) {
+        return reserve;
+    }
+    if (member_will_only_observe(account->counter, peer)) {
         return reserve;
     }
     return core_min(reserve, member_reserve(core, account->counter, peer->hash, true));
 }
 
-/* Rules 39, 45, 50. */
+/* Rule 39: a member without a session will regain its whole reserve without asking, so borrowers
+ * must return it in time. Rules 45 and 50: that includes its reserve under a higher or a lower
+ * limit that is not committed yet. */
 void account_reclaim_lent_reserve(struct core *core, struct account *account,
                                   const struct peer *peer) {
     struct account_entry *entry = account_entry(core, account, peer);
     int32_t reserve = account_reserve(core, account, peer);
-    uint64_t due = peer->lead.contact + (uint64_t)LENT_SESSIONS * core->timers.session;
+    uint64_t return_due = peer->lead.contact + (uint64_t)LENT_SESSIONS * core->timers.session;
 
     if (limit_rises_before_commit(core, account->counter)) {
         reserve = core_max(reserve, member_reserve(core, account->counter, peer->hash, true));
     }
+
     if (entry->peer != NULL && entry->outstanding < reserve) {
         entry->outstanding = reserve;
-        account->too_much = true;
+        account->excess_is_expected = true;
     } else if (!account_has_lower_grant_limit(account)) {
         return;
     }
-    account->recall = core_earlier(account->recall, due);
+
+    account->recall_due = core_earlier(account->recall_due, return_due);
     account_mark_dirty(core, account);
 }
 
 /* ---- rate limits: events count even if no member reports them ---- */
 
-/* Rules 42, 57. */
+/* Rules 42 and 57: a member whose segment is younger than the window does not know what it sent
+ * before, unless it has stored that usage and still has its disk. */
 bool usage_may_predate_segment(uint64_t now, const struct counter *counter,
                                const struct peer *peer) {
-    uint32_t lingers = local_window_ms(counter);
-    return lingers != 0 && now <= peer->lead.created + core_add_clock_drift(lingers) &&
-           (!counter->usage_stored || peer->lead.lost_state);
+    const uint32_t window_ms = local_window_ms(counter);
+
+    if (window_ms == 0) {
+        return false;
+    }
+
+    const bool is_young = now <= peer->lead.created + core_add_clock_drift(window_ms);
+    return is_young && (!counter->usage_stored || peer->lead.lost_state);
 }
 
 /* Return true if events from before this leadership can still count. */
 static bool window_precedes_election(const struct core *core, uint64_t now,
                                      const struct counter *counter) {
-    uint64_t silent =
+    uint64_t wait_ms =
         core->lead.minority ? core_reserve_recovery_ms(&core->timers) : core_drain_timeout_ms(core);
-    return now <= core->lead.since + silent + core_add_clock_drift(local_window_ms(counter));
+
+    return now <= core->lead.since + wait_ms + core_add_clock_drift(local_window_ms(counter));
 }
 
-/* Rule 42. */
+/* Rule 42: mail counts even if no member remembers it. Only stored usage can be known in full
+ * before a window has passed. */
 bool account_may_miss_usage(const struct core *core, uint64_t now, const struct counter *counter) {
     if (counter->usage_stored && core->quota.starts_known) {
         return false;
@@ -218,8 +263,28 @@ bool account_may_miss_usage(const struct core *core, uint64_t now, const struct 
     return window_precedes_election(core, now, counter);
 }
 
+/* Return true if the accounts can lack events of this member. Rule 60: a member that has omitted
+ * quotas from its lists must first send a record of this one. */
+static bool member_usage_may_be_unreported(const struct core *core, uint64_t now,
+                                           const struct account *account,
+                                           const struct counter *counter, const struct peer *peer,
+                                           bool trusts_note) {
+    const bool is_in_note =
+        trusts_note && counter->usage_stored && offline_note_covers_member(core, peer);
+
+    if (peer->lead.state != PEER_NONE && !is_in_note) {
+        if (peer->lead.joined == CORE_JOIN_NO || usage_may_predate_segment(now, counter, peer)) {
+            return true;
+        }
+    }
+    if (!peer->holds || !member_has_unlisted_quotas(core, peer)) {
+        return false;
+    }
+    return join_may_omit_counter(peer, counter) && account_lacks_record_of(core, account, peer);
+}
+
 /* Return true if events of this rate limit can count that no member has reported in this
- * leadership. They are part of `unaccounted`. Rules 42, 44, 60. */
+ * leadership. Rules 42 and 44: such events must stay in `unaccounted`. */
 static bool usage_may_be_unreported(const struct core *core, uint64_t now,
                                     const struct account *account) {
     const struct counter *counter = account->counter;
@@ -230,55 +295,63 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
     if (quarantine_affects_counter(core, now, account)) {
         return true;
     }
+
     const bool raises = limit_rises_before_commit(core, counter);
-    if (raises ? !window_precedes_election(core, now, counter)
-               : !account_may_miss_usage(core, now, counter)) {
+    const bool earlier_usage_counts = raises ? window_precedes_election(core, now, counter)
+                                             : account_may_miss_usage(core, now, counter);
+    if (!earlier_usage_counts) {
         return false;
     }
-    /* Without their reports, an offline note can lack what its members sent before the limit was
-     * lowered, as long as that counts. Rule 45. */
+
+    /* Rule 45: unless an offline note includes the reports of its members, it can lack what they
+     * sent before a limit was lowered. That matters for a raise, as long as such mail counts. */
     const bool trusts_note =
         !raises || core->quota.inherited.reported || offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {
-        const struct peer *peer = &core->peer[i];
-        bool noted = trusts_note && counter->usage_stored && offline_note_covers_member(core, peer);
-        if (peer->lead.state != PEER_NONE && !noted &&
-            (peer->lead.joined == CORE_JOIN_NO || usage_may_predate_segment(now, counter, peer))) {
-            return true;
-        }
-        if (peer->holds && member_has_unlisted_quotas(core, peer) &&
-            join_may_omit_counter(peer, counter) && account_lacks_record_of(core, account, peer)) {
+        if (member_usage_may_be_unreported(core, now, account, counter, &core->peer[i],
+                                           trusts_note)) {
             return true;
         }
     }
     return false;
 }
 
-/* Return true if no unknown member can have a part of a higher limit, because all were gone.
- * Rule 48. */
+/* Rule 48: return true if the account has a higher grant limit, and no unknown member can have a
+ * part of it, because all of them were gone before this leadership. */
 static bool all_unknown_members_are_gone(const struct core *core, const struct account *account) {
-    bool only = account->grant_limit > account->counter->limit.slots;
-
-    for (int i = 0; only && i < core->peers; i++) {
-        only = core->peer[i].lead.state != PEER_UNKNOWN || core->peer[i].lead.was_gone;
+    if (account->grant_limit <= account->counter->limit.slots) {
+        return false;
     }
-    return only;
+
+    for (int i = 0; i < core->peers; i++) {
+        if (core->peer[i].lead.state == PEER_UNKNOWN && !core->peer[i].lead.was_gone) {
+            return false;
+        }
+    }
+    return true;
 }
 
-/* Rule 13. */
+/* Rule 13: once all members have joined or are gone, `unaccounted` shrinks to the reserves of the
+ * unknown ones. Of a quota, it also keeps what offline and former members can have sent. */
 static void lower_unaccounted_slots(const struct core *core, uint64_t now,
                                     struct account *account) {
-    bool known = coordinator_knows_all_members(core) || all_unknown_members_are_gone(core, account);
-
-    if (known && !usage_may_be_unreported(core, now, account)) {
-        int64_t most = sum_reserves_of_unknown_members(core, account->counter, false);
-        int32_t noted = offline_usage_bound(core, now, account);
-        const struct counter *counter = account->counter;
-        int32_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
-        most = (most > noted ? most : noted) + quarantine_usage_bound(core, now, counter, limit);
-        account->unaccounted = account->unaccounted < most ? account->unaccounted : (int32_t)most;
-        account->unaccounted_raised = 0;
+    const bool awaits_members =
+        !coordinator_knows_all_members(core) && !all_unknown_members_are_gone(core, account);
+    if (awaits_members || usage_may_be_unreported(core, now, account)) {
+        return;
     }
+
+    const int64_t reserves = sum_reserves_of_unknown_members(core, account->counter, false);
+    const int32_t offline_usage = offline_usage_bound(core, now, account);
+    const struct counter *counter = account->counter;
+    const int32_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
+    const int64_t bound =
+        MAX(reserves, offline_usage) + quarantine_usage_bound(core, now, counter, limit);
+
+    if (account->unaccounted >= bound) {
+        account->unaccounted = (int32_t)bound;
+    }
+    account->unaccounted_raised = 0;
 }
 
 void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
@@ -288,15 +361,16 @@ void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
     }
 }
 
-/* Return true if a member can have more than its base share of the lower grant limit, as a loan.
- * Rule
- * 50. */
+/* Rule 50: return true if a member can have more than its base share of the lower grant limit, as a
+ * loan. */
 static bool members_may_have_borrowed_slots(const struct core *core,
                                             const struct account *account) {
-    bool lowered = local_limit_drops_while_members_absent(core, account->counter) &&
-                   account->grant_limit == account->counter->pending.slots;
+    if (!local_limit_drops_while_members_absent(core, account->counter) ||
+        account->grant_limit != account->counter->pending.slots) {
+        return false;
+    }
 
-    for (int i = 0; lowered && i < core->peers; i++) {
+    for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->lead.proposed == core->pending.digest &&
             account->entry[i].held > account_base_share(core, account, peer)) {
@@ -306,81 +380,103 @@ static bool members_may_have_borrowed_slots(const struct core *core,
     return false;
 }
 
-/* Rules 47, 50. */
+/* Rule 47: an account keeps a higher grant limit until the members hold no more than the next one
+ * allows. Rule 50: it keeps a lower one until the borrowed slots are back. */
 void account_set_grant_limit(struct core *core, uint64_t now, struct account *account, bool fits) {
-    int32_t limit = account->counter->limit.slots;
-    int32_t next = members_may_have_borrowed_slots(core, account)
-                       ? account->grant_limit
-                       : account_next_grant_limit(core, account->counter);
+    int32_t committed_limit = account->counter->limit.slots;
+    int32_t next_limit = members_may_have_borrowed_slots(core, account)
+                             ? account->grant_limit
+                             : account_next_grant_limit(core, account->counter);
 
-    if (next > core_max(account->grant_limit, limit)) {
-        account_raise_grant_limit(account, next);
+    if (next_limit > core_max(account->grant_limit, committed_limit)) {
+        account_raise_grant_limit(account, next_limit);
         lower_unaccounted_slots(core, now, account);
-    } else if (fits || account->grant_limit <= limit) {
-        account->grant_limit = next;
+    } else if (fits || account->grant_limit <= committed_limit) {
+        account->grant_limit = next_limit;
     }
+
     if (account->announced >= account->grant_limit || all_stored_grant_limit(core, now, account)) {
         account->announced = account->grant_limit;
     }
-    core->change.raised_at = account->grant_limit > limit ? now : core->change.raised_at;
+    if (account->grant_limit > committed_limit) {
+        core->change.raised_at = now;
+    }
 }
 
 /* Return what members without a session are known to have sent of a quota. Of those that have not
  * joined, `unaccounted` shows that if it is more than they would hold without having used any. */
 static int64_t usage_of_missing_members(const struct core *core, const struct account *account) {
-    int64_t sent = 0, if_idle = 0;
-    bool unknown = false;
+    int64_t sent = 0;
+    int64_t held_if_idle = 0;
+    bool any_unknown = false;
 
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
         const struct peer *peer = &core->peer[i];
+
         if (peer_is_unknown_to_coordinator(peer)) {
-            const bool left = offline_note_covers_member(core, peer) &&
-                              (core->quota.inherited.at_base_share & peer->bit) == 0;
-            if_idle += left ? entry->reserve : entry->base_share;
-            unknown = true;
+            const bool at_reserve = offline_note_covers_member(core, peer) &&
+                                    (core->quota.inherited.at_base_share & peer->bit) == 0;
+            held_if_idle += at_reserve ? entry->reserve : entry->base_share;
+            any_unknown = true;
         } else if (peer->lead.state == PEER_LOST || peer->lead.state == PEER_GONE) {
-            sent += entry->in_use; /* a member that waits for its admission is gone, too */
+            /* A member that waits for its admission counts as gone, too. */
+            sent += entry->in_use;
         }
     }
-    return sent + (unknown && account->unaccounted > if_idle ? account->unaccounted : 0);
+
+    if (any_unknown && account->unaccounted > held_if_idle) {
+        sent += account->unaccounted;
+    }
+    return sent;
 }
 
-/* Rules 20, 61. */
+/* Rule 20: the members with a session stay within a throttled limit. Rule 61: of a lower quota that
+ * waits for its commit, they get only what the missing members have left. */
 int32_t account_max_for_live_members(const struct core *core, const struct account *account) {
     const struct counter *counter = account->counter;
-    const int32_t throttle = counter->lowered != 0 ? counter->lowered - 1 : INT32_MAX;
+    const int32_t throttle = counter->throttle != 0 ? counter->throttle - 1 : INT32_MAX;
 
-    if (!counter->usage_stored || counter->pending.observed ||
-        counter->pending.slots >= counter->limit.slots) {
+    const bool lower_quota_is_pending = counter->usage_stored && !counter->pending.observed &&
+                                        counter->pending.slots < counter->limit.slots;
+    if (!lower_quota_is_pending) {
         return throttle;
     }
+
     const int64_t sent = usage_of_missing_members(core, account);
-    const int64_t left = sent < counter->pending.slots ? counter->pending.slots - sent : 0;
-    return sent > 0 ? core_min(throttle, (int32_t)left) : throttle;
+    if (sent <= 0) {
+        return throttle;
+    }
+
+    const int64_t remaining = sent < counter->pending.slots ? counter->pending.slots - sent : 0;
+    return core_min(throttle, (int32_t)remaining);
 }
 
-/* Rule 41. */
+/* Rule 41: what a member has sent under a rate limit counts for one window after it is gone. */
 void account_reduce_to_reserve(const struct core *core, uint64_t now, const struct account *account,
                                const struct peer *peer) {
     struct account_entry *entry = account_entry(core, account, peer);
-    uint64_t until = peer->lead.ended + local_drain_timeout_ms(core, account->counter);
+    uint64_t counts_until = peer->lead.ended + local_drain_timeout_ms(core, account->counter);
 
-    entry->lingers = local_window_ms(account->counter) != 0 && now <= until;
-    if (!entry->lingers) {
+    entry->usage_still_counts = local_window_ms(account->counter) != 0 && now <= counts_until;
+    if (!entry->usage_still_counts) {
         entry->outstanding = core_min(entry->outstanding, entry->reserve);
-        entry->in_use = account->counter->usage_stored ? 0 : entry->in_use;
+        if (account->counter->usage_stored) {
+            entry->in_use = 0;
+        }
     }
+
     entry->share = entry->outstanding;
     entry->held = 0;
 }
 
 void account_expire_usage(struct core *core, uint64_t now, struct account *account) {
     for (int i = 0; i < core->peers; i++) {
-        if (core->peer[i].lead.state == PEER_GONE && account->entry[i].lingers) {
+        if (core->peer[i].lead.state == PEER_GONE && account->entry[i].usage_still_counts) {
             account_reduce_to_reserve(core, now, account, &core->peer[i]);
         }
     }
+
     if (account->unaccounted > 0 && local_window_ms(account->counter) != 0) {
         lower_unaccounted_slots(core, now, account);
     }
@@ -393,46 +489,62 @@ void account_mark_dirty(struct core *core, struct account *account) {
     core->lead.dirty = true;
 }
 
-/* The member has reported nothing about this counter. Can it have its base share in use? Otherwise
- * it has at most its reserve. Rules 41, 60. */
+/* Return true if a member that has reported nothing about this counter can have its base share in
+ * use. Otherwise it has at most its reserve. Rule 60: that a member has left proves nothing if its
+ * last join has omitted quotas. */
 static bool was_at_base_share(const struct core *core, uint64_t now, const struct counter *counter,
                               const struct peer *peer) {
-    const bool left = peer->lead.left && !join_may_omit_counter(peer, counter);
+    const bool left_at_reserve = peer->lead.left && !join_may_omit_counter(peer, counter);
 
-    if (peer->lead.state == PEER_GONE) { /* its events may still count */
-        return local_window_ms(counter) != 0 && peer->lead.ended != 0 && !left &&
-               now <= peer->lead.ended + local_drain_timeout_ms(core, counter);
+    if (peer->lead.state != PEER_GONE) {
+        return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !left_at_reserve);
     }
-    return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !left);
+
+    /* Rule 41: the events of a member that is gone count for one more window. */
+    if (local_window_ms(counter) == 0 || peer->lead.ended == 0 || left_at_reserve) {
+        return false;
+    }
+    return now <= peer->lead.ended + local_drain_timeout_ms(core, counter);
 }
 
 /* Return the part of a rate limit that nobody else has used lately, because the member knows what
  * it had lent. A host that has restarted does not know that. Rule 42. */
 static int32_t rate_share_not_lent_out(const struct counter *counter,
                                        const struct account_entry *entry) {
-    const bool forgot = counter->usage_stored && entry->peer->lead.grants_only;
-    enum core_join joined = forgot ? CORE_JOIN_FRESH : entry->peer->lead.joined;
+    const struct coordinator_view *lead = &entry->peer->lead;
 
-    return joined == CORE_JOIN_VALID     ? entry->base_share
-           : joined == CORE_JOIN_EXPIRED ? entry->reserve
-                                         : 0;
+    if (counter->usage_stored && lead->grants_only) {
+        return 0;
+    }
+    if (lead->joined == CORE_JOIN_VALID) {
+        return entry->base_share;
+    }
+    return lead->joined == CORE_JOIN_EXPIRED ? entry->reserve : 0;
 }
 
-/* Count a member that has reported nothing about this counter, like all others.
- * @return the slots that are not part of `unaccounted` Rule 13. */
+/* Fill the entry of a known member that has reported nothing about this counter.
+ * @return the slots that are certainly its own, and so leave `unaccounted` (rule 13) */
 static int32_t assume_share_of_unreported_member(const struct core *core, uint64_t now,
                                                  const struct counter *counter,
                                                  struct account_entry *entry) {
-    bool base_share = was_at_base_share(core, now, counter, entry->peer);
+    const bool at_base_share = was_at_base_share(core, now, counter, entry->peer);
 
-    entry->lingers = base_share && entry->peer->lead.state == PEER_GONE;
-    entry->outstanding = entry->share = base_share ? entry->base_share : entry->reserve;
+    entry->usage_still_counts = at_base_share && entry->peer->lead.state == PEER_GONE;
+    entry->share = at_base_share ? entry->base_share : entry->reserve;
+    entry->outstanding = entry->share;
     entry->wants = entry->outstanding; /* until it reports, keep what it may use */
     entry->first = 0;
-    /* Unknown members may have what a proposal has lowered, and a reserve without a session. */
-    int32_t known = base_share && entry->peer->lead.proposed == 0 ? entry->outstanding : 0;
-    bool new = local_window_ms(counter) != 0 && account_may_miss_usage(core, now, counter);
-    return new ? core_min(rate_share_not_lent_out(counter, entry), known) : known;
+
+    /* Unknown members may have the slots that this member's proposal has freed, or its reserve if
+     * it has no session. */
+    int32_t accounted = 0;
+    if (at_base_share && entry->peer->lead.proposed == 0) {
+        accounted = entry->outstanding;
+    }
+    if (local_window_ms(counter) != 0 && account_may_miss_usage(core, now, counter)) {
+        accounted = core_min(rate_share_not_lent_out(counter, entry), accounted);
+    }
+    return accounted;
 }
 
 struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t key) {
@@ -441,32 +553,41 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
     if (counter->account != NULL) {
         return counter->account;
     }
-    int32_t grant_limit = account_next_grant_limit(core, counter);
+
+    /* Rule 13: begin with the whole limit as taken, and subtract what known members hold. */
+    const int32_t grant_limit = account_next_grant_limit(core, counter);
     int64_t unaccounted = core_max(grant_limit, counter->limit.slots);
-    struct account *account = counter->account = &core->lead.account[core->lead.accounts++];
+
+    struct account *account = &core->lead.account[core->lead.accounts++];
+    counter->account = account;
     *account = (struct account){.counter = counter,
                                 .entry = &core->lead.entry[(size_t)key * CORE_MEMBERS_MAX],
                                 .grant_limit = grant_limit,
                                 .calm_since = CORE_NEVER,
-                                .all_first = now,
-                                .recall = CORE_NEVER};
-    schedule_broadcast_at(core, 0); /* row->ask_due is 0: ask for records at once */
+                                .priority_only_since = now,
+                                .recall_due = CORE_NEVER};
+    schedule_broadcast_at(core, 0); /* `ask_due` is 0, so ask for records at once */
+
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         struct account_entry *entry = &account->entry[i];
+
         *entry = (struct account_entry){
-            .confirmed = true, .pending_cap = INT32_MAX, .limit = -1, .resend = CORE_NEVER};
-        if (peer->lead.state != PEER_NONE) {
-            entry->base_share = member_base_share(core, counter, peer->hash, false);
-            entry->reserve = member_reserve(core, counter, peer->hash, false);
-            entry->peer = peer_is_unknown_to_coordinator(peer) ? NULL : peer;
-            unaccounted -= entry->peer != NULL
-                               ? assume_share_of_unreported_member(core, now, counter, entry)
-                               : 0;
-            entry->held = core_min(entry->outstanding, account_base_share(core, account, peer));
+            .confirmed = true, .pending_cap = INT32_MAX, .limit = -1, .resend_due = CORE_NEVER};
+        if (peer->lead.state == PEER_NONE) {
+            continue;
         }
+
+        entry->base_share = member_base_share(core, counter, peer->hash, false);
+        entry->reserve = member_reserve(core, counter, peer->hash, false);
+        entry->peer = peer_is_unknown_to_coordinator(peer) ? NULL : peer;
+        if (entry->peer != NULL) {
+            unaccounted -= assume_share_of_unreported_member(core, now, counter, entry);
+        }
+        entry->held = core_min(entry->outstanding, account_base_share(core, account, peer));
     }
-    account->unaccounted = unaccounted > 0 ? (int32_t)unaccounted : 0;
+
+    account->unaccounted = (int32_t)MAX(unaccounted, 0);
     lower_unaccounted_slots(core, now, account);
     account_mark_dirty(core, account);
     return account;

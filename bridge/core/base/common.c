@@ -6,25 +6,32 @@
  */
 #include "bridge/core/internal.h"
 
+/* ---- durations and random numbers ---- */
+
 uint64_t core_add_clock_drift(uint64_t ms) {
     return ms + ms / 50 + 2;
 }
 
 uint64_t core_reserve_recovery_ms(const struct core_timers *timers) {
-    uint64_t expiry =
+    const uint64_t drain_timeout =
         core_add_clock_drift((uint64_t)timers->session + timers->drain + timers->grace);
-    return core_add_clock_drift(expiry + (uint64_t)LENT_SESSIONS * timers->session);
+
+    return core_add_clock_drift(drain_timeout + (uint64_t)LENT_SESSIONS * timers->session);
 }
 
-/* Rule 16. */
+/* Rule 16: a silent member's session ends after `session`, and its connections above the reserve
+ * end at most `drain` + `grace` later. */
 uint64_t core_drain_timeout_ms(const struct core *core) {
     return core_add_clock_drift((uint64_t)core->timers.session + core->timers.drain +
                                 core->timers.grace);
 }
 
+/* This is splitmix64 (Steele, Lea, Flood 2014): any seed is good, and equal seeds give equal runs.
+ */
 uint64_t core_random(struct core *core, uint64_t below) {
-    /* splitmix64 (Steele, Lea, Flood 2014): any seed is good, equal seeds give equal runs. */
-    uint64_t z = (core->random += 0x9e3779b97f4a7c15u);
+    core->random += 0x9e3779b97f4a7c15u;
+
+    uint64_t z = core->random;
     z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9u;
     z = (z ^ (z >> 27)) * 0x94d049bb133111ebu;
     return (z ^ (z >> 31)) % below;
@@ -81,6 +88,7 @@ bool core_is_coordinator(const struct core *core, uint64_t now) {
 
 bool core_any_config_pending(const struct core *core) {
     bool pending = core->pending.members != 0;
+
     for (int i = 0; i < core->peers; i++) {
         pending = pending || core->peer[i].lead.proposed != 0;
     }
@@ -103,24 +111,32 @@ void core_persist_state_if_dirty(struct core *core) {
             (struct core_action){.type = CORE_STORE_PERSISTENT, .persistent = core->persistent};
         core->persistent_dirty = false;
     }
+
     if (core->notes_dirty && core->stores && action_queue_has_room(core, 0)) {
         core->out.action[core->out.action_tail++] = (struct core_action){.type = CORE_STORE_NOTES};
         core->notes_dirty = false;
     }
 }
 
+/* Return true for the actions for which core_create() has reserved room in the queue. */
+static bool has_reserved_room(enum core_action_type type) {
+    return type == CORE_SET_SHARE || type == CORE_DROP_RECORD || type == CORE_COMMIT ||
+           type == CORE_READ;
+}
+
 bool core_push_action(struct core *core, struct core_action action) {
-    /* core_create() has reserved room for these four. */
-    if (action.type != CORE_SET_SHARE && action.type != CORE_DROP_RECORD &&
-        action.type != CORE_COMMIT && action.type != CORE_READ) {
-        if (!action_queue_has_room(core, 2 * core->keys + ACTIONS_SPARE / 2)) {
+    if (!has_reserved_room(action.type)) {
+        const uint32_t reserved = 2 * core->keys + ACTIONS_SPARE / 2;
+        if (!action_queue_has_room(core, reserved)) {
             return false; /* the same as a lost message */
         }
+        /* Rule 7: state is stored before a message that depends on it is sent. */
         core_persist_state_if_dirty(core);
     }
     if (!action_queue_has_room(core, 0)) {
         return false;
     }
+
     core->out.action[core->out.action_tail++] = action;
     core->out.queued[action.type] = true;
     return true;
@@ -134,12 +150,16 @@ struct core_refusal core_take_refusal_for_log(struct core *core) {
 }
 
 const struct core_action *core_next_action(struct core *core) {
+    /* The driver has performed the previous action, so the memory of its message is free again. */
     core->out.queued[core->out.taken] = false;
     core->out.taken = CORE_STORE_PERSISTENT;
+
     if (core->out.action_head == core->out.action_tail) {
-        core->out.action_head = core->out.action_tail = 0;
+        core->out.action_tail = 0;
+        core->out.action_head = 0;
         return NULL;
     }
+
     const struct core_action *action = &core->out.action[core->out.action_head++];
     core->out.taken = action->type;
     return action;
@@ -148,18 +168,21 @@ const struct core_action *core_next_action(struct core *core) {
 /* ---- when to send ---- */
 
 uint64_t next_rate_limited_send_time(const struct core *core, uint64_t next, uint64_t now) {
-    uint64_t burst = (uint64_t)(BURST - 1) * core->timers.coalesce;
-    uint64_t paid = core_later(next + burst, now) + core->timers.coalesce;
-    return paid > burst ? paid - burst : 0;
+    /* Each message costs `coalesce`, and a sender may be `credit_ms` ahead of its payments. */
+    const uint64_t credit_ms = (uint64_t)(BURST - 1) * core->timers.coalesce;
+    const uint64_t paid_off_at = core_later(next + credit_ms, now) + core->timers.coalesce;
+
+    return paid_off_at > credit_ms ? paid_off_at - credit_ms : 0;
 }
 
 void schedule_heartbeat_soon(struct core *core, uint64_t now) {
-    uint64_t at = core_later(now, core->member.heartbeat_next);
-    core->member.heartbeat_due = core_earlier(core->member.heartbeat_due, at);
+    const uint64_t earliest = core_later(now, core->member.heartbeat_next);
+
+    core->member.heartbeat_due = core_earlier(core->member.heartbeat_due, earliest);
 }
 
-void schedule_broadcast_at(struct core *core, uint64_t at) {
-    core->lead.publish_due = core_earlier(core->lead.publish_due, at);
+void schedule_broadcast_at(struct core *core, uint64_t due) {
+    core->lead.publish_due = core_earlier(core->lead.publish_due, due);
 }
 
 void reset_leave_acknowledgement(struct core *core) {

@@ -5,15 +5,19 @@
 
 /* ---- the two configurations of this node ---- */
 
-static bool membership_is_valid(const struct core_membership *m) {
-    if (m->quarantined > CORE_MEMBERS_MAX || m->digest == 0 || m->reserve_percent > 100 ||
-        m->members == 0 || m->members > CORE_MEMBERS_MAX) {
+static bool membership_is_valid(const struct core_membership *membership) {
+    if (membership->members == 0 || membership->members > CORE_MEMBERS_MAX ||
+        membership->quarantined > CORE_MEMBERS_MAX) {
         return false;
     }
-    for (uint32_t i = 0; i < m->members; i++) {
-        const struct core_member *member = &m->member[i];
-        if (member->hash == 0 || core_find_member(m, member->hash) != member) {
-            return false; /* without a name, or with that of another one */
+    if (membership->digest == 0 || membership->reserve_percent > 100) {
+        return false;
+    }
+
+    for (uint32_t i = 0; i < membership->members; i++) {
+        const struct core_member *member = &membership->member[i];
+        if (member->hash == 0 || core_find_member(membership, member->hash) != member) {
+            return false; /* it has no name, or that of another member */
         }
     }
     return true;
@@ -22,32 +26,40 @@ static bool membership_is_valid(const struct core_membership *m) {
 /* Return true for a member that is no witness. */
 static bool member_holds_shares(const struct core_membership *membership, uint64_t hash) {
     const struct core_member *member = core_find_member(membership, hash);
+
     return member != NULL && !member->witness;
 }
 
-static void fill_share_holders(struct share_holders *allocation,
-                               const struct core_membership *membership, bool rates) {
-    *allocation = (struct share_holders){.reserve_percent = membership->reserve_percent};
+/* List the members among which a configuration divides its limits. Quarantined parts exist only
+ * for rate limits. */
+static void fill_share_holders(struct share_holders *holders,
+                               const struct core_membership *membership, bool for_rates) {
+    *holders = (struct share_holders){.reserve_percent = membership->reserve_percent};
     for (uint32_t i = 0; i < membership->members; i++) {
         if (!membership->member[i].witness) {
-            allocation->hash[allocation->count++] = membership->member[i].hash;
+            holders->hash[holders->count++] = membership->member[i].hash;
         }
     }
-    share_holders_mark_quarantined(allocation, membership->quarantined_hash,
-                                   rates ? membership->quarantined : 0);
+
+    const uint32_t quarantined = for_rates ? membership->quarantined : 0;
+    share_holders_mark_quarantined(holders, membership->quarantined_hash, quarantined);
 }
 
-static void fill_holders_of_both_configs(struct core *core, struct division *parts, bool rates) {
-    fill_share_holders(&parts->committed, &core->committed, rates);
-    fill_share_holders(&parts->pending,
-                       core->pending.members != 0 ? &core->pending : &core->committed, rates);
-    parts->change = !share_holders_equal(&parts->committed, &parts->pending);
-    parts->present = parts->pending;
+static void fill_holders_of_both_configs(struct core *core, struct division *division,
+                                         bool for_rates) {
+    fill_share_holders(&division->committed, &core->committed, for_rates);
+
+    const struct core_membership *next =
+        core->pending.members != 0 ? &core->pending : &core->committed;
+    fill_share_holders(&division->pending, next, for_rates);
+    division->change = !share_holders_equal(&division->committed, &division->pending);
+
+    division->present = division->pending;
     core->change.partial = false;
     for (uint32_t i = 0; i < core->pending.members; i++) {
         if (core->pending.member[i].absent) {
             core->change.partial = true;
-            share_holders_remove(&parts->present, core->pending.member[i].hash);
+            share_holders_remove(&division->present, core->pending.member[i].hash);
         }
     }
 }
@@ -56,22 +68,26 @@ static void fill_holders_of_both_configs(struct core *core, struct division *par
 static uint32_t count_members_of_both_configs(const struct core_membership *a,
                                               const struct core_membership *b) {
     uint32_t count = a->members;
+
     for (uint32_t i = 0; i < b->members; i++) {
-        count += core_has_member(a, b->member[i].hash) ? 0 : 1;
+        if (!core_has_member(a, b->member[i].hash)) {
+            count++;
+        }
     }
     return count;
 }
 
 /* Note which configurations have a peer. Forget it if none has. */
 static void update_peer_membership(const struct core *core, struct peer *peer) {
-    const struct core_member *member = core_find_member(&core->committed, peer->hash);
-    ptrdiff_t at = member != NULL ? member - core->committed.member : 64;
+    const struct core_member *committed = core_find_member(&core->committed, peer->hash);
+    const ptrdiff_t position = committed != NULL ? committed - core->committed.member : MASK_BITS;
+    peer->bit = position < MASK_BITS ? (uint64_t)1 << position : 0;
+    peer->committed = committed != NULL;
 
-    peer->bit = at < 64 ? (uint64_t)1 << at : 0;
-    peer->committed = member != NULL;
-    member = core_find_member(&core->pending, peer->hash);
-    peer->pending = member != NULL;
-    peer->absent = member != NULL && member->absent;
+    const struct core_member *pending = core_find_member(&core->pending, peer->hash);
+    peer->pending = pending != NULL;
+    peer->absent = pending != NULL && pending->absent;
+
     peer->holds = member_holds_shares(&core->committed, peer->hash);
     peer->pending_holds = member_holds_shares(&core->pending, peer->hash);
     if (!peer->committed && !peer->pending) {
@@ -81,24 +97,30 @@ static void update_peer_membership(const struct core *core, struct peer *peer) {
 
 /* Add the members of a configuration to the peers. There is room for those of both. */
 static void add_peers_of_config(struct core *core, const struct core_membership *membership) {
-    int at = 0;
+    int unused = 0;
 
     for (uint32_t i = 0; i < membership->members; i++) {
-        if (core_find_peer(core, membership->member[i].hash) < 0) {
-            while (core->peer[at].hash != 0) {
-                at++;
-            }
-            core->peer[at].hash = membership->member[i].hash;
-            update_peer_membership(core, &core->peer[at]);
-            core->peers = at >= core->peers ? at + 1 : core->peers;
+        if (core_find_peer(core, membership->member[i].hash) >= 0) {
+            continue;
+        }
+
+        while (core->peer[unused].hash != 0) {
+            unused++;
+        }
+        core->peer[unused].hash = membership->member[i].hash;
+        update_peer_membership(core, &core->peer[unused]);
+        if (unused >= core->peers) {
+            core->peers = unused + 1;
         }
     }
 }
 
-/* Update everything that depends on the two configurations. Rule 21. */
+/* Update everything that depends on the two configurations: the peers, and the base shares and
+ * reserves from which caps are computed (rule 21). */
 static void recompute_from_configs(struct core *core, uint64_t now) {
     fill_holders_of_both_configs(core, &core->slots, false);
     fill_holders_of_both_configs(core, &core->rates, true);
+
     for (int i = 0; i < core->peers; i++) {
         update_peer_membership(core, &core->peer[i]);
     }
@@ -106,7 +128,8 @@ static void recompute_from_configs(struct core *core, uint64_t now) {
     add_peers_of_config(core, &core->pending);
     core->holds = member_holds_shares(&core->committed, core->self);
     core->pending_holds = member_holds_shares(&core->pending, core->self);
-    local_resend_records(core); /* records under the old ones count no more */
+
+    local_resend_records(core); /* records from earlier configurations count no more */
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
@@ -125,24 +148,32 @@ void config_init_from_options(struct core *core, const struct core_options *opti
     }
     core->change.raised_at = core->persistent.raised != 0 ? now : 0;
     core->quota.lost_state = options->lost_state;
+
     recompute_from_configs(core, now);
     quarantine_start(core, now);
     notes_restore(core, now, options->notes);
 }
 
 bool config_options_are_valid(const struct core_options *options) {
-    const struct core_membership *committed = &options->committed, *pending = &options->pending;
+    const struct core_membership *committed = &options->committed;
+    const struct core_membership *pending = &options->pending;
 
-    if (committed->epoch == 0 ? committed->members != 0 || pending->members == 0
-                              : !membership_is_valid(committed)) {
+    if (committed->epoch == 0) { /* a new node has only a proposal */
+        if (committed->members != 0 || pending->members == 0) {
+            return false;
+        }
+    } else if (!membership_is_valid(committed)) {
         return false;
     }
+
     if (pending->members == 0) {
         return !options->promised;
     }
-    return membership_is_valid(pending) &&
-           count_members_of_both_configs(committed, pending) <= CORE_MEMBERS_MAX &&
-           (!options->promised || pending->epoch > committed->epoch);
+    if (!membership_is_valid(pending) ||
+        count_members_of_both_configs(committed, pending) > CORE_MEMBERS_MAX) {
+        return false;
+    }
+    return !options->promised || pending->epoch > committed->epoch;
 }
 
 /* End the session of this node. Until the next admission, it has at most its reserve. Rule 21. */
@@ -154,6 +185,7 @@ static void end_session(struct core *core, uint64_t now) {
     core->member.admitting = false;
     core->persistent.session.number = 0;
     core->persistent_dirty = true;
+
     /* An admission under way would return what the node has just given up. Its session cannot be
      * compared with the old one, so accept only answers to later joins. */
     core->member.joins_from = core->member.sequence + 1;
@@ -185,21 +217,26 @@ enum core_config_result core_config_check(const struct core *core,
     if (core->pending.members != 0 && core->pending.digest == config->digest) {
         return CORE_CONFIG_SAME;
     }
-    bool bound = core->change.promised || core->change.promising || core->change.overtaken;
-    if (bound && !promise_is_superseded(core, config->digest)) {
+
+    const bool is_irrevocable =
+        core->change.promised || core->change.promising || core->change.overtaken;
+    if (is_irrevocable && !promise_is_superseded(core, config->digest)) {
         return CORE_CONFIG_PROMISED;
     }
     if (core->committed.epoch != 0 && core->committed.digest == config->digest) {
         return core->pending.members == 0 ? CORE_CONFIG_SAME : CORE_CONFIG_WITHDRAWN;
     }
-    uint32_t both = count_members_of_both_configs(&core->committed, config);
+
+    uint32_t all_members = count_members_of_both_configs(&core->committed, config);
     /* Without a common member, new nodes would not learn that a cluster exists, and would found
      * another one. */
-    bool apart = core->committed.epoch != 0 && both == core->committed.members + config->members;
-    return both <= CORE_MEMBERS_MAX && !apart ? CORE_CONFIG_PROPOSED : CORE_CONFIG_BAD;
+    bool is_disjoint =
+        core->committed.epoch != 0 && all_members == core->committed.members + config->members;
+    return all_members <= CORE_MEMBERS_MAX && !is_disjoint ? CORE_CONFIG_PROPOSED : CORE_CONFIG_BAD;
 }
 
-/* The caps go down now. The last readings may be old, so count the old cap as used. */
+/* Call this before the caps fall. The last readings may be outdated, so count each old cap as in
+ * use. */
 static void invalidate_usage_readings(struct core *core, uint64_t now) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
@@ -209,16 +246,19 @@ static void invalidate_usage_readings(struct core *core, uint64_t now) {
     }
 }
 
-/* A proposal is replaced. Slots above its caps can be left from before it. Counters that are
- * watched were read since. */
+/* Call this when a proposal is replaced. Slots above its caps can still be in use from before it,
+ * and only the watched counters have been read since. So count the base share of the others. */
 static void invalidate_unwatched_readings(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
-        counter->in_use = core_max(counter->in_use, counter->watch == 0 ? counter->base_share : 0);
+        const int32_t may_be_in_use = counter->watch == 0 ? counter->base_share : 0;
+
+        counter->in_use = core_max(counter->in_use, may_be_in_use);
     }
 }
 
-/* Read all counters that are reported. Others are read before they are reported. */
+/* Ask for new readings of the watched counters. The others return to their last readings, because
+ * they are read again before they are reported. */
 static void reread_reported_counters(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
@@ -236,38 +276,52 @@ static void reread_reported_counters(struct core *core) {
  * So first store that as the share. Then no cap rises when the proposal is replaced.
  */
 
-/* Rule 21. */
+/* Return true if this node can store its lowered caps as shares, and so keep its session. */
+static bool can_freeze_shares(const struct core *core, uint64_t now) {
+    /* If an earlier bridge made the proposal, it may have reported counters that this one does not
+     * watch. */
+    if (core->pending.members == 0 || core->change.proposed_from == 0) {
+        return false;
+    }
+    return core->member.applying == 0 && core_in_session(core, now);
+}
+
+/* Rule 21: before a proposal is replaced, each cap that it has lowered becomes the share. If that
+ * is not possible, config_propose() ends the session instead. */
 void core_config_freeze_shares(struct core *core, uint64_t now,
                                const struct core_membership *config) {
-    enum core_config_result result = core_config_check(core, config);
-    bool replaces = result == CORE_CONFIG_PROPOSED || result == CORE_CONFIG_WITHDRAWN;
+    const enum core_config_result result = core_config_check(core, config);
+    const bool replaces = result == CORE_CONFIG_PROPOSED || result == CORE_CONFIG_WITHDRAWN;
 
-    /* An earlier bridge may have reported counters that are not watched here. */
-    core->change.held = replaces && core->pending.members != 0 && core->change.proposed_from != 0 &&
-                        core->member.applying == 0 && core_in_session(core, now);
-    for (uint32_t i = 0; core->change.held && i < core->watched_count; i++) {
+    core->change.shares_frozen = replaces && can_freeze_shares(core, now);
+    for (uint32_t i = 0; core->change.shares_frozen && i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
-        int32_t cap = local_slot_cap(core, now, counter);
-        if (cap < counter->share) {
-            /* Workers can use all of a stored share, also of a rate limit with unknown events
-             * (42). */
-            core->change.held = local_usable_slots(core, now, counter) == cap;
-            if (core->change.held) {
-                local_set_share(core, counter, cap, local_last_grant(core, counter), 0);
-            }
+        const int32_t cap = local_slot_cap(core, now, counter);
+        if (cap >= counter->share) {
+            continue;
+        }
+
+        /* Workers can use all of a stored share. So storing it would lift the restriction that
+         * rule 42 puts on a rate limit with unknown events. */
+        core->change.shares_frozen = local_usable_slots(core, now, counter) == cap;
+        if (core->change.shares_frozen) {
+            local_set_share(core, counter, cap, local_last_grant(core, counter), 0);
         }
     }
-    if (core->change.held) {
+
+    if (core->change.shares_frozen) {
         invalidate_usage_readings(core, now); /* while the caps are those of the old proposal */
     }
 }
 
 /* Return true if core_config_freeze_shares() has stored all shares. */
 static bool shares_are_frozen(const struct core *core, uint64_t now) {
-    return core->change.held && core->member.applying == 0 && core_in_session(core, now);
+    return core->change.shares_frozen && core->member.applying == 0 && core_in_session(core, now);
 }
 
-/* Rules 21, 25. */
+/* Rule 21: replacing or withdrawing a proposal must not raise a cap, because others may have got
+ * the slots that it had freed. Rule 25: a promise is given up only for a file that others have
+ * committed. */
 enum core_config_result config_propose(struct core *core, uint64_t now,
                                        const struct core_membership *config) {
     enum core_config_result result = core_config_check(core, config);
@@ -275,26 +329,32 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
     if (result != CORE_CONFIG_PROPOSED && result != CORE_CONFIG_WITHDRAWN) {
         return result;
     }
+
     if (!shares_are_frozen(core, now)) {
         if (core->pending.members != 0) {
             fall_back_to_reserve(core, now); /* the cap of this node may rise */
         }
         invalidate_usage_readings(core, now);
     }
-    core->change.held = false;
+    core->change.shares_frozen = false;
     if (core->pending.members != 0) {
         invalidate_unwatched_readings(core);
     }
-    /* Others count this node with what it has promised, or with what they have committed since.
-     * This file is the latter. A third one might allow more than both. */
+
+    /* After a promise, the others count this node with the promised file, or with the one that they
+     * have committed since. That is this file. No third one may follow, as it might allow more. */
     core->change.overtaken = core->change.promised || core->change.overtaken;
-    core->change.promised = core->change.promising = core->change.fits = false;
+    core->change.fits = false;
+    core->change.promising = false;
+    core->change.promised = false;
+
     if (result == CORE_CONFIG_WITHDRAWN) {
         memset(&core->pending, 0, sizeof core->pending);
     } else {
         core->pending = *config;
         core->pending.epoch = core->committed.epoch + 1;
     }
+
     /* Only answers to later heartbeats refer to this proposal. */
     core->change.proposed_from = core->member.sequence + 1;
     core->member.scan = SCAN_NEEDED; /* earlier readings may be too low */
@@ -306,10 +366,10 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
 
 /* ---- promises ---- */
 
-/* A member that leaves while its part of the rate limits is quarantined changes no base share, so
- * its proposal lowers no cap. But it must send nothing after the commit, of which it may learn
- * late.
- * @return true: it has no share left. Rule 44. */
+/* Rule 44: a member that leaves while its part of the rate limits is quarantined changes no base
+ * share, so its proposal lowers no cap. But it must send nothing after the commit, of which it may
+ * learn late. So it sets these shares to 0 before it promises.
+ * @return true if it has no such share left */
 static bool give_up_rate_limit_shares(struct core *core) {
     bool done = true;
 
@@ -325,11 +385,19 @@ static bool give_up_rate_limit_shares(struct core *core) {
 }
 
 void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
-    if (core->change.promised || core->change.promising || core->pending.members == 0 ||
-        core->pending.digest != digest || epoch <= core->committed.epoch ||
-        !give_up_rate_limit_shares(core)) {
+    if (core->change.promised || core->change.promising) {
         return;
     }
+    if (core->pending.members == 0 || core->pending.digest != digest ||
+        epoch <= core->committed.epoch) {
+        return;
+    }
+
+    const bool is_ready = give_up_rate_limit_shares(core);
+    if (!is_ready) {
+        return; /* the coordinator repeats its announcement */
+    }
+
     if (core_push_action(
             core, (struct core_action){.type = CORE_PROMISE, .commit = {epoch, digest, true}})) {
         core->pending.epoch = epoch;
@@ -338,25 +406,32 @@ void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
 }
 
 void config_note_raise_before_commit(struct core *core, uint64_t now, uint64_t digest) {
-    core->change.raised_at = digest != 0 ? now : core->change.raised_at;
-    core->persistent_dirty = core->persistent_dirty || core->persistent.raised != digest;
+    if (digest != 0) {
+        core->change.raised_at = now;
+    }
+    if (core->persistent.raised != digest) {
+        core->persistent_dirty = true;
+    }
     core->persistent.raised = digest;
 }
 
 /* ---- commits ---- */
 
-/* Let the driver commit a configuration. Promises of earlier epochs are kept or obsolete. A dead
- * member can return under the next configuration, as a new node. @return false: not possible now
- * Rule 27. */
+/* Let the driver commit a configuration, which fulfils or voids any promise. Rule 27: a commit ends
+ * all declarations of death, so that a dead member can return as a new node.
+ * @return false if that is not possible now */
 static bool request_commit_from_driver(struct core *core, uint64_t epoch,
                                        const struct core_membership *config) {
-    bool member = core_has_member(config, core->self);
+    bool stays_member = core_has_member(config, core->self);
 
-    if (!core_push_action(core, (struct core_action){.type = CORE_COMMIT,
-                                                     .commit = {epoch, config->digest, member}})) {
+    if (!core_push_action(core,
+                          (struct core_action){.type = CORE_COMMIT,
+                                               .commit = {epoch, config->digest, stays_member}})) {
         return false;
     }
-    core->change.promised = core->change.overtaken = false;
+
+    core->change.overtaken = false;
+    core->change.promised = false;
     memset(&core->change.foreign, 0, sizeof core->change.foreign);
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].vouched_dead = false;
@@ -365,28 +440,31 @@ static bool request_commit_from_driver(struct core *core, uint64_t epoch,
     return true;
 }
 
-/* Follow the segment. At a commit, all counters that change start again from their base shares. So
- * do counters without a record in the segment if their limit rises. Rule 23. */
+/* Do to the shares what the segment does at a commit. Rule 23: counters that change start again
+ * from their base shares, and so do those without a record in the segment if their limit rises. */
 static void drop_records_of_changed_limits(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
-        bool absent = counter->record != RECORD_STORED;
+        const bool is_stored = counter->record == RECORD_STORED;
+
         if (local_rate_change_keeps_shares(core, counter)) {
-            counter->share = absent ? counter->pending_base_share
-                                    : core_min(counter->share, counter->pending_base_share);
+            /* Rule 43: of a rate limit, a member keeps its share up to its new base share. */
+            counter->share = is_stored ? core_min(counter->share, counter->pending_base_share)
+                                       : counter->pending_base_share;
         } else if (local_limit_changes(core, counter)) {
             counter->record = RECORD_NONE;
-        } else if (absent) {
+        } else if (!is_stored) {
             counter->share = core_max(counter->share, counter->pending_base_share);
         }
     }
 }
 
-/* Rule 24. */
+/* Rule 24: a member that holds no shares in the new configuration ends its session. */
 bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     if (core->member.applying != 0 || core->change.promising) {
         return false; /* others will repeat it */
     }
+
     if (!member_holds_shares(&core->pending, core->self)) {
         /* The next configuration may bring this node back, and then counts it without a session.
          * Store that first, because the bridge can be killed after any action. */
@@ -396,36 +474,43 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     if (!request_commit_from_driver(core, epoch, &core->pending)) {
         return false;
     }
+
     drop_records_of_changed_limits(core);
     quarantine_carry_over_ages(core, now, epoch);
     notes_forget_leaving_holders(core);
     notes_reset_for_new_epoch(core);
+
     core->committed = core->pending;
     core->committed.epoch = epoch;
     memset(&core->pending, 0, sizeof core->pending);
     core->change.fits = false;
     config_note_raise_before_commit(core, now, 0);
-    core->member.gone = core->member.gone_before = 0;
+    core->member.gone_before = 0;
+    core->member.gone = 0;
     for (uint32_t key = 0; key < core->keys; key++) {
         core->counter[key].limit = core->counter[key].pending;
     }
     recompute_from_configs(core, now);
+
     core->member.scan = SCAN_NEEDED; /* the last one has omitted what is within the old reserves */
-    reset_leave_acknowledgement(core); /* the new epoch needs its report (55) */
+    reset_leave_acknowledgement(core); /* rule 55: the new epoch needs its report */
     schedule_heartbeat_soon(core, now);
     return true;
 }
 
 /* ---- commits of others ---- */
 
-/* Others have committed a configuration that is not loaded here. So this node cannot know its
- * share. Rule 25. */
+/* Rule 25: others have committed a configuration that is not loaded here. This node cannot know its
+ * shares, so it uses only its reserve until that file is loaded. */
 static void record_commit_of_unknown_config(struct core *core, uint64_t now, uint64_t from,
                                             uint64_t epoch, uint64_t digest) {
-    if (epoch < core->change.foreign.epoch ||
-        (core->change.foreign.epoch == epoch && core->change.foreign.digest == digest)) {
+    const bool is_known =
+        core->change.foreign.epoch == epoch && core->change.foreign.digest == digest;
+
+    if (is_known || epoch < core->change.foreign.epoch) {
         return;
     }
+
     core->change.foreign.epoch = epoch;
     core->change.foreign.digest = digest;
     fall_back_to_reserve(core, now);
@@ -435,44 +520,56 @@ static void record_commit_of_unknown_config(struct core *core, uint64_t now, uin
 
 /* Adopt a later epoch of the committed content. The stored epoch was lost, or is old. */
 static void adopt_later_epoch(struct core *core, uint64_t now, uint64_t epoch) {
-    if (request_commit_from_driver(core, epoch, &core->committed)) {
-        core->committed.epoch = epoch;
-        core->pending.epoch = core->pending.members != 0 ? epoch + 1 : 0;
-        quarantine_start(core, now);
-        notes_reset_for_new_epoch(core);
-        local_resend_records(core);
+    if (!request_commit_from_driver(core, epoch, &core->committed)) {
+        return;
+    }
+
+    core->committed.epoch = epoch;
+    core->pending.epoch = core->pending.members != 0 ? epoch + 1 : 0;
+    quarantine_start(core, now);
+    notes_reset_for_new_epoch(core);
+    local_resend_records(core);
+}
+
+/* Rule 26: a new node has learned that a cluster exists, so it must not found one. */
+static void give_up_founding_cluster(struct core *core, uint64_t now, uint64_t from, uint64_t epoch,
+                                     uint64_t digest) {
+    coordinator_step_down(core);
+
+    /* A promise to found a cluster is void if a member has committed something else. That member
+     * did not promise it, so it was never committed. Another file can be loaded. */
+    if (core->change.promised && epoch >= core->pending.epoch) {
+        core->change.promised = false;
+        record_commit_of_unknown_config(core, now, from, epoch, digest);
     }
 }
 
-/* Rules 25, 26. */
+/* Rule 25: a node that has missed a commit accepts it only from a message that is provably recent,
+ * unless it has promised that configuration or is removed by it. */
 void config_accept_peer_commit(struct core *core, uint64_t now, uint64_t from, uint64_t epoch,
                                uint64_t digest, bool proven) {
     if (epoch <= core->committed.epoch || core->change.promising) {
         return;
     }
-    /* A promised configuration can be accepted from any member, however late: without this promise,
-     * nothing later was committed. Others need a recent proof. */
-    bool kept = core->change.promised && epoch == core->pending.epoch;
-    /* It is also safe to accept that this node was removed. */
-    bool removed = !core_has_member(&core->pending, core->self);
+
+    /* A promised configuration cannot be outdated, because nothing later can have been committed
+     * without another promise of this node. */
+    const bool is_promised = core->change.promised && epoch == core->pending.epoch;
+    const bool is_removed = !core_has_member(&core->pending, core->self);
+
     if (core->pending.members != 0 && core->pending.digest == digest) {
-        if ((kept || proven || removed) && config_commit(core, now, epoch)) {
+        if (!is_promised && !proven && !is_removed) {
+            return;
+        }
+        if (config_commit(core, now, epoch)) {
             coordinator_step_down(core); /* its accounts belong to the old configuration */
         }
-    } else if (core->committed.epoch != 0 && core->committed.digest == digest) {
-        if (proven || !core->change.promised) {
-            adopt_later_epoch(core, now, epoch);
-        }
     } else if (core->committed.epoch == 0) {
-        coordinator_step_down(core); /* a cluster exists, so this node founds none */
-        /* A promise to found a cluster is void if a member has committed something else. That
-         * member did not promise it, so it was never committed. Another file can be loaded. */
-        if (core->change.promised && epoch >= core->pending.epoch) {
-            core->change.promised = false;
-            record_commit_of_unknown_config(core, now, from, epoch, digest);
-        }
-    } else {
+        give_up_founding_cluster(core, now, from, epoch, digest);
+    } else if (core->committed.digest != digest) {
         record_commit_of_unknown_config(core, now, from, epoch, digest);
+    } else if (proven || !core->change.promised) {
+        adopt_later_epoch(core, now, epoch);
     }
 }
 

@@ -13,30 +13,41 @@ static uint64_t digest_of_loaded_file(uint64_t committed, uint64_t proposed) {
 }
 
 static void warn_if_peer_config_differs(struct core *core, uint64_t now, struct peer *peer) {
-    uint64_t theirs = digest_of_loaded_file(peer->last.epoch_digest, peer->last.proposed);
+    const uint64_t their_digest =
+        digest_of_loaded_file(peer->last.epoch_digest, peer->last.proposed);
+    const uint64_t our_digest = digest_of_loaded_file(core->committed.digest, core->pending.digest);
 
-    if (theirs == digest_of_loaded_file(core->committed.digest, core->pending.digest)) {
+    if (their_digest == our_digest) {
         peer->differs_since = 0;
         peer->warned = 0;
-    } else if (peer->differs_since == 0) {
+        return;
+    }
+    if (peer->differs_since == 0) {
         peer->differs_since = now;
-    } else if (now > peer->differs_since + DIFFER_MS && peer->warned != theirs &&
-               (core->committed.epoch == 0 || peer->last.epoch <= core->committed.epoch)) {
-        uint64_t epoch = peer->last.proposed != 0 ? 0 : peer->last.epoch;
-        if (core_push_action(core, (struct core_action){.type = CORE_WARN_FILE,
-                                                        .config = {peer->hash, epoch, theirs}})) {
-            peer->warned = theirs;
-        }
+        return;
+    }
+    if (now <= peer->differs_since + DIFFER_MS || peer->warned == their_digest) {
+        return;
+    }
+    if (core->committed.epoch != 0 && peer->last.epoch > core->committed.epoch) {
+        return; /* CORE_FOREIGN_CONFIG reports a commit that this node has missed */
+    }
+
+    const uint64_t epoch = peer->last.proposed != 0 ? 0 : peer->last.epoch;
+    if (core_push_action(core, (struct core_action){.type = CORE_WARN_FILE,
+                                                    .config = {peer->hash, epoch, their_digest}})) {
+        peer->warned = their_digest;
     }
 }
 
+/* Rule 27: accept that a member was declared dead, unless this node has heard from it lately. */
 static void learn_members_declared_dead(struct core *core, uint64_t now,
                                         const struct core_heartbeat *heartbeat) {
     for (uint32_t i = 0; i < heartbeat->vouched && heartbeat->epoch == core->committed.epoch; i++) {
-        int at = core_find_peer(core, heartbeat->vouched_dead[i]);
-        if (at >= 0 && core->peer[at].hash != core->self &&
-            !core_in_contact(core, now, &core->peer[at])) {
-            core->peer[at].vouched_dead = true;
+        int index = core_find_peer(core, heartbeat->vouched_dead[i]);
+        if (index >= 0 && core->peer[index].hash != core->self &&
+            !core_in_contact(core, now, &core->peer[index])) {
+            core->peer[index].vouched_dead = true;
         }
     }
 }
@@ -47,22 +58,27 @@ void peers_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
     if (peer->last.boot == heartbeat->boot && heartbeat->sequence <= peer->last.sequence) {
         return; /* an old message */
     }
+
     peer->received = now;
     peer->vouched_dead = false; /* because it has sent this */
     peer->vouch_until = 0;
-    core->election.led = heartbeat->echo_time != peer->last.echo_time ? now : core->election.led;
+    if (heartbeat->echo_time != peer->last.echo_time) {
+        core->election.others_last_led = now;
+    }
     peer->last = *heartbeat;
+
     learn_members_declared_dead(core, now, heartbeat);
     warn_if_peer_config_differs(core, now, peer);
 }
 
 bool core_member_state(const struct core *core, uint64_t member, struct core_member_state *out) {
-    int at = core_find_peer(core, member);
+    int index = core_find_peer(core, member);
 
-    if (at < 0) {
+    if (index < 0) {
         return false;
     }
-    const struct peer *peer = &core->peer[at];
+
+    const struct peer *peer = &core->peer[index];
     enum peer_state state = peer->lead.state;
     *out = (struct core_member_state){
         .received = peer->received,
@@ -82,36 +98,56 @@ bool core_member_state(const struct core *core, uint64_t member, struct core_mem
 
 /* ---- links ---- */
 
-/* Rule 49. */
+/* Return true if this node could lead now. One that has promised a configuration would also need
+ * the votes of that configuration. */
+static bool can_lead_now(const struct core *core) {
+    if (core->member.leaving || core->change.promised || core->change.foreign.epoch != 0) {
+        return false;
+    }
+    return !pending_config_removes(core, core->self);
+}
+
+/* Rule 49: a heartbeat lists the members that its sender does not hear, and counts those with which
+ * it is in contact in both directions. */
 void peers_count_links(struct core *core, uint64_t now) {
-    int self = core_find_peer(core, core->self);
-    uint32_t reach = 1;
+    const int self = core_find_peer(core, core->self);
 
     if (self < 0 || !core->peer[self].committed) {
         return;
     }
+
+    uint32_t reach = 1; /* this node itself */
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (i != self && !core_in_contact(core, now, peer)) {
+        if (i == self) {
+            continue;
+        }
+
+        if (!core_in_contact(core, now, peer)) {
             core->out.heartbeat.unheard |= peer->bit;
-        } else if (i != self && peer->committed && peer->last.epoch == core->committed.epoch) {
-            reach += (peer->last.unheard & core->peer[self].bit) == 0 ? 1 : 0;
+        } else if (peer->committed && peer->last.epoch == core->committed.epoch) {
+            const bool hears_this_node = (peer->last.unheard & core->peer[self].bit) == 0;
+            if (hears_this_node) {
+                reach++;
+            }
         }
     }
-    /* A promise needs the votes of another configuration, too. */
-    bool leads = !core->member.leaving && !core->change.promised &&
-                 core->change.foreign.epoch == 0 && !pending_config_removes(core, core->self);
-    core->out.heartbeat.reach = leads ? reach : 0;
+    core->out.heartbeat.reach = can_lead_now(core) ? reach : 0;
 }
 
-/* A member that has just failed does not count for long, because an election waits for it.
- * Rule 49. */
+/* Rule 49: candidates wait for a member with a higher connectivity. So that one which has just
+ * failed does not delay an election for long, it counts only for one lease after its last message.
+ */
 bool has_better_connected_peer(const struct core *core, uint64_t now) {
-    for (int i = 0; core->out.heartbeat.reach != 0 && i < core->peers; i++) {
+    if (core->out.heartbeat.reach == 0) {
+        return false;
+    }
+
+    for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->last.reach > core->out.heartbeat.reach &&
-            peer->last.epoch == core->committed.epoch &&
-            now <= peer->received + core->timers.leader) {
+        const bool reaches_more = peer->last.reach > core->out.heartbeat.reach &&
+                                  peer->last.epoch == core->committed.epoch;
+        if (reaches_more && now <= peer->received + core->timers.leader) {
             return true;
         }
     }
@@ -124,16 +160,17 @@ static bool is_other_member(const struct core *core, const struct peer *peer) {
     return peer->hash != 0 && peer->hash != core->self && !peer->vouched_dead;
 }
 
-/* Return true if this is so for all other members that are not declared dead. */
-static bool is_true_for_all_other_members(const struct core *core, uint64_t now,
-                                          bool (*is_so)(const struct core *, uint64_t,
-                                                        const struct peer *)) {
-    bool all = true;
+typedef bool (*peer_test)(const struct core *core, uint64_t now, const struct peer *peer);
 
-    for (int i = 0; all && i < core->peers; i++) {
-        all = !is_other_member(core, &core->peer[i]) || is_so(core, now, &core->peer[i]);
+/* Return true if all other members pass the test, apart from those that are declared dead. */
+static bool is_true_for_all_other_members(const struct core *core, uint64_t now, peer_test passes) {
+    for (int i = 0; i < core->peers; i++) {
+        const struct peer *peer = &core->peer[i];
+        if (is_other_member(core, peer) && !passes(core, now, peer)) {
+            return false;
+        }
     }
-    return all;
+    return true;
 }
 
 static bool peer_is_ready_to_bootstrap(const struct core *core, uint64_t now,
@@ -154,7 +191,7 @@ static bool peer_has_same_proposal(const struct core *core, uint64_t now, const 
            now <= peer->lead.proposed_at + core_add_clock_drift(core->timers.session);
 }
 
-/* Rule 46. */
+/* Rule 46: a proposal with absent members is never promised, so it never counts as agreed. */
 bool peers_all_propose_pending_config(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->change.partial &&
            is_true_for_all_other_members(core, now, peer_has_same_proposal);
@@ -169,71 +206,104 @@ static bool peer_has_different_file(const struct core *core, const struct peer *
 /* Return what another member proposes; 0: nothing, or it is not in contact. */
 static uint64_t digest_proposed_by_peer(const struct core *core, uint64_t now,
                                         const struct peer *peer) {
-    return peer->hash != core->self && core_in_contact(core, now, peer) ? peer->last.proposed : 0;
+    if (peer->hash == core->self || !core_in_contact(core, now, peer)) {
+        return 0;
+    }
+    return peer->last.proposed;
 }
 
-/* Rule 45. */
-bool peers_outvote_own_proposal(const struct core *core, uint64_t now) {
-    uint64_t digest = 0;
-    uint32_t votes = 0;
+/* Return the only digest that a majority of the members can have proposed. This is the majority
+ * vote of Boyer and Moore, so the caller must still count its votes. */
+static uint64_t find_majority_candidate(const struct core *core, uint64_t now) {
+    uint64_t candidate = 0;
+    uint32_t lead = 0;
 
+    for (int i = 0; i < core->peers; i++) {
+        if (!core->peer[i].committed) {
+            continue;
+        }
+
+        const uint64_t proposed = digest_proposed_by_peer(core, now, &core->peer[i]);
+        if (lead == 0) {
+            candidate = proposed;
+        }
+        if (proposed == candidate) {
+            lead += 1;
+        } else {
+            lead -= 1;
+        }
+    }
+    return candidate;
+}
+
+/* Rule 45: a minority with a different file must not delay the higher limits of the majority. */
+bool peers_outvote_own_proposal(const struct core *core, uint64_t now) {
     if (core->pending.members == 0 || core->pending.same_file || core->change.promised) {
         return false;
     }
-    /* The majority vote of Boyer and Moore finds the only candidate, which is then counted. */
+
+    const uint64_t digest = find_majority_candidate(core, now);
+    uint32_t votes = 0;
     for (int i = 0; i < core->peers; i++) {
-        if (core->peer[i].committed) {
-            const uint64_t proposed = digest_proposed_by_peer(core, now, &core->peer[i]);
-            digest = votes == 0 ? proposed : digest;
-            votes = proposed == digest ? votes + 1 : votes - 1;
+        const struct peer *peer = &core->peer[i];
+        if (peer->committed && digest_proposed_by_peer(core, now, peer) == digest) {
+            votes++;
         }
-    }
-    votes = 0;
-    for (int i = 0; i < core->peers; i++) {
-        votes +=
-            core->peer[i].committed && digest_proposed_by_peer(core, now, &core->peer[i]) == digest;
     }
     return digest != 0 && digest != core->pending.digest && 2 * votes > core->committed.members;
 }
 
-/* Return true if a raise can begin, because all members that lack it are not expected to propose it
- * soon (`gone`). Rule 45. */
-static bool may_raise_limits_before_commit(const struct core *core, int have, int gone,
+/* Rule 45: return true if a raise can begin before its commit, because some members lack the
+ * proposal, and none of these is expected to propose it soon. */
+static bool may_raise_limits_before_commit(const struct core *core, int proposers, int not_expected,
                                            int members) {
-    return coordinator_knows_all_members(core) && have + gone >= members && have < members;
+    return coordinator_knows_all_members(core) && proposers + not_expected >= members &&
+           proposers < members;
 }
 
 /* A raise that has begun goes on while most members have the file. So a member that returns with an
  * old file does not end it, and neither does a new coordinator. Rule 45. */
 bool peers_allow_raise_before_commit(const struct core *core, uint64_t now) {
-    int members = 0, have = 0, gone = 0;
-
     if (core->pending.members == 0 || core->committed.epoch == 0 || core->lead.minority) {
         return false;
     }
+
+    int members = 0;
+    int proposers = 0;
+    int not_expected = 0;
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        bool contact = peer->hash == core->self || core_in_contact(core, now, peer);
-        bool same = peer->hash == core->self || peer->last.proposed == core->pending.digest;
-        bool drains = peer->lead.state == PEER_LIVE || peer->lead.state == PEER_LOST;
-        if (peer->hash != 0 && !peer->vouched_dead) {
-            members++;
-            have += contact && same ? 1 : 0;
-            gone +=
-                (!contact && !drains) || (contact && !same && peer_has_different_file(core, peer))
-                    ? 1
-                    : 0;
+        const bool in_contact = peer->hash == core->self || core_in_contact(core, now, peer);
+        const bool has_proposal =
+            peer->hash == core->self || peer->last.proposed == core->pending.digest;
+        const bool may_hold_shares = peer->lead.state == PEER_LIVE || peer->lead.state == PEER_LOST;
+        if (peer->hash == 0 || peer->vouched_dead) {
+            continue;
+        }
+
+        members++;
+        if (in_contact && has_proposal) {
+            proposers++;
+        } else if (in_contact && peer_has_different_file(core, peer)) {
+            not_expected++;
+        }
+        if (!in_contact && !may_hold_shares) {
+            not_expected++;
         }
     }
-    bool most = 2 * have > members;
-    return most && (core->persistent.raised == core->pending.digest ||
-                    may_raise_limits_before_commit(core, have, gone, members));
+
+    if (2 * proposers <= members) {
+        return false;
+    }
+    return core->persistent.raised == core->pending.digest ||
+           may_raise_limits_before_commit(core, proposers, not_expected, members);
 }
 
 /* ---- members that an operator has declared dead ---- */
 
 uint32_t peers_list_dead(struct core *core, uint64_t now) {
     uint32_t count = 0;
+
     for (int i = 0; i < core->peers; i++) {
         if (now < core->peer[i].vouch_until) {
             core->change.vouched[count++] = core->peer[i].hash;
@@ -248,17 +318,20 @@ uint32_t peers_list_dead(struct core *core, uint64_t now) {
  * Then nothing else can be committed. If the driver ignores these functions, no limit is exceeded,
  * but its newer file is never committed. */
 
-/* Return another member that has promised a configuration and not committed it. It must be in
- * contact. Only one content can be promised, except by a new node, because the others can agree on
- * a file without it. So a new node counts only if no other member has promised. @return NULL: there
- * is none. Rule 22. */
+/* Return another member in contact that has promised a configuration and not committed it, or NULL.
+ * Rule 22: all members promise the same content, except for a new node, because the others can
+ * agree on a file without it. So a new node counts only if no other member has promised. */
 static const struct peer *find_peer_with_open_promise(const struct core *core, uint64_t now) {
     const struct peer *found = NULL;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (is_other_member(core, peer) && core_in_contact(core, now, peer) &&
-            peer->last.ready > core->committed.epoch && (found == NULL || found->last.epoch == 0)) {
+        if (!is_other_member(core, peer) || !core_in_contact(core, now, peer)) {
+            continue;
+        }
+
+        const bool has_open_promise = peer->last.ready > core->committed.epoch;
+        if (has_open_promise && (found == NULL || found->last.epoch == 0)) {
             found = peer;
         }
     }
@@ -266,27 +339,38 @@ static const struct peer *find_peer_with_open_promise(const struct core *core, u
 }
 
 uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
-    bool open = core->pending.members != 0 && !core->change.promised;
-    const struct peer *other = open ? find_peer_with_open_promise(core, now) : NULL;
+    if (core->pending.members == 0 || core->change.promised) {
+        return 0;
+    }
 
-    return other != NULL && other->last.ready_digest == core->pending.digest ? core->pending.digest
-                                                                             : 0;
+    const struct peer *peer = find_peer_with_open_promise(core, now);
+    if (peer == NULL || peer->last.ready_digest != core->pending.digest) {
+        return 0;
+    }
+    return core->pending.digest;
 }
 
-/* Return the digest that another member has promised. Members that this node does not know are
- * reported by others. @return 0: there is none. */
-static uint64_t digest_promised_by_peer(const struct core *core, uint64_t now) {
-    const struct peer *other = find_peer_with_open_promise(core, now);
+/* Return true if a member in contact says that a third one has promised its proposal. */
+static bool peer_relays_promise(const struct core *core, uint64_t now, const struct peer *peer) {
+    const bool is_behind = peer->last.epoch != 0 && peer->last.epoch < core->committed.epoch;
 
-    for (int i = 0; other == NULL && i < core->peers; i++) {
-        const struct peer *peer = &core->peer[i];
-        bool behind = peer->last.epoch != 0 && peer->last.epoch < core->committed.epoch;
-        if (is_other_member(core, peer) && !behind && core_in_contact(core, now, peer) &&
-            peer->last.ready == 0 && peer->last.ready_digest != 0) {
-            other = peer;
+    if (!is_other_member(core, peer) || is_behind || !core_in_contact(core, now, peer)) {
+        return false;
+    }
+    return peer->last.ready == 0 && peer->last.ready_digest != 0;
+}
+
+/* Return the digest that another member has promised, or 0. If this node does not know that member,
+ * it learns of the promise from the others. */
+static uint64_t digest_promised_by_peer(const struct core *core, uint64_t now) {
+    const struct peer *source = find_peer_with_open_promise(core, now);
+
+    for (int i = 0; source == NULL && i < core->peers; i++) {
+        if (peer_relays_promise(core, now, &core->peer[i])) {
+            source = &core->peer[i];
         }
     }
-    return other != NULL ? other->last.ready_digest : 0;
+    return source != NULL ? source->last.ready_digest : 0;
 }
 
 bool core_peer_promised_our_proposal(const struct core *core, uint64_t now) {
@@ -295,13 +379,15 @@ bool core_peer_promised_our_proposal(const struct core *core, uint64_t now) {
 }
 
 uint64_t core_other_promised_digest(const struct core *core, uint64_t now) {
-    bool bound = core->change.promised || core->change.overtaken;
-    uint64_t digest = bound ? 0 : digest_promised_by_peer(core, now);
+    if (core->change.promised || core->change.overtaken) {
+        return 0;
+    }
 
+    const uint64_t digest = digest_promised_by_peer(core, now);
     return digest != core->pending.digest ? digest : 0;
 }
 
-/* Rule 22. */
+/* Return true if the member is in contact, and has not committed the pending configuration. */
 static bool peer_has_not_committed(const struct core *core, uint64_t now, const struct peer *peer) {
     return core_in_contact(core, now, peer) && peer->last.epoch_digest != core->pending.digest;
 }
@@ -312,12 +398,16 @@ static bool peer_proposes_pending_config(const struct core *core, uint64_t now,
     return peer->last.proposed == core->pending.digest;
 }
 
-/* Several members can have returned to a proposal, and then its only promise is lost with a disk.
- * So members that only propose it do not keep it alive, unless all do. One of them can have
- * promised it without being ready. Then this node returns to it later. */
+/* Rule 22: several members can have returned to a proposal whose only promise was then lost with a
+ * disk. So members that merely propose it do not keep it alive, unless all of them do. One of them
+ * may have promised it without being ready yet. In that case this node returns to it later. */
 bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
-    return core->pending.members != 0 && !core->change.promised && !core->change.overtaken &&
-           digest_promised_by_peer(core, now) == 0 &&
-           is_true_for_all_other_members(core, now, peer_has_not_committed) &&
+    if (core->pending.members == 0 || core->change.promised || core->change.overtaken) {
+        return false;
+    }
+    if (digest_promised_by_peer(core, now) != 0) {
+        return false;
+    }
+    return is_true_for_all_other_members(core, now, peer_has_not_committed) &&
            !is_true_for_all_other_members(core, now, peer_proposes_pending_config);
 }

@@ -6,18 +6,31 @@
  */
 #include "bridge/core/internal.h"
 
-/* @return false: the message is full. */
+/* ---- the part of the message for each member ---- */
+
+/* Return how many grants fit into one message, for all members together. */
+static uint32_t max_grants_in_message(const struct core *core) {
+    return 2 * core->keys;
+}
+
+/* Append the newest grant of an entry to a member's part.
+ * @param used  counts the grants in the whole message
+ * @return false if the message is full */
 static bool add_grant_to_message(struct core *core, struct core_part *part, uint32_t *used,
                                  const struct account *account, const struct account_entry *entry) {
-    /* Such an admission names usage, and the share follows in a grant. Rule 57. */
-    const bool assumes =
+    /* Rule 57: the admission of a member that has lost its state names the usage that it must
+     * assume. Its share follows in a later grant. */
+    const bool names_usage =
         part->admission && entry->peer->lead.lost_state && account->counter->usage_stored;
 
-    if (*used == 2 * core->keys) {
+    if (*used == max_grants_in_message(core)) {
         return false;
     }
-    core->out.grant[*used] = (struct core_grant){
-        account->counter->key, assumes ? entry->outstanding : entry->share, entry->grant};
+
+    core->out.grant[*used] =
+        (struct core_grant){.key = account->counter->key,
+                            .share = names_usage ? entry->outstanding : entry->share,
+                            .grant = entry->grant};
     part->grants++;
     (*used)++;
     return true;
@@ -29,6 +42,7 @@ static bool fill_grants_of_admission(struct core *core, const struct peer *peer,
                                      struct core_part *part, uint32_t *used) {
     part->admission = true;
     part->grant_floor = peer->lead.grant_floor;
+
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         struct account_entry *entry = account_entry(core, &core->lead.account[i], peer);
         if (entry->peer == NULL || entry->grant == 0) {
@@ -37,81 +51,97 @@ static bool fill_grants_of_admission(struct core *core, const struct peer *peer,
         if (!add_grant_to_message(core, part, used, &core->lead.account[i], entry)) {
             return false;
         }
-        entry->resend = CORE_NEVER;
+        entry->resend_due = CORE_NEVER;
     }
     return true;
 }
 
-/* Rule 15. */
+/* Rule 15: each grant is repeated until the member confirms it. */
 static void fill_unconfirmed_grants(struct core *core, uint64_t now, const struct peer *peer,
                                     struct core_part *part, uint32_t *used) {
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const struct account *account = &core->lead.account[i];
         struct account_entry *entry = account_entry(core, account, peer);
-        if (account->granting && entry->peer != NULL && !entry->confirmed && entry->resend <= now &&
-            add_grant_to_message(core, part, used, account, entry)) {
-            entry->resend = now + RESEND_MS;
+
+        const bool is_unconfirmed = account->granting && entry->peer != NULL && !entry->confirmed;
+        if (!is_unconfirmed || entry->resend_due > now) {
+            continue;
+        }
+        if (add_grant_to_message(core, part, used, account, entry)) {
+            entry->resend_due = now + RESEND_MS;
         }
     }
 }
 
-/* Rule 39. */
+/* Fill a member's part with its acknowledgement, and with its admission or its grants.
+ * @return false if the message has nothing for this member */
 static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *peer,
                                  struct core_part *part, uint32_t *used) {
-    uint32_t before = *used;
+    const uint32_t first_grant = *used;
 
+    /* Rule 39: a borrower that is late in returning a reserve gets no acknowledgement, so that its
+     * session expires before the lender regains that reserve. */
     if (peer->lead.held_back && !peer->lead.admit) {
         peer->lead.ack = 0;
     }
     peer->lead.held_back = false; /* until schedule_resend_of_grants() finds that again */
+
     *part = (struct core_part){.to = peer->hash,
                                .boot = peer->lead.boot,
                                .ack = peer->lead.ack,
                                .processed = peer->lead.processed,
                                .session = {core->election.term, peer->lead.session},
-                               .grant = &core->out.grant[before]};
+                               .grant = &core->out.grant[first_grant]};
     if (peer->lead.ack != 0 && peer->lead.admit) {
         if (!fill_grants_of_admission(core, peer, part, used)) {
-            *used = before; /* the member joins again */
+            *used = first_grant; /* the member joins again */
             return false;
         }
     } else if (peer->lead.state == PEER_LIVE) {
         fill_unconfirmed_grants(core, now, peer, part, used);
     }
+
     if (peer->lead.ack != 0) {
-        peer->lead.last_ack =
-            now; /* its session can now last until T after it sent that heartbeat */
+        /* Rule 1: the member can now extend its session, so the wait for its expiry restarts. */
+        peer->lead.last_ack = now;
     } else if (part->grants == 0) {
-        if (peer->lead.hello == 0) {
+        if (peer->lead.sessionless_ack == 0) {
             return false;
         }
-        part->ack = peer->lead.hello;
+        /* This answer names no session, so it extends none. It only proves that it is recent. */
+        part->ack = peer->lead.sessionless_ack;
         part->processed = 0;
         part->boot = peer->last.boot;
         part->session = (struct core_session){.number = 0};
     }
-    peer->lead.ack = peer->lead.hello = 0;
+
+    peer->lead.sessionless_ack = 0;
+    peer->lead.ack = 0;
     peer->lead.admit = false;
     return true;
 }
 
-/* If the message is full, the next one begins with the next member. Otherwise members whose shares
- * change all the time could keep the last ones from getting any grant. Rule 15. */
+/* Rule 15: if the message is full, the next one begins with the next member. Otherwise members
+ * whose shares change all the time could keep the last ones from getting any grant. */
 static void fill_replies_to_members(struct core *core, uint64_t now) {
     uint32_t used = 0;
-    int first = core->lead.part_first;
+    const int first = core->lead.part_first;
 
     for (int i = 0; i < core->peers; i++) {
-        int at = (first + i) % core->peers;
-        bool room = used < 2 * core->keys;
-        bool filled = fill_reply_to_member(core, now, &core->peer[at],
-                                           &core->out.part[core->out.allocation.parts], &used);
-        core->out.allocation.parts += filled ? 1 : 0;
-        if (room && used == 2 * core->keys) {
-            core->lead.part_first = at + 1;
+        const int index = (first + i) % core->peers;
+        const bool had_room = used < max_grants_in_message(core);
+        struct core_part *part = &core->out.part[core->out.allocation.parts];
+
+        if (fill_reply_to_member(core, now, &core->peer[index], part, &used)) {
+            core->out.allocation.parts++;
+        }
+        if (had_room && used == max_grants_in_message(core)) {
+            core->lead.part_first = index + 1;
         }
     }
 }
+
+/* ---- the part of the message for all members ---- */
 
 /* Return true if a live member has not reported the counter since its account was made. */
 static bool some_member_has_not_reported(const struct core *core, const struct account *account) {
@@ -124,59 +154,76 @@ static bool some_member_has_not_reported(const struct core *core, const struct a
     return false;
 }
 
-/* Return true if the message must name this new account, because some members have not reported it.
- * Rule 33. */
+/* Rule 33: ask for the records of a new account until all live members have sent theirs, but at
+ * most ASKS_MAX times.
+ * @return true if this message must name the counter */
 static bool poll_for_usage_reports_if_due(struct core *core, uint64_t now,
                                           struct account *account) {
-    bool due = account->ask_due <= now;
-    bool ask = due && account->asks < ASKS_MAX && some_member_has_not_reported(core, account);
+    bool must_ask = false;
 
-    if (due) {
-        account->ask_due = ask ? now + RESEND_MS : CORE_NEVER;
+    if (account->ask_due <= now) {
+        must_ask = account->asks < ASKS_MAX && some_member_has_not_reported(core, account);
+        account->ask_due = must_ask ? now + RESEND_MS : CORE_NEVER;
         account->asks++;
     }
+
     schedule_broadcast_at(core, account->ask_due);
-    return ask;
+    return must_ask;
 }
 
 /* Note whether members have to confirm grants of this account, and when to send these again. */
 static void schedule_resend_of_grants(struct core *core, uint64_t now, struct account *account) {
-    bool waiting = false;
+    bool any_unconfirmed = false;
 
     for (int i = 0; account->granting && i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
         struct coordinator_view *lead = &core->peer[i].lead;
-        if (lead->state == PEER_LIVE && entry->peer != NULL && !entry->confirmed) {
-            waiting = true;
-            lead->held_back = lead->held_back || account->recall <= now;
-            schedule_broadcast_at(core, entry->resend > now ? entry->resend : now + RESEND_MS);
+        if (lead->state != PEER_LIVE || entry->peer == NULL || entry->confirmed) {
+            continue;
         }
+
+        any_unconfirmed = true;
+        if (account->recall_due <= now) {
+            lead->held_back = true;
+        }
+        /* A grant that is due now goes into this message, and is due again after RESEND_MS. */
+        const uint64_t next_resend = entry->resend_due > now ? entry->resend_due : now + RESEND_MS;
+        schedule_broadcast_at(core, next_resend);
     }
-    account->granting = waiting;
+    account->granting = any_unconfirmed;
 }
 
+/* Rule 33: list all contended counters from time to time, and in between only those whose records
+ * are missing. A whole list also carries the numbers of the offline note. */
 static void list_contended_counters(struct core *core, uint64_t now) {
-    core->out.allocation.whole = now >= core->lead.whole_due;
-    core->out.allocation.contended_key = core->out.contended_key;
-    bool notes = core->out.allocation.whole && core->out.allocation.offline.id != 0;
-    core->out.allocation.offline_held = notes ? core->out.offline_held : NULL;
+    struct core_allocation *message = &core->out.allocation;
+
+    message->whole = now >= core->lead.whole_due;
+    message->contended_key = core->out.contended_key;
+    const bool has_offline_bounds = message->whole && message->offline.id != 0;
+    message->offline_held = has_offline_bounds ? core->out.offline_held : NULL;
+
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
-        if (poll_for_usage_reports_if_due(core, now, &core->lead.account[i]) ||
-            core->out.allocation.whole) {
-            core->out.offline_held[core->out.allocation.contended] =
-                notes ? offline_published_usage_bound(core, now, &core->lead.account[i]) : 0;
-            core->out.contended_key[core->out.allocation.contended++] =
-                core->lead.account[i].counter->key;
+        const bool must_ask = poll_for_usage_reports_if_due(core, now, &core->lead.account[i]);
+        if (must_ask || message->whole) {
+            uint32_t bound = 0;
+            if (has_offline_bounds) {
+                bound = offline_published_usage_bound(core, now, &core->lead.account[i]);
+            }
+            core->out.offline_held[message->contended] = bound;
+            core->out.contended_key[message->contended++] = core->lead.account[i].counter->key;
         }
         schedule_resend_of_grants(core, now, &core->lead.account[i]);
     }
-    if (core->out.allocation.whole) {
+
+    if (message->whole) {
         core->lead.whole_due = now + WHOLE_MS;
     }
 }
 
-/* Return true if all members have reported their events of quotas, and have confirmed shares
- * that allow for them. Rules 42, 44. */
+/* Return true if all members have reported their usage of quotas, and have confirmed shares that
+ * allow for it. Rule 42: members are then no longer restricted to explicit grants. Rule 44: what
+ * was sent with quarantined parts must be known, too. */
 static bool knows_all_quota_usage(struct core *core, uint64_t now) {
     if (core->committed.epoch == 0) {
         return false; /* others can have founded the cluster already */
@@ -184,6 +231,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
     if (!core->quota.starts_known && !quarantined_usage_is_accounted(core, now)) {
         return false; /* former members report nothing */
     }
+
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (offline_note_covers_member(core, peer) && coordinator_knows_all_members(core)) {
@@ -196,6 +244,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
             return false;
         }
     }
+
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const struct account *account = &core->lead.account[i];
         if (account->counter->usage_stored &&
@@ -203,35 +252,64 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
             return false;
         }
     }
+
     core->quota.starts_known = true; /* from now on, the accounts contain them all */
     return true;
 }
 
-/* Return the members that hold only their reserves, while shares can be parts of a higher limit.
- * Rule 48. */
-static uint64_t gone_members_mask(struct core *core, uint64_t now) {
-    uint64_t gone = 0, expiry = core_drain_timeout_ms(core);
-    bool raised = core->change.raised_at != 0 && now <= core->change.raised_at + expiry &&
-                  !core->lead.minority;
+/* Return true if the member can hold only its reserve, and has had no answer for a drain timeout.
+ */
+static bool can_be_named_gone(const struct core *core, uint64_t now,
+                              const struct coordinator_view *lead, uint64_t drain_timeout) {
+    if (lead->state == PEER_UNKNOWN) {
+        return lead->was_gone;
+    }
+    if (lead->state == PEER_UNKNOWN_GONE) {
+        return true;
+    }
+    return lead->state == PEER_GONE &&
+           now > core_later(lead->last_ack, core->lead.since) + drain_timeout;
+}
 
-    for (int i = 0; raised && i < core->peers; i++) {
+/* Rule 48: while shares can be parts of a higher limit, name the members that hold only their
+ * reserves, so that the next coordinator need not wait for them. */
+static uint64_t gone_members_mask(struct core *core, uint64_t now) {
+    const uint64_t drain_timeout = core_drain_timeout_ms(core);
+    const bool raised_lately =
+        core->change.raised_at != 0 && now <= core->change.raised_at + drain_timeout;
+
+    if (!raised_lately || core->lead.minority) {
+        return 0;
+    }
+
+    uint64_t gone = 0;
+    for (int i = 0; i < core->peers; i++) {
         struct coordinator_view *lead = &core->peer[i].lead;
-        if ((lead->state == PEER_UNKNOWN && lead->was_gone) || lead->state == PEER_UNKNOWN_GONE ||
-            (lead->state == PEER_GONE &&
-             now > core_later(lead->last_ack, core->lead.since) + expiry)) {
+        if (can_be_named_gone(core, now, lead, drain_timeout)) {
             gone |= core->peer[i].bit;
-            lead->named = now;
+            lead->named_gone_at = now;
         }
     }
     return gone;
 }
 
-bool broadcast_if_due(struct core *core, uint64_t now) {
-    if (!core_is_coordinator(core, now) || core->out.queued[CORE_SEND_ALLOCATION] ||
-        now < core->lead.publish_next ||
-        (now < core->lead.publish_due && now < core->lead.whole_due)) {
+/* ---- the whole message ---- */
+
+static bool broadcast_is_due(const struct core *core, uint64_t now) {
+    if (!core_is_coordinator(core, now) || core->out.queued[CORE_SEND_ALLOCATION]) {
         return false;
     }
+    if (now < core->lead.publish_next) {
+        return false; /* the rate limit on messages does not allow one yet */
+    }
+    return now >= core->lead.publish_due || now >= core->lead.whole_due;
+}
+
+bool broadcast_if_due(struct core *core, uint64_t now) {
+    if (!broadcast_is_due(core, now)) {
+        return false;
+    }
+
     core->lead.publish_due = now + core->timers.heartbeat;
     core->out.allocation = (struct core_allocation){
         .from = core->self,
@@ -246,18 +324,19 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         .partial_lists = true,
         .starts_known = !core->lead.minority && knows_all_quota_usage(core, now),
         .part = core->out.part};
+
+    /* While `agreed` is 0, this digest names the proposal whose higher limits are in use. */
     core->out.allocation.agreed_digest = core->persistent.raised;
     if (!core->lead.minority && peers_all_propose_pending_config(core, now)) {
         core->out.allocation.agreed = core->pending.epoch;
         core->out.allocation.agreed_digest = core->pending.digest;
     }
+
     offline_publish_note(core, now);
     list_contended_counters(core, now);
     fill_replies_to_members(core, now);
+
     core->lead.publish_next = next_rate_limited_send_time(core, core->lead.publish_next, now);
-    if (!core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
-                                                     .allocation = &core->out.allocation})) {
-        return false;
-    }
-    return true;
+    return core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
+                                                       .allocation = &core->out.allocation});
 }

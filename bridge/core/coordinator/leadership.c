@@ -5,95 +5,132 @@
  * allocation messages. */
 #include "bridge/core/internal.h"
 
+enum {
+    GIVE_WAY_SESSIONS = 5, /* a coordinator steps down for another member at most once in so many */
+    PASSES_PER_SECOND = 1000 / FULL_PASS_MS,
+};
+
 /* ---- leadership ---- */
 
-/* Rule 45. */
+/* Rules 9 and 13: a leadership begins with empty accounts, and with all members unknown. Rule 45:
+ * `persistent.raised` stays, so that higher limits remain in use under the new coordinator. */
 void coordinator_assume_leadership(struct core *core, uint64_t now) {
     core->lead.leading = true;
-    core->lead.since = core->election.reached_most = now;
+    core->election.last_without_better_peer = now;
+    core->lead.since = now;
+
     core->quota.starts_known = false;
     core->quota.inherited = (struct offline){.id = 0};
     core->quota.published = (struct core_offline){.id = 0};
     core->quota.from_dead = (struct inheritance_from_dead){.began = 0};
+
     core->persistent.term = core->election.term;
     core->persistent_dirty = true;
     core->member.contended_time = 0;
+
     core->lead.grant_sequence = GRANT_NUMBER_FIRST;
     core->lead.session_number = 0;
     for (int i = 0; i < core->peers; i++) {
         struct peer *peer = &core->peer[i];
+        /* Until a heartbeat tells its age, each member's segment counts as young (rule 42). */
         peer->lead = (struct coordinator_view){.state = peer->holds ? PEER_UNKNOWN : PEER_NONE,
                                                .created = UINT64_MAX / 2};
     }
+
     core->lead.full_due = now;
-    core->lead.publish_due = core->lead.whole_due = core->lead.publish_next = 0;
+    core->lead.publish_next = 0;
+    core->lead.whole_due = 0;
+    core->lead.publish_due = 0;
     core->stats.takeovers++;
     schedule_heartbeat_soon(core, now);
 }
 
-/* Step down for a member that reaches more members, that has the proposal of the majority, or that
- * stays if this one will be removed. Rules 26, 45, 49. */
-static void step_down_for_better_peer(struct core *core, uint64_t now) {
-    bool better = has_better_connected_peer(core, now) || peers_outvote_own_proposal(core, now);
-    core->election.reached_most = better ? core->election.reached_most : now;
-    bool successor = now > core->election.reached_most + core->timers.session;
+/* Return true if another member could lead the change to the pending configuration, because it
+ * belongs to both configurations and has proposed the same. */
+static bool can_lead_pending_change(const struct core *core, uint64_t now,
+                                    const struct peer *peer) {
+    if (peer->hash == core->self || !peer->committed || !peer->pending) {
+        return false;
+    }
+    return peer->last.proposed == core->pending.digest && core_in_contact(core, now, peer);
+}
 
+/* Rules 26, 45 and 49: step down for a member that stays if this one will be removed, that has the
+ * proposal of the majority, or that reaches more members. */
+static void step_down_for_better_peer(struct core *core, uint64_t now) {
+    if (!has_better_connected_peer(core, now) && !peers_outvote_own_proposal(core, now)) {
+        core->election.last_without_better_peer = now;
+    }
     if (now < core->election.give_way_due) {
         return;
     }
+
+    /* The other member must have been better for a whole session. */
+    bool has_successor = now > core->election.last_without_better_peer + core->timers.session;
     for (int i = 0; pending_config_removes(core, core->self) && i < core->peers; i++) {
-        const struct peer *peer = &core->peer[i];
-        successor = successor || (peer->hash != core->self && peer->committed && peer->pending &&
-                                  peer->last.proposed == core->pending.digest &&
-                                  core_in_contact(core, now, peer));
+        has_successor = has_successor || can_lead_pending_change(core, now, &core->peer[i]);
     }
-    if (successor) {
-        /* If no other member can lead, this one leads again for a while. */
-        core->election.give_way_due = now + 5 * (uint64_t)core->timers.session;
-        core->election.coordinator_received = now;
-        coordinator_step_down(core);
+    if (!has_successor) {
+        return;
     }
+
+    /* If no other member can lead, this one leads again for a while. */
+    core->election.give_way_due = now + GIVE_WAY_SESSIONS * (uint64_t)core->timers.session;
+    core->election.coordinator_received = now;
+    coordinator_step_down(core);
 }
 
 /* ---- members without contact ---- */
 
-/* Rule 16. */
+/* Rule 16: the member's session has expired, but its connections may still be open. */
 static void mark_member_lost(struct core *core, struct peer *peer) {
     /* Its last heartbeat may not be acknowledged yet. An acknowledgement now would prolong a
      * session that has ended here. */
     peer->lead.ack = 0;
     peer->lead.admit = false;
+
     peer->lead.state = PEER_LOST;
     peer->lead.ended = peer->lead.last_ack;
+
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         account_reclaim_lent_reserve(core, &core->lead.account[i], peer);
     }
 }
 
-/* Return true if its session has ended, or if others must return what it has lent. */
+/* Rule 16: a session expires if no heartbeat was acknowledged for its length. It also counts as
+ * expired if the member has not reported having it for twice as long, because others must then
+ * return what it has lent. */
 static bool session_has_expired(const struct core *core, uint64_t now, const struct peer *peer) {
-    return now > peer->lead.last_ack + core_add_clock_drift(core->timers.session) ||
-           (peer->lead.reported && now > peer->lead.contact + 2 * (uint64_t)core->timers.session);
+    if (now > peer->lead.last_ack + core_add_clock_drift(core->timers.session)) {
+        return true;
+    }
+    return peer->lead.reported && now > peer->lead.contact + 2 * (uint64_t)core->timers.session;
 }
 
+/* Rule 16: the member's connections above its reserve must have ended by now. */
 static void mark_member_gone(struct core *core, uint64_t now, struct peer *peer) {
     peer->lead.state = PEER_GONE;
+
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         struct account *account = &core->lead.account[i];
         struct account_entry *entry = account_entry(core, account, peer);
+
         account_reclaim_lent_reserve(core, account, peer);
         account_reduce_to_reserve(core, now, account, peer);
         entry->confirmed = true;
-        entry->wants = entry->first = 0;
+        entry->first = 0;
+        entry->wants = 0;
         account_mark_dirty(core, account);
     }
 }
 
+/* Write off silent members step by step, or at once if an operator has declared them dead. */
 static void expire_silent_members(struct core *core, uint64_t now) {
-    bool changed = false;
+    bool unknown_member_is_gone = false;
 
     for (int i = 0; i < core->peers; i++) {
         struct peer *peer = &core->peer[i];
+
         if (peer->lead.state == PEER_LIVE &&
             (peer->vouched_dead || session_has_expired(core, now, peer))) {
             mark_member_lost(core, peer);
@@ -102,17 +139,19 @@ static void expire_silent_members(struct core *core, uint64_t now) {
             (peer->vouched_dead || now > peer->lead.ended + core_drain_timeout_ms(core))) {
             mark_member_gone(core, now, peer);
         }
+
         /* Without a majority, another coordinator can exist, and lend the reserves of these
          * members. */
-        uint64_t silent = core->lead.minority ? core_reserve_recovery_ms(&core->timers)
-                                              : core_drain_timeout_ms(core);
+        uint64_t wait_ms = core->lead.minority ? core_reserve_recovery_ms(&core->timers)
+                                               : core_drain_timeout_ms(core);
         if (peer->lead.state == PEER_UNKNOWN &&
-            (now > core->lead.since + silent || peer->vouched_dead)) {
+            (now > core->lead.since + wait_ms || peer->vouched_dead)) {
             peer->lead.state = PEER_UNKNOWN_GONE;
-            changed = true;
+            unknown_member_is_gone = true;
         }
     }
-    if (changed) {
+
+    if (unknown_member_is_gone) {
         accounts_shrink_unaccounted(core, now);
     }
 }
@@ -120,92 +159,125 @@ static void expire_silent_members(struct core *core, uint64_t now) {
 /* ---- commit of a pending configuration ---- */
 
 /* Return true if a commit that ends no shares keeps all members together within the new limit. A
- * higher limit gives them at most what is added to the old one. But they can have more than that if
- * it is allocated already, and if the parts of a rate limit change. Rule 45. */
+ * higher limit normally gives them at most the increase, so it is enough that they fit the old one.
+ * Rule 45: if it is allocated already, count what each has after the commit instead. Do so, too, if
+ * the parts of a rate limit change. */
 static bool kept_shares_fit_new_limit(const struct core *core, const struct account *account) {
-    int32_t starts = local_window_ms(account->counter) != 0 ? account->unaccounted : 0;
-    int64_t before = account->counter->limit.slots - starts;
-    int64_t after = account->counter->pending.slots - starts;
+    const int32_t unaccounted_events =
+        local_window_ms(account->counter) != 0 ? account->unaccounted : 0;
+    int64_t free_before = account->counter->limit.slots - unaccounted_events;
+    int64_t free_after = account->counter->pending.slots - unaccounted_events;
 
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
-        before -= entry->outstanding;
-        after -= entry->peer != NULL ? min_share_after_raise(core, account, entry) : 0;
+        free_before -= entry->outstanding;
+        if (entry->peer != NULL) {
+            free_after -= min_share_after_raise(core, account, entry);
+        }
     }
-    return (before >= 0 && !rate_shares_will_change(core, account->counter)) || after >= 0;
+
+    if (free_before >= 0 && !rate_shares_will_change(core, account->counter)) {
+        return true;
+    }
+    return free_after >= 0;
 }
 
 /* Return true if a member can use at once what a commit adds to its base share or its reserve. One
  * without a session can, if that ended long ago. A dead member cannot, and a new node counts its
- * base share of each quota as sent (57). Neither could be admitted before the commit. */
+ * base share of each quota as sent (rule 57). Neither could be admitted before the commit. */
 static bool member_can_use_raised_share(const struct counter *counter, const struct peer *peer) {
-    return peer->lead.state == PEER_LIVE ||
-           !(peer->vouched_dead || (peer->lead.is_new && counter->usage_stored));
+    if (peer->lead.state == PEER_LIVE) {
+        return true;
+    }
+    if (peer->vouched_dead) {
+        return false;
+    }
+    return !peer->lead.is_new || !counter->usage_stored;
 }
 
-/* Return true if a commit gives more to a member at once, because it has stored no share. Rule 43.
- */
+/* Rule 43: return true if the commit would give this member more at once, because it has stored no
+ * share. */
+static bool member_gains_at_commit(const struct core *core, const struct account *account,
+                                   const struct account_entry *entry) {
+    if (entry->peer == NULL || !member_can_use_raised_share(account->counter, entry->peer)) {
+        return false;
+    }
+    return min_share_after_raise(core, account, entry) > entry->outstanding;
+}
+
 static bool commit_raises_share(const struct core *core, const struct account *account) {
-    bool more = false;
+    bool any = false;
 
     for (int i = 0; i < core->peers; i++) {
-        const struct account_entry *entry = &account->entry[i];
-        more = more ||
-               (entry->peer != NULL && member_can_use_raised_share(account->counter, entry->peer) &&
-                min_share_after_raise(core, account, entry) > entry->outstanding);
+        any = any || member_gains_at_commit(core, account, &account->entry[i]);
     }
-    return more;
+    return any;
 }
 
-/* Return true if all members fit the new limits according to the accounts. */
+/* Return true if all members fit the new limit according to this account. */
 static bool accounts_fit_new_limits(const struct core *core, const struct account *account) {
     const struct counter *counter = account->counter;
 
-    if (local_window_ms(counter) != 0) { /* it could take long until all events fit */
+    /* Rule 43: a commit does not wait for events to leave the window, if it gives nobody more. */
+    if (local_window_ms(counter) != 0) {
         return kept_shares_fit_new_limit(core, account) || !commit_raises_share(core, account);
     }
     if (!local_limit_changes(core, counter)) {
         return kept_shares_fit_new_limit(core, account);
     }
+
+    /* The counter starts again from its new base shares, so nobody may hold more than that. */
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
         const struct peer *peer = entry->peer;
-        if (peer != NULL && peer->lead.state != PEER_GONE &&
-            !member_will_only_observe(counter, peer) &&
-            entry->outstanding > member_base_share(core, counter, peer->hash, true)) {
+
+        if (peer == NULL || peer->lead.state == PEER_GONE ||
+            member_will_only_observe(counter, peer)) {
+            continue;
+        }
+        if (entry->outstanding > member_base_share(core, counter, peer->hash, true)) {
             return false;
         }
     }
     return true;
 }
 
-/* Return true if a member is ready for the commit. The proposal of a new node is enough, because it
- * holds nothing before it learns of the commit. It may not even receive messages from this
- * coordinator. But if all nodes are new, nobody else remembers the promise. Rule 26. */
+/* Return true if a member is ready for the commit. Rule 26: the proposal of a new node is enough,
+ * because it holds nothing before it learns of the commit, and may not even receive messages from
+ * this coordinator. That does not apply if all nodes are new, as nobody else would then remember
+ * the promise. */
 static bool member_is_ready_to_commit(const struct core *core, const struct peer *peer) {
     if (peer->hash == core->self) {
         return core->change.fits;
     }
-    return (peer->lead.ready == core->pending.epoch &&
-            peer->lead.ready_digest == core->pending.digest) ||
-           (peer->lead.is_new && peer->lead.proposed == core->pending.digest &&
-            core->committed.epoch != 0);
+    if (peer->lead.ready == core->pending.epoch &&
+        peer->lead.ready_digest == core->pending.digest) {
+        return true;
+    }
+    return peer->lead.is_new && peer->lead.proposed == core->pending.digest &&
+           core->committed.epoch != 0;
 }
 
-/* Rule 22. */
+/* Rules 22 and 23: a commit needs a majority in both configurations, all members joined and ready,
+ * and every account within its new limit. */
 static bool may_commit_pending_config(const struct core *core) {
-    if (core->pending.members == 0 || !core->change.promised || core->lead.minority ||
-        core->change.promising || core->lead.lease_epoch != core->pending.epoch) {
+    if (core->pending.members == 0 || !core->change.promised || core->change.promising) {
         return false;
     }
+    if (core->lead.minority || core->lead.lease_epoch != core->pending.epoch) {
+        return false;
+    }
+
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        bool asked = peer->hash != 0 && !peer->vouched_dead;
-        if (asked &&
-            (!member_is_ready_to_commit(core, peer) || peer_is_unknown_to_coordinator(peer))) {
+        if (peer->hash == 0 || peer->vouched_dead) {
+            continue;
+        }
+        if (!member_is_ready_to_commit(core, peer) || peer_is_unknown_to_coordinator(peer)) {
             return false;
         }
     }
+
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         if (!accounts_fit_new_limits(core, &core->lead.account[i])) {
             return false;
@@ -214,26 +286,34 @@ static bool may_commit_pending_config(const struct core *core) {
     return true;
 }
 
-/* `unaccounted` can be less than the unknown events, if they were made under a higher limit than
- * the last. */
+/* Count all of the new limit as taken that members have not reported in use. `unaccounted` can be
+ * less than the unknown events, if those were sent under an earlier, higher limit. */
 static void raise_unaccounted_bound(const struct core *core, struct account *account) {
-    int64_t unaccounted = account->counter->pending.slots;
+    int64_t unreported = account->counter->pending.slots;
 
     for (int i = 0; i < core->peers; i++) {
-        unaccounted -= account->entry[i].peer != NULL ? account->entry[i].in_use : 0;
+        if (account->entry[i].peer != NULL) {
+            unreported -= account->entry[i].in_use;
+        }
     }
-    account->unaccounted =
-        unaccounted > account->unaccounted ? (int32_t)unaccounted : account->unaccounted;
+
+    if (unreported > account->unaccounted) {
+        account->unaccounted = (int32_t)unreported;
+    }
 }
 
 /* Return what the base shares in the account leave of a limit, if only the holders of the pending
  * configuration count. */
 static int32_t quarantined_part_of_limit(const struct core *core, const struct account *account,
                                          int32_t limit) {
+    int32_t remaining = limit;
+
     for (int i = 0; i < core->peers; i++) {
-        limit -= core->peer[i].pending_holds ? account->entry[i].base_share : 0;
+        if (core->peer[i].pending_holds) {
+            remaining -= account->entry[i].base_share;
+        }
     }
-    return limit;
+    return remaining;
 }
 
 /* A node that has left without a hand-over can have used its base share of an earlier, higher limit
@@ -250,70 +330,96 @@ static void grow_quarantined_part(const struct core *core, struct account *accou
     }
 }
 
-/* Members keep their shares of this counter. Count them with what the commit gives them until they
- * report under the new configuration. Starts of a rate limit can exceed the new limit, so no share
- * grows until they count no more. Those of members that hold no shares any longer are part of
- * `unaccounted`. Rules 23, 44. */
+/* Rule 23: until a member reports under the new configuration, count it with what the commit gives
+ * it. */
+static void count_share_after_commit(const struct core *core, const struct account *account,
+                                     const struct counter *counter, struct account_entry *entry,
+                                     bool was_below_base_share) {
+    entry->limit = -1;
+
+    const int32_t slots = min_share_after_raise(core, account, entry);
+    if (local_rate_change_keeps_shares(core, counter) && entry->share > entry->base_share) {
+        entry->share = entry->base_share;
+    }
+    if (entry->outstanding < slots) {
+        entry->outstanding = slots;
+        if (entry->grant == 0 && !was_below_base_share) {
+            entry->share = slots;
+        }
+    }
+}
+
+/* Move one member's entry to the pending configuration, in which it has this reserve. */
+static void carry_entry_over_commit(const struct core *core, struct account *account,
+                                    const struct counter *counter, bool is_rate,
+                                    const struct peer *peer, struct account_entry *entry,
+                                    int32_t reserve) {
+    /* Below its base share, it has stored what an earlier proposal had lowered, and keeps that. */
+    const bool was_below_base_share = entry->outstanding < entry->base_share;
+    entry->base_share = member_base_share(core, counter, peer->hash, true);
+    entry->reserve = reserve;
+    if (entry->peer == NULL) {
+        return; /* it can join later */
+    }
+
+    /* Rule 44: what a member has sent still counts when it ceases to hold shares. */
+    if (is_rate && !peer->pending_holds) {
+        account->unaccounted = core_clamp(account->unaccounted + entry->outstanding);
+        entry->outstanding = 0;
+        entry->peer = NULL;
+        return;
+    }
+    count_share_after_commit(core, account, counter, entry, was_below_base_share);
+}
+
+/* Move an account whose members keep their shares to the pending configuration. The events of a
+ * rate limit can exceed the new limit. Then no share grows until they have left the window. */
 static void keep_shares_at_commit(struct core *core, uint64_t now, struct account *account) {
     const struct counter *counter = account->counter;
-    bool rate = local_window_ms(counter) != 0;
+    const bool is_rate = local_window_ms(counter) != 0;
     const int32_t quarantined = quarantined_part_of_limit(core, account, counter->limit.slots);
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         struct account_entry *entry = &account->entry[i];
-        int32_t reserve = member_reserve(core, counter, peer->hash, true);
-        if (rate && peer->pending_holds && entry->peer == NULL) { /* it begins to hold shares */
+        const int32_t reserve = member_reserve(core, counter, peer->hash, true);
+
+        if (is_rate && peer->pending_holds && entry->peer == NULL) { /* it begins to hold shares */
             *entry = (struct account_entry){.peer = peer,
                                             .confirmed = true,
                                             .outstanding = reserve,
                                             .pending_cap = INT32_MAX,
-                                            .resend = CORE_NEVER};
+                                            .resend_due = CORE_NEVER};
         }
-        /* It has stored what an earlier proposal had lowered, and keeps that. */
-        bool less = entry->outstanding < entry->base_share;
-        entry->base_share = member_base_share(core, counter, peer->hash, true);
-        entry->reserve = reserve;
-        if (entry->peer == NULL) {
-            continue; /* it can join later */
-        }
-        if (rate && !peer->pending_holds) {
-            account->unaccounted = core_clamp(account->unaccounted + entry->outstanding);
-            entry->outstanding = 0;
-            entry->peer = NULL;
-            continue;
-        }
-        entry->limit = -1;
-        int32_t most = min_share_after_raise(core, account, entry);
-        if (local_rate_change_keeps_shares(core, counter) && entry->share > entry->base_share) {
-            entry->share = entry->base_share;
-        }
-        if (entry->outstanding < most) {
-            entry->outstanding = most;
-            entry->share = entry->grant == 0 && !less ? most : entry->share;
-        }
+        carry_entry_over_commit(core, account, counter, is_rate, peer, entry, reserve);
     }
-    if (rate) {
+
+    if (is_rate) {
         grow_quarantined_part(core, account, quarantined);
+        if (account_may_miss_usage(core, now, counter)) {
+            raise_unaccounted_bound(core, account);
+        }
     }
-    if (rate && account_may_miss_usage(core, now, counter)) {
-        raise_unaccounted_bound(core, account);
-    }
-    account->too_much = true;
+    account->excess_is_expected = true;
     account_mark_dirty(core, account);
 }
 
-/* Rules 22, 29. */
-static void commit_pending_config(struct core *core, uint64_t now) {
-    uint64_t epoch = core->pending.epoch;
-
+/* Rule 59: the bound of a member that ceases to hold shares comes from the accounts, so compute it
+ * before the commit changes them. */
+static void note_bounds_of_leaving_members(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         struct peer *peer = &core->peer[i];
-        peer->leaves_with = peer->holds && !peer->pending_holds
-                                ? quarantine_bound_for_leaving_member(core, peer)
-                                : 0;
+        if (peer->holds && !peer->pending_holds) {
+            peer->leaves_with = quarantine_bound_for_leaving_member(core, peer);
+        } else {
+            peer->leaves_with = 0;
+        }
     }
-    /* Counters that change start again from their base shares. */
+}
+
+/* Rule 23: counters that change start again from their base shares, so drop their accounts. That
+ * moves the last account into the gap, so the loop runs backwards. */
+static void carry_accounts_over_commit(struct core *core, uint64_t now) {
     for (uint32_t i = core->lead.accounts; i-- > 0;) {
         const struct counter *counter = core->lead.account[i].counter;
         if (local_limit_changes(core, counter) && !local_rate_change_keeps_shares(core, counter)) {
@@ -322,20 +428,13 @@ static void commit_pending_config(struct core *core, uint64_t now) {
             keep_shares_at_commit(core, now, &core->lead.account[i]);
         }
     }
-    for (int i = 0; i < core->peers; i++) {
-        if (core->peer[i].pending_holds) {
-            offline_note_ends_for_member(core, &core->peer[i]);
-        }
-    }
-    const bool committed = config_commit(core, now, epoch);
-    for (int i = 0; i < core->peers; i++) {
-        core->peer[i].leaves_with = 0;
-    }
-    if (!committed) {
-        return;
-    }
+}
+
+/* Rules 23 and 29: after a commit, a member without a session counts with its new base share. */
+static void update_member_states_after_commit(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         struct peer *peer = &core->peer[i];
+
         peer->lead.left = false; /* this was about its old reserves */
         if (peer->holds && peer->lead.state == PEER_GONE) {
             /* It has promised to hold at most its new base share. But that can be more than its
@@ -343,11 +442,33 @@ static void commit_pending_config(struct core *core, uint64_t now) {
             peer->lead.state = PEER_LOST;
             peer->lead.ended = now;
         } else if (peer->holds != (peer->lead.state != PEER_NONE)) {
-            /* A new member has its reserve, and joins. */
+            /* It begins or ceases to hold shares. A new holder has its reserve, and joins. */
             peer->lead.state = peer->holds ? PEER_GONE : PEER_NONE;
             peer->lead.ended = 0;
         }
     }
+}
+
+static void commit_pending_config(struct core *core, uint64_t now) {
+    const uint64_t epoch = core->pending.epoch;
+
+    note_bounds_of_leaving_members(core);
+    carry_accounts_over_commit(core, now);
+    for (int i = 0; i < core->peers; i++) {
+        if (core->peer[i].pending_holds) {
+            offline_note_ends_for_member(core, &core->peer[i]);
+        }
+    }
+
+    const bool committed = config_commit(core, now, epoch);
+    for (int i = 0; i < core->peers; i++) {
+        core->peer[i].leaves_with = 0;
+    }
+    if (!committed) {
+        return;
+    }
+
+    update_member_states_after_commit(core, now);
     core->lead.whole_due = 0;
     schedule_broadcast_at(core, now);
 }
@@ -356,14 +477,18 @@ static void commit_pending_config(struct core *core, uint64_t now) {
 
 /* Accounts change slowly with time, so check only a part of them. Each is checked once a second. */
 static void check_next_batch_of_accounts(struct core *core, uint64_t now) {
-    uint64_t count = core_later(core->lead.accounts / (1000 / FULL_PASS_MS) + 1, SLICE_ACCOUNTS);
+    uint64_t remaining = core_later(core->lead.accounts / PASSES_PER_SECOND + 1, SLICE_ACCOUNTS);
 
     if (core->lead.slice == 0 || core->lead.slice > core->lead.accounts) {
         core->lead.slice = core->lead.accounts;
     }
-    for (; core->lead.slice > 0 && count > 0; count--) {
-        /* This can drop the account and move the last one here, so the loop runs backwards. */
-        divide_slots_among_members(core, now, &core->lead.account[--core->lead.slice]);
+
+    /* A check can drop the account and move the last one into its place, so go backwards. */
+    while (core->lead.slice > 0 && remaining > 0) {
+        struct account *accounts = core->lead.account;
+        core->lead.slice--;
+        divide_slots_among_members(core, now, &accounts[core->lead.slice]);
+        remaining--;
     }
 }
 
@@ -378,6 +503,15 @@ static void check_dirty_accounts(struct core *core, uint64_t now) {
     core->lead.dirty = false;
 }
 
+static void commit_if_ready(struct core *core, uint64_t now) {
+    if (!may_commit_pending_config(core) || core->member.applying != 0) {
+        return;
+    }
+    if (!commit_awaits_dead_members_usage(core, now)) {
+        commit_pending_config(core, now);
+    }
+}
+
 void coordinator_run(struct core *core, uint64_t now) {
     if (core_is_coordinator(core, now) && now >= core->lead.full_due) {
         core->lead.full_due = now + FULL_PASS_MS;
@@ -386,14 +520,14 @@ void coordinator_run(struct core *core, uint64_t now) {
         if (!core->lead.leading) {
             return;
         }
-        config_note_raise_before_commit(
-            core, now, peers_allow_raise_before_commit(core, now) ? core->pending.digest : 0);
-        if (may_commit_pending_config(core) && core->member.applying == 0 &&
-            !commit_awaits_dead_members_usage(core, now)) {
-            commit_pending_config(core, now);
-        }
+
+        const uint64_t raised_digest =
+            peers_allow_raise_before_commit(core, now) ? core->pending.digest : 0;
+        config_note_raise_before_commit(core, now, raised_digest);
+        commit_if_ready(core, now);
         check_next_batch_of_accounts(core, now);
     }
+
     if (core_is_coordinator(core, now)) {
         check_dirty_accounts(core, now);
     }
@@ -401,5 +535,6 @@ void coordinator_run(struct core *core, uint64_t now) {
 
 uint64_t coordinator_next_deadline(const struct core *core) {
     uint64_t publish = core_later(core->lead.publish_due, core->lead.publish_next);
+
     return core_earlier(publish, core_earlier(core->lead.lease_end, core->lead.full_due));
 }

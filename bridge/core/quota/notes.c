@@ -6,30 +6,50 @@
  */
 #include "bridge/core/internal.h"
 
-/* Include this member as soon as it holds shares. Otherwise a coordinator that has just begun to
- * hold shares could grant itself a quota and lose its disk before its next heartbeat. Rule 57. */
+/* Rule 57: this node includes itself as soon as it holds shares. Otherwise a coordinator that has
+ * just begun to hold shares could grant itself a quota and lose its disk before its next heartbeat.
+ */
 uint64_t members_that_held_shares(const struct core *core) {
     uint64_t served = 0;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        served |= peer->served || (peer->holds && peer->hash == core->self) ? peer->bit : 0;
+        if (peer->served || (peer->holds && peer->hash == core->self)) {
+            served |= peer->bit;
+        }
     }
     return served;
 }
 
-/* Rule 57. */
+/* Rule 57: a new node has lost its state if the others remember that it has held shares.
+ * @param served  those members, with bit i for member i of the pending configuration */
+static void detect_lost_state(struct core *core, uint64_t served) {
+    const struct core_member *self = core_find_member(&core->pending, core->self);
+
+    if (self == NULL) {
+        return;
+    }
+
+    const ptrdiff_t position = self - core->pending.member;
+    if (position < MASK_BITS && ((served >> position) & 1) != 0) {
+        core->quota.lost_state = true;
+    }
+}
+
 void notes_learn_past_share_holders(struct core *core, uint64_t epoch, uint64_t digest,
                                     uint64_t served) {
-    if (core->committed.epoch == 0 && epoch != 0 && digest == core->pending.digest) {
-        const struct core_member *self = core_find_member(&core->pending, core->self);
-        const ptrdiff_t at = self != NULL ? self - core->pending.member : 64;
-        core->quota.lost_state = core->quota.lost_state || (at < 64 && (served >> at & 1) != 0);
+    const bool is_new_node = core->committed.epoch == 0;
+
+    if (is_new_node && epoch != 0 && digest == core->pending.digest) {
+        detect_lost_state(core, served);
     }
+
+    /* The bits stand for the members of the sender's epoch. */
     for (int i = 0; i < core->peers && epoch == core->committed.epoch; i++) {
         struct peer *peer = &core->peer[i];
         if (peer->holds && !peer->served && (served & peer->bit) != 0) {
-            peer->served = core->notes_dirty = true;
+            core->notes_dirty = true;
+            peer->served = true;
         }
     }
 }
@@ -42,15 +62,23 @@ void notes_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
         heartbeat->quarantined == core->committed.quarantined) {
         quarantine_merge_ages(core, now, heartbeat->quarantine_age);
     }
-    /* What it has handed over was not all, if it can send again. */
-    peer->inherited = peer->inherited && heartbeat->epoch != 0;
+
+    /* If it is back as a new node, it can send again, so its hand-over is no longer complete. */
+    if (peer->inherited && heartbeat->epoch == 0) {
+        peer->inherited = false;
+    }
 }
 
 void notes_forget_leaving_holders(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
-        core->peer[i].served = core->peer[i].served && core->peer[i].pending_holds;
+        if (!core->peer[i].pending_holds) {
+            core->peer[i].served = false;
+        }
     }
-    core->quota.lost_state = core->quota.lost_state && core->pending_holds;
+
+    if (!core->pending_holds) {
+        core->quota.lost_state = false;
+    }
 }
 
 void notes_reset_for_new_epoch(struct core *core) {
@@ -79,27 +107,38 @@ void notes_restore(struct core *core, uint64_t now, const struct core_notes *not
     if (notes == NULL || notes->epoch == 0 || notes->epoch != core->committed.epoch) {
         return;
     }
+
     notes_learn_past_share_holders(core, notes->epoch, core->committed.digest, notes->served);
     if (notes->quarantined == core->committed.quarantined) {
         quarantine_merge_ages(core, now, notes->quarantine_age);
     }
+
     core->quota.offline =
         (struct offline){.id = notes->offline_id, .members = notes->offline_members};
     core->notes_dirty = false;
 }
 
-/* Rule 56. */
+static bool all_counters_are_defined(const struct core *core, uint32_t count, const uint32_t *key) {
+    for (uint32_t i = 0; i < count; i++) {
+        if (local_counter_find(core, key[i]) == NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Rule 56: members store the numbers of an offline note, so that they outlast a restart of all
+ * bridges. They are restored all together, or not at all. */
 void core_restore_offline_bounds(struct core *core, uint64_t now, const struct core_notes *notes,
                                  uint32_t count, const uint32_t *key, const uint32_t *bound) {
     const struct core_offline note = {.at_base_share = notes->offline_at_base_share,
                                       .age = notes->offline_age,
                                       .reported = notes->offline_reported};
-    bool good = notes->offline_complete && notes->offline_id != 0;
 
-    for (uint32_t i = 0; good && i < count; i++) {
-        good = local_counter_find(core, key[i]) != NULL;
+    if (!notes->offline_complete || notes->offline_id == 0) {
+        return;
     }
-    if (good && notes->offline_id == core->quota.offline.id) {
+    if (all_counters_are_defined(core, count, key) && notes->offline_id == core->quota.offline.id) {
         offline_set_usage_bounds(core, now, &note, count, key, bound);
     }
 }

@@ -21,6 +21,7 @@
  * member begins with a *downtime note*, of all members that it has not heard from. Its number
  * follows from those members, so the members that run come to confirm the same note.
  */
+#include "base/macros.h"
 #include "bridge/core/internal.h"
 
 static bool is_in_member_set(uint64_t members, const struct peer *peer) {
@@ -38,45 +39,57 @@ static void forget_offline_bounds(struct core *core) {
 
 void offline_withdraw_confirmation(struct core *core) {
     forget_offline_bounds(core);
-    core->notes_dirty = core->notes_dirty || core->quota.offline.id != 0;
+    if (core->quota.offline.id != 0) {
+        core->notes_dirty = true;
+    }
     core->quota.offline = (struct offline){.id = 0};
 }
 
+/* The id follows from the members, so all nodes that miss the same members confirm the same note.
+ */
 static uint64_t downtime_note_id(uint64_t members) {
     return ~members;
 }
 
-/* The note has no numbers, so its members count with their reserves. They have nothing to report.
- */
+/* Confirm a downtime note of the members that this node has not heard from, if there are any. Such
+ * a note has no numbers, so its members count with their reserves. They have nothing to report. */
 static void confirm_downtime_note(struct core *core) {
-    if (core->quota.unheard != 0) {
-        core->quota.offline = (struct offline){.id = downtime_note_id(core->quota.unheard),
-                                               .members = core->quota.unheard,
-                                               .since = (int64_t)core->created,
-                                               .reported = true,
-                                               .complete = true};
-        core->notes_dirty = true;
+    if (core->quota.unheard == 0) {
+        return;
     }
+
+    core->quota.offline = (struct offline){.id = downtime_note_id(core->quota.unheard),
+                                           .members = core->quota.unheard,
+                                           .since = (int64_t)core->created,
+                                           .reported = true,
+                                           .complete = true};
+    core->notes_dirty = true;
 }
 
-/* Rule 58. */
+/* Rule 58: after a long downtime no coordinator has a note, so this node makes one itself. */
 void core_report_long_downtime(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        core->quota.unheard |= peer->hash != core->self && peer->received == 0 ? peer->bit : 0;
+        if (peer->hash != core->self && peer->received == 0) {
+            core->quota.unheard |= peer->bit;
+        }
     }
-    if (core->quota.offline.id == 0) { /* the others may confirm that note, but not this one */
+
+    /* Keep a note that is already confirmed, because the other members may still confirm it. */
+    if (core->quota.offline.id == 0) {
         confirm_downtime_note(core);
     }
 }
 
-/* Rules 56, 58. */
+/* Rule 56: withdraw the confirmation before acting on a message from a listed member. Rule 58: such
+ * a message takes only its sender off a downtime note. */
 void offline_on_message_from(struct core *core, const struct peer *peer) {
-    if (core->quota.offline.id ==
-        downtime_note_id(core->quota.offline.members)) { /* also from the disk */
+    /* A downtime note that was restored from the disk is not in `unheard` yet. */
+    if (core->quota.offline.id == downtime_note_id(core->quota.offline.members)) {
         core->quota.unheard |= core->quota.offline.members;
     }
     core->quota.unheard &= ~peer->bit;
+
     if (is_in_member_set(core->quota.offline.members, peer)) {
         offline_withdraw_confirmation(core);
         confirm_downtime_note(core);
@@ -103,13 +116,15 @@ void offline_set_usage_bounds(struct core *core, uint64_t now, const struct core
         counter->offline = (int32_t)core_earlier(bound[i], CONF_LIMIT_MAX + 1);
         local_update_polled_counter_set(core, now, counter);
     }
+
     core->quota.offline.complete = true;
     core->quota.offline.at_base_share = note->at_base_share;
     core->quota.offline.reported = note->reported;
     core->quota.offline.since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
 }
 
-/* Rule 56. */
+/* Rule 56: a member confirms a note by storing it, and stores its numbers when a message has them
+ * all. */
 void offline_on_allocation(struct core *core, uint64_t now,
                            const struct core_allocation *allocation, uint64_t answered) {
     const struct core_offline *note = &allocation->offline;
@@ -117,6 +132,8 @@ void offline_on_allocation(struct core *core, uint64_t now,
     if (note->id == 0 || allocation->epoch != core->committed.epoch) {
         return;
     }
+
+    /* Confirm a new note only if it answers a heartbeat, and no listed member was heard since. */
     if (note->id != core->quota.offline.id) {
         if (answered == 0 || !members_are_silent_since(core, note->members, answered)) {
             return;
@@ -125,11 +142,15 @@ void offline_on_allocation(struct core *core, uint64_t now,
         core->quota.offline = (struct offline){.id = note->id, .members = note->members};
         core->notes_dirty = true;
     }
-    if (!allocation->whole || allocation->incomplete ||
-        (allocation->contended != 0 && allocation->offline_held == NULL)) {
+
+    const bool lacks_numbers = allocation->contended != 0 && allocation->offline_held == NULL;
+    if (!allocation->whole || allocation->incomplete || lacks_numbers) {
         return;
     }
-    core->notes_dirty = core->notes_dirty || !core->quota.offline.complete;
+
+    if (!core->quota.offline.complete) {
+        core->notes_dirty = true;
+    }
     offline_set_usage_bounds(core, now, note, allocation->contended, allocation->contended_key,
                              allocation->offline_held);
 }
@@ -144,35 +165,45 @@ struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t
     if (!note->complete) {
         return (struct core_offline){.id = note->id};
     }
-    return (struct core_offline){note->id, note->members, note->at_base_share,
-                                 (uint64_t)((int64_t)now - note->since), note->reported};
+    return (struct core_offline){.id = note->id,
+                                 .members = note->members,
+                                 .at_base_share = note->at_base_share,
+                                 .age = (uint64_t)((int64_t)now - note->since),
+                                 .reported = note->reported};
 }
 
 /* ---- the next coordinator ---- */
 
-/* Rule 56. */
+/* Rule 56: a coordinator trusts an inherited note only if all unlisted members still confirm it. */
 bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                           struct peer *peer) {
     struct offline *note = &core->quota.inherited;
-    uint32_t named = 0;
 
     peer->lead.confirms = heartbeat->epoch == core->committed.epoch ? heartbeat->offline.id : 0;
-    if (peer->lead.confirms != 0 && peer->lead.confirms == core->quota.published.id &&
-        heartbeat->offline.members == 0) { /* it lacks the numbers */
+
+    /* A member that confirms the published note but lacks its numbers needs a whole list soon. */
+    const bool confirms_published =
+        peer->lead.confirms != 0 && peer->lead.confirms == core->quota.published.id;
+    if (confirms_published && heartbeat->offline.members == 0) {
         core->lead.whole_due = core_earlier(core->lead.whole_due, now + core->timers.heartbeat);
     }
+
     if (note->id == 0 || note->complete || core->lead.minority) {
         return false;
     }
+
+    uint32_t listed = 0;
     for (int i = 0; i < core->peers; i++) {
         const struct peer *other = &core->peer[i];
         if (is_in_member_set(note->members, other)) {
-            named++;
+            listed++;
         } else if (other->committed && other->lead.confirms != note->id) {
             return false;
         }
     }
-    note->complete = 2 * named <= core->committed.members; /* no majority is within the note */
+
+    /* A majority within the note could have had sessions without any other member knowing. */
+    note->complete = 2 * listed <= core->committed.members;
     return note->complete;
 }
 
@@ -182,21 +213,23 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
     if (note->members == 0 || heartbeat->epoch != core->committed.epoch) {
         return;
     }
+
     const int64_t since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
+    /* The highest age wins, because one from a disk lacks the time since it was stored. */
     if (core->quota.inherited.id == note->id && since < core->quota.inherited.since) {
-        core->quota.inherited.since =
-            since; /* an age from a disk lacks the time since it was stored */
+        core->quota.inherited.since = since;
     }
     if (core->quota.inherited.complete || core->quota.inherited.id == note->id) {
         return;
     }
+
     core->quota.inherited = (struct offline){.id = note->id,
                                              .members = note->members,
                                              .at_base_share = note->at_base_share,
                                              .since = since,
                                              .reported = note->reported};
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
-        const struct core_record *record = core->lead.account[i].joins;
+        const struct core_record *record = core->lead.account[i].join_record;
         core->lead.account[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
     }
 }
@@ -207,7 +240,7 @@ bool offline_note_covers_member(const struct core *core, const struct peer *peer
            peer->lead.joined == CORE_JOIN_NO;
 }
 
-/* Rule 56. */
+/* Rule 56: once the note no longer covers a member, its usage is unknown until it is admitted. */
 void offline_note_ends_for_member(struct core *core, const struct peer *peer) {
     if (peer->holds && offline_note_covers_member(core, peer)) {
         core->quota.starts_known = false;
@@ -215,9 +248,10 @@ void offline_note_ends_for_member(struct core *core, const struct peer *peer) {
 }
 
 int64_t offline_latest_session_end(const struct core *core, const struct peer *peer) {
-    return offline_note_covers_member(core, peer)
-               ? core->quota.inherited.since
-               : (int64_t)core_later(peer->lead.ended, core->lead.since);
+    if (offline_note_covers_member(core, peer)) {
+        return core->quota.inherited.since;
+    }
+    return (int64_t)core_later(peer->lead.ended, core->lead.since);
 }
 
 bool offline_usage_has_expired(const struct core *core, uint64_t now,
@@ -226,25 +260,35 @@ bool offline_usage_has_expired(const struct core *core, uint64_t now,
            core->quota.inherited.since + (int64_t)local_drain_timeout_ms(core, counter);
 }
 
-/* Rule 56. */
+/* Rule 56: the note has a number for each quota that was contended. Of any other quota, each of its
+ * members holds at most its base share or its reserve. */
 int32_t offline_usage_bound(const struct core *core, uint64_t now, const struct account *account) {
     const struct counter *counter = account->counter;
-    int32_t bound = 0;
-    bool some = false;
 
     if (!counter->usage_stored || offline_usage_has_expired(core, now, counter)) {
         return 0;
     }
+
+    int32_t default_bound = 0;
+    bool covers_any = false;
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && offline_note_covers_member(core, peer)) {
-            some = true;
-            bound += is_in_member_set(core->quota.inherited.at_base_share, peer)
-                         ? account->entry[i].base_share
-                         : account->entry[i].reserve;
+        if (!peer->holds || !offline_note_covers_member(core, peer)) {
+            continue;
+        }
+
+        covers_any = true;
+        if (is_in_member_set(core->quota.inherited.at_base_share, peer)) {
+            default_bound += account->entry[i].base_share;
+        } else {
+            default_bound += account->entry[i].reserve;
         }
     }
-    return some && account->offline != 0 ? account->offline - 1 : bound;
+
+    if (covers_any && account->offline != 0) {
+        return account->offline - 1;
+    }
+    return default_bound;
 }
 
 /* ---- the coordinator that publishes a note ---- */
@@ -255,8 +299,12 @@ int32_t offline_usage_bound(const struct core *core, uint64_t now, const struct 
 static bool unjoined_are_at_base_share(const struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && (peer->lead.joined != CORE_JOIN_VALID || peer->lead.grants_only) &&
-            (!peer_is_unknown_to_coordinator(peer) || core_in_contact(core, now, peer))) {
+        const bool kept_base_shares =
+            peer->lead.joined == CORE_JOIN_VALID && !peer->lead.grants_only;
+        if (!peer->holds || kept_base_shares) {
+            continue;
+        }
+        if (!peer_is_unknown_to_coordinator(peer) || core_in_contact(core, now, peer)) {
             return false;
         }
     }
@@ -268,36 +316,51 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
                                      const struct peer *peer) {
     const struct coordinator_view *lead = &peer->lead;
 
-    if (lead->state == PEER_NONE) { /* it holds nothing, but it could not confirm the note */
+    /* A member that holds no shares is listed only because it could not confirm the note. */
+    if (lead->state == PEER_NONE) {
         return peer->committed && peer->hash != core->self && !core_in_contact(core, now, peer);
     }
+
     /* An inherited note is more exact, so leave time to confirm one. */
-    const bool waited = now > core->lead.since + core->timers.session;
-    return offline_note_covers_member(core, peer) ||
-           (peer_is_unknown_to_coordinator(peer) && waited &&
-            unjoined_are_at_base_share(core, now)) ||
-           ((lead->state == PEER_LOST || lead->state == PEER_GONE) &&
-            lead->joined != CORE_JOIN_NO && !lead->lost_state &&
-            !member_has_unlisted_quotas(core, peer) &&
-            (peer->last.leaving || !core_in_contact(core, now, peer)));
+    const bool has_waited = now > core->lead.since + core->timers.session;
+    if (offline_note_covers_member(core, peer)) {
+        return true;
+    }
+    if (peer_is_unknown_to_coordinator(peer) && has_waited &&
+        unjoined_are_at_base_share(core, now)) {
+        return true;
+    }
+
+    if (lead->state != PEER_LOST && lead->state != PEER_GONE) {
+        return false;
+    }
+    if (lead->joined == CORE_JOIN_NO || lead->lost_state ||
+        member_has_unlisted_quotas(core, peer)) {
+        return false; /* the accounts may lack some of its usage */
+    }
+    return peer->last.leaving || !core_in_contact(core, now, peer);
 }
 
-/* Return the members for the note. One that leaves no majority would never count, but would
- * replace the last one. That would happen each time a bridge says that it leaves while a host is
- * off. */
+/* Return the members for the note. If the rest would be no majority, add none to the last note.
+ * Such a note would never be trusted, but would replace one that is. That would happen each time a
+ * bridge shuts down while a host is off. */
 static uint64_t offline_members(const struct core *core, uint64_t now) {
     uint64_t members = 0;
-    uint32_t named = 0;
+    uint32_t listed = 0;
 
     for (int i = 0; i < core->peers && core->stores && !core->lead.minority; i++) {
         if (member_counts_as_offline(core, now, &core->peer[i])) {
             members |= core->peer[i].bit;
-            named++;
+            listed++;
         } else if (peer_is_unknown_to_coordinator(&core->peer[i])) {
             return 0; /* it could not confirm this note, and the last one may be about it */
         }
     }
-    return 2 * named < core->committed.members ? members : members & core->quota.published.members;
+
+    if (2 * listed >= core->committed.members) {
+        return members & core->quota.published.members;
+    }
+    return members;
 }
 
 /* Remember which members that have not joined hold at most their base shares. The commit that
@@ -318,51 +381,86 @@ static bool has_reported_all_usage(const struct core *core, const struct peer *p
            peer->lead.rates_excess == 0;
 }
 
-/* Rule 56. */
+/* Return true if an offline member that no inherited note covers can hold its base share of a quota
+ * without an account. Otherwise it holds only its reserve. */
+static bool may_hold_base_share(const struct peer *peer) {
+    const struct coordinator_view *lead = &peer->lead;
+    const bool left_at_reserve = lead->left && lead->omits == CORE_OMITS_NOTHING;
+
+    return peer_is_unknown_to_coordinator(peer) || (!left_at_reserve && lead->ended != 0);
+}
+
+/* Add to the note what is known of a listed member that holds shares. */
+static void describe_member_in_note(const struct core *core, uint64_t now, const struct peer *peer,
+                                    struct core_offline *note) {
+    const struct offline *inherited = &core->quota.inherited;
+    const bool is_covered = offline_note_covers_member(core, peer);
+    const bool at_base_share =
+        is_covered ? is_in_member_set(inherited->at_base_share, peer) : may_hold_base_share(peer);
+    const int64_t session_end = offline_latest_session_end(core, peer);
+
+    if (at_base_share) {
+        note->at_base_share |= peer->bit;
+    }
+    note->age = core_earlier(note->age, (uint64_t)((int64_t)now - session_end));
+    if (note->reported) {
+        note->reported = is_covered ? inherited->reported : has_reported_all_usage(core, peer);
+    }
+}
+
+/* Return the id for a note whose members have changed. It is that of the inherited note if that
+ * lists the same members, and still covers them all. */
+static uint64_t choose_note_id(struct core *core, const struct core_offline *note) {
+    bool is_inherited = note->members == core->quota.inherited.members;
+
+    for (int i = 0; i < core->peers; i++) {
+        if (is_inherited && is_in_member_set(note->members, &core->peer[i])) {
+            is_inherited = offline_note_covers_member(core, &core->peer[i]);
+        }
+    }
+
+    if (is_inherited) {
+        return core->quota.inherited.id;
+    }
+    return 1 + core_random(core, UINT64_MAX);
+}
+
+/* Rule 56: the note lists the members without a session, for how long they have had none, and
+ * whether they had reported their quotas. */
 void offline_publish_note(struct core *core, uint64_t now) {
     struct core_offline note = {.id = core->quota.published.id,
                                 .members = offline_members(core, now),
                                 .age = UINT32_MAX,
                                 .reported = true};
-    bool holders = false;
+    bool lists_holders = false;
 
     remember_unknown_at_base_share(core, now);
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        const struct coordinator_view *lead = &peer->lead;
         if (peer->holds && is_in_member_set(note.members, peer)) {
-            const bool covered = offline_note_covers_member(core, peer);
-            const bool at_reserve = lead->left && lead->omits == CORE_OMITS_NOTHING;
-            const bool base_share =
-                covered ? is_in_member_set(core->quota.inherited.at_base_share, peer)
-                        : peer_is_unknown_to_coordinator(peer) || (!at_reserve && lead->ended != 0);
-            const int64_t since = offline_latest_session_end(core, peer);
-            note.at_base_share |= base_share ? peer->bit : 0;
-            note.age = core_earlier(note.age, (uint64_t)((int64_t)now - since));
-            note.reported = note.reported && (covered ? core->quota.inherited.reported
-                                                      : has_reported_all_usage(core, peer));
-            holders = true;
+            describe_member_in_note(core, now, peer, &note);
+            lists_holders = true;
         }
     }
-    if (!holders) {
+
+    if (!lists_holders) {
         note = (struct core_offline){.id = 0};
     } else if (note.members != core->quota.published.members) {
-        bool same = note.members == core->quota.inherited.members;
-        for (int i = 0; i < core->peers; i++) {
-            same = same && (!is_in_member_set(note.members, &core->peer[i]) ||
-                            offline_note_covers_member(core, &core->peer[i]));
-        }
-        note.id = same ? core->quota.inherited.id : 1 + core_random(core, UINT64_MAX);
-        core->lead.whole_due = 0;
+        note.id = choose_note_id(core, &note);
+        core->lead.whole_due = 0; /* the numbers travel with the whole list of counters */
     }
     core->out.allocation.offline = core->quota.published = note;
 }
 
-/* Rule 56. */
+/* Rule 56: the number covers all that the listed members can have used. It does not rise above that
+ * of the inherited note, except by the usage of members that this coordinator has added. */
 uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
                                        const struct account *account) {
-    int64_t known = 0, rest = 0, reserves = 0;
-    bool noted = false, unknown = false;
+    int64_t added_usage = 0;    /* of the members that this coordinator has added to the note */
+    int64_t unjoined_usage = 0; /* of the members that have not joined it */
+    int64_t covered_reserves = 0;
+    bool any_covered = false;
+    bool any_unknown = false;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
@@ -370,26 +468,31 @@ uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
         if (!peer->holds || !is_in_member_set(core->quota.published.members, peer)) {
             continue;
         }
+
         if (offline_note_covers_member(core, peer)) {
-            noted = true;
-            rest += entry->outstanding;
-            reserves += entry->reserve;
+            any_covered = true;
+            unjoined_usage += entry->outstanding;
+            covered_reserves += entry->reserve;
         } else {
-            unknown = unknown || entry->peer == NULL;
-            known += entry->outstanding;
+            any_unknown = any_unknown || entry->peer == NULL;
+            added_usage += entry->outstanding;
         }
     }
-    const int32_t before = offline_usage_bound(core, now, account);
-    if (noted || unknown) {
+
+    const int32_t inherited_bound = offline_usage_bound(core, now, account);
+    if (any_covered || any_unknown) {
         /* `unaccounted` is at most the limit, which can have been lowered below reported usage. */
-        rest += core_max(account->unaccounted, core->quota.inherited.reported ? before : 0);
+        const int32_t reported = core->quota.inherited.reported ? inherited_bound : 0;
+        unjoined_usage += core_max(account->unaccounted, reported);
     }
-    if (noted && !unknown) {
+    if (any_covered && !any_unknown) {
         /* Soon after an election, `unaccounted` is still far above what the inherited note says. */
-        const int64_t most = before > reserves ? before : reserves;
-        rest = rest < most ? rest : most;
+        const int64_t ceiling = MAX(inherited_bound, covered_reserves);
+        unjoined_usage = MIN(unjoined_usage, ceiling);
     }
-    return account->counter->usage_stored
-               ? (uint32_t)core_earlier((uint64_t)(known + rest), CONF_LIMIT_MAX) + 1
-               : 0;
+
+    if (!account->counter->usage_stored) {
+        return 0;
+    }
+    return (uint32_t)core_earlier((uint64_t)(added_usage + unjoined_usage), CONF_LIMIT_MAX) + 1;
 }

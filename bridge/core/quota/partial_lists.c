@@ -16,13 +16,16 @@ bool core_may_omit_quotas(const struct core *core) {
     return !core->quota.needs_whole_lists;
 }
 
-/* A join in a session needs no scan, and relies on the last report. That measures by the base
- * shares after all quarantines, which can be higher than the present ones. No scan finds the quotas
- * whose names a member has lost with its state. Rules 57, 60. */
+/* Rule 60: a partial list must say whether the omitted quotas are within their base shares. */
 enum core_omits omissions_in_join(const struct core *core, enum core_join join) {
+    /* A join in a session needs no scan, and relies on the last report. That report compares with
+     * the base shares after all quarantines, which can be higher than the present ones. So whatever
+     * it omits may exceed a present base share. */
     if (join == CORE_JOIN_VALID) {
         return core->quota.rates_omits != CORE_OMITS_NOTHING ? CORE_OMITS_ANY : CORE_OMITS_NOTHING;
     }
+
+    /* Rule 57: no scan finds the quotas whose names a member has lost with its state. */
     if (core->quota.scan_omits == CORE_OMITS_NOTHING && core->quota.rates_assumed &&
         core_may_omit_quotas(core)) {
         return CORE_OMITS_WITHIN_BASE_SHARE;
@@ -39,18 +42,20 @@ bool member_has_unlisted_quotas(const struct core *core, const struct peer *peer
     return peer->lead.omits >= CORE_OMITS_ANY && !core->quota.starts_known;
 }
 
-/* Rule 60. */
+/* Rule 60: the usage of an omitted quota stays in `unaccounted` until the member sends its record.
+ */
 bool account_lacks_record_of(const struct core *core, const struct account *account,
                              const struct peer *peer) {
     return account_entry(core, account, peer)->listed_in != core->committed.epoch;
 }
 
 bool member_has_reported_quotas(const struct core *core, const struct peer *peer,
-                                enum core_omits most) {
-    return peer->lead.rates_epoch == core->committed.epoch && peer->lead.rates_omits <= most;
+                                enum core_omits max_omits) {
+    return peer->lead.rates_epoch == core->committed.epoch && peer->lead.rates_omits <= max_omits;
 }
 
-/* Rules 55, 60. */
+/* Rules 55 and 60: after each commit and admission, a member reports its quotas in one heartbeat,
+ * and says how much it has left out. */
 void note_quota_report(const struct core *core, const struct core_heartbeat *heartbeat,
                        struct peer *peer) {
     struct coordinator_view *lead = &peer->lead;
@@ -58,9 +63,13 @@ void note_quota_report(const struct core *core, const struct core_heartbeat *hea
     if (!heartbeat->all_rates || heartbeat->epoch != core->committed.epoch) {
         return;
     }
+
     lead->rates_epoch = heartbeat->epoch;
     lead->rates_excess = (uint32_t)core_earlier(heartbeat->rates_excess, CORE_WHOLE);
     lead->rates_omits = heartbeat->incomplete ? CORE_OMITS_ANY : heartbeat->omits;
+
+    /* A complete report lists all quotas above their base shares, also those that the join omitted.
+     */
     if (lead->rates_omits == CORE_OMITS_NOTHING && lead->omits >= CORE_OMITS_ANY) {
         lead->omits = CORE_OMITS_WITHIN_BASE_SHARE;
     }

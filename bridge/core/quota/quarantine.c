@@ -17,6 +17,7 @@
  * later coordinators hand out the other two thirds. */
 #include "bridge/core/internal.h"
 
+/* The highest age in milliseconds, about 35 years. */
 static const uint64_t for_ever = UINT64_C(1) << 40;
 
 static uint64_t clamped_age_ms(uint64_t now, int64_t since) {
@@ -36,52 +37,82 @@ static int find_quarantined_node(const struct core_membership *membership, uint6
 
 void quarantine_start(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        core->quota.quarantine[i] = (struct quarantine){(int64_t)now, (int64_t)now, 0};
+        core->quota.quarantine[i] =
+            (struct quarantine){.changed = (int64_t)now, .uncounted = (int64_t)now, .bound = 0};
     }
     core->quota.rates_read = false;
 }
 
 void quarantine_get_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        out[i] =
-            (struct core_quarantine_age){clamped_age_ms(now, core->quota.quarantine[i].changed),
-                                         clamped_age_ms(now, core->quota.quarantine[i].uncounted),
-                                         core->quota.quarantine[i].bound};
+        const struct quarantine *part = &core->quota.quarantine[i];
+        out[i] = (struct core_quarantine_age){.changed = clamped_age_ms(now, part->changed),
+                                              .uncounted = clamped_age_ms(now, part->uncounted),
+                                              .bound = part->bound};
     }
 }
 
-/* @return true: it is older by more than the delay of messages explains */
+/* Move *since back if another member reports a higher age.
+ * @return true if the difference is more than the delay of messages explains, and so worth storing
+ */
 static bool merge_quarantine_age(const struct core *core, uint64_t now, int64_t *since,
-                                 uint64_t age) {
-    const uint64_t known = clamped_age_ms(now, *since);
+                                 uint64_t reported_age) {
+    const uint64_t known_age = clamped_age_ms(now, *since);
+    const uint64_t age = core_earlier(reported_age, for_ever);
 
-    age = core_earlier(age, for_ever);
-    *since = age > known ? (int64_t)now - (int64_t)age : *since;
-    return age > core_add_clock_drift(known) + core->timers.session;
+    if (age > known_age) {
+        *since = (int64_t)now - (int64_t)age;
+    }
+    return age > core_add_clock_drift(known_age) + core->timers.session;
 }
 
-/* Rule 53. */
+/* Take over a bound that another member reports, if it is lower. Rule 59: the lowest one wins.
+ * @return true if the bound has changed */
+static bool merge_quarantine_bound(struct quarantine *part, uint64_t reported_bound) {
+    if (reported_bound == 0) {
+        return false;
+    }
+
+    const uint32_t known_bound = part->bound != 0 ? part->bound : CORE_WHOLE;
+    if (reported_bound >= known_bound) {
+        return false;
+    }
+    part->bound = (uint32_t)reported_bound;
+    return true;
+}
+
+/* Rule 53: the highest age wins, so neither an election nor a restart begins the wait again. */
 void quarantine_merge_ages(struct core *core, uint64_t now,
                            const struct core_quarantine_age *ages) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         struct quarantine *part = &core->quota.quarantine[i];
-        const bool changed = merge_quarantine_age(core, now, &part->changed, ages[i].changed);
-        const bool uncounted = merge_quarantine_age(core, now, &part->uncounted, ages[i].uncounted);
-        const bool bound =
-            ages[i].bound != 0 && ages[i].bound < (part->bound != 0 ? part->bound : CORE_WHOLE);
-        part->bound = bound ? (uint32_t)ages[i].bound : part->bound;
-        core->notes_dirty = core->notes_dirty || changed || uncounted || bound;
+        const bool new_changed = merge_quarantine_age(core, now, &part->changed, ages[i].changed);
+        const bool new_uncounted =
+            merge_quarantine_age(core, now, &part->uncounted, ages[i].uncounted);
+        const bool new_bound = merge_quarantine_bound(part, ages[i].bound);
+
+        if (new_changed || new_uncounted || new_bound) {
+            core->notes_dirty = true;
+        }
     }
 }
 
+/* ---- the usage of a member that leaves ---- */
+
+/* Return count / limit in CORE_WHOLEths, rounded up, but at most the whole. */
 static uint32_t fraction_of_limit(int64_t count, int64_t limit) {
-    return count >= limit ? CORE_WHOLE : (uint32_t)((count * CORE_WHOLE + limit - 1) / limit);
+    if (count >= limit) {
+        return CORE_WHOLE;
+    }
+    return (uint32_t)((count * CORE_WHOLE + limit - 1) / limit);
 }
 
 /* Return what a holder has reported under this epoch of usage that it cannot list. */
 static uint32_t unlisted_usage_of_member(const struct core *core, const struct peer *peer) {
-    return peer->holds && peer->lead.rates_epoch == core->committed.epoch ? peer->lead.rates_excess
-                                                                          : 0;
+    if (!peer->holds || peer->lead.rates_epoch != core->committed.epoch) {
+        return 0;
+    }
+    return peer->lead.rates_excess;
 }
 
 static bool any_member_has_unlisted_usage(const struct core *core) {
@@ -105,20 +136,30 @@ static bool member_usage_is_known(const struct core *core, const struct peer *pe
 static bool accounts_cover_usage_of_member(const struct core *core, const struct peer *peer) {
     const struct coordinator_view *lead = &peer->lead;
 
-    return (lead->joined != CORE_JOIN_NO || lead->at_base_share) && !lead->lost_state &&
-           !member_has_unlisted_quotas(core, peer) &&
-           (core->committed.quarantined == 0 || member_usage_is_known(core, peer));
+    if (lead->joined == CORE_JOIN_NO && !lead->at_base_share) {
+        return false;
+    }
+    if (lead->lost_state || member_has_unlisted_quotas(core, peer)) {
+        return false;
+    }
+    return core->committed.quarantined == 0 || member_usage_is_known(core, peer);
 }
 
 /* Return the most that the member can have used of a quota; 0: the counter is no quota. */
 static int64_t max_quota_usage_of_member(const struct core *core, const struct account *account,
                                          const struct peer *peer) {
     const struct account_entry *entry = account_entry(core, account, peer);
-    const bool unknown = entry->peer == NULL || peer->lead.joined == CORE_JOIN_NO;
+    const bool is_unknown = entry->peer == NULL || peer->lead.joined == CORE_JOIN_NO;
 
-    return account->counter->usage_stored
-               ? (int64_t)entry->outstanding + (unknown ? account->unaccounted : 0)
-               : 0;
+    if (!account->counter->usage_stored) {
+        return 0;
+    }
+
+    int64_t usage = entry->outstanding;
+    if (is_unknown) {
+        usage += account->unaccounted;
+    }
+    return usage;
 }
 
 /* Return what the smallest bound sets aside of a limit. */
@@ -126,51 +167,81 @@ static int64_t equal_part_of_limit(const struct core *core, int64_t limit) {
     return (limit + core->rates.committed.count - 1) / core->rates.committed.count;
 }
 
-/* Choose what this node inherits of a dead member. The commit can also raise a limit by an override
- * that ends within the window, so the lower of both limits counts. @return false: nothing */
+/* Return true if the commit removes this member as dead, and the accounts show all of its usage. */
+static bool can_inherit_from(const struct core *core, const struct peer *peer) {
+    const bool ceases_to_hold = peer->holds && !peer->pending_holds;
+
+    if (!peer->vouched_dead || !ceases_to_hold || peer->inherited) {
+        return false;
+    }
+    return accounts_cover_usage_of_member(core, peer);
+}
+
+/* Note in each account what this node inherits of a dead member: its usage above an equal part.
+ * @return false if there is nothing to inherit */
 static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) {
-    const bool inherits = peer->vouched_dead && peer->holds && !peer->pending_holds &&
-                          !peer->inherited && accounts_cover_usage_of_member(core, peer);
-    bool some = false;
+    const bool inherits = can_inherit_from(core, peer);
+    bool any_excess = false;
 
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const struct account *account = &core->lead.account[i];
         const struct counter *counter = account->counter;
+        /* The commit can also raise a limit by an override that ends within the window, so the
+         * lower of both limits counts. */
         const int32_t limit = core_min(counter->limit.slots, counter->pending.slots);
-        const int64_t excess = inherits ? max_quota_usage_of_member(core, account, peer) -
-                                              equal_part_of_limit(core, limit)
-                                        : 0;
-        account_entry(core, account, peer)->inherited =
-            excess > 0 ? (int32_t)core_earlier((uint64_t)excess, CONF_LIMIT_MAX) : 0;
-        some = some || excess > 0;
+
+        int64_t excess = 0;
+        if (inherits) {
+            excess =
+                max_quota_usage_of_member(core, account, peer) - equal_part_of_limit(core, limit);
+        }
+
+        int32_t inherited = 0;
+        if (excess > 0) {
+            inherited = (int32_t)core_earlier((uint64_t)excess, CONF_LIMIT_MAX);
+            any_excess = true;
+        }
+        account_entry(core, account, peer)->inherited = inherited;
     }
-    return some;
+    return any_excess;
 }
 
-/* Return how long ago the member can last have used more than its reserve, or less. */
+/* Return a lower bound on the time since the member last used more than its reserve. */
 static uint64_t age_of_borrowed_usage(const struct core *core, uint64_t now,
                                       const struct peer *peer) {
     const int64_t ended = offline_latest_session_end(core, peer);
     const int64_t age = (int64_t)now - ended - (int64_t)core_drain_timeout_ms(core);
 
-    return age > 0 ? (uint64_t)(age - age / 25) : 0; /* for clock drift, twice over */
+    if (age <= 0) {
+        return 0;
+    }
+    return (uint64_t)(age - age / 25); /* less twice the clock drift of 2% */
 }
 
-/* If the driver cannot store the usage, the commit goes on with a larger bound. Rule 62. */
+/* Ask the driver to add what dead members have borrowed to the usage of this node, if there is any.
+ */
+static void request_inheritance_from_dead(struct core *core, uint64_t now) {
+    struct core_action action = {.type = CORE_INHERIT_FROM_DEAD, .age_ms = CORE_NEVER};
+
+    for (int i = 0; i < core->peers; i++) {
+        const struct peer *peer = &core->peer[i];
+        if (choose_usage_to_inherit(core, peer)) {
+            action.age_ms = core_earlier(action.age_ms, age_of_borrowed_usage(core, now, peer));
+        }
+    }
+
+    if (action.age_ms != CORE_NEVER && core_push_action(core, action)) {
+        core->quota.from_dead.began = now;
+    }
+}
+
+/* Rule 62: before it removes a dead member, the coordinator inherits and stores what that member
+ * has borrowed. If storing takes longer than a session, the commit goes on with a larger bound. */
 bool commit_awaits_dead_members_usage(struct core *core, uint64_t now) {
-    struct inheritance_from_dead *from_dead = &core->quota.from_dead;
+    const struct inheritance_from_dead *from_dead = &core->quota.from_dead;
 
     if (from_dead->began == 0 && core->holds && core->pending_holds) {
-        struct core_action action = {.type = CORE_INHERIT_FROM_DEAD, .age_ms = CORE_NEVER};
-        for (int i = 0; i < core->peers; i++) {
-            const struct peer *peer = &core->peer[i];
-            if (choose_usage_to_inherit(core, peer)) {
-                action.age_ms = core_earlier(action.age_ms, age_of_borrowed_usage(core, now, peer));
-            }
-        }
-        if (action.age_ms != CORE_NEVER && core_push_action(core, action)) {
-            from_dead->began = now;
-        }
+        request_inheritance_from_dead(core, now);
     }
     return from_dead->began != 0 && !from_dead->stored &&
            now <= from_dead->began + core->timers.session;
@@ -190,10 +261,11 @@ void core_on_dead_members_usage_stored(struct core *core) {
     core->quota.from_dead.stored = core->quota.from_dead.began != 0;
 }
 
-/* Rules 59, 62. */
+/* Rules 59 and 62: the bound is the largest fraction of any quota that the accounts show for the
+ * member, apart from what this node has inherited, and at least an equal part. */
 uint32_t quarantine_bound_for_leaving_member(const struct core *core, const struct peer *peer) {
-    /* A member that was heard since may have sent mail that counts for longer. */
-    const bool inherited =
+    /* A member that was heard after the inheritance may have sent mail that counts for longer. */
+    const bool is_inherited =
         core->quota.from_dead.stored && peer->received < core->quota.from_dead.began;
     uint32_t bound =
         fraction_of_limit(1, core->rates.committed.count) + unlisted_usage_of_member(core, peer);
@@ -201,45 +273,67 @@ uint32_t quarantine_bound_for_leaving_member(const struct core *core, const stru
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const struct account *account = &core->lead.account[i];
         const int32_t limit = account->counter->limit.slots;
-        const int64_t held = max_quota_usage_of_member(core, account, peer) -
-                             (inherited ? account_entry(core, account, peer)->inherited : 0);
-        if (held > equal_part_of_limit(core, limit)) {
-            bound = (uint32_t)core_later(bound, fraction_of_limit(held, limit));
+
+        int64_t usage = max_quota_usage_of_member(core, account, peer);
+        if (is_inherited) {
+            usage -= account_entry(core, account, peer)->inherited;
+        }
+        if (usage > equal_part_of_limit(core, limit)) {
+            bound = (uint32_t)core_later(bound, fraction_of_limit(usage, limit));
         }
     }
-    return bound < CORE_WHOLE && accounts_cover_usage_of_member(core, peer) ? bound : 0;
+
+    if (bound >= CORE_WHOLE || !accounts_cover_usage_of_member(core, peer)) {
+        return 0;
+    }
+    return bound;
 }
 
-/* A node can leave twice without a hand-over. */
+/* Return the bound of a part whose node leaves now. A node can leave twice without a hand-over, and
+ * then the two bounds add up. The sum is unknown (0) if either is. */
 static uint32_t add_usage_bounds(uint64_t now, const struct quarantine *part, uint32_t bound) {
     if (clamped_age_ms(now, part->uncounted) == for_ever) {
         return bound;
     }
-    const bool known = part->bound != 0 && bound != 0 && part->bound + bound < CORE_WHOLE;
-    return known ? part->bound + bound : 0;
+    if (part->bound == 0 || bound == 0 || part->bound + bound >= CORE_WHOLE) {
+        return 0;
+    }
+    return part->bound + bound;
 }
 
-/* Rules 53, 54, 59. */
+/* Rule 53: a quarantine keeps its ages across a commit, unless its node leaves with that commit, or
+ * this node has missed an epoch. Rules 54 and 59: a node that leaves without a hand-over has
+ * uncounted usage, which only its bound limits. */
 void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch) {
     struct quarantine next[CORE_MEMBERS_MAX];
-    const bool follows = core->committed.epoch != 0 && epoch == core->committed.epoch + 1;
+    const bool is_next_epoch = core->committed.epoch != 0 && epoch == core->committed.epoch + 1;
 
     for (uint32_t i = 0; i < core->pending.quarantined; i++) {
         const uint64_t hash = core->pending.quarantined_hash[i];
-        const int was = find_quarantined_node(&core->committed, hash),
-                  at = core_find_peer(core, hash);
-        const struct peer *peer = at >= 0 ? &core->peer[at] : NULL;
+        const int old_index = find_quarantined_node(&core->committed, hash);
+        const int peer_index = core_find_peer(core, hash);
+        const struct peer *peer = peer_index >= 0 ? &core->peer[peer_index] : NULL;
         const bool leaves = peer != NULL && peer->holds && !peer->pending_holds;
-        next[i] = was >= 0 ? core->quota.quarantine[was]
-                           : (struct quarantine){(int64_t)now, (int64_t)now - (int64_t)for_ever, 0};
-        if (!follows || leaves) {
+
+        if (old_index >= 0) {
+            next[i] = core->quota.quarantine[old_index];
+        } else {
+            next[i] = (struct quarantine){
+                .changed = (int64_t)now, .uncounted = (int64_t)now - (int64_t)for_ever, .bound = 0};
+        }
+
+        if (!is_next_epoch || leaves) {
             next[i].changed = (int64_t)now;
         }
-        if (!follows || (leaves && !peer->inherited)) {
-            next[i].bound = follows ? add_usage_bounds(now, &next[i], peer->leaves_with) : 0;
+        if (!is_next_epoch) {
+            next[i].bound = 0;
+            next[i].uncounted = (int64_t)now;
+        } else if (leaves && !peer->inherited) {
+            next[i].bound = add_usage_bounds(now, &next[i], peer->leaves_with);
             next[i].uncounted = (int64_t)now;
         }
     }
+
     memcpy(core->quota.quarantine, next, core->pending.quarantined * sizeof *next);
     core->quota.rates_read = false;
     for (int i = 0; i < core->peers; i++) {
@@ -247,7 +341,9 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
     }
 }
 
-/* Rule 55. */
+/* ---- what the accounts must set aside ---- */
+
+/* Rule 55: the accounts are complete when all holders have reported under this epoch. */
 static bool all_holders_reported_quotas(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         if (core->peer[i].holds &&
@@ -258,7 +354,9 @@ static bool all_holders_reported_quotas(const struct core *core) {
     return true;
 }
 
-/* Return true if the account contains all that the holders count of its quota. Rules 55, 60. */
+/* Return true if the account contains all that the holders count of its quota. Rules 55 and 60:
+ * each holder must have reported all of its quotas, or at least have sent its record of this one.
+ */
 static bool account_has_all_usage(const struct core *core, const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
@@ -270,50 +368,62 @@ static bool account_has_all_usage(const struct core *core, const struct account 
     return true;
 }
 
-/* Rules 53, 55, 59. */
+/* Rule 53: a part matters only while it is younger than the counter's window. Rules 55 and 59: of a
+ * quota, it ceases to matter earlier if all holders have reported, and what was sent with it is
+ * either in their counters or has a bound. */
 bool quarantine_affects_counter(const struct core *core, uint64_t now,
                                 const struct account *account) {
     const struct counter *counter = account->counter;
-    const uint64_t counts = core_add_clock_drift(local_window_ms(counter));
+    const uint64_t window_ms = core_add_clock_drift(local_window_ms(counter));
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         const struct quarantine *part = &core->quota.quarantine[i];
-        const bool known = counter->usage_stored &&
-                           (part->bound != 0 || clamped_age_ms(now, part->uncounted) > counts);
-        if (clamped_age_ms(now, part->changed) <= counts &&
-            !(known && account_has_all_usage(core, account))) {
+        const bool usage_is_bounded =
+            counter->usage_stored &&
+            (part->bound != 0 || clamped_age_ms(now, part->uncounted) > window_ms);
+
+        if (clamped_age_ms(now, part->changed) > window_ms) {
+            continue;
+        }
+        if (!usage_is_bounded || !account_has_all_usage(core, account)) {
             return true;
         }
     }
     return false;
 }
 
-/* Rule 59. */
+/* Rule 59: of each quota, the fraction that a bound names stays in `unaccounted`. Rule 57: so does
+ * the fraction that a member with a lost state cannot list. */
 int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const struct counter *counter,
                                int64_t limit) {
-    const uint64_t window = core_add_clock_drift(local_window_ms(counter));
+    const uint64_t window_ms = core_add_clock_drift(local_window_ms(counter));
     int64_t sum = 0;
 
     for (uint32_t i = 0; i < core->committed.quarantined && counter->usage_stored; i++) {
         const struct quarantine *part = &core->quota.quarantine[i];
-        if (clamped_age_ms(now, part->uncounted) <= window) {
+        if (clamped_age_ms(now, part->uncounted) <= window_ms) {
             sum += (limit * part->bound + CORE_WHOLE - 1) / CORE_WHOLE;
         }
     }
+
     for (int i = 0; i < core->peers && counter->usage_stored; i++) {
         const uint32_t excess = unlisted_usage_of_member(core, &core->peer[i]);
-        sum += excess != 0 ? limit * excess / CORE_WHOLE + 2 : 0; /* both base shares are rounded */
+        if (excess != 0) {
+            /* The excess is the difference of two base shares, and each of them is rounded. */
+            sum += limit * excess / CORE_WHOLE + 2;
+        }
     }
     return sum;
 }
 
-/* Rule 55. */
+/* Rule 55: that requires that all parts are counted, and that all holders have reported. */
 bool quarantined_usage_is_accounted(const struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         if (clamped_age_ms(now, core->quota.quarantine[i].uncounted) < for_ever) {
             return false;
         }
     }
+
     for (int i = 0; i < core->peers && core->committed.quarantined != 0; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->holds &&
@@ -326,6 +436,7 @@ bool quarantined_usage_is_accounted(const struct core *core, uint64_t now) {
 
 /* ---- the hand-over ---- */
 
+/* Rule 54: the heir is the first member that holds shares both before and after the change. */
 uint64_t core_member_inheriting_usage(const struct core *core) {
     for (uint32_t i = 0; i < core->committed.members; i++) {
         const struct peer *peer = &core->peer[core_find_peer(core, core->committed.member[i].hash)];
@@ -337,30 +448,34 @@ uint64_t core_member_inheriting_usage(const struct core *core) {
 }
 
 void core_report_usage_inherited(struct core *core, uint64_t member) {
-    const int at = core_find_peer(core, member);
+    const int index = core_find_peer(core, member);
 
-    if (at >= 0) {
-        core->peer[at].inherited = true;
+    if (index >= 0) {
+        core->peer[index].inherited = true;
     }
 }
 
 /* ---- the end of a quarantine ---- */
 
-/* Rule 57. */
+/* Rule 57: a node that has lost its state cannot list the quotas whose usage it only assumes. If
+ * its base shares have fallen since, it reports the difference as a fraction of a limit. */
 void core_report_quotas_read(struct core *core, const struct share_holders *lost_among,
                              enum core_omits omits) {
-    const struct share_holders *now = &core->rates.committed;
+    const struct share_holders *holders = &core->rates.committed;
 
     core->quota.rates_excess = 0;
-    if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, now)) {
-        const int32_t then =
+    if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, holders)) {
+        const int32_t old_fraction =
             (int32_t)fraction_of_limit(1, share_holders_min_recent_count(lost_among));
-        core->quota.rates_excess = (uint32_t)core_max(then - CORE_WHOLE / (int32_t)now->count, 1);
+        const int32_t new_fraction = CORE_WHOLE / (int32_t)holders->count;
+        core->quota.rates_excess = (uint32_t)core_max(old_fraction - new_fraction, 1);
+
+        /* If parts were quarantined, it may have inherited usage that it never reported. */
         if (share_holders_min_recent_count(lost_among) < lost_among->count) {
-            core->quota.rates_excess =
-                CORE_WHOLE; /* it may have inherited what it never reported */
+            core->quota.rates_excess = CORE_WHOLE;
         }
     }
+
     core->quota.rates_read = true;
     core->quota.rates_assumed = lost_among != NULL;
     core->quota.rates_omits = omits;
@@ -373,8 +488,10 @@ void core_report_quotas_read(struct core *core, const struct share_holders *lost
 static bool all_support_quarantine_ages(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->committed && peer->hash != core->self &&
-            (peer->last.epoch != core->committed.epoch || peer->last.quarantined == 0)) {
+        if (!peer->committed || peer->hash == core->self) {
+            continue;
+        }
+        if (peer->last.epoch != core->committed.epoch || peer->last.quarantined == 0) {
             return false;
         }
     }
@@ -393,21 +510,24 @@ static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64
     return uncounted;
 }
 
-/* Rules 44, 55, 60. */
+/* Rule 44: a quarantine ends after the longest window. Rules 55 and 60: if all holders have
+ * reported and all usage is counted, it only has to outlast the rate limits that are no quotas. */
 uint64_t core_quarantines_ready_to_end(const struct core *core, uint64_t now, uint64_t longest,
                                        uint64_t unstored) {
-    const bool decides =
+    const bool may_end_singly =
         core_is_coordinator(core, now) && !core->lead.minority && all_support_quarantine_ages(core);
-    const bool counted =
-        decides && all_holders_reported_quotas(core) && !any_usage_is_uncounted(core, now, longest);
-    uint64_t parts = 0;
-    bool all = true;
+    const bool may_end_early = may_end_singly && all_holders_reported_quotas(core) &&
+                               !any_usage_is_uncounted(core, now, longest);
+    uint64_t ready = 0;
+    bool all_are_ready = true;
 
-    for (uint32_t i = 0; i < core->committed.quarantined && i < 64; i++) {
-        const uint64_t changed = clamped_age_ms(now, core->quota.quarantine[i].changed);
-        const bool ends = changed >= longest || (counted && changed >= unstored);
-        parts |= ends ? UINT64_C(1) << i : 0;
-        all = all && ends;
+    for (uint32_t i = 0; i < core->committed.quarantined && i < MASK_BITS; i++) {
+        const uint64_t age = clamped_age_ms(now, core->quota.quarantine[i].changed);
+        if (age >= longest || (may_end_early && age >= unstored)) {
+            ready |= UINT64_C(1) << i;
+        } else {
+            all_are_ready = false;
+        }
     }
-    return all || decides ? parts : 0;
+    return all_are_ready || may_end_singly ? ready : 0;
 }
