@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* An arena allocator that takes its memory in chunks, up to a bound (arena.h). */
 #include "bridge/wire/arena.h"
 
 #include <stdalign.h>
@@ -12,28 +13,48 @@ struct arena_chunk {
     alignas(max_align_t) unsigned char bytes[];
 };
 
+/* Begin a new chunk with at least `size` bytes. The rest of the previous chunk stays unused.
+ * @return NULL: out of memory, or above the limit */
+static struct arena_chunk *add_chunk(struct arena *arena, size_t size) {
+    const size_t chunk_size = size > CHUNK_MIN ? size : CHUNK_MIN;
+
+    if (chunk_size > arena->max - arena->total) {
+        return NULL;
+    }
+
+    struct arena_chunk *chunk = calloc(1, sizeof *chunk + chunk_size);
+    if (chunk == NULL) {
+        return NULL;
+    }
+
+    chunk->next = arena->chunk;
+    chunk->size = chunk_size;
+    arena->chunk = chunk;
+    arena->total += chunk_size;
+    arena->used = 0;
+    return chunk;
+}
+
 void *arena_alloc(struct arena *arena, size_t count, size_t size) {
-    size_t align = alignof(max_align_t);
+    const size_t align = alignof(max_align_t);
+
+    /* Divide, because the product could overflow. */
     if (size != 0 && count > arena->max / size) {
         return NULL;
     }
-    size = (count * size + align - 1) / align * align;
+
+    const size_t aligned_size = (count * size + align - 1) / align * align;
     struct arena_chunk *chunk = arena->chunk;
-    if (chunk == NULL || size > chunk->size - arena->used) {
-        size_t room = size > CHUNK_MIN ? size : CHUNK_MIN;
-        chunk = room <= arena->max - arena->total ? calloc(1, sizeof *chunk + room) : NULL;
+    if (chunk == NULL || aligned_size > chunk->size - arena->used) {
+        chunk = add_chunk(arena, aligned_size);
         if (chunk == NULL) {
             return NULL;
         }
-        chunk->next = arena->chunk;
-        chunk->size = room;
-        arena->chunk = chunk;
-        arena->total += room;
-        arena->used = 0;
     }
-    void *taken = chunk->bytes + arena->used;
-    arena->used += size;
-    return taken;
+
+    void *memory = chunk->bytes + arena->used;
+    arena->used += aligned_size;
+    return memory;
 }
 
 void arena_free(struct arena *arena) {

@@ -12,7 +12,7 @@
 enum {
     /* A part has an envelope around it, and may have fields of later versions. */
     MESSAGE_MAX = WIRE_PART_MAX + 4096,
-    FRAGMENTS_MAX = 64,
+    FRAGMENTS_MAX = 64, /* the most parts of one message */
 };
 
 struct wire_decoder {
@@ -26,7 +26,8 @@ struct wire_decoder {
     uint8_t *whole;
     size_t whole_size;
     uint64_t whole_number;
-    uint32_t whole_next, whole_count; /* next 0: there is none */
+    uint32_t whole_next;  /* the index of the part that must follow; 0: no message is under way */
+    uint32_t whole_count; /* the number of its parts */
 };
 
 const char *wire_strerror(enum wire_result result) {
@@ -44,7 +45,11 @@ const char *wire_strerror(enum wire_result result) {
         [WIRE_EPART] = "part of a large message whose other parts were lost",
         [WIRE_EMEMORY] = "needs more memory than one message may",
     };
-    return result < WIRE_RESULTS && text[result] != NULL ? text[result] : "unknown";
+
+    if (result >= WIRE_RESULTS || text[result] == NULL) {
+        return "unknown";
+    }
+    return text[result];
 }
 
 /* ---- create and destroy ---- */
@@ -64,9 +69,11 @@ struct wire_decoder *wire_decoder_create(const char *cluster, const char *from, 
     if (decoder == NULL) {
         return NULL;
     }
+
     decoder->arena.max = WIRE_MEMORY_MAX;
-    decoder->allocator =
-        (ProtobufCAllocator){allocate_from_arena, arena_free_noop, &decoder->arena};
+    decoder->allocator = (ProtobufCAllocator){
+        .alloc = allocate_from_arena, .free = arena_free_noop, .allocator_data = &decoder->arena};
+
     strncpy(decoder->cluster, cluster, sizeof decoder->cluster - 1);
     strncpy(decoder->from, from, sizeof decoder->from - 1);
     decoder->from_hash = name_hash_text(from);
@@ -78,6 +85,7 @@ void wire_decoder_destroy(struct wire_decoder *decoder) {
     if (decoder == NULL) {
         return;
     }
+
     arena_free(&decoder->arena);
     free(decoder->whole);
     free(decoder);
@@ -85,13 +93,22 @@ void wire_decoder_destroy(struct wire_decoder *decoder) {
 
 /* ---- envelopes, and messages in parts ---- */
 
-/* Store a part. @return WIRE_OK: the message is complete. */
+static bool fragment_is_well_formed(const Wire__Fragment *part) {
+    if (part->count < 2 || part->count > FRAGMENTS_MAX) {
+        return false;
+    }
+    return part->index < part->count && part->data.len != 0;
+}
+
+/* Append a part to the large message that is under way. Parts must arrive in their order.
+ * @return WIRE_OK if the message is complete now, WIRE_MORE if it is not, or an error */
 static enum wire_result store_message_fragment(struct wire_decoder *decoder,
                                                const Wire__Fragment *part) {
-    uint32_t expected = decoder->whole_next;
+    /* Any error abandons the message. */
+    const uint32_t expected = decoder->whole_next;
     decoder->whole_next = 0;
-    if (part->count < 2 || part->count > FRAGMENTS_MAX || part->index >= part->count ||
-        part->data.len == 0) {
+
+    if (!fragment_is_well_formed(part)) {
         return WIRE_ERANGE;
     }
     if (part->index == 0) {
@@ -103,6 +120,7 @@ static enum wire_result store_message_fragment(struct wire_decoder *decoder,
     if (part->data.len > WIRE_WHOLE_MAX - decoder->whole_size) {
         return WIRE_ESIZE;
     }
+
     uint8_t *larger = realloc(decoder->whole, decoder->whole_size + part->data.len);
     if (larger == NULL) {
         return WIRE_EMEMORY;
@@ -112,6 +130,7 @@ static enum wire_result store_message_fragment(struct wire_decoder *decoder,
     decoder->whole_size += part->data.len;
     decoder->whole_number = part->number;
     decoder->whole_count = part->count;
+
     if (part->index + 1 == part->count) {
         return WIRE_OK;
     }
@@ -119,10 +138,11 @@ static enum wire_result store_message_fragment(struct wire_decoder *decoder,
     return WIRE_MORE;
 }
 
-/* @return true: this version can read the message. A newer sender states which versions can; for an
- * older one this version knows. */
+/* Return true if this version can read the message. Each side states the oldest version that it is
+ * compatible with, and the other side must have at least that. */
 static bool version_is_supported(const Wire__Envelope *envelope) {
     uint32_t oldest = envelope->oldest != 0 ? envelope->oldest : envelope->version;
+
     return envelope->version >= WIRE_OLDEST && oldest <= WIRE_VERSION &&
            oldest <= envelope->version;
 }
@@ -133,9 +153,11 @@ static enum wire_result unpack_and_check_envelope(struct wire_decoder *decoder,
                                                   Wire__Envelope **out) {
     *out = wire__envelope__unpack(&decoder->allocator, size, bytes);
     if (*out == NULL) {
-        return size > 0 && decoder->arena.total >= decoder->arena.max / 2 ? WIRE_EMEMORY
-                                                                          : WIRE_EMALFORMED;
+        /* protobuf-c does not say why it has failed, so judge by the memory that it has taken. */
+        const bool ran_out_of_memory = size > 0 && decoder->arena.total >= decoder->arena.max / 2;
+        return ran_out_of_memory ? WIRE_EMEMORY : WIRE_EMALFORMED;
     }
+
     if ((*out)->version == 0 || (*out)->cluster[0] == '\0') {
         return WIRE_EMALFORMED;
     }
@@ -148,26 +170,42 @@ static enum wire_result unpack_and_check_envelope(struct wire_decoder *decoder,
     return strcmp((*out)->from, decoder->from) == 0 ? WIRE_OK : WIRE_EFROM;
 }
 
+/* Replace *envelope with the large message whose last part has just been stored. */
+static enum wire_result unpack_reassembled_message(struct wire_decoder *decoder,
+                                                   Wire__Envelope **envelope) {
+    arena_free(&decoder->arena);
+
+    const enum wire_result result =
+        unpack_and_check_envelope(decoder, decoder->whole, decoder->whole_size, envelope);
+    if (result == WIRE_OK && (*envelope)->body_case == WIRE__ENVELOPE__BODY_FRAGMENT) {
+        return WIRE_EMALFORMED; /* a part within a part */
+    }
+    return result;
+}
+
 enum wire_result wire_decode(struct wire_decoder *decoder, const uint8_t *bytes, size_t size,
                              const struct wire_names *names, bool records,
                              struct wire_message *out) {
     Wire__Envelope *envelope = NULL;
-    arena_free(&decoder->arena);
+
+    arena_free(&decoder->arena); /* the previous message */
     if (size > MESSAGE_MAX) {
         return WIRE_ESIZE;
     }
+
     enum wire_result result = unpack_and_check_envelope(decoder, bytes, size, &envelope);
     if (result == WIRE_OK && envelope->body_case == WIRE__ENVELOPE__BODY_FRAGMENT) {
         result = store_message_fragment(decoder, envelope->fragment);
         if (result != WIRE_OK) {
             return result;
         }
-        arena_free(&decoder->arena);
-        result = unpack_and_check_envelope(decoder, decoder->whole, decoder->whole_size, &envelope);
-        if (result == WIRE_OK && envelope->body_case == WIRE__ENVELOPE__BODY_FRAGMENT) {
-            result = WIRE_EMALFORMED; /* a part within a part */
-        }
+        result = unpack_reassembled_message(decoder, &envelope);
     }
-    const struct body_reader reader = {decoder->from_hash, decoder->self, names, records};
-    return result == WIRE_OK ? wire_body_decode(&decoder->arena, envelope, &reader, out) : result;
+
+    const struct body_reader reader = {
+        .from = decoder->from_hash, .self = decoder->self, .names = names, .records = records};
+    if (result != WIRE_OK) {
+        return result;
+    }
+    return wire_body_decode(&decoder->arena, envelope, &reader, out);
 }

@@ -3,7 +3,12 @@
  * Encode messages with protobuf-c, and split those that are too large for the network into
  * fragments.
  */
+#include "base/macros.h"
 #include "bridge/wire/convert.h"
+
+/* The bytes of a message in each fragment. The rest is left for the names and numbers around them.
+ */
+enum { FRAGMENT_BYTES = WIRE_PART_MAX - 1024 };
 
 static void envelope_init(struct wire_encoder *encoder, Wire__Envelope *envelope) {
     wire_body_init(&wire__envelope__descriptor, envelope);
@@ -16,25 +21,49 @@ static void envelope_init(struct wire_encoder *encoder, Wire__Envelope *envelope
 /* Send a message that is too large for the network in parts. */
 static int send_in_fragments(struct wire_encoder *encoder, struct arena *arena, uint8_t *whole,
                              size_t size, wire_send send, void *context) {
-    enum { SLICE = WIRE_PART_MAX - 1024 }; /* leave room for names and numbers */
     Wire__Fragment fragment;
     Wire__Envelope envelope;
-    uint8_t *part = arena_alloc(arena, 1, WIRE_PART_MAX);
-    int result = part != NULL ? 0 : -1;
+    uint8_t *packed = arena_alloc(arena, 1, WIRE_PART_MAX);
 
     wire__fragment__init(&fragment);
     envelope_init(encoder, &envelope);
     envelope.body_case = WIRE__ENVELOPE__BODY_FRAGMENT;
     envelope.fragment = &fragment;
     fragment.number = ++encoder->fragments;
-    fragment.count = (uint32_t)((size + SLICE - 1) / SLICE);
-    for (; result == 0 && fragment.index < fragment.count; fragment.index++) {
-        size_t at = (size_t)fragment.index * SLICE;
-        fragment.data.data = whole + at;
-        fragment.data.len = size - at < SLICE ? size - at : SLICE;
-        result = send(context, part, wire__envelope__pack(&envelope, part));
+    fragment.count = (uint32_t)((size + FRAGMENT_BYTES - 1) / FRAGMENT_BYTES);
+
+    int result = packed != NULL ? 0 : -1;
+    while (result == 0 && fragment.index < fragment.count) {
+        const size_t offset = (size_t)fragment.index * FRAGMENT_BYTES;
+        fragment.data.data = whole + offset;
+        fragment.data.len = MIN(size - offset, FRAGMENT_BYTES);
+
+        const size_t packed_size = wire__envelope__pack(&envelope, packed);
+        result = send(context, packed, packed_size);
+        fragment.index++;
     }
     return result;
+}
+
+/* Turn a complete envelope into bytes, and send them whole or in parts.
+ * @return as wire_encode() */
+static int pack_and_send(struct wire_encoder *encoder, struct arena *arena,
+                         const Wire__Envelope *envelope, wire_send send, void *context) {
+    const size_t size = wire__envelope__get_packed_size(envelope);
+    if (size > WIRE_WHOLE_MAX) {
+        return -1;
+    }
+
+    uint8_t *bytes = arena_alloc(arena, 1, size);
+    if (bytes == NULL) {
+        return -1;
+    }
+
+    wire__envelope__pack(envelope, bytes);
+    if (size <= WIRE_PART_MAX) {
+        return send(context, bytes, size);
+    }
+    return send_in_fragments(encoder, arena, bytes, size, send, context);
 }
 
 int wire_encode(struct wire_encoder *encoder, const struct wire_message *message,
@@ -42,17 +71,12 @@ int wire_encode(struct wire_encoder *encoder, const struct wire_message *message
     struct arena arena = {.max = WIRE_MEMORY_MAX};
     Wire__Envelope envelope;
     int result = -1;
+
     envelope_init(encoder, &envelope);
-    const size_t size = wire_body_encode(&arena, message, names, &envelope)
-                            ? wire__envelope__get_packed_size(&envelope)
-                            : SIZE_MAX;
-    uint8_t *bytes = size <= WIRE_WHOLE_MAX ? arena_alloc(&arena, 1, size) : NULL;
-    if (bytes != NULL) {
-        wire__envelope__pack(&envelope, bytes);
-        result = size <= WIRE_PART_MAX
-                     ? send(context, bytes, size)
-                     : send_in_fragments(encoder, &arena, bytes, size, send, context);
+    if (wire_body_encode(&arena, message, names, &envelope)) {
+        result = pack_and_send(encoder, &arena, &envelope, send, context);
     }
+
     arena_free(&arena);
     return result;
 }
