@@ -58,7 +58,7 @@ struct net {
     const struct conf *conf;
     const struct log *log;
     int event_fd; /**< readable when a connection to a member was opened or closed */
-    struct refusal_stats book;
+    struct refusal_stats refusals;
     struct net_tls_files files; /**< the certificates in use now; all NULL without TLS */
     _Atomic int64_t
         certificates_end; /**< tls_context_certificate_expiry(); other threads read it */
@@ -67,13 +67,13 @@ struct net {
     struct subscriber subscriber[NET_MEMBERS_MAX];
 
     /* The publisher. */
-    struct net_own {
+    struct net_listen_url {
         char url[CONF_URL_MAX + 1]; /**< the URL to listen on */
         bool changed; /**< the URL has changed, but the publisher still listens on an earlier one */
         struct net_probe *probe; /**< finds the addresses of that URL */
         uint64_t next_ms;
         struct log_rate rate;
-    } own;
+    } listen_url;
     int listener;
     int epoll; /**< edge-triggered: each connection is served until its socket blocks */
     uint16_t port;

@@ -23,65 +23,89 @@ enum { WATCH_MS = 5000 }; /* interval of checks for changed certificate files */
 
 /* ---- certificates, which may change while the bridge runs ---- */
 
+static void warn_of_ignored_revocation_list(const struct net *net,
+                                            const struct net_tls_files *files) {
+    log_event(net->log, LOG_LEVEL_WARNING, "revocation_list_ignored", "ca", files->path[TLS_CA],
+              "reason", "it expires or is damaged, so its certificates are still accepted", "note",
+              "create it with openssl ca -gencrl -crl_nextupdate 99991231235959Z", NULL);
+}
+
+/* Let no subscriber make another connection with the previous certificates. */
+static void stop_dialing_with_old_certificates(struct net *net) {
+    for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
+        struct subscriber *subscriber = &net->subscriber[i];
+        if (subscriber->used && value_url_uses_tls(subscriber->member.url)) {
+            subscriber_stop_dialing(subscriber);
+        }
+    }
+}
+
 enum net_renewal net_load_certificates(struct net *net, const char *const path[TLS_FILES],
                                        char *error, size_t error_size) {
     struct net_tls_files files;
     if (net_tls_load(&files, path, error, error_size) != 0) {
         return NET_RENEWAL_BAD;
     }
-    struct tls_context *side = tls_context_open(&files, true, net->conf->node, error, error_size);
-    if (side == NULL) {
-        const int why = errno;
+
+    struct tls_context *context =
+        tls_context_open(&files, true, net->conf->node, error, error_size);
+    if (context == NULL) {
+        const int saved_errno = errno;
         net_tls_free(&files);
-        errno = why;
+        errno = saved_errno;
         return NET_RENEWAL_BAD;
     }
-    const bool same = net_has_tls(net) && net_tls_files_are_equal(&files, &net->files);
-    if (files.has_ignored_list && !same) {
-        log_event(net->log, LOG_LEVEL_WARNING, "revocation_list_ignored", "ca", files.path[TLS_CA],
-                  "reason", "it expires or is damaged, so its certificates are still accepted",
-                  "note", "create it with openssl ca -gencrl -crl_nextupdate 99991231235959Z",
-                  NULL);
+
+    const bool unchanged = net_has_tls(net) && net_tls_files_are_equal(&files, &net->files);
+    if (files.has_ignored_list && !unchanged) {
+        warn_of_ignored_revocation_list(net, &files);
     }
-    net->certificates_end = tls_context_certificate_expiry(side);
-    net_tls_free(&net->files); /* the paths may have changed */
+
+    /* Replace the files even if their contents are the same, because the paths may have changed. */
+    net->certificates_end = tls_context_certificate_expiry(context);
+    net_tls_free(&net->files);
     net->files = files;
-    if (same || !value_url_uses_tls(conf_own_url(net->conf))) {
-        tls_context_close(side);
-    } else {
+    if (unchanged) {
+        tls_context_close(context);
+        return NET_RENEWAL_SAME;
+    }
+
+    if (value_url_uses_tls(conf_own_url(net->conf))) {
         tls_context_close(net->tls); /* open connections use it until they end */
-        net->tls = side;
+        net->tls = context;
         publisher_drop_revoked_peers(net);
+    } else {
+        tls_context_close(context);
     }
-    for (uint32_t i = 0; !same && i < NET_MEMBERS_MAX; i++) {
-        if (net->subscriber[i].used && value_url_uses_tls(net->subscriber[i].member.url)) {
-            subscriber_stop_dialing(&net->subscriber[i]);
-        }
-    }
-    return same ? NET_RENEWAL_SAME : NET_RENEWAL_NEW;
+    stop_dialing_with_old_certificates(net);
+    return NET_RENEWAL_NEW;
 }
 
-/* Return a number that changes when one of the files in use does. */
+/* Return a hash of the inodes and change times of the files in use, so that a change shows. */
 static uint64_t certificate_files_stamp(const struct net *net) {
-    uint64_t sum = 0;
+    uint64_t stamp = 0;
+
     for (size_t i = 0; i < TLS_FILES; i++) {
         struct stat info = {0}; /* a file that is missing counts as zeros */
         (void)stat(net->files.path[i], &info);
-        sum = 31 * sum + info.st_ino + (uint64_t)info.st_ctim.tv_sec * 1000000000 +
-              (uint64_t)info.st_ctim.tv_nsec;
+        stamp = 31 * stamp + info.st_ino + (uint64_t)info.st_ctim.tv_sec * 1000000000 +
+                (uint64_t)info.st_ctim.tv_nsec;
     }
-    return sum;
+    return stamp;
 }
 
 /* Load the certificates again, and log the result. */
 static enum net_renewal reload_certificates(struct net *net, const char *const path[TLS_FILES],
                                             char *error, size_t error_size) {
     const enum net_renewal result = net_load_certificates(net, path, error, error_size);
-    net->watch.known = net->watch.seen = certificate_files_stamp(net);
+
+    net->watch.seen = certificate_files_stamp(net);
+    net->watch.known = net->watch.seen;
+
     if (result == NET_RENEWAL_NEW) {
         log_event(net->log, LOG_LEVEL_INFO, "certificates_renewed", "certificate",
-                  net->files.path[0], "note", "new connections use them; open ones keep theirs",
-                  NULL);
+                  net->files.path[TLS_CERTIFICATE], "note",
+                  "new connections use them; open ones keep theirs", NULL);
     } else if (result == NET_RENEWAL_BAD) {
         log_event(net->log, LOG_LEVEL_ERROR, "certificates_refused", "reason", error, "note",
                   "the previous ones stay in use", NULL);
@@ -95,77 +119,101 @@ static void copy_auto_join_patterns(struct net *net, const struct conf *conf) {
     net->joins = conf->joins;
 }
 
+/* Return true if the publisher should move to this URL. It cannot switch TLS on or off. */
+static bool is_new_listen_url(const struct net *net, const char *url) {
+    if (*url == '\0' || strcmp(url, net->listen_url.url) == 0) {
+        return false;
+    }
+    return value_url_uses_tls(url) == value_url_uses_tls(net->listen_url.url);
+}
+
 enum net_renewal net_reload_certificates(struct net *net, const struct conf *conf, char *error,
                                          size_t error_size) {
     const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
+
     error[0] = '\0';
     copy_auto_join_patterns(net, conf);
+
     const char *url = conf_own_url(conf);
-    if (*url != '\0' && strcmp(url, net->own.url) != 0 &&
-        value_url_uses_tls(url) == value_url_uses_tls(net->own.url)) {
-        net_probe_free(net->own.probe);
-        net->own = (struct net_own){.changed = true};
-        (void)snprintf(net->own.url, sizeof net->own.url, "%s", url);
+    if (is_new_listen_url(net, url)) {
+        net_probe_free(net->listen_url.probe);
+        net->listen_url = (struct net_listen_url){.changed = true};
+        (void)snprintf(net->listen_url.url, sizeof net->listen_url.url, "%s", url);
     }
-    return net_has_tls(net) ? reload_certificates(net, path, error, error_size) : NET_RENEWAL_NONE;
+
+    if (!net_has_tls(net)) {
+        return NET_RENEWAL_NONE;
+    }
+    return reload_certificates(net, path, error, error_size);
 }
 
 /* Replacing the three files is not atomic, so wait until two checks find the same state. */
 void net_reload_changed_certificates(struct net *net, uint64_t now_ms) {
     struct net_watch *watch = &net->watch;
     char error[1024];
+
     if (!net_has_tls(net) || now_ms < watch->next_ms) {
         return;
     }
     watch->next_ms = now_ms + WATCH_MS;
-    const uint64_t state = certificate_files_stamp(net);
-    const bool settled = state == watch->seen;
-    watch->seen = state;
-    if (state != watch->known && settled) {
+
+    const uint64_t stamp = certificate_files_stamp(net);
+    const bool settled = stamp == watch->seen;
+    watch->seen = stamp;
+    if (stamp != watch->known && settled) {
         (void)reload_certificates(net, (const char *const *)net->files.path, error, sizeof error);
     }
 }
 
 /* ---- opening and closing ---- */
 
-enum { FOUND_TEXT = CONF_URL_MAX + 100 };
+enum { REASON_SIZE = CONF_URL_MAX + 100 }; /* for choose_listen_address() */
 
 /* nng resolves the address with AI_ADDRCONFIG, which refuses "::" on a host that has addresses of
  * IPv4 only, as many containers do. */
 const char *net_wildcard_address(void) {
     const struct addrinfo hints = {.ai_flags = AI_ADDRCONFIG | AI_NUMERICHOST};
     struct addrinfo *found = NULL;
-    const int six = socket(AF_INET6, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    if (six < 0 || close(six) != 0 || getaddrinfo("::", NULL, &hints, &found) != 0) {
+
+    const int ipv6_socket = socket(AF_INET6, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (ipv6_socket < 0 || close(ipv6_socket) != 0) {
         return "0.0.0.0";
     }
+    if (getaddrinfo("::", NULL, &hints, &found) != 0) {
+        return "0.0.0.0";
+    }
+
     freeaddrinfo(found);
     return "[::]";
 }
 
-/* Choose where to listen: on all addresses if the name of this node is a loopback address here,
- * where no other host reaches it. Debian's installer writes "127.0.1.1 HOST" into /etc/hosts.
- * Without TLS that could let unauthenticated peers in, so the operator must decide.
- * @param found  why it is not the configured URL, FOUND_TEXT bytes; unchanged: it is
- * @return 0; NET_LATER, because the name can change */
-static int choose_listen_address(const struct net *net, char *url, char *found, char *error,
+/* Choose the URL to listen on. Normally that is the configured one. But the name of this node can
+ * be a loopback address here, which no other host reaches: Debian's installer writes "127.0.1.1
+ * HOST" into /etc/hosts. Then listen on all addresses. Without TLS that could let unauthenticated
+ * peers in, so the operator must decide.
+ * @param reason  REASON_SIZE bytes; set only if the configured URL cannot be used
+ * @return 0, or NET_LATER, because the address of the name can change */
+static int choose_listen_address(const struct net *net, char *url, char *reason, char *error,
                                  size_t size) {
-    const char *wanted = conf_own_url(net->conf);
-    const char *port = strrchr(wanted, ':');
+    const char *configured = conf_own_url(net->conf);
+    const char *port = strrchr(configured, ':');
     char name[CONF_URL_MAX + 1];
     char address[ADDRESS_TEXT];
-    (void)snprintf(url, CONF_URL_MAX + 1, "%s", wanted);
+
+    (void)snprintf(url, CONF_URL_MAX + 1, "%s", configured);
     if (!address_is_loopback_alias(net->conf, name, sizeof name, address)) {
         return 0;
     }
-    (void)snprintf(found, FOUND_TEXT, "on this host, %s is %s (see /etc/hosts)", name, address);
-    if (!value_url_uses_tls(wanted)) {
+
+    (void)snprintf(reason, REASON_SIZE, "on this host, %s is %s (see /etc/hosts)", name, address);
+    if (!value_url_uses_tls(configured)) {
         (void)snprintf(error, size,
                        "cannot listen on %s: %s, so other members cannot reach it: set listen = "
                        "tcp://ADDRESS%s in [node]",
-                       wanted, found, port);
+                       configured, reason, port);
         return NET_LATER;
     }
+
     (void)snprintf(url, CONF_URL_MAX + 1, "tls+tcp://%s%s", net_wildcard_address(), port);
     return 0;
 }
@@ -174,24 +222,28 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
     const struct conf *conf = net->conf;
     const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
     char url[CONF_URL_MAX + 1];
-    char found[FOUND_TEXT] = "";
-    if (choose_listen_address(net, url, found, error, error_size) != 0) {
+    char reason[REASON_SIZE] = "";
+
+    if (choose_listen_address(net, url, reason, error, error_size) != 0) {
         return NET_LATER;
     }
     if (value_url_uses_tls(url) &&
         net_load_certificates(net, path, error, error_size) == NET_RENEWAL_BAD) {
         return errno == EAGAIN ? NET_LATER : -1;
     }
-    (void)snprintf(net->own.url, sizeof net->own.url, "%s", conf_own_url(net->conf));
+
+    (void)snprintf(net->listen_url.url, sizeof net->listen_url.url, "%s", conf_own_url(net->conf));
     const int result = publisher_open(net, url, error, error_size);
     if (result != 0) {
         return result;
     }
-    if (*found != '\0') {
-        log_event(net->log, LOG_LEVEL_WARNING, "listens_everywhere", "reason", found, "note",
+    if (*reason != '\0') {
+        log_event(net->log, LOG_LEVEL_WARNING, "listens_everywhere", "reason", reason, "note",
                   "so this bridge listens on all addresses; listen in [node] can name one", NULL);
     }
-    /* Those that only this file names, too, so that they can connect at once. */
+
+    /* Allow all members in the file, even before they are added, so that they can connect at once.
+     */
     for (uint32_t i = 0; i < conf->members; i++) {
         if (i != conf->self) {
             publisher_allow_member(net, conf->member[i].name);
@@ -207,31 +259,39 @@ int net_open(struct net **out, const struct conf *conf, const struct log *log, c
     if (net_check_threads_can_start(error, error_size) != 0) {
         return -1;
     }
+
     struct net *net = calloc(1, sizeof *net);
     if (net == NULL) {
         return text_format_error(error, error_size, "out of memory");
     }
+
     net->conf = conf;
     net->log = log;
     net->event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    net->book.log = log;
-    net->listener = net->epoll = -1;
-    const int rc =
-        net->event_fd >= 0
-            ? open_publisher(net, error, error_size)
-            : text_format_error(error, error_size, "cannot make an eventfd: %s", strerror(errno));
-    if (rc == 0) {
-        *out = net;
+    net->refusals.log = log;
+    net->epoll = -1;
+    net->listener = -1;
+
+    int rc;
+    if (net->event_fd < 0) {
+        rc = text_format_error(error, error_size, "cannot make an eventfd: %s", strerror(errno));
     } else {
-        net_close(net);
+        rc = open_publisher(net, error, error_size);
     }
-    return rc;
+    if (rc != 0) {
+        net_close(net);
+        return rc;
+    }
+
+    *out = net;
+    return 0;
 }
 
 void net_close(struct net *net) {
     if (net == NULL) {
         return;
     }
+
     publisher_close(net);
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         subscriber_close(&net->subscriber[i]);
@@ -248,18 +308,23 @@ int net_event_fd(const struct net *net) {
 }
 
 int net_member_fd(const struct net *net, uint32_t i) {
-    return i < NET_MEMBERS_MAX && net->subscriber[i].used ? net->subscriber[i].fd : -1;
+    if (i >= NET_MEMBERS_MAX || !net->subscriber[i].used) {
+        return -1;
+    }
+    return net->subscriber[i].fd;
 }
 
 bool net_receive(struct net *net, uint32_t i, uint64_t now_ms, struct net_message *out) {
     if (i >= NET_MEMBERS_MAX || net->subscriber[i].link == NULL) {
         return false;
     }
+
     struct subscriber *subscriber = &net->subscriber[i];
     subscriber_free_last_message(subscriber);
     if (nng_recvmsg(link_socket(subscriber->link), &subscriber->message, NNG_FLAG_NONBLOCK) != 0) {
         return false;
     }
+
     subscriber->received_ms = now_ms;
     out->bytes = nng_msg_body(subscriber->message);
     out->size = nng_msg_len(subscriber->message);
@@ -285,8 +350,9 @@ const char *net_listen_address(const struct net *net) {
 
 json_t *net_refusal_counts_json(const struct net *net) {
     json_t *out = json_object();
+
     for (size_t i = 0; i < REFUSALS; i++) {
-        const uint64_t count = net != NULL ? net->book.count[i] : 0;
+        const uint64_t count = net != NULL ? net->refusals.count[i] : 0;
         (void)json_object_set_new(out, refusal_code((enum refusal)i),
                                   json_integer((json_int_t)count));
     }

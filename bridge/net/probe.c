@@ -16,6 +16,7 @@
 #include <sys/socket.h>
 #include <sys/time.h>
 
+#include "base/macros.h"
 #include "bridge/net/publisher_conn.h"
 #include "conf/cluster/member_url.h"
 
@@ -26,7 +27,7 @@ struct net_probe {
     atomic_int state;
     struct conf_member member; /* the member to reach; without a name: only find its addresses */
     mbedtls_net_context socket;
-    struct tls_context *side; /* NULL: no TLS */
+    struct tls_context *tls; /* NULL: no TLS */
     mbedtls_ssl_context session;
     char name[REFUSAL_NAME_MAX + 1]; /* the first name in its certificate */
     struct net_probe_result result;  /* the owner reads it when the state is FINISHED */
@@ -35,13 +36,15 @@ struct net_probe {
 static void destroy_probe(struct net_probe *probe) {
     mbedtls_ssl_free(&probe->session);
     mbedtls_net_free(&probe->socket);
-    tls_context_close(probe->side);
+    tls_context_close(probe->tls);
     if (probe->result.addresses != NULL) {
         freeaddrinfo(probe->result.addresses);
     }
     free(probe);
 }
 
+/* Keep the reason of the first failure. Like the next two functions, this returns false, so that a
+ * step can return its result. */
 static bool fail_probe(struct net_probe *probe, const char *reason) {
     if (probe->result.reason[0] == '\0') {
         (void)snprintf(probe->result.reason, sizeof probe->result.reason, "%s", reason);
@@ -72,24 +75,27 @@ static bool fail_with_socket_error(struct net_probe *probe, int error) {
     }
 }
 
-/* Note why bytes could not be transferred. code: 0 at the end of the connection, else the error of
- * mbedTLS */
+/* Note why bytes could not be transferred.
+ * @param code  0 at the end of the connection, otherwise the error of mbedTLS */
 static bool fail_with_tls_io_error(struct net_probe *probe, int code) {
     struct net_probe_result *result = &probe->result;
+
     if (code == MBEDTLS_ERR_NET_RECV_FAILED || code == MBEDTLS_ERR_NET_SEND_FAILED) {
         return fail_with_socket_error(probe, errno);
     }
     if (code == MBEDTLS_ERR_SSL_WANT_READ || code == MBEDTLS_ERR_SSL_WANT_WRITE) {
-        return fail_with_socket_error(probe,
-                                      EINTR); /* the socket blocks, so there is no other cause */
+        /* The socket blocks, so only an interruption can cause these. */
+        return fail_with_socket_error(probe, EINTR);
     }
     if (code == 0 || code == MBEDTLS_ERR_SSL_CONN_EOF || code == MBEDTLS_ERR_NET_CONN_RESET) {
         return fail_with_socket_error(probe, ECONNRESET);
     }
+
     result->why = tls_handshake_failure_reason(&probe->session, code);
     if (result->why == REFUSAL_LEFT) {
         result->why = REFUSAL_REFUSES_US;
     }
+
     if (result->why == REFUSAL_WRONG_NAME) {
         (void)snprintf(result->reason, sizeof result->reason,
                        "TLS refused: its certificate names \"%s\", and must name %s", probe->name,
@@ -101,41 +107,64 @@ static bool fail_with_tls_io_error(struct net_probe *probe, int code) {
     return false;
 }
 
-static bool dial_tcp(struct net_probe *probe, const struct addrinfo *to) {
-    const struct timeval patience = {.tv_sec = NET_PROBE_TIMEOUT_MS / 1000};
-    const int fd = socket(to->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+static bool set_timeouts(int fd, const struct timeval *timeout) {
+    return setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, timeout, sizeof *timeout) == 0 &&
+           setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, sizeof *timeout) == 0;
+}
+
+static bool dial_tcp(struct net_probe *probe, const struct addrinfo *address) {
+    const struct timeval timeout = {.tv_sec = NET_PROBE_TIMEOUT_MS / 1000};
+    const int fd = socket(address->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+
+    /* Discard what is left of the attempt with the previous address. */
     mbedtls_net_free(&probe->socket);
-    if (probe->side != NULL) {
+    if (probe->tls != NULL) {
         (void)mbedtls_ssl_session_reset(&probe->session);
     }
     probe->socket.fd = fd;
-    return (fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof patience) == 0 &&
-            setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience) == 0 &&
-            connect(fd, to->ai_addr, to->ai_addrlen) == 0) ||
-           fail_with_socket_error(probe, errno);
+
+    if (fd < 0 || !set_timeouts(fd, &timeout) ||
+        connect(fd, address->ai_addr, address->ai_addrlen) != 0) {
+        return fail_with_socket_error(probe, errno);
+    }
+    return true;
 }
 
 static bool tls_handshake(struct net_probe *probe) {
-    const int code = probe->side != NULL ? mbedtls_ssl_handshake(&probe->session) : 0;
-    return code == 0 || fail_with_tls_io_error(probe, code);
+    if (probe->tls == NULL) {
+        return true;
+    }
+
+    const int code = mbedtls_ssl_handshake(&probe->session);
+    if (code != 0) {
+        return fail_with_tls_io_error(probe, code);
+    }
+    return true;
 }
 
 /* Greet as a subscriber. The member is reached when its greeting arrives, because a publisher sends
  * it only after both certificates were accepted. */
 static bool exchange_greetings(struct net_probe *probe) {
     uint8_t header[CONNECTION_HEADER];
-    const bool tls = probe->side != NULL;
-    int done = tls ? mbedtls_ssl_write(&probe->session, connection_subscriber, sizeof header)
-                   : mbedtls_net_send(&probe->socket, connection_subscriber, sizeof header);
-    if (done > 0) {
-        done = tls ? mbedtls_ssl_read(&probe->session, header, sizeof header)
-                   : mbedtls_net_recv(&probe->socket, header, sizeof header);
+    const bool uses_tls = probe->tls != NULL;
+
+    const int sent = uses_tls
+                         ? mbedtls_ssl_write(&probe->session, connection_subscriber, sizeof header)
+                         : mbedtls_net_send(&probe->socket, connection_subscriber, sizeof header);
+    if (sent <= 0) {
+        return fail_with_tls_io_error(probe, sent);
     }
-    if (done <= 0) {
-        return fail_with_tls_io_error(probe, done);
+
+    const int received = uses_tls ? mbedtls_ssl_read(&probe->session, header, sizeof header)
+                                  : mbedtls_net_recv(&probe->socket, header, sizeof header);
+    if (received <= 0) {
+        return fail_with_tls_io_error(probe, received);
     }
-    return (done == sizeof header && memcmp(header, connection_publisher, sizeof header) == 0) ||
-           fail_probe(probe, "another program, not a bridge, answers there");
+
+    if (received != sizeof header || memcmp(header, connection_publisher, sizeof header) != 0) {
+        return fail_probe(probe, "another program, not a bridge, answers there");
+    }
+    return true;
 }
 
 /* Find the addresses of the member. @return NULL: none; else call freeaddrinfo() */
@@ -146,21 +175,28 @@ static struct addrinfo *resolve_member_address(const struct net_probe *probe, in
     struct addrinfo *list = NULL;
     char host[CONF_URL_MAX + 1];
     const char *port;
+
     address_split_host_and_port(probe->member.url, host, sizeof host, &port);
-    return getaddrinfo(host, port, &hints, &list) == 0 ? list : NULL;
+    if (getaddrinfo(host, port, &hints, &list) != 0) {
+        return NULL;
+    }
+    return list;
 }
 
+/* The name has no address that nng can dial. Either it is unknown, or AI_ADDRCONFIG hides its
+ * addresses because this host has none of their family. */
 static void fail_with_dns_error(struct net_probe *probe) {
     struct addrinfo *hidden = resolve_member_address(probe, AF_UNSPEC, 0);
     if (hidden == NULL) {
         (void)fail_probe(probe, "the host in its URL is not known: check the name and the DNS");
         return;
     }
-    const bool four = hidden->ai_family == AF_INET;
+
+    const bool is_ipv4 = hidden->ai_family == AF_INET;
     (void)snprintf(probe->result.reason, sizeof probe->result.reason,
                    "this host has no IPv%d address apart from loopback, so it dials none: use an "
                    "IPv%d address in the URL",
-                   four ? 4 : 6, four ? 6 : 4);
+                   is_ipv4 ? 4 : 6, is_ipv4 ? 6 : 4);
     freeaddrinfo(hidden);
 }
 
@@ -171,33 +207,46 @@ static void fail_with_dns_error(struct net_probe *probe) {
 static void try_addresses(struct net_probe *probe) {
     static const int family[] = {AF_UNSPEC, AF_INET, AF_INET6};
     struct net_probe_result *result = &probe->result;
-    int tried = AF_UNSPEC;
-    for (size_t i = 0; i < 3 && !result->reached && result->why == REFUSALS; i++) {
-        struct addrinfo *to = i == 0 || family[i] != tried
-                                  ? resolve_member_address(probe, family[i], AI_ADDRCONFIG)
-                                  : NULL;
-        if (to == NULL && i == 0) {
+    int default_family = AF_UNSPEC; /* the family of the address that AF_UNSPEC has found */
+
+    for (size_t i = 0; i < ARRAY_SIZE(family); i++) {
+        if (result->reached || result->why != REFUSALS) {
+            return;
+        }
+        if (i != 0 && family[i] == default_family) {
+            continue;
+        }
+
+        struct addrinfo *address = resolve_member_address(probe, family[i], AI_ADDRCONFIG);
+        if (address == NULL && i == 0) {
             fail_with_dns_error(probe);
             return;
         }
-        if (to != NULL) {
-            tried = i == 0 ? to->ai_family : tried;
-            result->reached =
-                dial_tcp(probe, to) && tls_handshake(probe) && exchange_greetings(probe);
-            result->family = family[i];
-            freeaddrinfo(to);
+        if (address == NULL) {
+            continue;
         }
+
+        if (i == 0) {
+            default_family = address->ai_family;
+        }
+        result->reached =
+            dial_tcp(probe, address) && tls_handshake(probe) && exchange_greetings(probe);
+        result->family = family[i];
+        freeaddrinfo(address);
     }
 }
 
 static void *run_probe_thread(void *arg) {
     struct net_probe *probe = arg;
+
     if (probe->member.name[0] == '\0') {
         probe->result.addresses = resolve_member_address(probe, AF_UNSPEC, 0);
     } else {
         try_addresses(probe);
-        mbedtls_net_free(&probe->socket); /* a connected owner does not fetch the result */
+        /* Close the socket now, because an owner that has connected does not fetch the result. */
+        mbedtls_net_free(&probe->socket);
     }
+
     if (atomic_exchange(&probe->state, FINISHED) == ABANDONED) {
         destroy_probe(probe);
     }
@@ -206,13 +255,15 @@ static void *run_probe_thread(void *arg) {
 
 static bool set_up_tls(struct net_probe *probe, const struct net_tls_files *files) {
     char error[512];
-    probe->side = tls_context_open(files, false, NULL, error, sizeof error);
-    if (probe->side == NULL) {
+
+    probe->tls = tls_context_open(files, false, NULL, error, sizeof error);
+    if (probe->tls == NULL) {
         return false;
     }
+
     mbedtls_ssl_set_bio(&probe->session, &probe->socket, mbedtls_net_send, mbedtls_net_recv, NULL);
     tls_capture_peer_name(&probe->session, probe->name);
-    return mbedtls_ssl_setup(&probe->session, &probe->side->config) == 0 &&
+    return mbedtls_ssl_setup(&probe->session, &probe->tls->config) == 0 &&
            mbedtls_ssl_set_hostname(&probe->session, probe->member.name) == 0;
 }
 
@@ -223,12 +274,19 @@ struct net_probe *net_probe_start(const struct conf_member *member,
     if (probe == NULL) {
         return NULL;
     }
+
     probe->result.why = REFUSALS;
     probe->member = *member;
     mbedtls_net_init(&probe->socket);
     mbedtls_ssl_init(&probe->session);
-    if ((files != NULL && value_url_uses_tls(member->url) && !set_up_tls(probe, files)) ||
-        pthread_create(&thread, NULL, run_probe_thread, probe) != 0) {
+
+    const bool uses_tls = files != NULL && value_url_uses_tls(member->url);
+    if (uses_tls && !set_up_tls(probe, files)) {
+        destroy_probe(probe);
+        return NULL;
+    }
+
+    if (pthread_create(&thread, NULL, run_probe_thread, probe) != 0) {
         destroy_probe(probe);
         return NULL;
     }
@@ -237,17 +295,25 @@ struct net_probe *net_probe_start(const struct conf_member *member,
 }
 
 struct net_probe *net_probe_start_dns_lookup(const char *url) {
-    struct conf_member nobody = {0};
-    (void)snprintf(nobody.url, sizeof nobody.url, "%s", url);
-    return net_probe_start(&nobody, NULL);
+    struct conf_member unnamed = {0};
+
+    (void)snprintf(unnamed.url, sizeof unnamed.url, "%s", url);
+    return net_probe_start(&unnamed, NULL);
 }
 
 const struct net_probe_result *net_probe_get_result(const struct net_probe *probe) {
-    return probe != NULL && atomic_load(&probe->state) == FINISHED ? &probe->result : NULL;
+    if (probe == NULL || atomic_load(&probe->state) != FINISHED) {
+        return NULL;
+    }
+    return &probe->result;
 }
 
 void net_probe_free(struct net_probe *probe) {
-    if (probe != NULL && atomic_exchange(&probe->state, ABANDONED) == FINISHED) {
+    if (probe == NULL) {
+        return;
+    }
+
+    if (atomic_exchange(&probe->state, ABANDONED) == FINISHED) {
         destroy_probe(probe);
     }
 }

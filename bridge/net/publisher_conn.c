@@ -14,9 +14,10 @@
 
 enum {
     TLS_HANDSHAKE = 22, /* the first byte of every TLS session */
-    READS_MAX = 16,     /* reads before a connection is closed */
+    READS_MAX = 16,     /* the most reads that discard input before a connection is closed */
 };
 
+/* The header of the Scalability Protocols over TCP. Its sixth byte names the sender's protocol. */
 const uint8_t connection_subscriber[CONNECTION_HEADER] = {0, 'S', 'P', 0, 0, 33, 0, 0};
 const uint8_t connection_publisher[CONNECTION_HEADER] = {0, 'S', 'P', 0, 0, 32, 0, 0};
 
@@ -27,6 +28,7 @@ struct message *message_new(const uint8_t *head, const void *body, size_t size) 
     if (message == NULL) {
         return NULL;
     }
+
     message->users = 1;
     message->size = CONNECTION_HEADER + size;
     memcpy(message->bytes, head, CONNECTION_HEADER);
@@ -37,7 +39,12 @@ struct message *message_new(const uint8_t *head, const void *body, size_t size) 
 }
 
 void message_unref(struct message *message) {
-    if (message != NULL && --message->users == 0) {
+    if (message == NULL) {
+        return;
+    }
+
+    message->users--;
+    if (message->users == 0) {
         free(message);
     }
 }
@@ -46,58 +53,75 @@ void message_unref(struct message *message) {
 
 struct connection *connection_open(int fd, const char *address, struct tls_context *tls,
                                    uint64_t now) {
-    struct connection *c = calloc(1, sizeof *c);
-    if (c == NULL) {
+    struct connection *conn = calloc(1, sizeof *conn);
+    if (conn == NULL) {
         close(fd);
         return NULL;
     }
-    c->socket.fd = fd;
-    c->since_ms = now;
-    c->member = CONNECTION_NO_MEMBER;
-    c->refusal = REFUSALS;
-    (void)snprintf(c->address, sizeof c->address, "%s", address);
-    c->tls = tls != NULL ? tls_context_add_reference(tls) : NULL;
-    return c;
+
+    conn->socket.fd = fd;
+    conn->since_ms = now;
+    conn->member = CONNECTION_NO_MEMBER;
+    conn->refusal = REFUSALS;
+    (void)snprintf(conn->address, sizeof conn->address, "%s", address);
+    conn->tls = tls != NULL ? tls_context_add_reference(tls) : NULL;
+    return conn;
 }
 
 /* Read what is there, because close() with unread bytes makes the kernel discard what was sent
  * last, for example the TLS alert that says why we refuse. */
-static void discard_unread_input(const struct connection *c) {
+static void discard_unread_input(const struct connection *conn) {
     char bytes[4096];
-    (void)shutdown(c->socket.fd, SHUT_WR);
-    for (unsigned i = 0; i < READS_MAX && recv(c->socket.fd, bytes, sizeof bytes, 0) > 0; i++) {
-        ;
+
+    (void)shutdown(conn->socket.fd, SHUT_WR);
+    for (unsigned i = 0; i < READS_MAX; i++) {
+        if (recv(conn->socket.fd, bytes, sizeof bytes, 0) <= 0) {
+            break;
+        }
     }
 }
 
-void connection_close(struct connection *c) {
-    discard_unread_input(c);
-    if (c->has_session) {
-        mbedtls_ssl_free(&c->session);
+void connection_close(struct connection *conn) {
+    discard_unread_input(conn);
+    if (conn->has_session) {
+        mbedtls_ssl_free(&conn->session);
     }
-    tls_context_close(c->tls);
-    close(c->socket.fd);
-    for (; c->queued > 0; c->queued--) {
-        message_unref(c->queue[c->first++ % CONNECTION_QUEUE]);
+    tls_context_close(conn->tls);
+    close(conn->socket.fd);
+
+    while (conn->queued > 0) {
+        message_unref(conn->queue[conn->first++ % CONNECTION_QUEUE]);
+        conn->queued--;
     }
-    free(c);
+    free(conn);
 }
 
-void connection_refuse(struct connection *c, enum refusal why) {
-    c->ended = true;
-    c->refusal = why;
+void connection_refuse(struct connection *conn, enum refusal why) {
+    conn->ended = true;
+    conn->refusal = why;
 }
 
 /* ---- bytes ---- */
 
-/* Receive with or without TLS. @return the number; 0: the other side has closed; an error of
- * mbedTLS */
-static int receive_bytes(struct connection *c, unsigned char *bytes, size_t size) {
-    return c->tls != NULL ? mbedtls_ssl_read(&c->session, bytes, size)
-                          : mbedtls_net_recv(&c->socket, bytes, size);
+/* Receive with or without TLS.
+ * @return the number of bytes, 0 if the other side has closed, or an error of mbedTLS */
+static int receive_bytes(struct connection *conn, unsigned char *bytes, size_t size) {
+    if (conn->tls != NULL) {
+        return mbedtls_ssl_read(&conn->session, bytes, size);
+    }
+    return mbedtls_net_recv(&conn->socket, bytes, size);
 }
 
-/* @return true: mbedTLS waits for the socket; false: `code` is an error */
+/* Send with or without TLS.
+ * @return the number of bytes, or an error of mbedTLS */
+static int send_bytes(struct connection *conn, const uint8_t *bytes, size_t size) {
+    if (conn->tls != NULL) {
+        return mbedtls_ssl_write(&conn->session, bytes, size);
+    }
+    return mbedtls_net_send(&conn->socket, bytes, size);
+}
+
+/* Return true if `code` only means that mbedTLS waits for the socket. */
 static bool tls_would_block(int code) {
     return code == MBEDTLS_ERR_SSL_WANT_READ || code == MBEDTLS_ERR_SSL_WANT_WRITE;
 }
@@ -106,53 +130,61 @@ static bool tls_would_block(int code) {
 
 /* Begin a session when the first byte is there and looks like TLS. Not earlier, because a session
  * takes 40 kB. */
-static void begin_tls_session(struct connection *c) {
+static void begin_tls_session(struct connection *conn) {
     unsigned char first;
-    ssize_t got = recv(c->socket.fd, &first, 1, MSG_PEEK);
-    if (got < 0 && (errno == EAGAIN || errno == EINTR)) {
+    ssize_t received = recv(conn->socket.fd, &first, 1, MSG_PEEK);
+
+    if (received < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
-    if (got <= 0 || first != TLS_HANDSHAKE) {
-        connection_refuse(c, got <= 0 ? REFUSAL_LEFT : REFUSAL_PLAIN);
+    if (received <= 0) {
+        connection_refuse(conn, REFUSAL_LEFT);
         return;
     }
-    mbedtls_ssl_init(&c->session);
-    c->has_session = true;
-    if (mbedtls_ssl_setup(&c->session, &c->tls->config) != 0) {
-        c->ended = true; /* out of memory */
+    if (first != TLS_HANDSHAKE) {
+        connection_refuse(conn, REFUSAL_PLAIN);
         return;
     }
-    mbedtls_ssl_set_bio(&c->session, &c->socket, mbedtls_net_send, mbedtls_net_recv, NULL);
-    tls_capture_peer_name(&c->session, c->name);
+
+    mbedtls_ssl_init(&conn->session);
+    conn->has_session = true;
+    if (mbedtls_ssl_setup(&conn->session, &conn->tls->config) != 0) {
+        conn->ended = true; /* out of memory */
+        return;
+    }
+    mbedtls_ssl_set_bio(&conn->session, &conn->socket, mbedtls_net_send, mbedtls_net_recv, NULL);
+    tls_capture_peer_name(&conn->session, conn->name);
 }
 
-bool connection_handshake(struct connection *c) {
-    if (!c->has_session) {
-        begin_tls_session(c);
+bool connection_handshake(struct connection *conn) {
+    if (!conn->has_session) {
+        begin_tls_session(conn);
     }
-    if (c->ended || !c->has_session) {
+    if (conn->ended || !conn->has_session) {
         return false;
     }
-    int code = mbedtls_ssl_handshake(&c->session);
+
+    int code = mbedtls_ssl_handshake(&conn->session);
     if (code != 0 && !tls_would_block(code)) {
-        connection_refuse(c, tls_handshake_failure_reason(&c->session, code));
+        connection_refuse(conn, tls_handshake_failure_reason(&conn->session, code));
     }
     return code == 0;
 }
 
-bool connection_read_greeting(struct connection *c) {
-    while (c->greeting_size < sizeof c->greeting) {
-        int got =
-            receive_bytes(c, c->greeting + c->greeting_size, sizeof c->greeting - c->greeting_size);
-        if (got <= 0) {
-            if (!tls_would_block(got)) {
-                connection_refuse(c, REFUSAL_LEFT);
+bool connection_read_greeting(struct connection *conn) {
+    while (conn->greeting_size < sizeof conn->greeting) {
+        const size_t missing = sizeof conn->greeting - conn->greeting_size;
+        const int received = receive_bytes(conn, conn->greeting + conn->greeting_size, missing);
+        if (received <= 0) {
+            if (!tls_would_block(received)) {
+                connection_refuse(conn, REFUSAL_LEFT);
             }
             return false;
         }
-        c->greeting_size += (size_t)got;
-        if (memcmp(c->greeting, connection_subscriber, c->greeting_size) != 0) {
-            connection_refuse(c, REFUSAL_NOT_A_BRIDGE);
+
+        conn->greeting_size += (size_t)received;
+        if (memcmp(conn->greeting, connection_subscriber, conn->greeting_size) != 0) {
+            connection_refuse(conn, REFUSAL_NOT_A_BRIDGE);
             return false;
         }
     }
@@ -161,51 +193,55 @@ bool connection_read_greeting(struct connection *c) {
 
 /* ---- the queue ---- */
 
-void connection_enqueue_message(struct connection *c, struct message *message) {
-    if (c->queued == CONNECTION_QUEUE) {
-        const unsigned second = (c->first + 1) % CONNECTION_QUEUE;
-        message_unref(c->queue[second]);
-        c->queue[second] = c->queue[c->first];
-        c->first = second;
-        c->queued--;
+void connection_enqueue_message(struct connection *conn, struct message *message) {
+    if (conn->queued == CONNECTION_QUEUE) {
+        /* The first message may be half sent, so it takes the place of the second one. */
+        const unsigned second = (conn->first + 1) % CONNECTION_QUEUE;
+        message_unref(conn->queue[second]);
+        conn->queue[second] = conn->queue[conn->first];
+        conn->first = second;
+        conn->queued--;
     }
+
     message->users++;
-    c->queue[(c->first + c->queued++) % CONNECTION_QUEUE] = message;
+    conn->queue[(conn->first + conn->queued++) % CONNECTION_QUEUE] = message;
 }
 
 /* Send from the first message. mbedTLS requires the same bytes again if it could not send them.
  * @return the number of bytes; an error of mbedTLS */
-static int send_first_queued_message(struct connection *c) {
-    struct message *message = c->queue[c->first];
-    const uint8_t *bytes = message->bytes + c->first_sent;
-    const size_t size = message->size - c->first_sent;
-    const int done = c->tls != NULL ? mbedtls_ssl_write(&c->session, bytes, size)
-                                    : mbedtls_net_send(&c->socket, bytes, size);
-    if (done == (int)size) {
+static int send_first_queued_message(struct connection *conn) {
+    struct message *message = conn->queue[conn->first];
+    const uint8_t *bytes = message->bytes + conn->first_sent;
+    const size_t size = message->size - conn->first_sent;
+    const int sent = send_bytes(conn, bytes, size);
+
+    if (sent == (int)size) {
         message_unref(message);
-        c->first = (c->first + 1) % CONNECTION_QUEUE;
-        c->queued--;
-        c->first_sent = 0;
-    } else if (done > 0) {
-        c->first_sent += (size_t)done;
+        conn->first = (conn->first + 1) % CONNECTION_QUEUE;
+        conn->queued--;
+        conn->first_sent = 0;
+    } else if (sent > 0) {
+        conn->first_sent += (size_t)sent;
     }
-    return done;
+    return sent;
 }
 
-void connection_send(struct connection *c) {
-    int done = 1;
-    while (c->queued > 0 && done > 0) {
-        done = send_first_queued_message(c);
+void connection_send(struct connection *conn) {
+    int sent = 1; /* an empty queue is no failure */
+
+    while (conn->queued > 0 && sent > 0) {
+        sent = send_first_queued_message(conn);
     }
-    c->ended = done <= 0 && !tls_would_block(done);
+    conn->ended = sent <= 0 && !tls_would_block(sent);
 }
 
-void connection_check_for_disconnect(struct connection *c) {
+void connection_check_for_disconnect(struct connection *conn) {
     unsigned char byte;
-    int got = receive_bytes(c, &byte, 1);
-    if (got > 0) {
-        connection_refuse(c, REFUSAL_NOT_A_BRIDGE);
-    } else if (!tls_would_block(got)) {
-        c->ended = true;
+    int received = receive_bytes(conn, &byte, 1);
+
+    if (received > 0) {
+        connection_refuse(conn, REFUSAL_NOT_A_BRIDGE);
+    } else if (!tls_would_block(received)) {
+        conn->ended = true;
     }
 }

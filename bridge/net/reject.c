@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <string.h>
 
+/* For each refusal, the word for programs and the explanation for the operator. */
 static const struct {
     const char *code, *reason;
 } text[REFUSALS] = {
@@ -47,29 +48,37 @@ const char *refusal_reason(enum refusal why) {
 }
 
 /* Find the entry for this reason and address. If there is none, use that of the oldest line. */
-static struct refusal_log_entry *find_rate_limit_entry(struct refusal_stats *book, enum refusal why,
-                                                       const char *address) {
-    struct refusal_log_entry *oldest = book->place;
-    for (struct refusal_log_entry *place = book->place; place < book->place + REFUSAL_LOG_ENTRIES;
-         place++) {
-        if (place->why == why && strcmp(place->address, address) == 0) {
-            return place;
+static struct refusal_log_entry *find_rate_limit_entry(struct refusal_stats *stats,
+                                                       enum refusal why, const char *address) {
+    struct refusal_log_entry *const end = stats->place + REFUSAL_LOG_ENTRIES;
+    struct refusal_log_entry *oldest = stats->place;
+
+    for (struct refusal_log_entry *entry = stats->place; entry < end; entry++) {
+        if (entry->why == why && strcmp(entry->address, address) == 0) {
+            return entry;
         }
-        oldest = place->rate.next < oldest->rate.next ? place : oldest;
+        if (entry->rate.next < oldest->rate.next) {
+            oldest = entry;
+        }
     }
+
     *oldest = (struct refusal_log_entry){.why = why};
     (void)snprintf(oldest->address, sizeof oldest->address, "%s", address);
     return oldest;
 }
 
-void refusal_count_and_log(struct refusal_stats *book, enum refusal why, const char *address,
+void refusal_count_and_log(struct refusal_stats *stats, enum refusal why, const char *address,
                            const char *name, uint64_t now_ms) {
-    struct log_rate *rate = &find_rate_limit_entry(book, why, address)->rate;
-    book->count[why]++;
-    if (log_rate_limit_allows_event(rate, now_ms, REFUSAL_EVERY_MS)) {
-        log_event(book->log, LOG_LEVEL_WARNING, "connection_refused", "from", address, "code",
-                  text[why].code, "certificate", *name != '\0' ? name : NULL, "reason",
-                  text[why].reason, "suppressed",
-                  rate->before > 0 ? log_format_uint(rate->before).text : NULL, NULL);
+    struct log_rate *rate = &find_rate_limit_entry(stats, why, address)->rate;
+
+    stats->count[why]++;
+    if (!log_rate_limit_allows_event(rate, now_ms, REFUSAL_EVERY_MS)) {
+        return;
     }
+
+    /* log_event() omits a pair whose value is NULL. */
+    const char *certificate = *name != '\0' ? name : NULL;
+    log_event(stats->log, LOG_LEVEL_WARNING, "connection_refused", "from", address, "code",
+              text[why].code, "certificate", certificate, "reason", text[why].reason, "suppressed",
+              rate->before > 0 ? log_format_uint(rate->before).text : NULL, NULL);
 }

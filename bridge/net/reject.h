@@ -54,5 +54,5 @@ struct refusal_stats {
  * @param address  of the other side
  * @param name     the first one in its certificate; "": unknown
  */
-void refusal_count_and_log(struct refusal_stats *book, enum refusal why, const char *address,
+void refusal_count_and_log(struct refusal_stats *stats, enum refusal why, const char *address,
                            const char *name, uint64_t now_ms);

@@ -16,13 +16,14 @@
 #include <string.h>
 #include <sys/eventfd.h>
 
+#include "base/macros.h"
 #include "bridge/net/internal.h"
 #include "shm/util/text.h"
 
 enum {
-    PROBE_FIRST_MS = 2000, /* time without a connection before the first probe */
-    PROBE_EVERY_MS = 15000,
-    LOST_MAX = 3,    /* failures of nng in a row after which only a new process helps */
+    PROBE_FIRST_MS = 2000,  /* time without a connection before the first probe */
+    PROBE_EVERY_MS = 15000, /* time between further probes */
+    LOST_MAX = 3,           /* failures of nng in a row after which only a new process helps */
     PAUSE_MS = 1000, /* a longer time between calls of net_maintain_connections() means that this
                         process was stopped */
     SAME_REASON_MS = 300000, /* minimum interval of log lines with the same reason */
@@ -35,30 +36,47 @@ void subscriber_stop_dialing(struct subscriber *subscriber) {
     link_stop_dialing(subscriber->link);
 }
 
+/* Return what restricts a scheme to an address family, as in tcp4:// and tcp6://. */
+static const char *scheme_suffix_of_family(int family) {
+    switch (family) {
+    case AF_INET:
+        return "4";
+    case AF_INET6:
+        return "6";
+    default:
+        return "";
+    }
+}
+
 /* Dial with the current certificates, and stop dialing with others. nng dials only the first
- * address of a name, and the member may be reachable only at one of the other family. So use the
- * URL for addresses of that family: tcp4:// or tcp6://. @return 0; -1: error says why. */
+ * address of a name, and the member may be reachable only at one of the other family. So name the
+ * family that a probe has found in the URL.
+ * @return 0; -1: error says why */
 static int dial_member(struct net *net, struct subscriber *subscriber, char *error,
                        size_t error_size) {
     const struct conf_member *member = &subscriber->member;
-    const char *rest = strstr(member->url, "://");
-    const char *family = subscriber->family == AF_INET    ? "4"
-                         : subscriber->family == AF_INET6 ? "6"
-                                                          : "";
+    const char *scheme_end = strstr(member->url, "://");
+    const int scheme_length = (int)(scheme_end - member->url);
+    const char *suffix = scheme_suffix_of_family(subscriber->family);
     char url[CONF_URL_MAX + 2];
     nng_tls_config *tls = NULL;
-    (void)snprintf(url, sizeof url, "%.*s%s%s", (int)(rest - member->url), member->url, family,
-                   rest);
-    int rc = value_url_uses_tls(url) ? net_tls_config(&tls, &net->files, member->name) : 0;
+
+    (void)snprintf(url, sizeof url, "%.*s%s%s", scheme_length, member->url, suffix, scheme_end);
+
+    int rc = 0;
+    if (value_url_uses_tls(url)) {
+        rc = net_tls_config(&tls, &net->files, member->name);
+    }
     if (rc == 0) {
         rc = link_dial(subscriber->link, url, tls);
     }
-    if (rc == 0) {
-        subscriber->outdated = false;
-        return 0;
+    if (rc != 0) {
+        return text_format_error(error, error_size, "cannot connect to member %s at %s: %s",
+                                 member->name, member->url, nng_strerror(rc));
     }
-    return text_format_error(error, error_size, "cannot connect to member %s at %s: %s",
-                             member->name, member->url, nng_strerror(rc));
+
+    subscriber->outdated = false;
+    return 0;
 }
 
 static int open_subscriber(struct net *net, struct subscriber *subscriber,
@@ -66,13 +84,16 @@ static int open_subscriber(struct net *net, struct subscriber *subscriber,
     *subscriber =
         (struct subscriber){.used = true, .member = *member, .fd = -1, .family = AF_UNSPEC};
     publisher_allow_member(net, member->name);
+
     int rc = link_open(&subscriber->link, net->event_fd);
     if (rc == 0) {
         rc = nng_socket_get_int(link_socket(subscriber->link), NNG_OPT_RECVFD, &subscriber->fd);
     }
-    return rc == 0 ? dial_member(net, subscriber, error, error_size)
-                   : text_format_error(error, error_size, "cannot connect to member %s: %s",
-                                       member->name, nng_strerror(rc));
+    if (rc != 0) {
+        return text_format_error(error, error_size, "cannot connect to member %s: %s", member->name,
+                                 nng_strerror(rc));
+    }
+    return dial_member(net, subscriber, error, error_size);
 }
 
 void subscriber_free_last_message(struct subscriber *subscriber) {
@@ -109,16 +130,25 @@ static bool reuse_subscriber_entry(struct net *net, const struct conf_member *me
     return false;
 }
 
-int net_add_member(struct net *net, const struct conf_member *member, uint32_t *index, char *error,
-                   size_t error_size) {
-    const char *const path[TLS_FILES] = {net->conf->certificate, net->conf->key, net->conf->ca};
+/* Return the index of the first entry that is free, or NET_MEMBERS_MAX. */
+static uint32_t find_free_subscriber(const struct net *net) {
     uint32_t i = 0;
-    if (reuse_subscriber_entry(net, member, index)) {
-        return 0;
-    }
+
     while (i < NET_MEMBERS_MAX && (net->subscriber[i].used || net->subscriber[i].leaving)) {
         i++;
     }
+    return i;
+}
+
+int net_add_member(struct net *net, const struct conf_member *member, uint32_t *index, char *error,
+                   size_t error_size) {
+    const char *const path[TLS_FILES] = {net->conf->certificate, net->conf->key, net->conf->ca};
+
+    if (reuse_subscriber_entry(net, member, index)) {
+        return 0;
+    }
+
+    const uint32_t i = find_free_subscriber(net);
     if (i == NET_MEMBERS_MAX) {
         return text_format_error(
             error, error_size,
@@ -126,11 +156,15 @@ int net_add_member(struct net *net, const struct conf_member *member, uint32_t *
             "restart the bridge",
             member->name);
     }
-    if (value_url_uses_tls(member->url) && !net_has_tls(net) &&
+
+    /* A node that listens without TLS loads its certificates only when a member needs them. */
+    const bool needs_certificates = value_url_uses_tls(member->url) && !net_has_tls(net);
+    if (needs_certificates &&
         net_load_certificates(net, path, error, error_size) == NET_RENEWAL_BAD) {
         return -1;
     }
-    int rc = open_subscriber(net, &net->subscriber[i], member, error, error_size);
+
+    const int rc = open_subscriber(net, &net->subscriber[i], member, error, error_size);
     if (rc != 0) {
         net_remove_member(net, i);
     }
@@ -143,10 +177,12 @@ void net_remove_member(struct net *net, uint32_t index) {
     if (!subscriber->used) {
         return;
     }
+
     subscriber->used = false;
     subscriber->leaving = true; /* until the next net_maintain_connections() finds no connection */
     publisher_forget_join_request(net, subscriber->member.name);
     subscriber_stop_dialing(subscriber);
+
     net_probe_free(subscriber->probe);
     subscriber->probe = NULL;
     subscriber_free_last_message(subscriber);
@@ -164,30 +200,36 @@ static void log_member_event(const struct net *net, enum log_level level, const 
 /* Log that a connection was opened or closed. */
 static void log_connection_change(struct net *net, struct subscriber *subscriber, uint32_t pipe,
                                   uint64_t now) {
-    const bool connected = pipe != 0;
     subscriber->known_pipe = pipe;
     subscriber->since_ms = now;
     subscriber->next_probe_ms = now + PROBE_FIRST_MS;
     subscriber->lost = 0;
     subscriber->reason[0] = '\0';
-    log_member_event(net, connected ? LOG_LEVEL_INFO : LOG_LEVEL_WARNING,
-                     connected ? "member_connected" : "member_disconnected", subscriber, NULL);
+
+    if (pipe != 0) {
+        log_member_event(net, LOG_LEVEL_INFO, "member_connected", subscriber, NULL);
+    } else {
+        log_member_event(net, LOG_LEVEL_WARNING, "member_disconnected", subscriber, NULL);
+    }
 }
 
 /* Close a connection without messages, because a socket that only receives does not notice when the
  * other host is lost. @return true: closed now. */
 static bool close_if_silent(struct subscriber *subscriber, uint32_t pipe, uint64_t now) {
-    const uint64_t last = subscriber->received_ms > subscriber->since_ms ? subscriber->received_ms
-                                                                         : subscriber->since_ms;
+    const uint64_t silent_since = MAX(subscriber->received_ms, subscriber->since_ms);
     struct pollfd unread = {.fd = subscriber->fd, .events = POLLIN};
-    if (now < last + NET_SILENT_MS || poll(&unread, 1, 0) != 0) {
+
+    if (now < silent_since + NET_SILENT_MS || poll(&unread, 1, 0) != 0) {
         return false;
     }
+
     subscriber->since_ms = now;
-    if (subscriber->closed == pipe) { /* it did not end, so nng has lost a receive */
+    if (subscriber->closed == pipe) {
+        /* This connection was closed before and did not end, so nng has lost a receive. */
         subscriber->lost = LOST_MAX;
         return false;
     }
+
     subscriber->closed = pipe;
     (void)nng_pipe_close((nng_pipe){.id = pipe});
     return true;
@@ -198,9 +240,13 @@ static void discard_removed_member_messages(struct net *net, uint32_t i, uint32_
                                             uint64_t now) {
     struct subscriber *subscriber = &net->subscriber[i];
     struct net_message ignored;
-    for (unsigned n = 0; n < NET_RECEIVE_QUEUE && net_receive(net, i, now, &ignored); n++) {
-        ;
+
+    for (unsigned n = 0; n < NET_RECEIVE_QUEUE; n++) {
+        if (!net_receive(net, i, now, &ignored)) {
+            break;
+        }
     }
+
     if (pipe != 0) {
         (void)close_if_silent(subscriber, pipe, now);
     } else {
@@ -212,8 +258,13 @@ static void discard_removed_member_messages(struct net *net, uint32_t i, uint32_
  * members, because their messages were not received meanwhile. */
 static void reset_timeouts_after_pause(struct net *net, uint64_t now) {
     const bool paused = net->maintained_ms != 0 && now > net->maintained_ms + PAUSE_MS;
+
     net->maintained_ms = now;
-    for (uint32_t i = 0; paused && i < NET_MEMBERS_MAX; i++) {
+    if (!paused) {
+        return;
+    }
+
+    for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         struct subscriber *subscriber = &net->subscriber[i];
         subscriber->since_ms = now;
         if (subscriber->next_probe_ms < now + PROBE_FIRST_MS) {
@@ -225,17 +276,20 @@ static void reset_timeouts_after_pause(struct net *net, uint64_t now) {
 /* Dial again, with new certificates, or because a probe has reached the member. */
 static void renew_dialer(struct net *net, struct subscriber *subscriber) {
     char error[512];
+
     if (dial_member(net, subscriber, error, sizeof error) != 0) {
         log_member_event(net, LOG_LEVEL_ERROR, "member_not_connected", subscriber, error);
     }
 }
 
-/* Log why a member cannot be reached. */
+/* Log why a member cannot be reached, at once if the reason is new, and otherwise only now and
+ * then. */
 static void log_unreachable_reason(struct net *net, struct subscriber *subscriber,
                                    const struct net_probe_result *result, uint64_t now) {
     if (result->why != REFUSALS) {
-        net->book.count[result->why]++;
+        net->refusals.count[result->why]++;
     }
+
     if (strcmp(result->reason, subscriber->reason) != 0 || now >= subscriber->next_log_ms) {
         memcpy(subscriber->reason, result->reason, sizeof subscriber->reason);
         subscriber->next_log_ms = now + SAME_REASON_MS;
@@ -247,6 +301,8 @@ static void log_unreachable_reason(struct net *net, struct subscriber *subscribe
 static void apply_reachability_probe(struct net *net, struct subscriber *subscriber,
                                      const struct net_probe_result *result, uint64_t now) {
     subscriber->next_probe_ms = now + PROBE_EVERY_MS;
+
+    /* If the probe gets through although nng has no connection, nng has failed. */
     subscriber->lost = result->reached ? subscriber->lost + 1 : 0;
     if (result->reached) {
         /* The present attempt may have another address, or wait for minutes for an answer. */
@@ -255,6 +311,7 @@ static void apply_reachability_probe(struct net *net, struct subscriber *subscri
     } else {
         log_unreachable_reason(net, subscriber, result, now);
     }
+
     net_probe_free(subscriber->probe);
     subscriber->probe = NULL;
 }
@@ -262,6 +319,7 @@ static void apply_reachability_probe(struct net *net, struct subscriber *subscri
 /* Probe a disconnected member regularly, to find the reason. */
 static void probe_member(struct net *net, struct subscriber *subscriber, uint64_t now) {
     const struct net_probe_result *result = net_probe_get_result(subscriber->probe);
+
     if (subscriber->next_probe_ms == 0) {
         subscriber->next_probe_ms = now + PROBE_FIRST_MS;
     }
@@ -274,35 +332,43 @@ static void probe_member(struct net *net, struct subscriber *subscriber, uint64_
     }
 }
 
+static void maintain_subscriber(struct net *net, uint32_t i, uint64_t now) {
+    struct subscriber *subscriber = &net->subscriber[i];
+    const uint32_t pipe = link_nng_pipe_id(subscriber->link);
+
+    if (subscriber->leaving) {
+        discard_removed_member_messages(net, i, pipe, now);
+    }
+    if (!subscriber->used) {
+        return;
+    }
+
+    if (pipe == 0 && subscriber->outdated) {
+        renew_dialer(net, subscriber);
+    }
+    if (pipe != subscriber->known_pipe) {
+        log_connection_change(net, subscriber, pipe, now);
+    }
+
+    if (pipe == 0) {
+        probe_member(net, subscriber, now);
+    } else if (close_if_silent(subscriber, pipe, now)) { /* the link dials again */
+        log_member_event(net, LOG_LEVEL_WARNING, "member_silent", subscriber,
+                         "nothing received on an open connection: reconnecting");
+    }
+}
+
 void net_maintain_connections(struct net *net, uint64_t now_ms) {
     eventfd_t ignored;
+
     (void)eventfd_read(net->event_fd, &ignored);
     publisher_serve(net, now_ms);
+
     reset_timeouts_after_pause(net, now_ms);
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
-        struct subscriber *subscriber = &net->subscriber[i];
-        const uint32_t pipe = link_nng_pipe_id(subscriber->link);
-        if (subscriber->leaving) {
-            discard_removed_member_messages(net, i, pipe, now_ms);
-        }
-        if (!subscriber->used) {
-            continue;
-        }
-        if (pipe == 0 && subscriber->outdated) {
-            renew_dialer(net, subscriber);
-        }
-        if (pipe != subscriber->known_pipe) {
-            log_connection_change(net, subscriber, pipe, now_ms);
-        }
-        if (pipe != 0) {
-            if (close_if_silent(subscriber, pipe, now_ms)) { /* the link dials again */
-                log_member_event(net, LOG_LEVEL_WARNING, "member_silent", subscriber,
-                                 "nothing received on an open connection: reconnecting");
-            }
-        } else {
-            probe_member(net, subscriber, now_ms);
-        }
+        maintain_subscriber(net, i, now_ms);
     }
+
     net_reload_changed_certificates(net, now_ms);
     publisher_rebind_if_moved(net, now_ms);
 }

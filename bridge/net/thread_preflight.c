@@ -14,59 +14,78 @@
 
 #include <nng/nng.h>
 
+#include "base/macros.h"
 #include "shm/util/text.h"
 
 enum {
-    THREADS = 7 + 5, /* of nng on any machine, and of the bridge itself */
-    TASKS_MAX = 16,  /* further threads of nng: two per CPU up to this, and one per CPU */
-    TABLES = 4 << 20 /* bytes that the bridge needs besides, at least */
+    NNG_FIXED_THREADS = 7, /* the threads that nng starts on any machine */
+    NNG_TASK_THREADS_MAX =
+        16,                /* nng also starts two per CPU up to this number, and one more per CPU */
+    BRIDGE_THREADS = 5,    /* the threads of the bridge itself */
+    TABLE_BYTES = 4 << 20, /* the least memory that the bridge needs besides */
 };
 
+/* Wait until the gate opens, so that all threads of the trial exist at the same time. */
 static void *run_idle_test_thread(void *gate) {
     (void)pthread_mutex_lock(gate);
     (void)pthread_mutex_unlock(gate);
     return NULL;
 }
 
-/* Run `count` threads at once. @return 0; an errno */
+/* Run `count` threads at once, while the memory for the bridge's tables is allocated.
+ * @return 0, or an errno */
 static int try_starting_threads(size_t count) {
     pthread_mutex_t gate = PTHREAD_MUTEX_INITIALIZER;
     pthread_t *thread = calloc(count, sizeof *thread);
-    void *tables = malloc(TABLES);
-    int why = thread != NULL && tables != NULL ? 0 : ENOMEM;
+    void *tables = malloc(TABLE_BYTES);
+    int error = thread != NULL && tables != NULL ? 0 : ENOMEM;
     size_t started = 0;
+
     (void)pthread_mutex_lock(&gate);
-    while (why == 0 && started < count) {
-        why = pthread_create(&thread[started], NULL, run_idle_test_thread, &gate);
-        started += why == 0 ? 1 : 0;
+    while (error == 0 && started < count) {
+        error = pthread_create(&thread[started], NULL, run_idle_test_thread, &gate);
+        if (error == 0) {
+            started++;
+        }
     }
     (void)pthread_mutex_unlock(&gate);
+
     while (started > 0) {
-        (void)pthread_join(thread[--started], NULL);
+        started--;
+        (void)pthread_join(thread[started], NULL);
     }
     free(tables);
     free(thread);
-    return why;
+    return error;
+}
+
+/* Return how many threads nng and the bridge start on this machine. */
+static size_t count_needed_threads(void) {
+    const long online = sysconf(_SC_NPROCESSORS_ONLN);
+    const size_t processors = online > 0 ? (size_t)online : 1;
+    const size_t task_threads = MIN(2 * processors, NNG_TASK_THREADS_MAX);
+
+    return NNG_FIXED_THREADS + BRIDGE_THREADS + task_threads + processors;
 }
 
 int net_check_threads_can_start(char *error, size_t error_size) {
-    const long online = sysconf(_SC_NPROCESSORS_ONLN);
-    const size_t processors = online > 0 ? (size_t)online : 1;
-    const size_t tasks = 2 * processors < TASKS_MAX ? 2 * processors : TASKS_MAX;
-    const size_t threads = THREADS + tasks + processors;
-    /* Otherwise each new thread that allocates memory reserves 64 MB of addresses, as long as there
-     * are so many, and there is no room for the next thread. */
+    const size_t threads = count_needed_threads();
+
+    /* Use one arena for malloc(). Otherwise each new thread that allocates memory reserves 64 MB of
+     * address space, until none is left for the next thread. */
     (void)mallopt(M_ARENA_MAX, 1);
-    const int why = try_starting_threads(threads);
-    if (why != 0) {
+
+    const int code = try_starting_threads(threads);
+    if (code != 0) {
         return text_format_error(
             error, error_size,
             "too little memory for %zu threads, or not so many allowed (%s). Raise the "
             "limits of this process ('ulimit -v', 'ulimit -u'), or those of its unit or "
             "container",
-            threads, strerror(why));
+            threads, strerror(code));
     }
-    /* The first call starts all threads of nng. Make it before anything else takes the room. */
+
+    /* The first call starts all threads of nng. Make it before anything else uses up the limits. */
     nng_aio *aio = NULL;
     if (nng_aio_alloc(&aio, NULL, NULL) == 0) {
         nng_aio_free(aio);
