@@ -21,8 +21,13 @@
 #include "shm/util/stdio_guard.h"
 #include "shm/util/text.h"
 
-enum { FLUSH_MS = 1000 };
-enum { EXIT_START = 1, EXIT_USAGE = 2 }; /* and enum daemon_end */
+enum { FLUSH_MS = 1000 }; /* how long the exit waits for each remaining line of the log */
+
+/* Exit statuses, beside those of enum daemon_end. */
+enum { EXIT_START = 1, EXIT_USAGE = 2 };
+
+/* A result of parse_arguments() that is no exit status. */
+enum { KEEP_RUNNING = -1 };
 
 struct arguments {
     struct daemon_options options;
@@ -30,7 +35,7 @@ struct arguments {
     bool foreground, version;
     struct log log;
     struct writer writer;
-    struct watchdog dog; /* never freed, because it also watches the end of the process */
+    struct watchdog watchdog; /* never freed, because it also watches the end of the process */
 };
 
 #define AT(field) offsetof(struct arguments, field)
@@ -95,22 +100,50 @@ static const struct command command = {
              "  78  the configuration has errors, and no good one is stored: correct it",
 };
 
-static int report_invalid_option(const char *option, const char *words, const char *value) {
-    (void)fprintf(stderr, "slotshare-bridge: --%s is %s, not '%s'\n", option, words, value);
+static int report_invalid_option(const char *option, const char *choices, const char *value) {
+    (void)fprintf(stderr, "slotshare-bridge: --%s is %s, not '%s'\n", option, choices, value);
     return EXIT_USAGE;
 }
 
-/* @return -1: continue; otherwise the exit status. */
+/* Map a status of command_parse() to those that the bridge documents. */
+static int exit_status_of_parser(int status) {
+    if (status == EX_USAGE) {
+        return EXIT_USAGE;
+    }
+    return status == EX_OK ? 0 : EXIT_START;
+}
+
+/* Apply --log-level and --log, which take precedence over the configuration.
+ * @return KEEP_RUNNING, or the exit status */
+static int apply_log_options(struct arguments *arguments) {
+    struct log *log = &arguments->log;
+
+    log->fixed_level = arguments->level != NULL;
+    if (log->fixed_level && !log_level_parse(arguments->level, &log->level)) {
+        return report_invalid_option("log-level", "error, warning, notice, info or debug",
+                                     arguments->level);
+    }
+
+    log->fixed_sink = arguments->sink != NULL;
+    log->to_syslog = log->fixed_sink && strcmp(arguments->sink, "syslog") == 0;
+    if (log->fixed_sink && !log->to_syslog && strcmp(arguments->sink, "stderr") != 0) {
+        return report_invalid_option("log", "stderr or syslog", arguments->sink);
+    }
+    return KEEP_RUNNING;
+}
+
+/* Parse the command line, and answer --help and --version.
+ * @return KEEP_RUNNING, or the exit status */
 static int parse_arguments(int argc, char **argv, struct arguments *out) {
     const int status = command_parse(&command, argc, argv, out, NULL);
-    struct log *log = &out->log;
     if (status >= 0) {
-        return status == EX_USAGE ? EXIT_USAGE : status == EX_OK ? 0 : EXIT_START;
+        return exit_status_of_parser(status);
     }
     if (out->version) {
         (void)puts("slotshare-bridge " SLOTSHARE_VERSION);
         return fflush(stdout) == 0 ? 0 : EXIT_START;
     }
+
     if (out->options.config == NULL) {
         out->options.config = conf_find_usual_file();
     }
@@ -119,31 +152,25 @@ static int parse_arguments(int argc, char **argv, struct arguments *out) {
         return EXIT_USAGE;
     }
     out->options.config = text_full_path(out->options.config);
-    log->fixed_level = out->level != NULL;
-    if (log->fixed_level && !log_level_parse(out->level, &log->level)) {
-        return report_invalid_option("log-level", "error, warning, notice, info or debug",
-                                     out->level);
-    }
-    log->fixed_sink = out->sink != NULL;
-    log->to_syslog = log->fixed_sink && strcmp(out->sink, "syslog") == 0;
-    if (log->fixed_sink && !log->to_syslog && strcmp(out->sink, "stderr") != 0) {
-        return report_invalid_option("log", "stderr or syslog", out->sink);
-    }
-    return -1;
+
+    return apply_log_options(out);
 }
 
 static int block_signals(void) {
     sigset_t signals = termination_signal_set_with(SIGHUP);
     sigaddset(&signals, SIGPWR); /* checkpoint_write_final() looks for it */
+
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGUSR1, SIG_IGN); /* scripts that rotate logs send these to daemons */
     (void)signal(SIGUSR2, SIG_IGN);
     return sigprocmask(SIG_BLOCK, &signals, NULL);
 }
 
+/* Open the daemon, and run it until it ends. @return the exit status */
 static int run_bridge(struct arguments *arguments) {
     struct conf_errors errors = {0};
     struct daemon *daemon = NULL;
+
     openlog("slotshare-bridge", LOG_PID, LOG_DAEMON);
     int result = daemon_open(&daemon, &arguments->options, &arguments->log, &errors);
     for (size_t i = 0; i < errors.count; i++) {
@@ -153,15 +180,19 @@ static int run_bridge(struct arguments *arguments) {
     if (result != 0) {
         return result == DAEMON_MISCONFIGURED ? EX_CONFIG : EXIT_START;
     }
-    result = watchdog_start(&arguments->dog, WATCHDOG_TICKS, WATCHDOG_TICK_MS, arguments->log.fd);
+
+    result =
+        watchdog_start(&arguments->watchdog, WATCHDOG_TICKS, WATCHDOG_TICK_MS, arguments->log.fd);
     if (result != 0) {
         (void)fprintf(stderr, "slotshare-bridge: cannot start the watchdog: %s\n",
                       strerror(result));
         return EXIT_START;
     }
+
     notify_systemd("READY=1");
-    enum daemon_end end = daemon_run(daemon, &arguments->dog);
+    enum daemon_end end = daemon_run(daemon, &arguments->watchdog);
     notify_systemd("STOPPING=1");
+
     daemon_close(daemon);
     log_event(&arguments->log, LOG_LEVEL_NOTICE, "stopped", NULL);
     return (int)end;
@@ -171,19 +202,25 @@ int main(int argc, char **argv) {
     struct log_limits limits = {0};
     struct arguments arguments = {
         .log = {.fd = STDERR_FILENO, .level = LOG_LEVEL_INFO, .limits = &limits}};
+
     stdio_guard_open();
+
+    /* An internal command, by which `slotshare leave` turns a member into a single host. */
     if (argc == 4 && strcmp(argv[1], "__single") == 0) {
         return daemon_make_single_host(argv[2], argv[3]);
     }
+
     /* Block signals first, so that an early SIGHUP does not end the process. */
     if (block_signals() != 0) {
         (void)fprintf(stderr, "slotshare-bridge: cannot block signals: %s\n", strerror(errno));
         return EXIT_START;
     }
+
     int status = parse_arguments(argc, argv, &arguments);
     if (status >= 0) {
         return status;
     }
+
     arguments.log.events = event_ring_create(); /* never freed; NULL: no events are kept */
     if (!log_writer_start(&arguments.writer)) {
         (void)fprintf(stderr, "slotshare-bridge: too little memory, or no thread for the log: %s\n",
@@ -191,8 +228,10 @@ int main(int argc, char **argv) {
         return EXIT_START;
     }
     arguments.log.writer = &arguments.writer;
+
     status = run_bridge(&arguments);
     log_writer_flush(&arguments.writer, FLUSH_MS);
+
     /* Not exit(), because threads of the network library still run. */
     _exit(status);
 }

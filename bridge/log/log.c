@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Format the lines of the log, limit how often each kind of event appears, and pass the lines to
+ * the writer and to the ring of recent events (log.h). */
 #include "bridge/log/log.h"
 
 #include <inttypes.h>
@@ -8,11 +10,16 @@
 #include <syslog.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "bridge/log/ring.h"
 #include "shm/system/clock.h"
 
+/* The one debug event that the ring keeps, in its half for frequent events. */
 static const char grant_event[] = "share_set";
-enum { TIME_LENGTH = 24 }; /* 2026-01-31T23:59:59.123Z */
+enum {
+    TIME_LENGTH = 24, /* 2026-01-31T23:59:59.123Z */
+    ASCII_DELETE = 0x7f,
+};
 
 static const char *const level_name[] = {"error", "warning", "notice", "info", "debug"};
 
@@ -28,6 +35,8 @@ struct line {
     char text[WRITER_LINE_MAX];
 };
 
+/* ---- settings ---- */
+
 void log_configure(struct log *log, enum log_level level, bool to_syslog) {
     if (!log->fixed_level) {
         log->level = level;
@@ -38,7 +47,7 @@ void log_configure(struct log *log, enum log_level level, bool to_syslog) {
 }
 
 bool log_level_parse(const char *name, enum log_level *out) {
-    for (unsigned i = 0; i < sizeof level_name / sizeof *level_name; i++) {
+    for (unsigned i = 0; i < ARRAY_SIZE(level_name); i++) {
         if (strcmp(name, level_name[i]) == 0) {
             *out = (enum log_level)i;
             return true;
@@ -47,76 +56,106 @@ bool log_level_parse(const char *name, enum log_level *out) {
     return false;
 }
 
-/* Append text. The NUL leaves one byte for the newline. */
+/* ---- the text of a line ---- */
+
+/* Append text, as far as it fits. The byte of the final NUL is later used for the newline. */
 __attribute__((format(printf, 2, 3))) static void append_to_log_line(struct line *line,
                                                                      const char *format, ...) {
-    const size_t room = sizeof line->text - line->length;
+    const size_t available = sizeof line->text - line->length;
     va_list values;
+
     va_start(values, format);
-    const int length = vsnprintf(line->text + line->length, room, format, values);
+    const int length = vsnprintf(line->text + line->length, available, format, values);
     va_end(values);
-    line->length += (size_t)length < room ? (size_t)length : room - 1;
+
+    const bool was_cut = (size_t)length >= available;
+    line->length += was_cut ? available - 1 : (size_t)length;
 }
 
 static bool needs_no_quoting(unsigned char c) {
-    return c > ' ' && c < 0x7f && c != '"' && c != '\\' && c != '=';
+    const bool is_visible = c > ' ' && c < ASCII_DELETE;
+
+    return is_visible && c != '"' && c != '\\' && c != '=';
 }
 
-static void append_quoted_value(struct line *line, const char *value) {
-    bool plain = *value != '\0';
-    for (const char *c = value; *c != '\0'; c++) {
-        plain = plain && needs_no_quoting((unsigned char)*c);
+static void append_escaped_byte(struct line *line, unsigned char byte) {
+    if (byte == '\n') {
+        append_to_log_line(line, "\\n");
+    } else if (byte < ' ' || byte == ASCII_DELETE) {
+        append_to_log_line(line, "\\x%02x", byte);
+    } else if (byte == '"' || byte == '\\') {
+        append_to_log_line(line, "\\%c", byte);
+    } else {
+        append_to_log_line(line, "%c", byte);
     }
-    if (plain) {
+}
+
+/* Append a value, in quotes if it is empty or has special characters. */
+static void append_quoted_value(struct line *line, const char *value) {
+    bool is_plain = *value != '\0';
+
+    for (const char *c = value; *c != '\0'; c++) {
+        if (is_plain && !needs_no_quoting((unsigned char)*c)) {
+            is_plain = false;
+        }
+    }
+    if (is_plain) {
         append_to_log_line(line, "%s", value);
         return;
     }
+
     append_to_log_line(line, "\"");
     for (const char *c = value; *c != '\0'; c++) {
-        const unsigned char byte = (unsigned char)*c;
-        if (byte == '\n') {
-            append_to_log_line(line, "\\n");
-        } else if (byte < ' ' || byte == 0x7f) {
-            append_to_log_line(line, "\\x%02x", byte);
-        } else {
-            append_to_log_line(line, byte == '"' || byte == '\\' ? "\\%c" : "%c", byte);
-        }
+        append_escaped_byte(line, (unsigned char)*c);
     }
     append_to_log_line(line, "\"");
 }
+
+/* ---- which events are kept and written ---- */
 
 static bool event_belongs_in_ring_buffer(const struct log *log, enum log_level level,
                                          const char *event) {
     return log->events != NULL && (level <= LOG_LEVEL_INFO || strcmp(event, grant_event) == 0);
 }
 
-/* @return true: a line may be written */
+/* Count a line against the limit of its interval. @return true: it may be written */
 static bool rate_limit_allows_line(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms,
                                    uint32_t lines_max) {
     if (now_ms >= rate->next) {
         *rate = (struct log_rate){.next = now_ms + interval_ms, .omitted = rate->omitted};
     }
-    const bool ok = rate->lines < lines_max;
-    rate->lines += ok;
-    rate->before = ok ? rate->omitted : 0;
-    rate->omitted = ok ? 0 : rate->omitted + 1;
-    return ok;
+
+    if (rate->lines >= lines_max) {
+        rate->before = 0;
+        rate->omitted++;
+        return false;
+    }
+
+    rate->lines++;
+    rate->before = rate->omitted;
+    rate->omitted = 0;
+    return true;
 }
 
 bool log_rate_limit_allows_event(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms) {
     return rate_limit_allows_line(rate, now_ms, interval_ms, 1);
 }
 
-/* Find the rate of this kind of event. @return NULL: there are more than LOG_LIMIT_KINDS */
+/* Find the rate of this kind of event, or give it the first free entry.
+ * @return NULL: there are more than LOG_LIMIT_KINDS kinds */
 static struct log_rate *find_log_rate_limit(struct log_limits *limits, const char *event) {
     for (struct log_limit *limit = limits->kind; limit < limits->kind + LOG_LIMIT_KINDS; limit++) {
-        limit->event = limit->event != NULL ? limit->event : event;
+        if (limit->event == NULL) {
+            limit->event = event;
+        }
         if (strcmp(limit->event, event) == 0) {
             return &limit->rate;
         }
     }
     return NULL;
 }
+
+/* ---- whole lines ---- */
 
 /* Add key=value. A value of NULL omits the pair. */
 static void append_key_value(struct line *line, const char *key, const char *value) {
@@ -126,13 +165,20 @@ static void append_key_value(struct line *line, const char *key, const char *val
     }
 }
 
+/* Decide whether the line is over the limit of its kind, and write its time, level and event. */
 static void begin_log_line(struct line *line) {
     const struct log *log = line->log;
-    const bool limited =
+    const bool is_limited =
         log->limits != NULL && line->level <= log->level && line->level < LOG_LEVEL_DEBUG;
-    struct log_rate *rate = limited ? find_log_rate_limit(log->limits, line->event) : NULL;
-    line->quiet = rate != NULL && !rate_limit_allows_line(rate, (uint64_t)clock_ms(), LOG_LIMIT_MS,
-                                                          LOG_LIMIT_LINES);
+    struct log_rate *rate = is_limited ? find_log_rate_limit(log->limits, line->event) : NULL;
+
+    if (rate != NULL) {
+        const uint64_t now_ms = (uint64_t)clock_ms();
+        line->quiet = !rate_limit_allows_line(rate, now_ms, LOG_LIMIT_MS, LOG_LIMIT_LINES);
+    } else {
+        line->quiet = false;
+    }
+
     struct tm utc;
     line->time_ms = clock_read_ms(CLOCK_REALTIME);
     (void)gmtime_r(&(time_t){line->time_ms / 1000}, &utc);
@@ -140,63 +186,81 @@ static void begin_log_line(struct line *line) {
     append_to_log_line(line, ".%03dZ level=%s event=%s", (int)(line->time_ms % 1000),
                        level_name[line->level], line->event);
     line->head = line->length;
-    append_key_value(line, "left_out",
-                     rate != NULL && rate->before > 0 ? log_format_uint(rate->before).text : NULL);
+
+    const bool has_left_out = rate != NULL && rate->before > 0;
+    append_key_value(line, "left_out", has_left_out ? log_format_uint(rate->before).text : NULL);
 }
 
 struct log_number log_format_int(int64_t value) {
     struct log_number number;
+
     (void)snprintf(number.text, sizeof number.text, "%" PRId64, value);
     return number;
 }
 
 struct log_number log_format_uint(uint64_t value) {
     struct log_number number;
+
     (void)snprintf(number.text, sizeof number.text, "%" PRIu64, value);
     return number;
 }
 
+/* Pass the line to the writer. If its queue is full, the next line says how many were lost. */
 static void write_line(struct line *line) {
     static const int priority[] = {LOG_ERR, LOG_WARNING, LOG_NOTICE, LOG_INFO, LOG_DEBUG};
     const struct log *log = line->log;
     const uint64_t lost = log->limits != NULL ? log->limits->lost : 0;
-    const size_t from = log->to_syslog ? TIME_LENGTH + 1 : 0;
+    /* A line for syslog has neither the time nor the newline. */
+    const size_t start = log->to_syslog ? TIME_LENGTH + 1 : 0;
+
     append_key_value(line, "lost", lost > 0 ? log_format_uint(lost).text : NULL);
     line->text[line->length] = '\n';
+
     struct writer_line out = {.fd = log->to_syslog ? -1 : log->fd,
                               .priority = LOG_DAEMON | priority[line->level],
-                              .length = line->length - from + !log->to_syslog};
-    memcpy(out.text, line->text + from, out.length);
-    const bool taken = log_writer_put(log->writer, &out);
+                              .length = line->length - start + (log->to_syslog ? 0 : 1)};
+    memcpy(out.text, line->text + start, out.length);
+
+    const bool is_queued = log_writer_put(log->writer, &out);
     if (log->limits != NULL) {
-        log->limits->lost = taken ? 0 : lost + 1;
+        log->limits->lost = is_queued ? 0 : lost + 1;
     }
 }
 
 static void finish_log_line(struct line *line) {
     if (event_belongs_in_ring_buffer(line->log, line->level, line->event)) {
-        const size_t from = line->length > line->head ? line->head + 1 : line->head;
+        /* The ring keeps only the pairs, without the space before the first one. */
+        const size_t start = line->length > line->head ? line->head + 1 : line->head;
         event_ring_add(line->log->events, strcmp(line->event, grant_event) == 0, line->time_ms,
-                       level_name[line->level], line->event, line->text + from,
-                       line->length - from);
+                       level_name[line->level], line->event, line->text + start,
+                       line->length - start);
     }
+
     if (line->level <= line->log->level && !line->quiet) {
         write_line(line);
     }
 }
 
 void log_event(const struct log *log, enum log_level level, const char *event, ...) {
-    if (log == NULL || (level > log->level && !event_belongs_in_ring_buffer(log, level, event))) {
+    if (log == NULL) {
         return;
     }
+    if (level > log->level && !event_belongs_in_ring_buffer(log, level, event)) {
+        return;
+    }
+
     struct line line = {.log = log, .level = level, .event = event};
     va_list pairs;
     begin_log_line(&line);
+
     va_start(pairs, event);
-    for (const char *key = va_arg(pairs, const char *); key != NULL;
-         key = va_arg(pairs, const char *)) {
-        append_key_value(&line, key, va_arg(pairs, const char *));
+    const char *key = va_arg(pairs, const char *);
+    while (key != NULL) {
+        const char *value = va_arg(pairs, const char *);
+        append_key_value(&line, key, value);
+        key = va_arg(pairs, const char *);
     }
     va_end(pairs);
+
     finish_log_line(&line);
 }

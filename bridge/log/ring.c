@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep the last log events in two rings, one for rare and one for frequent events (ring.h). */
 #include "bridge/log/ring.h"
 
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/macros.h"
 #include "shm/util/text.h"
 
 struct event {
@@ -23,22 +25,27 @@ struct event_ring {
 
 struct event_ring *event_ring_create(void) {
     struct event_ring *events = calloc(1, sizeof *events);
-    if (events != NULL) {
-        (void)pthread_mutex_init(&events->lock, NULL);
+    if (events == NULL) {
+        return NULL;
     }
+
+    (void)pthread_mutex_init(&events->lock, NULL);
     return events;
 }
 
-void event_ring_add(struct event_ring *events, bool often, int64_t time_ms, const char *level,
+void event_ring_add(struct event_ring *events, bool is_frequent, int64_t time_ms, const char *level,
                     const char *event, const char *text, size_t length) {
+    const size_t ring_start = is_frequent ? EVENTS_KEPT : 0;
+
     (void)pthread_mutex_lock(&events->lock);
-    struct event *place =
-        &events->event[(often ? EVENTS_KEPT : 0) + events->added[often]++ % EVENTS_KEPT];
-    place->number = ++events->number;
-    place->time_ms = time_ms;
-    place->level = level;
-    place->event = event;
-    (void)snprintf(place->text, sizeof place->text, "%.*s", (int)length, text);
+    const size_t position = events->added[is_frequent]++ % EVENTS_KEPT;
+    struct event *entry = &events->event[ring_start + position];
+
+    entry->number = ++events->number;
+    entry->time_ms = time_ms;
+    entry->level = level;
+    entry->event = event;
+    (void)snprintf(entry->text, sizeof entry->text, "%.*s", (int)length, text);
     (void)pthread_mutex_unlock(&events->lock);
 }
 
@@ -49,10 +56,11 @@ static json_t *log_event_to_json(const struct event *event) {
                      "text", text_to_json_string(event->text));
 }
 
-/* @return the oldest event after `after`; NULL: there is none. */
+/* Return the oldest event of both rings whose number is above `after`, or NULL. */
 static const struct event *find_next_log_event(const struct event_ring *events, uint64_t after) {
     const struct event *found = NULL;
-    for (size_t i = 0; i < sizeof events->event / sizeof *events->event; i++) {
+
+    for (size_t i = 0; i < ARRAY_SIZE(events->event); i++) {
         const struct event *event = &events->event[i];
         if (event->number > after && (found == NULL || event->number < found->number)) {
             found = event;
@@ -66,10 +74,12 @@ json_t *event_ring_json(struct event_ring *events, uint64_t after) {
     if (events == NULL) {
         return out;
     }
+
     (void)pthread_mutex_lock(&events->lock);
-    for (const struct event *event = find_next_log_event(events, after); event != NULL;
-         event = find_next_log_event(events, event->number)) {
+    const struct event *event = find_next_log_event(events, after);
+    while (event != NULL) {
         (void)json_array_append_new(out, log_event_to_json(event));
+        event = find_next_log_event(events, event->number);
     }
     (void)pthread_mutex_unlock(&events->lock);
     return out;

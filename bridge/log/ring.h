@@ -20,13 +20,13 @@ struct event_ring *event_ring_create(void);
 
 /**
  * Keep an event; text that does not fit is cut.
- * @param often  whether this kind of event is frequent
+ * @param is_frequent  whether this kind of event is frequent
  * @param time_ms  since 1970
  * @param level, event  constant strings
  * @param text  its key=value pairs, as in the log
  * @param length  of text
  */
-void event_ring_add(struct event_ring *events, bool often, int64_t time_ms, const char *level,
+void event_ring_add(struct event_ring *events, bool is_frequent, int64_t time_ms, const char *level,
                     const char *event, const char *text, size_t length);
 
 /**

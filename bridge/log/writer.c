@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* The thread that writes the lines of the log (writer.h). Its queue is a socket pair: each line
+ * travels as one packet, and the thread answers with one byte when it has written that line. */
 #include "bridge/log/writer.h"
 
 #include <errno.h>
@@ -8,21 +10,25 @@
 #include <syslog.h>
 #include <unistd.h>
 
-enum { WAIT_MS = 200 }; /* so that a line is normally written before the bridge acts on it */
+/* How long a caller waits for its line, so that it is normally written before the bridge acts. */
+enum { WAIT_MS = 200 };
 
 static void write_line(const struct writer_line *line) {
     if (line->fd < 0) {
         syslog(line->priority, "%.*s", (int)line->length, line->text);
         return;
     }
+
     /* The descriptor can be non-blocking. A failure to write the log cannot be logged. */
     (void)poll(&(struct pollfd){.fd = line->fd, .events = POLLOUT}, 1, -1);
     (void)!write(line->fd, line->text, line->length);
 }
 
 static void *run_log_writer_thread(void *arg) {
-    const int queue = ((const struct writer *)arg)->queue[1];
+    const struct writer *writer = arg;
+    const int queue = writer->queue[1];
     struct writer_line line;
+
     while (TEMP_FAILURE_RETRY(recv(queue, &line, sizeof line, 0)) > 0) {
         write_line(&line);
         (void)send(queue, "", 1, MSG_NOSIGNAL);
@@ -32,17 +38,28 @@ static void *run_log_writer_thread(void *arg) {
 
 bool log_writer_start(struct writer *writer) {
     pthread_t thread;
+
     writer->pending = 0;
-    return socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, writer->queue) == 0 &&
-           (errno = pthread_create(&thread, NULL, run_log_writer_thread, writer)) == 0 &&
-           pthread_detach(thread) == 0;
+    if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, writer->queue) != 0) {
+        return false;
+    }
+
+    const int error = pthread_create(&thread, NULL, run_log_writer_thread, writer);
+    errno = error;
+    if (error != 0) {
+        return false;
+    }
+    return pthread_detach(thread) == 0;
 }
 
 void log_writer_flush(struct writer *writer, int timeout_ms) {
     struct pollfd written = {.fd = writer->queue[0], .events = POLLIN};
     char byte;
-    while (writer->pending > 0 && poll(&written, 1, timeout_ms) == 1 &&
-           recv(written.fd, &byte, 1, 0) == 1) {
+
+    while (writer->pending > 0) {
+        if (poll(&written, 1, timeout_ms) != 1 || recv(written.fd, &byte, 1, 0) != 1) {
+            return;
+        }
         writer->pending--;
     }
 }
@@ -52,12 +69,19 @@ bool log_writer_put(struct writer *writer, const struct writer_line *line) {
         write_line(line);
         return true;
     }
+
+    /* Count the lines that were written meanwhile, without waiting. */
     log_writer_flush(writer, 0);
-    if (send(writer->queue[0], line, offsetof(struct writer_line, text) + line->length,
-             MSG_DONTWAIT | MSG_NOSIGNAL) < 0) {
+
+    const size_t size = offsetof(struct writer_line, text) + line->length;
+    if (send(writer->queue[0], line, size, MSG_DONTWAIT | MSG_NOSIGNAL) < 0) {
         return false;
     }
-    if (writer->pending++ == 0) {
+
+    /* If earlier lines still wait, the sink is slow, so do not wait for this one. */
+    const bool was_idle = writer->pending == 0;
+    writer->pending++;
+    if (was_idle) {
         log_writer_flush(writer, WAIT_MS);
     }
     return true;
