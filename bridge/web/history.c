@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* The hourly history of each limit (history.h): add up the samples, choose which limits to keep
+ * when there are too many, store them as text, and convert them to JSON. */
 #include "bridge/web/history.h"
 
 #include <inttypes.h>
@@ -9,31 +11,34 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "shm/util/text.h"
 
 enum {
-    STEP_MAX_S = 600, /* between two readings; more is a clock that was set */
+    STEP_MAX_S = 600, /* a longer time between two readings means that the clock was set */
     HOUR_S = 3600,
-    RECENT = 60,         /* readings */
-    STORE_READINGS = 60, /* between two writes */
-    RECENT_COUNTERS = 100,
-    NEW_HOURS = 24, /* for which a new series is also judged by what its counter had before */
-    SEEN = 1 << 20,
+    RECENT = 60,           /* the readings that each series keeps for the small charts */
+    STORE_READINGS = 60,   /* the history is stored after so many readings */
+    RECENT_COUNTERS = 100, /* the most counters of a snapshot that get such charts */
+    NEW_HOURS = 24, /* for so long, a new series is also judged by its counter's earlier totals */
+    SEEN = 1 << 20, /* the entries of history.seen */
 };
 
+/* What one limit did in one hour. */
 struct hour {
     uint32_t sent, refused, longest_wait_ms, full_s;
 };
 
+/* The history of one counter. */
 struct series {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     int limit;                /* the counter's limit; -1: it never had one */
     uint64_t takes, refusals; /* the counter's totals at the last reading */
     uint64_t used;            /* hour of the last connection, since 1970; 0: without a limit */
-    uint64_t worth;           /* retention_score() of the whole week */
-    uint64_t prior,
-        added; /* retention_score() its counter when the series was added, and the hour */
+    uint64_t score;           /* retention_score() of the whole week */
+    uint64_t prior_score;     /* retention_score() of its counter's totals when it was added */
+    uint64_t added;           /* the hour in which it was added, since 1970 */
     struct hour hour[HISTORY_HOURS]; /* by the hour since 1970 % HISTORY_HOURS */
     uint32_t entry;                  /* the index of its counter + 1; 0: unknown */
     struct recent {
@@ -47,18 +52,20 @@ struct history {
     struct history_storage storage;
     pthread_mutex_t storing; /* held while the text is made and stored, so the latest one stays */
     pthread_mutex_t lock;    /* guards what follows */
-    uint64_t since, now,
-        step;             /* of the first and the latest reading, and seconds between the last */
-    struct series *least; /* the one to replace next; NULL: not known */
+    uint64_t since, now; /* the times of the first and the latest reading, in seconds since 1970 */
+    uint64_t
+        step; /* the seconds between the last two readings; 0: they did not follow each other */
+    struct series *victim; /* the series to replace next; NULL: not known */
     uint32_t readings;
+    /* The longest waits on any node, for counters that the present sample has not reached yet. */
     struct cluster_wait {
         char counter[SLOTSHARE_COUNTER_MAX + 1];
         int64_t longest_ms;
-    } wait[PROBLEMS_MAX]; /* on any node, for counters that the present sample has not reached */
+    } wait[PROBLEMS_MAX];
     size_t waits;
     size_t count;
     struct series *series[HISTORY_COUNTERS]; /* sorted by name */
-    struct series room[HISTORY_COUNTERS];    /* the system provides only the memory that is used */
+    struct series pool[HISTORY_COUNTERS];    /* the system provides only the memory that is used */
     struct seen {
         uint32_t name, takes, refusals; /* a hash, and the totals at the last reading */
     } seen[SEEN]; /* the totals of counters without a series, by their index % SEEN */
@@ -72,45 +79,65 @@ static uint64_t retention_score(uint64_t held_back, uint64_t sent) {
 }
 
 static void sum_retention_score(struct series *series) {
-    series->worth = 0;
+    series->score = 0;
+
     for (unsigned i = 0; i < HISTORY_HOURS; i++) {
         const struct hour *hour = &series->hour[i];
-        series->worth += retention_score((uint64_t)hour->refused + hour->full_s, hour->sent);
+        series->score += retention_score((uint64_t)hour->refused + hour->full_s, hour->sent);
+    }
+}
+
+/* The clock has gone back by more than an hour. So it was wrong, and so are all hours. */
+static void forget_all_hours(struct history *history) {
+    for (size_t i = 0; i < history->count; i++) {
+        memset(history->series[i]->hour, 0, sizeof history->series[i]->hour);
+        history->series[i]->used = 0;
+    }
+    history->now = 0;
+}
+
+/* Add up the scores of all series: at the start, and whenever an hour has left the week. */
+static void recompute_scores(struct history *history) {
+    for (size_t i = 0; i < history->count; i++) {
+        sum_retention_score(history->series[i]);
     }
 }
 
 void history_begin_sample(struct history *history, uint64_t now_s) {
-    if (now_s + HOUR_S < history->now) { /* the clock was wrong, and so are all hours */
-        for (size_t i = 0; i < history->count; i++) {
-            memset(history->series[i]->hour, 0, sizeof history->series[i]->hour);
-            history->series[i]->used = 0;
-        }
-        history->now = 0;
+    if (now_s + HOUR_S < history->now) {
+        forget_all_hours(history);
     }
-    const uint64_t before = history->now;
+
+    /* A clock that was set back a little does not change hours that are past. */
+    const uint64_t previous_s = history->now;
     history->readings++;
-    /* A clock that was set back does not change hours that are past. */
-    history->now = now_s > before ? now_s : before;
-    const bool follows =
-        before != 0 && history->readings > 1 && history->now - before <= STEP_MAX_S;
-    history->step = follows ? history->now - before : 0;
-    history->since = before == 0 ? now_s : history->since;
-    uint64_t hour = before / HOUR_S;
-    for (unsigned i = 0; before != 0 && i < HISTORY_HOURS && hour < history->now / HOUR_S; i++) {
+    history->now = MAX(now_s, previous_s);
+
+    const bool follows_previous =
+        previous_s != 0 && history->readings > 1 && history->now - previous_s <= STEP_MAX_S;
+    history->step = follows_previous ? history->now - previous_s : 0;
+    if (previous_s == 0) {
+        history->since = now_s;
+    }
+
+    /* Empty the hours that have begun since, whose places still have those of a week ago. */
+    uint64_t hour = previous_s / HOUR_S;
+    for (unsigned n = 0; previous_s != 0 && n < HISTORY_HOURS && hour < history->now / HOUR_S;
+         n++) {
         hour++;
-        for (size_t at = 0; at < history->count; at++) {
-            history->series[at]->hour[hour % HISTORY_HOURS] = (struct hour){0};
+        for (size_t i = 0; i < history->count; i++) {
+            history->series[i]->hour[hour % HISTORY_HOURS] = (struct hour){0};
         }
     }
-    const bool new_hour = history->readings == 1 || before / HOUR_S != history->now / HOUR_S;
-    for (size_t at = 0; new_hour && at < history->count; at++) {
-        sum_retention_score(history->series[at]);
+
+    if (history->readings == 1 || previous_s / HOUR_S != history->now / HOUR_S) {
+        recompute_scores(history);
     }
-    history->least = NULL;
+    history->victim = NULL;
 }
 
-static int compare_series_by_name(const void *one, const void *other) {
-    return strcmp((*(struct series *const *)one)->name, (*(struct series *const *)other)->name);
+static int compare_series_by_name(const void *left, const void *right) {
+    return strcmp((*(struct series *const *)left)->name, (*(struct series *const *)right)->name);
 }
 
 static int compare_name(const void *name, const void *series) {
@@ -120,93 +147,133 @@ static int compare_name(const void *name, const void *series) {
 static struct series *find_series(const struct history *history, const char *name) {
     struct series *const *found =
         bsearch(name, history->series, history->count, sizeof(struct series *), compare_name);
+
     return found != NULL ? *found : NULL;
 }
 
+/* Return how much a series deserves its place. One without a limit is replaced first. */
 static uint64_t eviction_rank_of_series(const struct history *history,
                                         const struct series *series) {
     const bool is_new = history->now / HOUR_S < series->added + NEW_HOURS;
-    return series->limit < 0                         ? 0
-           : is_new && series->prior > series->worth ? series->prior
-                                                     : series->worth;
+
+    if (series->limit < 0) {
+        return 0;
+    }
+    if (is_new && series->prior_score > series->score) {
+        return series->prior_score;
+    }
+    return series->score;
 }
 
+/* Return the series with the lowest rank, and among those the one that was used longest ago. */
 static struct series *find_eviction_victim(struct history *history) {
-    struct series *least = &history->room[0];
+    struct series *victim = &history->pool[0];
+
     for (size_t i = 1; i < HISTORY_COUNTERS; i++) {
-        const uint64_t rank = eviction_rank_of_series(history, &history->room[i]),
-                       lowest = eviction_rank_of_series(history, least);
-        if (rank < lowest || (rank == lowest && history->room[i].used < least->used)) {
-            least = &history->room[i];
+        struct series *series = &history->pool[i];
+        const uint64_t rank = eviction_rank_of_series(history, series);
+        const uint64_t victim_rank = eviction_rank_of_series(history, victim);
+
+        if (rank < victim_rank || (rank == victim_rank && series->used < victim->used)) {
+            victim = series;
         }
     }
-    return least;
+    return victim;
 }
 
-/* Make room for another series. If necessary, replace the least busy one: if the new one is busier,
- * or if it has neither delayed mail nor been used in this hour.
- * @param worth  of the new one; 0: it replaces none
- * @return NULL: the table is full */
-static struct series *allocate_history_series(struct history *history, uint64_t worth) {
+/* Return an empty series. If the table is full, replace the least busy one: if the new one is
+ * busier, or if the old one has neither delayed mail nor been used in this hour.
+ * @param score  the retention_score() of the new one; 0: it replaces none
+ * @return NULL: there is no place for it */
+static struct series *allocate_history_series(struct history *history, uint64_t score) {
     if (history->count < HISTORY_COUNTERS) {
-        history->series[history->count] = &history->room[history->count];
+        history->series[history->count] = &history->pool[history->count];
         return history->series[history->count++];
     }
-    if (worth == 0) {
+    if (score == 0) {
         return NULL;
     }
-    struct series *least = history->least =
-        history->least != NULL ? history->least : find_eviction_victim(history);
-    const uint64_t rank = eviction_rank_of_series(history, least);
-    if (rank >= worth && (rank >= retention_score(1, 0) || least->used >= history->now / HOUR_S)) {
-        return NULL;
+
+    struct series *victim = history->victim;
+    if (victim == NULL) {
+        victim = find_eviction_victim(history);
+        history->victim = victim;
     }
-    memset(least, 0, sizeof *least);
-    history->least = NULL;
-    return least;
+
+    const uint64_t rank = eviction_rank_of_series(history, victim);
+    if (rank >= score) {
+        const bool has_delayed_mail = rank >= retention_score(1, 0);
+        if (has_delayed_mail || victim->used >= history->now / HOUR_S) {
+            return NULL;
+        }
+    }
+
+    memset(victim, 0, sizeof *victim);
+    history->victim = NULL;
+    return victim;
 }
 
-/* refused: since the last reading. A share can be used up below the limit, as when a node is down.
- */
+/* Return true if the limit holds mail back at this reading.
+ * @param refused  the refusals since the last reading */
 static bool counter_is_full_in_sample(const struct slotshare_counter_stat *stat, uint32_t refused) {
-    return stat->waiting > 0 || (stat->limit > 0 && stat->cluster_in_use >= stat->limit) ||
-           (refused > 0 && stat->in_use >= stat->share);
+    if (stat->waiting > 0) {
+        return true;
+    }
+    if (stat->limit > 0 && stat->cluster_in_use >= stat->limit) {
+        return true;
+    }
+    /* A share can be used up below the limit, as when a node is down. */
+    return refused > 0 && stat->in_use >= stat->share;
 }
 
-/* Tell a counter from the one that had its index before. */
+/* The hash tells a counter from the one that had its index before. */
 static uint32_t hash_counter_name(const char *name) {
     uint32_t sum = 0;
+
     for (; *name != '\0'; name++) {
         sum = 31 * sum + (unsigned char)*name;
     }
     return sum;
 }
 
-/* @return NULL: the counter was not used since the last reading, or the table is full */
+/* Begin a series for a counter that has none.
+ * @return NULL: the counter was not used since the last reading, or the table is full */
 static struct series *add_series(struct history *history,
                                  const struct slotshare_counter_stat *stat) {
-    const bool limited = stat->limit >= 0;
-    const struct seen now = {hash_counter_name(stat->name), (uint32_t)stat->takes,
-                             (uint32_t)stat->refusals};
+    const bool is_limited = stat->limit >= 0;
+    const struct seen current = {.name = hash_counter_name(stat->name),
+                                 .takes = (uint32_t)stat->takes,
+                                 .refusals = (uint32_t)stat->refusals};
     struct seen *seen = &history->seen[stat->index % SEEN];
-    const struct seen before = seen->name == now.name ? *seen : (struct seen){0};
-    const bool active = now.takes != before.takes || now.refusals != before.refusals ||
-                        counter_is_full_in_sample(stat, 0);
-    const uint64_t worth =
-        retention_score(stat->refusals + counter_is_full_in_sample(stat, 0), stat->takes);
-    struct series *series = active ? allocate_history_series(history, limited ? worth : 0) : NULL;
-    *seen = now;
+    const struct seen previous = seen->name == current.name ? *seen : (struct seen){0};
+
+    const bool is_full = counter_is_full_in_sample(stat, 0);
+    const bool is_active =
+        current.takes != previous.takes || current.refusals != previous.refusals || is_full;
+    const uint64_t score = retention_score(stat->refusals + (is_full ? 1 : 0), stat->takes);
+
+    struct series *series = NULL;
+    if (is_active) {
+        series = allocate_history_series(history, is_limited ? score : 0);
+    }
+    *seen = current;
     if (series == NULL) {
         return NULL;
     }
+
     memcpy(series->name, stat->name, sizeof series->name);
     series->limit = stat->limit;
-    series->used = limited ? history->now / HOUR_S : 0;
-    series->prior = worth;
+    series->used = is_limited ? history->now / HOUR_S : 0;
+    series->prior_score = score;
     series->added = history->now / HOUR_S;
-    /* At the first reading, it may have counted for long. */
-    series->takes = stat->takes - (history->step != 0 ? now.takes - before.takes : 0);
-    series->refusals = stat->refusals - (history->step != 0 ? now.refusals - before.refusals : 0);
+
+    /* Count what has happened since the previous reading. If there was none, the totals may cover a
+     * long time, so nothing of them counts. */
+    const uint32_t new_takes = history->step != 0 ? current.takes - previous.takes : 0;
+    series->takes = stat->takes - new_takes;
+    const uint32_t new_refusals = history->step != 0 ? current.refusals - previous.refusals : 0;
+    series->refusals = stat->refusals - new_refusals;
+
     qsort(history->series, history->count, sizeof(struct series *), compare_series_by_name);
     return series;
 }
@@ -219,32 +286,43 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
     if (!history->storage.records_senders && counter_is_of_sender(stat->name)) {
         return;
     }
+
     struct series *series = find_series(history, stat->name);
     series = series != NULL ? series : add_series(history, stat);
     if (series == NULL) {
         return;
     }
+
+    /* A counter with another index was evicted from the segment, and counts from 0 again. */
     if (series->entry != 0 && series->entry != stat->index + 1) {
-        series->takes = series->refusals = 0; /* it was evicted, and has begun again */
+        series->takes = series->refusals = 0;
     }
     series->entry = stat->index + 1;
 
+    /* Add what has happened since the last reading to the present hour. */
     struct hour *hour = &series->hour[history->now / HOUR_S % HISTORY_HOURS];
     const uint32_t sent = increase_since_last_sample(stat->takes, series->takes);
     const uint32_t refused = increase_since_last_sample(stat->refusals, series->refusals);
-    const int64_t wait = stat->longest_wait_ms < UINT32_MAX ? stat->longest_wait_ms : UINT32_MAX;
+    const int64_t wait_ms = MIN(stat->longest_wait_ms, UINT32_MAX);
     hour->sent += sent;
     hour->refused += refused;
     hour->longest_wait_ms =
-        wait > (int64_t)hour->longest_wait_ms ? (uint32_t)wait : hour->longest_wait_ms;
+        wait_ms > (int64_t)hour->longest_wait_ms ? (uint32_t)wait_ms : hour->longest_wait_ms;
     const uint32_t full_s = counter_is_full_in_sample(stat, refused) ? (uint32_t)history->step : 0;
     hour->full_s += full_s;
-    series->worth += retention_score((uint64_t)refused + full_s, sent);
-    history->least = history->least == series ? NULL : history->least;
+
+    /* With a higher score, this series may no longer be the one to replace next. */
+    series->score += retention_score((uint64_t)refused + full_s, sent);
+    history->victim = history->victim == series ? NULL : history->victim;
+
     series->recent[history->readings % RECENT] =
-        (struct recent){history->readings, refused, stat->in_use, stat->cluster_in_use};
+        (struct recent){.reading = history->readings,
+                        .refused = refused,
+                        .in_use = stat->in_use,
+                        .cluster_in_use = stat->cluster_in_use};
     series->takes = stat->takes;
     series->refusals = stat->refusals;
+
     if (stat->limit >= 0) {
         series->limit = stat->limit;
         series->used = sent > 0 || refused > 0 || counter_is_full_in_sample(stat, 0)
@@ -262,6 +340,7 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
 static void write_series(FILE *out, const struct series *series) {
     fprintf(out, "c %d %" PRIu64 " %" PRIu64 " %" PRIu64 " %s\n", series->limit, series->takes,
             series->refusals, series->used, series->name);
+
     for (unsigned i = 0; i < HISTORY_HOURS; i++) {
         const struct hour *hour = &series->hour[i];
         if (memcmp(hour, &(struct hour){0}, sizeof *hour) != 0) {
@@ -278,6 +357,7 @@ char *history_serialize(struct history *history) {
     if (out == NULL) {
         return NULL;
     }
+
     (void)pthread_mutex_lock(&history->lock);
     fprintf(out, "w %" PRIu64 " %" PRIu64 "\n", history->since, history->now);
     for (size_t i = 0; i < history->count; i++) {
@@ -286,6 +366,7 @@ char *history_serialize(struct history *history) {
         }
     }
     (void)pthread_mutex_unlock(&history->lock);
+
     if (fclose(out) != 0) {
         free(text);
         return NULL;
@@ -293,35 +374,50 @@ char *history_serialize(struct history *history) {
     return text;
 }
 
+enum { LINE_NUMBERS = 4, HOUR_LINE_NUMBERS = 5 };
+
+/* Return the most numbers that a line of this kind has. */
+static size_t numbers_in_line(const char *line) {
+    return *line == 'h' ? HOUR_LINE_NUMBERS : LINE_NUMBERS;
+}
+
 static void restore_from_text(struct history *history, const char *text) {
-    struct series *series = NULL;
+    struct series *series = NULL; /* the one that the following "h" lines belong to */
+
     for (const char *end; (end = strchr(text, '\n')) != NULL; text = end + 1) {
-        uint64_t number[5] = {0};
+        /* Read the numbers after the letter that begins the line. */
+        uint64_t number[HOUR_LINE_NUMBERS] = {0};
         const char *rest = text + 1;
-        for (size_t i = 0; i < (*text == 'h' ? 5 : 4) && rest < end && *rest == ' '; i++) {
+        for (size_t i = 0; i < numbers_in_line(text) && rest < end && *rest == ' '; i++) {
             char *after = NULL;
             number[i] = strtoull(rest, &after, 10);
             rest = after;
         }
+
         if (*text == 'w' && number[0] <= number[1] && number[1] <= UINT32_MAX) {
             history->since = number[0];
             history->now = number[1];
         } else if (*text == 'c') {
-            series =
-                rest < end && number[0] <= INT32_MAX ? allocate_history_series(history, 0) : NULL;
-            if (series != NULL) {
-                *series = (struct series){.limit = (int)number[0],
-                                          .takes = number[1],
-                                          .refusals = number[2],
-                                          .used = number[3]};
-                (void)snprintf(series->name, sizeof series->name, "%.*s", (int)(end - rest - 1),
-                               rest + 1);
+            const bool is_valid = rest < end && number[0] <= INT32_MAX;
+            series = is_valid ? allocate_history_series(history, 0) : NULL;
+            if (series == NULL) {
+                continue;
             }
+
+            *series = (struct series){.limit = (int)number[0],
+                                      .takes = number[1],
+                                      .refusals = number[2],
+                                      .used = number[3]};
+            const int name_length = (int)(end - rest - 1);
+            (void)snprintf(series->name, sizeof series->name, "%.*s", name_length, rest + 1);
         } else if (*text == 'h' && series != NULL && number[0] < HISTORY_HOURS) {
-            series->hour[number[0]] = (struct hour){(uint32_t)number[1], (uint32_t)number[2],
-                                                    (uint32_t)number[3], (uint32_t)number[4]};
+            series->hour[number[0]] = (struct hour){.sent = (uint32_t)number[1],
+                                                    .refused = (uint32_t)number[2],
+                                                    .longest_wait_ms = (uint32_t)number[3],
+                                                    .full_s = (uint32_t)number[4]};
         }
     }
+
     qsort(history->series, history->count, sizeof(struct series *), compare_series_by_name);
 }
 
@@ -329,6 +425,7 @@ void history_store(struct history *history) {
     if (history == NULL) {
         return;
     }
+
     (void)pthread_mutex_lock(&history->storing);
     char *text = history_serialize(history);
     if (text != NULL) {
@@ -340,12 +437,14 @@ void history_store(struct history *history) {
 
 struct history *history_open(struct history_storage storage) {
     struct history *history = calloc(1, sizeof *history);
-    if (history != NULL) {
-        (void)pthread_mutex_init(&history->storing, NULL);
-        (void)pthread_mutex_init(&history->lock, NULL);
-        history->storage = storage;
-        restore_from_text(history, storage.text != NULL ? storage.text : "");
+    if (history == NULL) {
+        return NULL;
     }
+
+    (void)pthread_mutex_init(&history->storing, NULL);
+    (void)pthread_mutex_init(&history->lock, NULL);
+    history->storage = storage;
+    restore_from_text(history, storage.text != NULL ? storage.text : "");
     return history;
 }
 
@@ -354,6 +453,7 @@ struct history *history_open(struct history_storage storage) {
 void history_lock_and_begin_sample(struct history *history, const struct problem_list *cluster) {
     (void)pthread_mutex_lock(&history->lock);
     history_begin_sample(history, (uint64_t)time(NULL));
+
     history->waits = 0;
     for (const struct problem *row = cluster->row; row < cluster->row + cluster->count; row++) {
         if (strcmp(row->kind, PROBLEM_WAITS) == 0) {
@@ -367,11 +467,12 @@ void history_lock_and_begin_sample(struct history *history, const struct problem
 void history_sample_counter(struct history *history, const struct slotshare_counter_stat *stat) {
     for (struct cluster_wait *wait = history->wait; wait < history->wait + history->waits; wait++) {
         if (strcmp(wait->counter, stat->name) == 0) {
-            struct slotshare_counter_stat held = *stat;
-            held.waiting = 1;
-            held.longest_wait_ms = wait->longest_ms;
+            /* Mail waits for this limit on some node. Add that to the reading, and tick it off. */
+            struct slotshare_counter_stat with_wait = *stat;
+            with_wait.waiting = 1;
+            with_wait.longest_wait_ms = wait->longest_ms;
             *wait = history->wait[--history->waits];
-            history_add(history, &held);
+            history_add(history, &with_wait);
             return;
         }
     }
@@ -380,6 +481,7 @@ void history_sample_counter(struct history *history, const struct slotshare_coun
 
 void history_end_sample_and_unlock(struct history *history, slotshare *segment) {
     struct slotshare_explanation found;
+
     /* Add the counters that only other nodes have. */
     for (size_t i = 0; segment != NULL && i < history->waits; i++) {
         if (slotshare_explain_counter(segment, history->wait[i].counter, &found) == SLOTSHARE_OK) {
@@ -391,9 +493,10 @@ void history_end_sample_and_unlock(struct history *history, slotshare *segment) 
             history_add(history, &stat);
         }
     }
-    const bool store = history->readings % STORE_READINGS == 0;
+
+    const bool must_store = history->readings % STORE_READINGS == 0;
     (void)pthread_mutex_unlock(&history->lock);
-    if (store) {
+    if (must_store) {
         history_store(history);
     }
 }
@@ -406,17 +509,19 @@ static json_t *hour_json(const struct hour *hour) {
                      (json_int_t)hour->longest_wait_ms, "full_s", (json_int_t)hour->full_s);
 }
 
-/* Add up the hours from `first`. by_hour: NULL: not wanted */
+/* Add up the hours from `first` to `last`.
+ * @param by_hour  an array that gets each of them, or NULL */
 static struct hour sum_hourly_history(const struct series *series, uint64_t first, uint64_t last,
                                       json_t *by_hour) {
     struct hour sum = {0};
+
     for (uint64_t i = first; i <= last; i++) {
         const struct hour *hour = &series->hour[i % HISTORY_HOURS];
         sum.sent += hour->sent;
         sum.refused += hour->refused;
         sum.full_s += hour->full_s;
-        sum.longest_wait_ms = hour->longest_wait_ms > sum.longest_wait_ms ? hour->longest_wait_ms
-                                                                          : sum.longest_wait_ms;
+        sum.longest_wait_ms = MAX(hour->longest_wait_ms, sum.longest_wait_ms);
+
         if (by_hour != NULL) {
             json_t *item = hour_json(hour);
             (void)json_object_set_new(item, "at", json_integer((json_int_t)i * HOUR_S));
@@ -426,52 +531,69 @@ static struct hour sum_hourly_history(const struct series *series, uint64_t firs
     return sum;
 }
 
+/* A series, and the sum of the hours that were asked for. */
 struct sum {
     const struct series *series;
     struct hour hour;
 };
 
-static int compare_by_refusals(const void *one, const void *other) {
-    const struct hour *a = &((const struct sum *)one)->hour;
-    const struct hour *b = &((const struct sum *)other)->hour;
-    return a->refused != b->refused ? (a->refused < b->refused ? 1 : -1)
-           : a->full_s != b->full_s ? (a->full_s < b->full_s ? 1 : -1)
-                                    : (a->sent < b->sent) - (a->sent > b->sent);
+/* Sort in descending order: by refusals, then by the time at the limit, then by connections. */
+static int compare_by_refusals(const void *left, const void *right) {
+    const struct hour *a = &((const struct sum *)left)->hour;
+    const struct hour *b = &((const struct sum *)right)->hour;
+
+    if (a->refused != b->refused) {
+        return a->refused < b->refused ? 1 : -1;
+    }
+    if (a->full_s != b->full_s) {
+        return a->full_s < b->full_s ? 1 : -1;
+    }
+    return (a->sent < b->sent) - (a->sent > b->sent);
 }
 
 json_t *history_json(struct history *history, unsigned hours, const char *counter) {
-    struct sum *sum = history != NULL ? calloc(HISTORY_COUNTERS, sizeof *sum) : NULL;
+    if (history == NULL) {
+        return NULL;
+    }
+    struct sum *sum = calloc(HISTORY_COUNTERS, sizeof *sum);
     if (sum == NULL) {
         return NULL;
     }
-    const bool one = counter != NULL && *counter != '\0';
+
+    const bool is_single = counter != NULL && *counter != '\0';
     json_t *list = json_array();
-    json_t *by_hour = one ? json_array() : NULL;
+    json_t *by_hour = is_single ? json_array() : NULL;
+
     (void)pthread_mutex_lock(&history->lock);
     const uint64_t last = history->now / HOUR_S;
-    const uint64_t known = history->since / HOUR_S;
-    uint64_t first = last >= hours ? last - hours + 1 : 0;
-    first = first > known ? first : known;
+    const uint64_t first_wanted = last >= hours ? last - hours + 1 : 0;
+    const uint64_t first = MAX(first_wanted, history->since / HOUR_S);
+
     size_t count = 0;
     for (size_t i = 0; i < history->count; i++) {
-        if (history->series[i]->limit >= 0 &&
-            (!one || strcmp(history->series[i]->name, counter) == 0)) {
+        if (history->series[i]->limit < 0) {
+            continue;
+        }
+        if (!is_single || strcmp(history->series[i]->name, counter) == 0) {
             sum[count].series = history->series[i];
-            sum[count++].hour = sum_hourly_history(history->series[i], first, last, by_hour);
+            sum[count].hour = sum_hourly_history(history->series[i], first, last, by_hour);
+            count++;
         }
     }
     qsort(sum, count, sizeof *sum, compare_by_refusals);
+
     for (size_t i = 0; i < count; i++) {
         json_t *item = hour_json(&sum[i].hour);
         (void)json_object_set_new(item, "name", text_to_json_string(sum[i].series->name));
         (void)json_object_set_new(item, "limit", json_integer(sum[i].series->limit));
-        if (one) {
+        if (is_single) {
             (void)json_object_set(item, "hours", by_hour);
         }
         (void)json_array_append_new(list, item);
     }
-    const uint64_t since = history->since > first * HOUR_S ? history->since : first * HOUR_S;
+    const uint64_t since = MAX(history->since, first * HOUR_S);
     (void)pthread_mutex_unlock(&history->lock);
+
     free(sum);
     json_decref(by_hour);
     return json_pack("{s:I, s:o}", "since", (json_int_t)since, "counters", list);
@@ -480,13 +602,14 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
 static json_t *recent_samples_json(const struct history *history, const struct series *series) {
     json_t *list[] = {json_array(), json_array(), json_array()};
     const uint32_t last = history->readings;
-    for (uint32_t i = last > RECENT ? last - RECENT + 1 : 1; i <= last; i++) {
+    const uint32_t first = last > RECENT ? last - RECENT + 1 : 1;
+
+    for (uint32_t i = first; i <= last; i++) {
         const struct recent *recent = &series->recent[i % RECENT];
         const json_int_t value[] = {recent->in_use, recent->cluster_in_use, recent->refused};
-        for (size_t j = 0; j < sizeof value / sizeof *value; j++) {
-            (void)json_array_append_new(list[j], recent->reading == i && value[j] >= 0
-                                                     ? json_integer(value[j])
-                                                     : json_null());
+        for (size_t j = 0; j < ARRAY_SIZE(value); j++) {
+            const bool is_known = recent->reading == i && value[j] >= 0;
+            (void)json_array_append_new(list[j], is_known ? json_integer(value[j]) : json_null());
         }
     }
     return json_pack("{s:o, s:o, s:o}", "in_use", list[0], "cluster_in_use", list[1], "refused",
@@ -497,6 +620,7 @@ static void add_recent_samples_json(const struct history *history, const char *c
                                     json_t *counters) {
     char name[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)];
     const struct series *series = find_series(history, counter);
+
     if (series != NULL) {
         text_escape(name, sizeof name, series->name); /* a key must be UTF-8 */
         (void)json_object_set_new(counters, name, recent_samples_json(history, series));
@@ -506,6 +630,7 @@ static void add_recent_samples_json(const struct history *history, const char *c
 json_t *history_recent_json(struct history *history, const struct snapshot *snapshot,
                             const char *counter) {
     json_t *counters = json_object();
+
     if (history != NULL) {
         (void)pthread_mutex_lock(&history->lock);
         for (size_t i = 0; i < snapshot->counters && i < RECENT_COUNTERS; i++) {
