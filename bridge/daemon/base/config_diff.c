@@ -8,13 +8,14 @@
 #include "bridge/daemon/base/members.h"
 
 enum {
-    WAIT_MS = 20000,  /* wait so long for a file; members of an earlier version send none */
-    ANSWER_MS = 2000, /* minimum interval; each file is sent to all members */
-    TRIES = 3,        /* received texts to parse per difference */
-    TEXT_MAX = 1024 * 1024,
+    WAIT_MS = 20000,        /* wait so long for a file; members of an earlier version send none */
+    ANSWER_MS = 2000,       /* minimum interval; each file is sent to all members */
+    TRIES_MAX = 3,          /* received texts to parse per difference */
+    TEXT_MAX = 1024 * 1024, /* a larger file is neither sent nor parsed */
 };
 
-/* The others committed it while this node was down, or this node was restored from a backup. */
+/* Return whether the member's configuration was committed without this node, which was down then,
+ * or has been restored from a backup since. */
 static bool was_committed_without_us(const struct daemon *daemon, const struct member *member) {
     return daemon->configs.epoch != 0 && member->differs.epoch > daemon->configs.epoch;
 }
@@ -23,10 +24,10 @@ static bool was_committed_without_us(const struct daemon *daemon, const struct m
     "its configuration file differs from this host's: nothing is committed until all members "     \
     "have the same file"
 
-/* difference: NULL: unknown. */
-static const char *explain_config_mismatch(bool twice, bool foreign, const char *difference,
+/* Return the reason and the advice for the log. difference: how the files differ; NULL: unknown */
+static const char *explain_config_mismatch(bool founded_twice, bool foreign, const char *difference,
                                            bool same) {
-    if (twice) {
+    if (founded_twice) {
         return "this host and that one have committed different files as one epoch (both were "
                "started with --found, or one was declared dead while it was alive): limits can be "
                "exceeded. On one of them end the workers and the bridge, remove the segment and "
@@ -38,6 +39,7 @@ static const char *explain_config_mismatch(bool twice, bool foreign, const char 
                "backup. End its workers and bridge, remove the segment and its files in state, and "
                "start the bridge: it then joins as a new host";
     }
+
     if (foreign) {
         return "the cluster has committed that file: copy it from there and reload; until then "
                "this host keeps to its reserve";
@@ -45,29 +47,31 @@ static const char *explain_config_mismatch(bool twice, bool foreign, const char 
     return difference != NULL ? DIFFERS : DIFFERS "; compare them by 'slotshare status' and diff";
 }
 
-/* difference: NULL: unknown. */
+/* difference: how the files differ; NULL: unknown */
 static void log_config_mismatch(struct daemon *daemon, struct member *member,
                                 const char *difference, bool same) {
     const uint64_t epoch = member->differs.epoch;
-    /* Two configurations were committed under one epoch. Only an operator's mistake can cause that.
-     */
-    const bool twice = epoch != 0 && epoch == daemon->configs.epoch &&
-                       member->differs.digest != daemon->configs.committed.digest;
-    log_event(
-        daemon->log, twice ? LOG_LEVEL_ERROR : LOG_LEVEL_WARNING,
-        twice ? "founded_twice" : "files_differ", "member", member->name, "digest_there",
-        text_hex(member->differs.digest).text, "epoch_there",
-        epoch != 0 ? log_format_uint(epoch).text : NULL, "difference", difference, "reason",
-        explain_config_mismatch(twice, was_committed_without_us(daemon, member), difference, same),
-        NULL);
+    /* Only an operator's mistake can commit two configurations under one epoch. */
+    const bool founded_twice = epoch != 0 && epoch == daemon->configs.epoch &&
+                               member->differs.digest != daemon->configs.committed.digest;
+    const enum log_level level = founded_twice ? LOG_LEVEL_ERROR : LOG_LEVEL_WARNING;
+    const char *event = founded_twice ? "founded_twice" : "files_differ";
+
+    log_event(daemon->log, level, event, "member", member->name, "digest_there",
+              text_hex(member->differs.digest).text, "epoch_there",
+              epoch != 0 ? log_format_uint(epoch).text : NULL, "difference", difference, "reason",
+              explain_config_mismatch(founded_twice, was_committed_without_us(daemon, member),
+                                      difference, same),
+              NULL);
     member->differs.until = 0;
 }
 
 void daemon_on_config_mismatch(struct daemon *daemon, uint64_t member, uint64_t epoch,
                                uint64_t digest) {
-    struct member *of = daemon_member(daemon, member);
-    if (of != NULL) {
-        of->differs =
+    struct member *sender = daemon_member(daemon, member);
+
+    if (sender != NULL) {
+        sender->differs =
             (struct difference){.until = daemon->now + WAIT_MS, .epoch = epoch, .digest = digest};
     }
 }
@@ -75,19 +79,24 @@ void daemon_on_config_mismatch(struct daemon *daemon, uint64_t member, uint64_t 
 bool daemon_parse_member_config(const struct daemon *daemon, const struct member *member,
                                 const struct wire_file *file, struct config_version *out) {
     struct state_saved saved = {.digest = file->digest, .size = strlen(file->text)};
+
     if (saved.size > TEXT_MAX) {
         return false;
     }
+
     saved.whole = strdup(file->text);
     saved.text = saved.whole;
     saved.whole_size = saved.size;
-    return saved.whole != NULL &&
-           config_version_restore(out, &saved, member->name, daemon->conf, NULL, 0) == 0;
+    if (saved.whole == NULL) {
+        return false;
+    }
+    return config_version_restore(out, &saved, member->name, daemon->conf, NULL, 0) == 0;
 }
 
 const char *daemon_describe_config_difference(const struct daemon *daemon, struct member *member,
                                               uint64_t digest) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
+
     if (member->comparison.theirs != digest || member->comparison.ours != ours) {
         member->comparison = (struct comparison){.theirs = digest,
                                                  .ours = ours,
@@ -103,6 +112,7 @@ static bool differs_only_in_runtime_changes(const struct config_version *theirs,
     const bool same = ours->conf != NULL &&
                       config_version_with_changes(&mixed, theirs, &ours->conf->changes) == 0 &&
                       mixed.digest == ours->digest;
+
     config_version_free(&mixed);
     return same;
 }
@@ -111,6 +121,7 @@ static enum member_file classify_member_file(const struct daemon *daemon,
                                              const struct member *member,
                                              const struct config_version *theirs) {
     struct core_member_state state = {0};
+
     if (differs_only_in_runtime_changes(theirs, daemon_latest_config(daemon))) {
         return MEMBER_FILE_SAME;
     }
@@ -130,9 +141,11 @@ static void describe_difference_of_received_config(const struct daemon *daemon,
     const struct conf *ours = daemon_latest_config(daemon)->conf;
     struct comparison *comparison = &member->comparison;
     struct config_version theirs;
+
     if (daemon->now >= comparison->until || file->digest != comparison->theirs || ours == NULL) {
         return;
     }
+
     comparison->until = 0;
     if (daemon_parse_member_config(daemon, member, file, &theirs)) {
         conf_describe_differences(ours, theirs.conf, comparison->text, sizeof comparison->text);
@@ -141,17 +154,41 @@ static void describe_difference_of_received_config(const struct daemon *daemon,
     }
 }
 
+/* Return whether this is the promised configuration that propose.c has requested. */
+static bool is_requested_promise(const struct files *files, const struct wire_file *file) {
+    return files->promised != 0 && file->digest == files->promised && file->text[0] != '\0';
+}
+
+/* Return whether this file can explain a mismatch that is waiting to be logged. */
+static bool explains_mismatch(const struct daemon *daemon, const struct member *member,
+                              const struct wire_file *file, bool foreign) {
+    if (file->text[0] == '\0' || member->differs.until == 0) {
+        return false;
+    }
+    if (daemon_latest_config(daemon)->conf == NULL) {
+        return false;
+    }
+    if (file->digest != member->differs.digest && !foreign) {
+        return false;
+    }
+    return member->differs.tries != TRIES_MAX;
+}
+
 void daemon_receive_config_file(struct daemon *daemon, struct member *member,
                                 const struct wire_file *file) {
     struct files *files = &daemon->files;
     const bool foreign = was_committed_without_us(daemon, member);
     struct config_version theirs;
     char difference[1000];
+
     for (uint32_t i = 0; i < file->wanted; i++) {
-        files->requested = files->requested || file->wanted_of[i] == daemon->self;
+        if (!files->requested && file->wanted_of[i] == daemon->self) {
+            files->requested = true;
+        }
     }
     describe_difference_of_received_config(daemon, member, file);
-    if (files->promised != 0 && file->digest == files->promised && file->text[0] != '\0') {
+
+    if (is_requested_promise(files, file)) {
         files->promised = 0; /* one attempt per request */
         if (daemon_parse_member_config(daemon, member, file, &theirs)) {
             config_version_move(&files->found, &theirs);
@@ -159,22 +196,24 @@ void daemon_receive_config_file(struct daemon *daemon, struct member *member,
             daemon->proposals.check_next = daemon->now;
         }
     }
-    if (file->text[0] == '\0' || member->differs.until == 0 ||
-        daemon_latest_config(daemon)->conf == NULL ||
-        (file->digest != member->differs.digest && !foreign) || member->differs.tries == TRIES) {
+
+    if (!explains_mismatch(daemon, member, file, foreign)) {
         return;
     }
     member->differs.tries++;
     if (!daemon_parse_member_config(daemon, member, file, &theirs)) {
         return;
     }
+
+    /* Say nothing if the member has the same file as the one that was just loaded here. */
     const bool same = conf_describe_differences(daemon_latest_config(daemon)->conf, theirs.conf,
                                                 difference, sizeof difference) == 0;
     if (!same || daemon->configs.pending.conf == NULL) {
-        log_config_mismatch(daemon, member, difference,
-                            same); /* not of a file that was just loaded here */
+        log_config_mismatch(daemon, member, difference, same);
     }
-    if (foreign) { /* it may have lower limits */
+
+    /* Keep what the others have committed, because it may have lower limits. */
+    if (foreign) {
         config_version_move(&daemon->configs.foreign, &theirs);
         daemon->due.ceiling = true;
     }
@@ -186,11 +225,14 @@ static void request_member_config_files(struct daemon *daemon) {
     struct wire_message message = {.kind = WIRE_FILE};
     uint64_t wanted[CORE_MEMBERS_MAX];
     uint32_t count = 0;
+
     daemon_each_member(daemon, member) {
         struct core_member_state state = {0};
         (void)core_member_state(daemon->core, member->hash, &state);
-        if (member->differs.until != 0 || daemon->now < member->comparison.until ||
-            (files->promised != 0 && state.proposed == files->promised)) {
+
+        const bool is_being_compared =
+            member->differs.until != 0 || daemon->now < member->comparison.until;
+        if (is_being_compared || (files->promised != 0 && state.proposed == files->promised)) {
             wanted[count++] = member->hash;
         }
     }
@@ -207,15 +249,18 @@ bool daemon_config_fits_in_message(const struct config_version *config_version) 
 void daemon_send_config_file(struct daemon *daemon, uint64_t load) {
     const struct config_version *config_version = daemon_latest_config(daemon);
     struct wire_message message = {.kind = WIRE_FILE};
+
     daemon->files.requested = false;
     daemon->files.send_next = daemon->now + ANSWER_MS;
     if (config_version->conf == NULL || !daemon_config_fits_in_message(config_version)) {
         return;
     }
+
     char *text = strndup(config_version->text, config_version->size); /* adds a NUL */
     if (text == NULL) {
         return;
     }
+
     message.file = (struct wire_file){.digest = config_version->digest, .text = text, .load = load};
     daemon_broadcast_to_members(daemon, &message);
     free(text);
@@ -223,11 +268,13 @@ void daemon_send_config_file(struct daemon *daemon, uint64_t load) {
 
 void daemon_config_exchange_tick(struct daemon *daemon) {
     struct files *files = &daemon->files;
+
     daemon_each_member(daemon, member) {
         if (member->differs.until != 0 && daemon->now >= member->differs.until) {
             log_config_mismatch(daemon, member, NULL, false);
         }
     }
+
     request_member_config_files(daemon);
     if (files->requested && daemon->now >= files->send_next) {
         daemon_send_config_file(daemon, 0);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Read, parse, copy and restore versions of the configuration, each with its text and its digest.
+ */
 #include "bridge/daemon/base/config_version.h"
 
 #include <stdarg.h>
@@ -9,19 +11,28 @@
 #include "conf/check/truncation.h"
 
 void config_error_add(struct conf_errors *errors, const char *path, const char *format, ...) {
-    char what[1024];
+    char text[1024];
     va_list args;
+
     if (errors == NULL) {
         return;
     }
+
     va_start(args, format);
+
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
-    (void)vsnprintf(what, sizeof what, format, args);
+    (void)vsnprintf(text, sizeof text, format, args);
     va_end(args);
+
     char **grown = reallocarray(errors->line, errors->count + 1, sizeof *grown);
-    errors->line = grown != NULL ? grown : errors->line;
-    if (grown != NULL && asprintf(&errors->line[errors->count], "%s%s%s", path != NULL ? path : "",
-                                  path != NULL ? ": " : "", what) >= 0) {
+    if (grown == NULL) {
+        return;
+    }
+    errors->line = grown;
+
+    const char *prefix = path != NULL ? path : "";
+    const char *separator = path != NULL ? ": " : "";
+    if (asprintf(&errors->line[errors->count], "%s%s%s", prefix, separator, text) >= 0) {
         errors->count++;
     }
 }
@@ -33,12 +44,14 @@ static int parse_file(struct config_version *out, const char *path, struct conf_
         config_version_free(out);
         return -1;
     }
+
     out->digest = conf_digest(out->conf);
     return 0;
 }
 
 int config_version_read(struct config_version *out, const char *path, struct conf_errors *errors) {
     *out = (struct config_version){0};
+
     /* Check the same bytes that are kept, because the file may change in between. */
     if (conf_read_with_drop_ins(path, &out->text, &out->size, errors) != 0) {
         config_version_free(out);
@@ -58,8 +71,11 @@ int config_version_read(struct config_version *out, const char *path, struct con
 uint64_t config_version_hash_file(const char *path) {
     char *text = NULL;
     size_t size = 0;
-    const uint64_t hash =
-        conf_read_with_drop_ins(path, &text, &size, NULL) == 0 ? name_hash(text, size) : 0;
+    uint64_t hash = 0;
+
+    if (conf_read_with_drop_ins(path, &text, &size, NULL) == 0) {
+        hash = name_hash(text, size);
+    }
     free(text);
     return hash;
 }
@@ -68,24 +84,30 @@ uint64_t config_version_hash_file(const char *path) {
  * have. */
 static size_t size_without_runtime_changes(const char *text, size_t size) {
     static const char head[] = "\n[changes]\n";
-    const char *at = memmem(text, size, head, sizeof head - 1);
-    return at != NULL ? (size_t)(at - text) : size;
+    const char *section = memmem(text, size, head, sizeof head - 1);
+    return section != NULL ? (size_t)(section - text) : size;
 }
 
 int config_version_parse(struct config_version *out, const char *path, const char *text,
                          size_t size) {
     *out = (struct config_version){.text = strndup(text, size_without_runtime_changes(text, size))};
-    out->size = out->text != NULL ? strlen(out->text) : 0;
-    return out->text != NULL ? parse_file(out, path, NULL) : -1;
+    if (out->text == NULL) {
+        out->size = 0;
+        return -1;
+    }
+
+    out->size = strlen(out->text);
+    return parse_file(out, path, NULL);
 }
 
-/* Parse a text that was checked before. @return 0; -1 */
-static int reparse_config_text(struct config_version *out, const struct conf *like,
+/* Parse out->text, which was checked before, for the same node as `model`. @return 0; -1 */
+static int reparse_config_text(struct config_version *out, const struct conf *model,
                                uint32_t defaults) {
-    const int result =
-        conf_load_stored(like->file, out->text, out->size, like->node, defaults, &out->conf, NULL);
+    const int result = conf_load_stored(model->file, out->text, out->size, model->node, defaults,
+                                        &out->conf, NULL);
+
     if (result == 0) {
-        conf_copy_node_settings(out->conf, like);
+        conf_copy_node_settings(out->conf, model);
         out->digest = conf_digest(out->conf);
     }
     return result;
@@ -94,49 +116,66 @@ static int reparse_config_text(struct config_version *out, const struct conf *li
 /* Parse the file of `from` with these changes after it. */
 static int parse_with_changes(struct config_version *out, const struct config_version *from,
                               const char *changes, size_t size) {
-    const size_t whole = from->file_size + (size > 0) + size;
-    *out = (struct config_version){.size = whole, .file_size = from->file_size};
-    out->text = whole <= STATE_TEXT_MAX ? malloc(whole + 1) : NULL;
-    if (out->text != NULL) {
-        memcpy(out->text, from->text, from->file_size);
-        out->text[from->file_size] = '\n';
-        memcpy(out->text + whole - size, changes, size);
-        if (reparse_config_text(out, from->conf, from->conf->defaults) == 0) {
-            return 0;
-        }
+    const size_t separator_size = size > 0 ? 1 : 0;
+    const size_t total_size = from->file_size + separator_size + size;
+
+    *out = (struct config_version){.size = total_size, .file_size = from->file_size};
+    out->text = total_size <= STATE_TEXT_MAX ? malloc(total_size + 1) : NULL;
+    if (out->text == NULL) {
+        config_version_free(out);
+        return -1;
     }
-    config_version_free(out);
-    return -1;
+
+    memcpy(out->text, from->text, from->file_size);
+    out->text[from->file_size] = '\n';
+    memcpy(out->text + total_size - size, changes, size);
+
+    if (reparse_config_text(out, from->conf, from->conf->defaults) != 0) {
+        config_version_free(out);
+        return -1;
+    }
+    return 0;
 }
 
 int config_version_with_changes(struct config_version *out, const struct config_version *from,
                                 const struct conf_changes *changes) {
     char *text = conf_changes_serialize(changes, true);
+    int result = -1;
+
     *out = (struct config_version){0};
-    const int result = text != NULL ? parse_with_changes(out, from, text, strlen(text)) : -1;
+    if (text != NULL) {
+        result = parse_with_changes(out, from, text, strlen(text));
+    }
     free(text);
     return result;
 }
 
 int config_version_copy(struct config_version *out, const struct config_version *from) {
-    const size_t changes = from->size - from->file_size;
-    return parse_with_changes(out, from, from->text + from->file_size + 1, changes - (changes > 0));
+    /* If there are changes, a newline separates them from the file. */
+    const size_t tail_size = from->size - from->file_size;
+    const size_t separator_size = tail_size > 0 ? 1 : 0;
+
+    return parse_with_changes(out, from, from->text + from->file_size + 1,
+                              tail_size - separator_size);
 }
 
 int config_version_use_defaults(struct config_version *config_version, uint32_t defaults) {
-    struct config_version again = *config_version; /* with the same text */
+    struct config_version reparsed = *config_version; /* with the same text */
+
     if (config_version->conf->defaults == defaults) {
         return 0;
     }
-    if (reparse_config_text(&again, config_version->conf, defaults) != 0) {
+    if (reparse_config_text(&reparsed, config_version->conf, defaults) != 0) {
         return -1;
     }
+
     conf_free(config_version->conf);
-    *config_version = again;
+    *config_version = reparsed;
     return 0;
 }
 
-/* Parse a stored text. Its digest tells which version's defaults it was written with. */
+/* Parse a stored text. Its digest tells with which version's defaults it was written, so try them
+ * all, from the latest to the earliest. */
 static int parse_stored_config(struct config_version *out, const struct state_saved *saved,
                                const char *path, const char *node, struct conf_errors *errors) {
     for (uint32_t defaults = conf_latest_defaults_version();; defaults--) {
@@ -166,13 +205,15 @@ static bool keep_digest_of_former_users(struct config_version *out, const struct
                          conf_defaults_version_with_user_numbers(), &out->conf, NULL) != 0) {
         return false;
     }
-    out->digest = out->conf->stored_digest = saved->digest;
+    out->conf->stored_digest = saved->digest;
+    out->digest = saved->digest;
     return true;
 }
 
 int config_version_restore(struct config_version *out, struct state_saved *saved, const char *path,
                            const struct conf *file, char *error, size_t error_size) {
     struct conf_errors errors = {0};
+
     *out = (struct config_version){.size = saved->size};
     int result = parse_stored_config(out, saved, path, file->node, &errors);
     if (result != 0 && *saved->version != '\0' && errors.count > 0) {
@@ -185,6 +226,7 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
                                       error_size);
         result = -1;
     }
+
     if (result == 0) {
         conf_copy_node_settings(out->conf, file);
         out->text = memmove(saved->whole, saved->text, saved->size);
@@ -193,6 +235,7 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
         free(saved->whole);
         config_version_free(out);
     }
+
     *saved = (struct state_saved){0};
     conf_errors_free(&errors);
     return result;
@@ -212,13 +255,17 @@ void config_version_move(struct config_version *to, struct config_version *from)
 
 bool config_version_same_file(const struct config_version *one,
                               const struct config_version *other) {
-    return one->conf != NULL && other->conf != NULL && one->file_size == other->file_size &&
+    if (one->conf == NULL || other->conf == NULL) {
+        return false;
+    }
+    return one->file_size == other->file_size &&
            memcmp(one->text, other->text, one->file_size) == 0;
 }
 
 void config_version_membership(const struct config_version *config_version, uint64_t epoch,
                                struct core_membership *out) {
     const struct conf *conf = config_version->conf;
+
     *out = (struct core_membership){.epoch = epoch,
                                     .digest = config_version->digest,
                                     .reserve_percent = conf->reserve_percent,

@@ -22,20 +22,22 @@ const char *daemon_member_name(const struct daemon *daemon, uint64_t hash) {
 }
 
 uint64_t daemon_coordinator(const struct daemon *daemon) {
-    return core_is_coordinator(daemon->core, daemon->now)
-               ? daemon->self
-               : core_coordinator_name_hash(daemon->core, daemon->now);
+    if (core_is_coordinator(daemon->core, daemon->now)) {
+        return daemon->self;
+    }
+    return core_coordinator_name_hash(daemon->core, daemon->now);
 }
 
 const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member) {
     if (member->release == 0 || member->release == daemon->release) {
         return "";
     }
-    return member->release < daemon->release
-               ? "has another file, or runs an earlier version that may not know this change: "
-                 "upgrade it"
-               : "has another file, or runs a later version whose change this host may not know: "
-                 "upgrade this host";
+    if (member->release < daemon->release) {
+        return "has another file, or runs an earlier version that may not know this change: "
+               "upgrade it";
+    }
+    return "has another file, or runs a later version whose change this host may not know: "
+           "upgrade this host";
 }
 
 bool daemon_member_state(const struct daemon *daemon, const char *name,
@@ -45,22 +47,34 @@ bool daemon_member_state(const struct daemon *daemon, const char *name,
 
 bool daemon_declare_dead(struct daemon *daemon, uint64_t hash) {
     struct member *member = daemon_member(daemon, hash);
+
     if (member == NULL || !core_declare_dead(daemon->core, daemon->now, hash)) {
         return false;
     }
+
     member->declared_dead = daemon->now;
     return true;
 }
 
-/* Rule 27. */
-void daemon_repeat_dead_declarations(struct daemon *daemon) {
+static bool was_recently_declared_dead(const struct daemon *daemon, const struct member *member) {
     enum { RECENT_MS = 60000 };
+
+    return member->declared_dead != 0 && daemon->now <= member->declared_dead + RECENT_MS;
+}
+
+/* Rule 27: if another change commits first, the node that took a declaration repeats it when the
+ * member's removal is proposed, within a minute. */
+void daemon_repeat_dead_declarations(struct daemon *daemon) {
     daemon_each_member(daemon, member) {
         struct core_member_state state;
-        if (member->declared_dead != 0 && daemon->now <= member->declared_dead + RECENT_MS &&
-            core_config_state(daemon->core).pending_digest != 0 &&
-            core_member_state(daemon->core, member->hash, &state) && !state.pending &&
-            !state.vouched_dead && state.received < member->declared_dead) {
+        const bool may_repeat = was_recently_declared_dead(daemon, member) &&
+                                core_config_state(daemon->core).pending_digest != 0;
+        if (!may_repeat || !core_member_state(daemon->core, member->hash, &state)) {
+            continue;
+        }
+
+        /* The proposal removes the member, which has sent nothing since it was declared dead. */
+        if (!state.pending && !state.vouched_dead && state.received < member->declared_dead) {
             (void)core_declare_dead(daemon->core, daemon->now, member->hash);
         }
     }
@@ -69,13 +83,19 @@ void daemon_repeat_dead_declarations(struct daemon *daemon) {
 bool daemon_member_config_digest(const struct daemon *daemon, const struct member *member,
                                  uint64_t *out) {
     struct core_member_state state = {0};
+
     if (member == NULL) {
         return false;
     }
+
     (void)core_member_state(daemon->core, member->hash, &state);
-    *out = member->self          ? daemon_latest_config(daemon)->digest
-           : state.proposed != 0 ? state.proposed
-                                 : state.epoch_digest;
+    if (member->self) {
+        *out = daemon_latest_config(daemon)->digest;
+    } else if (state.proposed != 0) {
+        *out = state.proposed;
+    } else {
+        *out = state.epoch_digest;
+    }
     return member->self || daemon_has_recent_contact(daemon, &state);
 }
 
@@ -90,6 +110,7 @@ static void remove_member(struct daemon *daemon, struct member *member) {
     if (!member->self) {
         net_remove_member(daemon->net, member->net);
     }
+
     wire_decoder_destroy(member->decoder);
     json_decref(member->report);
     mail_reports_clear(&member->mail);
@@ -97,41 +118,48 @@ static void remove_member(struct daemon *daemon, struct member *member) {
     *member = (struct member){0};
 }
 
+/* Give a member the first free entry, and connect to it, unless it has an entry already. */
 static int add_member(struct daemon *daemon, const struct conf_member *entry, char *error,
                       size_t error_size) {
     uint64_t hash = name_hash_text(entry->name);
-    uint32_t i = 0;
+    uint32_t place = 0;
+
     if (daemon_member(daemon, hash) != NULL) {
         return 0;
     }
-    while (i < CORE_MEMBERS_MAX && daemon->member[i].hash != 0) {
-        i++;
+
+    while (place < CORE_MEMBERS_MAX && daemon->member[place].hash != 0) {
+        place++;
     }
-    if (i == CORE_MEMBERS_MAX) {
+    if (place == CORE_MEMBERS_MAX) {
         return text_format_error(error, error_size, "member %s: more than %d members at once",
                                  entry->name, CORE_MEMBERS_MAX);
     }
-    struct member new = {
-        .hash = hash, .self = hash == daemon->self, .place = i, .added = daemon->now};
-    if (!new.self) {
-        new.decoder = wire_decoder_create(daemon->conf->cluster, entry->name, daemon->self);
-        if (new.decoder == NULL) {
+
+    struct member member = {
+        .hash = hash, .self = hash == daemon->self, .place = place, .added = daemon->now};
+    if (!member.self) {
+        member.decoder = wire_decoder_create(daemon->conf->cluster, entry->name, daemon->self);
+        if (member.decoder == NULL) {
             return text_format_error(error, error_size, "out of memory");
         }
-        if (net_add_member(daemon->net, entry, &new.net, error, error_size) != 0) {
-            wire_decoder_destroy(new.decoder);
+        if (net_add_member(daemon->net, entry, &member.net, error, error_size) != 0) {
+            wire_decoder_destroy(member.decoder);
             return -1;
         }
     }
-    (void)snprintf(new.name, sizeof new.name, "%s", entry->name);
-    (void)snprintf(new.url, sizeof new.url, "%s", entry->url);
-    daemon->member[i] = new;
+
+    (void)snprintf(member.name, sizeof member.name, "%s", entry->name);
+    (void)snprintf(member.url, sizeof member.url, "%s", entry->url);
+    daemon->member[place] = member;
     return 0;
 }
 
+/* Add all members that can be added. @return 0; -1: error is about the last one that failed */
 static int add_members(struct daemon *daemon, const struct conf *conf, char *error,
                        size_t error_size) {
     int result = 0;
+
     for (uint32_t i = 0; conf != NULL && i < conf->members; i++) {
         if (add_member(daemon, &conf->member[i], error, error_size) != 0) {
             result = -1;
@@ -142,20 +170,22 @@ static int add_members(struct daemon *daemon, const struct conf *conf, char *err
 
 int daemon_sync_member_connections(struct daemon *daemon, char *error, size_t error_size) {
     const struct conf *committed = daemon->configs.committed.conf;
+
     daemon_each_member(daemon, member) {
         const struct conf_member *entry = find_member_config(daemon, member->name);
         if (entry == NULL || strcmp(entry->url, member->url) != 0) {
             remove_member(daemon, member);
         }
     }
-    /* The pending one may have newer addresses. */
-    int then = add_members(daemon, daemon->configs.pending.conf, error, error_size);
-    int now = add_members(daemon, committed, error, error_size);
+
+    /* Begin with the pending configuration, because it may have newer addresses. */
+    const int pending_result = add_members(daemon, daemon->configs.pending.conf, error, error_size);
+    const int committed_result = add_members(daemon, committed, error, error_size);
     daemon_each_member(daemon, member) {
         const struct conf_member *entry = conf_member_find(committed, member->name);
         member->position = entry != NULL ? (int32_t)(entry - committed->member) : -1;
     }
-    return now != 0 ? now : then;
+    return committed_result != 0 ? committed_result : pending_result;
 }
 
 static int publish_encoded_message(void *context, const uint8_t *bytes, size_t size) {
@@ -163,9 +193,10 @@ static int publish_encoded_message(void *context, const uint8_t *bytes, size_t s
 }
 
 void daemon_broadcast_to_members(struct daemon *daemon, const struct wire_message *message) {
-    if (wire_encode(&daemon->encoder, message, &daemon->names, publish_encoded_message,
-                    daemon->net) != 0 &&
-        log_rate_limit_allows_event(&daemon->send_rate, daemon->now, COMPLAIN_MS)) {
+    const int result = wire_encode(&daemon->encoder, message, &daemon->names,
+                                   publish_encoded_message, daemon->net);
+
+    if (result != 0 && log_rate_limit_allows_event(&daemon->send_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "message_not_sent", "kind",
                   log_format_int(message->kind).text, "reason",
                   "too large for one message, or out of memory", "suppressed",
