@@ -1,57 +1,83 @@
 /* SPDX-License-Identifier: MIT */
+/* Scan the quotas in batches, and tell the core each one of which this node has used more than its
+ * base share. report.h says why. */
 #include <string.h>
 
 #include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/internal.h"
 
-/* Usage expires, so a list that was too long may fit later, and assumed usage ends. */
-enum { AGAIN_MS = 600000 };
+/* Repeat an incomplete pass after this time. Usage expires, so a list that was too long may fit by
+ * then, and assumed usage may have ended. */
+enum { REPEAT_MS = 600000 };
+
+static bool is_above_base_share(const struct control_rate *rate) {
+    if (rate->local || rate->observed || rate->base_share < 0) {
+        return false;
+    }
+    return rate->stored.in_use > (uint32_t)rate->base_share;
+}
 
 static int report_if_above_base_share(const struct control_rate *rate, void *arg) {
     struct daemon *daemon = arg;
     struct quota_list *list = &daemon->quota_report.list;
     struct control_counter counter;
-    if (!rate->local && !rate->observed && rate->base_share >= 0 &&
-        rate->stored.in_use > (uint32_t)rate->base_share &&
-        control_counter_read(daemon->control, rate->index, &counter) == SLOTSHARE_OK &&
-        quota_list_admits_counter(list, daemon, &counter) &&
-        !daemon_pass_counter_to_core(daemon, &counter)) {
+
+    if (!is_above_base_share(rate)) {
+        return 0;
+    }
+    if (control_counter_read(daemon->control, rate->index, &counter) != SLOTSHARE_OK) {
+        return 0;
+    }
+    if (!quota_list_admits_counter(list, daemon, &counter)) {
+        return 0;
+    }
+
+    if (!daemon_pass_counter_to_core(daemon, &counter)) {
         list->omits = CORE_OMITS_ANY;
     }
     return 0;
 }
 
+/* Read the counters that the core watches once more, and tell it that the report is complete. */
 static void finish_quota_scan(struct daemon *daemon) {
     struct quota_report *report = &daemon->quota_report;
     const uint32_t *keys;
     const uint32_t count = core_watched_counters(daemon->core, &keys);
+
     memcpy(daemon->watched, keys, count * sizeof *keys);
     for (uint32_t i = 0; i < count; i++) {
         (void)daemon_read_counter(daemon, daemon->watched[i]);
         daemon_perform_actions(daemon);
     }
+
     report->omits = report->list.omits;
-    const bool lost = checkpoint_assumes_base_shares(daemon);
-    report->again = report->omits != CORE_OMITS_NOTHING || lost ? daemon->now + AGAIN_MS : 0;
+    const bool has_lost_state = checkpoint_assumes_base_shares(daemon);
+    const bool is_incomplete = report->omits != CORE_OMITS_NOTHING || has_lost_state;
+    report->again = is_incomplete ? daemon->now + REPEAT_MS : 0;
+
     if (report->epoch == daemon->configs.epoch) {
-        core_report_quotas_read(daemon->core, lost ? &daemon->checkpoint.assumed.holders : NULL,
-                                report->omits);
+        const struct share_holders *holders =
+            has_lost_state ? &daemon->checkpoint.assumed.holders : NULL;
+        core_report_quotas_read(daemon->core, holders, report->omits);
     }
 }
 
-/* A counter that was read can rise above its base share only by a grant, so reading `most` of them
- * at a time is enough. */
-static void continue_quota_scan(struct daemon *daemon, uint32_t most) {
+/* A counter that was read can rise above its base share only by a grant, so reading `batch_size` of
+ * them at a time is enough. */
+static void continue_quota_scan(struct daemon *daemon, uint32_t batch_size) {
     struct quota_report *report = &daemon->quota_report;
+
     if (report->epoch != daemon->configs.epoch ||
         (report->again != 0 && daemon->now >= report->again)) {
         *report = (struct quota_report){
             .epoch = daemon->configs.epoch, .reads = true, .omits = report->omits};
     }
+
     if (!report->reads) {
         return;
     }
-    report->next = control_visit_quota_batch(daemon->control, report->next, most, false,
+
+    report->next = control_visit_quota_batch(daemon->control, report->next, batch_size, false,
                                              report_if_above_base_share, daemon);
     report->reads = report->next != UINT32_MAX;
     daemon_perform_actions(daemon);

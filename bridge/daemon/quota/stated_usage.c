@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Replace the usage of a quota by the number that an operator has stated with `slotshare quota
+ * set-used`, on a single host or in a whole cluster. */
 #include "bridge/daemon/quota/stated_usage.h"
 
 #include <string.h>
@@ -10,8 +12,9 @@
 #include "shm/monitor/bridge_reply.h"
 
 enum {
-    SEND_MS = 200,
-    SHOWN_MS = 2500, /* until usage gossip has told all workers the new sum */
+    RESEND_MS = 200,      /* the interval at which a statement is repeated */
+    GOSSIP_MS = 2500,     /* until usage gossip has told all workers the new sum */
+    FIRST_RELEASE = 4000, /* 0.4.0, the first version that knows statements */
 };
 
 static bool find_quota(const struct daemon *daemon, const char *counter,
@@ -19,6 +22,7 @@ static bool find_quota(const struct daemon *daemon, const char *counter,
     if (!daemon->serving) {
         return false;
     }
+
     const struct ruleset rules = control_rules(daemon->control);
     return ruleset_resolve_counter(&rules, counter, out) == SLOTSHARE_OK &&
            out->seconds > CONF_SECONDS_STORED;
@@ -26,15 +30,17 @@ static bool find_quota(const struct daemon *daemon, const char *counter,
 
 /* ---- what is set aside ---- */
 
-/* The newest entry is the first. */
+/* Put the stated counter at the front of the recent ones. It replaces its earlier entry, or else
+ * the oldest one. */
 static void remember_counter(struct daemon *daemon, uint32_t seconds) {
     struct stated_usage *stated = &daemon->stated;
     const uint64_t hash = name_hash_text(stated->counter);
-    size_t at = 0;
-    while (at < CONTROL_STATEMENTS - 1 && stated->recent[at].hash != hash) {
-        at++;
+    size_t replaced = 0;
+
+    while (replaced < CONTROL_STATEMENTS - 1 && stated->recent[replaced].hash != hash) {
+        replaced++;
     }
-    memmove(&stated->recent[1], &stated->recent[0], at * sizeof *stated->recent);
+    memmove(&stated->recent[1], &stated->recent[0], replaced * sizeof *stated->recent);
     stated->recent[0] =
         (struct stated_counter){.hash = hash,
                                 .at = daemon->now,
@@ -44,34 +50,53 @@ static void remember_counter(struct daemon *daemon, uint32_t seconds) {
 }
 
 uint64_t stated_usage_released_at(const struct daemon *daemon, const char *counter) {
-    const struct stated_counter *one =
+    const struct stated_counter *entry =
         stated_usage_find(&daemon->stated, counter, daemon->persistent.term.number, daemon->now);
-    return one != NULL && one->released && one->epoch == daemon->configs.epoch ? one->at : 0;
+
+    if (entry == NULL || !entry->released || entry->epoch != daemon->configs.epoch) {
+        return 0;
+    }
+    return entry->at;
 }
 
-/* Name the counter of a quota. @return false: it has one for each of many names */
+/* Name the counter of a quota. @return false: the quota has a counter for each of many names */
 static bool name_sole_counter_of_quota(const struct conf_limit *limit,
                                        char out[SLOTSHARE_COUNTER_MAX + 1]) {
-    const int names = (limit->scope != SLOTSHARE_SCOPE_LIMIT && limit->binding[0] != '\0') +
-                      (limit->name[0] != '\0');
+    const bool names_binding = limit->scope != SLOTSHARE_SCOPE_LIMIT && limit->binding[0] != '\0';
+    int fixed_parts = names_binding ? 1 : 0;
+
+    if (limit->name[0] != '\0') {
+        fixed_parts++;
+    }
+
     counter_name_of_section(limit->scope, limit->binding, limit->name, limit->option, out);
-    return !limit->each && __builtin_popcount(limit->parts) == names;
+    return !limit->each && __builtin_popcount(limit->parts) == fixed_parts;
 }
 
 bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, bool released) {
     const struct conf *conf =
         daemon->conf->clustered ? daemon->configs.committed.conf : daemon->conf;
+
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
         char counter[SLOTSHARE_COUNTER_MAX + 1];
-        if (limit->seconds <= CONF_SECONDS_STORED ||
-            (released && conf_is_per_node(limit->option))) {
+
+        if (limit->seconds <= CONF_SECONDS_STORED) {
+            continue; /* not a quota */
+        }
+        if (released && conf_is_per_node(limit->option)) {
             continue;
         }
-        if ((!name_sole_counter_of_quota(limit, counter) &&
-             limit->scope != SLOTSHARE_SCOPE_LIMIT) ||
-            !control_usage_was_stated_since(&daemon->checkpoint.assumed, counter, since) ||
-            (released && stated_usage_released_at(daemon, counter) == 0)) {
+
+        /* Only a [limit] can be stated for all of its counters at once. */
+        const bool has_one_counter = name_sole_counter_of_quota(limit, counter);
+        if (!has_one_counter && limit->scope != SLOTSHARE_SCOPE_LIMIT) {
+            return false;
+        }
+        if (!control_usage_was_stated_since(&daemon->checkpoint.assumed, counter, since)) {
+            return false;
+        }
+        if (released && stated_usage_released_at(daemon, counter) == 0) {
             return false;
         }
     }
@@ -80,16 +105,19 @@ bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, 
 
 /* ---- the count of this host ---- */
 
-/* Do as control_rate_correct_usage(), and have the result stored. @return the count before; -1:
- * failed */
+/* Lower the usage of a quota by `reduction`, but count at least `minimum`, and have the result
+ * stored.
+ * @return the usage before; -1: it has failed */
 static int32_t set_quota_count_and_checkpoint(struct daemon *daemon, const char *counter,
-                                              int32_t less, int32_t least) {
+                                              int32_t reduction, int32_t minimum) {
     uint32_t index;
     const int32_t before =
-        control_rate_correct_usage(daemon->control, counter, less, least, &index);
+        control_rate_correct_usage(daemon->control, counter, reduction, minimum, &index);
+
     if (before < 0) {
         return -1;
     }
+
     control_record_stated_usage(&daemon->checkpoint.assumed, name_hash_text(counter),
                                 (int64_t)control_now());
     control_set_assumed_usage(daemon->control, &daemon->checkpoint.assumed);
@@ -110,11 +138,13 @@ static void log_stated_usage(const struct daemon *daemon, int32_t before) {
 static bool set_usage_on_single_host(struct daemon *daemon, const struct ruleset_match *quota,
                                      uint64_t id, int32_t used) {
     struct stated_usage *stated = &daemon->stated;
+
     checkpoint_assume_unknown_usage(daemon, quota->seconds);
     const int32_t before = set_quota_count_and_checkpoint(daemon, quota->counter, INT32_MAX, used);
     if (before < 0) {
         return false;
     }
+
     memcpy(stated->counter, quota->counter, sizeof stated->counter);
     stated->statement = (struct statement){.stage = STATEMENT_STORING, .id = id, .used = used};
     stated->awaited = 0;
@@ -136,12 +166,19 @@ static void finish_once_checkpoint_is_stored(struct daemon *daemon) {
 
 /* ---- all counters of a [limit] ---- */
 
+/* Return whether this is a quota of a [limit] section, with counters for several names. */
+static bool is_limit_quota_with_parts(const struct conf_limit *limit) {
+    return limit->scope == SLOTSHARE_SCOPE_LIMIT && limit->parts != 0 &&
+           limit->seconds > CONF_SECONDS_STORED;
+}
+
 /* Return the shortest window of the quotas in "limit:NAME"; 0: it has none, or this is another
  * name. */
 static uint32_t window_of_whole_limit(const struct daemon *daemon, const char *name) {
     static const char prefix[] = "limit:";
     struct conf *conf = NULL;
     uint32_t shortest = 0;
+
     if (!daemon->serving || strncmp(name, prefix, strlen(prefix)) != 0) {
         return 0;
     }
@@ -150,10 +187,11 @@ static uint32_t window_of_whole_limit(const struct daemon *daemon, const char *n
     (void)ruleset_decompile(&rules, &conf);
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        if (limit->scope == SLOTSHARE_SCOPE_LIMIT && limit->parts != 0 &&
-            limit->seconds > CONF_SECONDS_STORED &&
-            strcmp(limit->binding, name + strlen(prefix)) == 0 &&
-            (shortest == 0 || limit->seconds < shortest)) {
+        if (!is_limit_quota_with_parts(limit) ||
+            strcmp(limit->binding, name + strlen(prefix)) != 0) {
+            continue;
+        }
+        if (shortest == 0 || limit->seconds < shortest) {
             shortest = limit->seconds;
         }
     }
@@ -169,18 +207,26 @@ static int drop_assumed_usage_of_counter(const struct control_rate *rate, void *
     uint32_t index;
 
     (void)snprintf(name, sizeof name, "%s", rate->name);
-    if (strncmp(name, daemon->stated.counter, length) == 0 && name[length] == ',' &&
-        control_read_assumed_usage(daemon->control, name, &counter) && counter.assumed.count > 0) {
+    const bool is_of_stated_limit =
+        strncmp(name, daemon->stated.counter, length) == 0 && name[length] == ',';
+    if (!is_of_stated_limit) {
+        return 0;
+    }
+
+    if (control_read_assumed_usage(daemon->control, name, &counter) && counter.assumed.count > 0) {
         (void)control_rate_correct_usage(daemon->control, name, counter.assumed.count, 0, &index);
     }
     return 0;
 }
 
-/* To the other members, this looks as if that usage had left the window. @return false: refused */
-static bool drop_assumed_usage_of_limit(struct daemon *daemon, const struct ruleset_match *whole,
-                                        uint64_t id, int32_t used, json_t *reply) {
+/* Drop the usage that this host assumes for all counters of a [limit]. To the other members, this
+ * looks as if that usage had left the window. @return false: refused */
+static bool drop_assumed_usage_of_limit(struct daemon *daemon,
+                                        const struct ruleset_match *whole_limit, uint64_t id,
+                                        int32_t used, json_t *reply) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct stated_usage *stated = &daemon->stated;
+
     if (used != 0) {
         admin_add_error_to_reply(reply, "of a whole limit, only 0 can be stated. For another "
                                         "number, name a counter as 'slotshare explain' does");
@@ -192,7 +238,7 @@ static bool drop_assumed_usage_of_limit(struct daemon *daemon, const struct rule
         return false;
     }
 
-    checkpoint_assume_unknown_usage(daemon, whole->seconds);
+    checkpoint_assume_unknown_usage(daemon, whole_limit->seconds);
     if (!checkpoint->assumed.base_shares && checkpoint->assumed.crashes == 0) {
         admin_add_error_to_reply(
             reply,
@@ -200,31 +246,39 @@ static bool drop_assumed_usage_of_limit(struct daemon *daemon, const struct rule
         return false;
     }
 
-    memcpy(stated->counter, whole->counter, sizeof stated->counter);
+    memcpy(stated->counter, whole_limit->counter, sizeof stated->counter);
     stated->statement = (struct statement){.stage = STATEMENT_STORING, .id = id};
     stated->awaited = 0;
+
     checkpoint_count_assumed_usage(daemon);
-    control_record_stated_usage(&checkpoint->assumed, name_hash_text(whole->counter),
+    control_record_stated_usage(&checkpoint->assumed, name_hash_text(whole_limit->counter),
                                 (int64_t)control_now());
     control_set_assumed_usage(daemon->control, &checkpoint->assumed);
     control_each_quota(daemon->control, drop_assumed_usage_of_counter, daemon);
-    checkpoint->stale = checkpoint->dirty = true;
+
+    checkpoint->dirty = true;
+    checkpoint->stale = true;
     return true;
 }
 
 /* ---- a quota of the cluster ---- */
 
+/* Take part in a statement, and count at least the stated number here until it is divided.
+ * @return false: there is no room for the counter */
 static bool join_usage_statement(struct daemon *daemon, const struct ruleset_match *quota,
                                  const struct statement_message *message) {
     struct stated_usage *stated = &daemon->stated;
     uint32_t key;
+
     if (!counter_ids_find(daemon->keys, daemon->now, quota->counter, quota->limit, &key)) {
         return false;
     }
+
     const int32_t before = set_quota_count_and_checkpoint(daemon, quota->counter, 0, message->used);
     if (before < 0) {
         return false;
     }
+
     memcpy(stated->counter, quota->counter, sizeof stated->counter);
     statement_begin(&stated->statement, daemon->core, daemon->now, key, message, before);
     remember_counter(daemon, quota->seconds);
@@ -238,6 +292,7 @@ void stated_usage_receive(struct daemon *daemon, const struct member *from,
                           const struct statement_message *message) {
     struct statement *statement = &daemon->stated.statement;
     struct ruleset_match quota;
+
     if (statement_refusal_reason(statement, daemon->core, daemon->now, message) == NULL &&
         find_quota(daemon, message->counter, &quota)) {
         (void)join_usage_statement(daemon, &quota, message);
@@ -248,15 +303,18 @@ void stated_usage_receive(struct daemon *daemon, const struct member *from,
 static void advance_cluster_usage_statement(struct daemon *daemon) {
     struct stated_usage *stated = &daemon->stated;
     struct statement *statement = &stated->statement;
-    uint32_t key; /* asking for it keeps it assigned */
+    uint32_t key;
+
+    /* Looking the key up keeps it from being freed as unused. */
     (void)counter_ids_find(daemon->keys, daemon->now, stated->counter, -1, &key);
     if (!daemon->checkpoint.dirty) {
         statement_on_count_stored(statement, daemon->core);
     }
+
     stated->awaited = statement_awaited_member(statement);
-    const int32_t less = statement_tick(statement, daemon->core, daemon->now);
+    const int32_t reduction = statement_tick(statement, daemon->core, daemon->now);
     if (statement->stage == STATEMENT_DONE) {
-        (void)set_quota_count_and_checkpoint(daemon, stated->counter, less, statement->part);
+        (void)set_quota_count_and_checkpoint(daemon, stated->counter, reduction, statement->part);
         stated->recent[0].released = statement->set_aside == 0;
         stated->send_next = 0;
     } else if (statement->stage == STATEMENT_FAILED) {
@@ -265,6 +323,7 @@ static void advance_cluster_usage_statement(struct daemon *daemon) {
                   stated->awaited != 0 ? daemon_member_name(daemon, stated->awaited) : NULL, "note",
                   "this member counts all of the stated number. Repeat the command", NULL);
     }
+
     (void)daemon_read_counter(daemon, statement->key);
     daemon_perform_actions(daemon);
 }
@@ -272,12 +331,14 @@ static void advance_cluster_usage_statement(struct daemon *daemon) {
 void stated_usage_tick(struct daemon *daemon) {
     struct stated_usage *stated = &daemon->stated;
     const struct statement *statement = &stated->statement;
+
     if (is_single_host_statement(statement)) {
         if (statement_is_in_progress(statement)) {
             finish_once_checkpoint_is_stored(daemon);
         }
         return;
     }
+
     if (statement_is_in_progress(statement)) {
         advance_cluster_usage_statement(daemon);
     }
@@ -287,7 +348,7 @@ void stated_usage_tick(struct daemon *daemon) {
                                        .statement = statement_message(statement)};
         message.statement.counter = stated->counter;
         daemon_broadcast_to_members(daemon, &message);
-        stated->send_next = daemon->now + SEND_MS;
+        stated->send_next = daemon->now + RESEND_MS;
     }
 }
 
@@ -303,20 +364,23 @@ static bool check_cluster_accepts_statement(const struct daemon *daemon,
                    "down, or remove one that will not return: slotshare member remove NAME --dead");
         return false;
     }
+
     daemon_each_member(daemon, member) {
-        if (member_version_is_below(member, 4000)) {
+        if (member_version_is_below(member, FIRST_RELEASE)) {
             admin_add_error_to_reply(reply, "%s has a version before 0.4.0: upgrade it first",
                                      member->name);
             return false;
         }
     }
+
     const char *why =
         statement_refusal_reason(&daemon->stated.statement, daemon->core, daemon->now, message);
     if (why != NULL) {
         admin_add_error_to_reply(
             reply, "%s, so nothing is changed. See 'slotshare status', and try again", why);
+        return false;
     }
-    return why == NULL;
+    return true;
 }
 
 /* @return false: refused */
@@ -325,11 +389,13 @@ static bool begin_usage_statement(struct daemon *daemon, const struct ruleset_ma
     uint64_t taker[CORE_MEMBERS_MAX];
     struct statement_message message;
     bool begun = false;
+
     if (statement_is_in_progress(&daemon->stated.statement)) {
         admin_add_error_to_reply(reply,
                                  "another such command is under way: try again in some seconds");
         return false;
     }
+
     if (!daemon->conf->clustered || conf_is_per_node(quota->option)) {
         begun = set_usage_on_single_host(daemon, quota, id, used);
     } else {
@@ -341,6 +407,7 @@ static bool begin_usage_statement(struct daemon *daemon, const struct ruleset_ma
         }
         begun = join_usage_statement(daemon, quota, &message);
     }
+
     if (!begun) {
         admin_add_error_to_reply(
             reply, "%s: there is no room for this counter. See 'slotshare status'", quota->counter);
@@ -348,24 +415,28 @@ static bool begin_usage_statement(struct daemon *daemon, const struct ruleset_ma
     return begun;
 }
 
-/* A higher limit can be in use before its commit. */
+/* Return the limit that applies to a quota now. A higher one can be in use before its commit. */
 static int32_t limit_in_use(const struct daemon *daemon, const struct ruleset_match *quota) {
     const struct ruleset pending = control_pending_rules(daemon->control);
     struct ruleset_match next;
-    if (daemon->core != NULL && core_config_state(daemon->core).raised && pending.size != 0 &&
-        ruleset_resolve_counter(&pending, quota->counter, &next) == SLOTSHARE_OK) {
-        return next.limit;
+
+    if (daemon->core == NULL || !core_config_state(daemon->core).raised || pending.size == 0) {
+        return quota->limit;
     }
-    return quota->limit;
+    if (ruleset_resolve_counter(&pending, quota->counter, &next) != SLOTSHARE_OK) {
+        return quota->limit;
+    }
+    return next.limit;
 }
 
 void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, json_t *reply) {
     const char *counter = field_text(request, "counter");
     const int64_t used = field_number(request, "used");
     struct ruleset_match quota = {.seconds = window_of_whole_limit(daemon, counter)};
-    const bool is_whole = quota.seconds != 0;
+    const bool is_whole_limit = quota.seconds != 0;
     struct conf_note note;
-    if (is_whole) {
+
+    if (is_whole_limit) {
         (void)snprintf(quota.counter, sizeof quota.counter, "%s", counter);
     } else if (!find_quota(daemon, counter, &quota)) {
         admin_add_error_to_reply(
@@ -379,17 +450,21 @@ void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, jso
         admin_add_error_to_reply(reply, "the number must be from 0 to %d", CONF_LIMIT_MAX);
         return;
     }
-    checkpoint_tick(daemon); /* a quota that is new has no stored usage before that */
-    const uint64_t id = (control_incarnation(daemon->control) ^ daemon->now << 1) | 1;
+
+    /* A new quota has no stored usage until the checkpoint has had a turn. */
+    checkpoint_tick(daemon);
+    const uint64_t id = (control_incarnation(daemon->control) ^ (daemon->now << 1)) | 1;
     bool is_begun;
-    if (is_whole) {
+    if (is_whole_limit) {
         is_begun = drop_assumed_usage_of_limit(daemon, &quota, id, (int32_t)used, reply);
     } else {
         is_begun = begin_usage_statement(daemon, &quota, id, (int32_t)used, reply);
     }
+
     if (!is_begun) {
         return;
     }
+
     conf_set_user_and_reason(&note, field_text(request, "user"), field_text(request, "reason"));
     daemon_audit_stated_usage(daemon, &quota, (int32_t)used, &note);
     set_field(reply, "id", json_string(text_hex(id).text));
@@ -401,20 +476,22 @@ void stated_usage_answer_result(struct daemon *daemon, const json_t *request, js
     const struct statement *statement = &stated->statement;
     const char *state = "failed";
     uint64_t awaited = stated->awaited;
+
     if (!field_equals(request, "id", text_hex(statement->id).text)) {
-        awaited = 0; /* of an earlier bridge, or replaced */
+        awaited = 0; /* the statement was one of an earlier bridge, or has been replaced */
     } else if (statement_is_in_progress(statement)) {
         state = "running";
     } else if (statement->stage == STATEMENT_DONE) {
         awaited = statement_awaited_member(statement);
         if (awaited == 0) {
-            state = is_single_host_statement(statement) || daemon->now > statement->ended + SHOWN_MS
-                        ? "done"
-                        : "running";
+            const bool workers_know =
+                is_single_host_statement(statement) || daemon->now > statement->ended + GOSSIP_MS;
+            state = workers_know ? "done" : "running";
         } else if (statement_needs_resending(statement, daemon->core, daemon->now)) {
             state = "running";
         }
     }
+
     set_field(reply, "state", json_string(state));
     set_field(reply, "set_aside", json_integer(statement->set_aside));
     if (awaited != 0) {

@@ -1,70 +1,96 @@
 /* SPDX-License-Identifier: MIT */
+/* Parse and write the line that holds the usage of one quota. usage_line.h has the format. */
 #include "bridge/daemon/quota/usage_line.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/macros.h"
+
 enum { ANNOTATION_VERSION = 1 };
 
-/* Parse digits, and cut the number to `most`. @return false: there are none */
-static bool parse_number(const char **at, uint64_t most, uint64_t *out) {
+/* The parsers advance *cursor past what they have read. */
+
+/* Parse digits, and limit the number to `max`. @return false: there are none */
+static bool parse_number(const char **cursor, uint64_t max, uint64_t *out) {
     char *end = NULL;
-    if (**at < '0' || **at > '9') {
+
+    if (**cursor < '0' || **cursor > '9') {
         return false;
     }
-    *out = strtoull(*at, &end, 10);
-    *out = *out < most ? *out : most;
-    *at = end;
+
+    *out = strtoull(*cursor, &end, 10);
+    *out = MIN(*out, max);
+    *cursor = end;
     return true;
 }
 
-/* Parse the "N:MS" after the character at *at. */
-static bool parse_age(const char **at, uint32_t most, uint32_t *count, uint64_t *ms) {
-    uint64_t number = 0;
-    (*at)++;
-    const bool good =
-        parse_number(at, most, &number) && *(*at)++ == ':' && parse_number(at, UINT32_MAX, ms);
-    *count = (uint32_t)number;
-    return good;
+/* Consume one character, and return whether it is a colon. */
+static bool parse_colon(const char **cursor) {
+    const char *character = *cursor;
+
+    (*cursor)++;
+    return *character == ':';
 }
 
-/* Parse the annotation at *at. It only serves monitoring, so one that this version does not
- * understand is skipped, and the usage still counts. */
-static void parse_assumptions(const char **at, struct control_usage *usage) {
-    const char *text = *at + 1;
+/* Skip one separator, and parse the "N:MS" after it. */
+static bool parse_age(const char **cursor, uint32_t max_count, uint32_t *count, uint64_t *ms) {
     uint64_t number = 0;
-    bool good = parse_number(&text, UINT32_MAX, &number) && number == ANNOTATION_VERSION;
-    while (good && *text == ',' && usage->assumptions < CONTROL_ASSUMPTIONS) {
+
+    (*cursor)++;
+    const bool ok = parse_number(cursor, max_count, &number) && parse_colon(cursor) &&
+                    parse_number(cursor, UINT32_MAX, ms);
+    *count = (uint32_t)number;
+    return ok;
+}
+
+/* Parse an annotation, "~1,N:MS:C,...". It only serves monitoring, so one that this version does
+ * not understand is skipped, and the usage still counts. */
+static void parse_assumptions(const char **cursor, struct control_usage *usage) {
+    const char *text = *cursor + 1;
+    uint64_t number = 0;
+
+    bool ok = parse_number(&text, UINT32_MAX, &number) && number == ANNOTATION_VERSION;
+    while (ok && *text == ',' && usage->assumptions < CONTROL_ASSUMPTIONS) {
         struct control_assumption *part = &usage->assumed[usage->assumptions++];
-        good = parse_age(&text, usage->count, &part->count, &part->ms) && *text++ == ':' &&
-               parse_number(&text, CONTROL_CAUSES - 1, &number);
+        ok = parse_age(&text, usage->count, &part->count, &part->ms) && parse_colon(&text) &&
+             parse_number(&text, CONTROL_CAUSES - 1, &number);
         part->cause = (uint32_t)number;
     }
-    *at = strchrnul(*at, ' ');
-    usage->assumptions = good && text == *at ? usage->assumptions : 0;
+
+    /* The annotation is valid only if it was read up to the space before the name. */
+    *cursor = strchrnul(*cursor, ' ');
+    if (!ok || text != *cursor) {
+        usage->assumptions = 0;
+    }
 }
 
 bool usage_line_parse(const char *text, struct usage_line *out) {
     struct control_usage *usage = &out->usage;
     uint64_t number = 0;
+
     if (!parse_number(&text, CONF_LIMIT_MAX, &number)) {
         return false;
     }
+
     usage->count = (uint32_t)number;
-    usage->ages = usage->assumptions = 0;
+    usage->assumptions = 0;
+    usage->ages = 0;
     while (*text == '@' && usage->ages < RATE_TIMESTAMPS) {
         struct rate_age *age = &usage->age[usage->ages++];
         if (!parse_age(&text, usage->count, &age->count, &age->ms)) {
             return false;
         }
     }
+
     if (*text == '~') {
         parse_assumptions(&text, usage);
     }
     if (*text != ' ' && *text != '+') {
         return false;
     }
+
     out->later = *text == '+';
     usage->name = text + 1;
     return *usage->name != '\0';
@@ -72,6 +98,7 @@ bool usage_line_parse(const char *text, struct usage_line *out) {
 
 void usage_line_write(FILE *out, const struct usage_line *line) {
     const struct control_usage *usage = &line->usage;
+
     (void)fprintf(out, "%u", usage->count);
     for (uint32_t i = 0; i < usage->ages; i++) {
         (void)fprintf(out, "@%u:%" PRIu64, usage->age[i].count, usage->age[i].ms);
