@@ -13,6 +13,8 @@
 #include "bridge/daemon/driver/notes.h"
 #include "bridge/daemon/driver/throttle_ceiling.h"
 
+enum { FREQUENT_LOG_MS = 1000 }; /* minimum interval of log lines about frequent events */
+
 /* ---- what the core is told of a quota that an operator has stated: see statement_tick() ---- */
 
 static int32_t subtract_usage_hidden_from_core(const struct daemon *daemon, uint32_t key,
@@ -22,10 +24,18 @@ static int32_t subtract_usage_hidden_from_core(const struct daemon *daemon, uint
     return count > hidden ? count - hidden : 0;
 }
 
+static bool was_stated_in_this_term(const struct daemon *daemon, uint32_t key) {
+    const char *name = counter_ids_name(daemon->keys, key);
+
+    return stated_usage_find(&daemon->stated, name, daemon->persistent.term.number, daemon->now) !=
+           NULL;
+}
+
+/* The coordinator keeps the account of a stated quota as under a throttle, so such a quota gets a
+ * throttle that lowers nothing. limit: -1: the counter is not throttled */
 static void pass_throttle_to_core(struct daemon *daemon, uint32_t key, int32_t limit) {
     if (limit < 0 && core_is_coordinator(daemon->core, daemon->now) &&
-        stated_usage_find(&daemon->stated, counter_ids_name(daemon->keys, key),
-                          daemon->persistent.term.number, daemon->now) != NULL) {
+        was_stated_in_this_term(daemon, key)) {
         limit = CONF_LIMIT_MAX;
     }
     core_counter_set_throttle(daemon->core, daemon->now, key, limit);
@@ -33,6 +43,7 @@ static void pass_throttle_to_core(struct daemon *daemon, uint32_t key, int32_t l
 
 /* ---- actions: the segment ---- */
 
+/* result: the error of control_share_set(); 0: the counter is not in the segment */
 static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t result) {
     if (log_rate_limit_allows_event(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "share_not_set", "counter",
@@ -48,22 +59,27 @@ static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t resul
 static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t share,
                                    uint64_t grant, int32_t assumed) {
     uint32_t index;
+
     if (!counter_ids_segment_index(daemon->keys, key, &index)) {
         log_share_failure(daemon, key, 0);
         return;
     }
+
     daemon_update_ceiling_for_new_share(daemon, index, share);
     if (assumed > 0) {
         control_rate_assume_usage(daemon->control, index, (uint32_t)assumed);
     }
+
     int32_t in_use = control_share_set(daemon->control, index, share, grant);
     if (in_use < 0) {
         log_share_failure(daemon, key, in_use);
         return;
     }
+
     log_event(daemon->log, LOG_LEVEL_DEBUG, "share_set", "counter",
               counter_ids_name(daemon->keys, key), "share", log_format_int(share).text, "in_use",
               log_format_int(in_use).text, "grant", log_format_uint(grant).text, NULL);
+
     /* Without the throttle, the core would hide what an observed counter has above its share. */
     pass_throttle_to_core(daemon, key, control_counter_throttled_limit(daemon->control, index));
     core_share_applied(daemon->core, daemon->now, key, grant,
@@ -83,11 +99,13 @@ static void pass_counter_usage_to_core(struct daemon *daemon, uint32_t key,
 bool daemon_read_counter(struct daemon *daemon, uint32_t key) {
     uint32_t index;
     struct control_counter counter = {0};
+
     /* A counter that this host never counts is not in use. */
     if (counter_ids_segment_index(daemon->keys, key, &index) &&
         control_counter_read(daemon->control, index, &counter) != SLOTSHARE_OK) {
         return false;
     }
+
     pass_counter_usage_to_core(daemon, key, &counter);
     return true;
 }
@@ -101,9 +119,11 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint3
     struct ruleset_match match;
     char where[500] = "not set";
     char option[600];
-    if (!log_rate_limit_allows_event(&daemon->warn_rate, daemon->now, 1000)) {
+
+    if (!log_rate_limit_allows_event(&daemon->warn_rate, daemon->now, FREQUENT_LOG_MS)) {
         return;
     }
+
     const bool known =
         name != NULL && ruleset_resolve_counter(&rules, name, &match) == SLOTSHARE_OK;
     if (known && match.line != 0) {
@@ -120,6 +140,7 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint3
 
 static void log_refusal(struct daemon *daemon) {
     const struct core_refusal refusal = core_take_refusal_for_log(daemon->core);
+
     if (refusal.what != NULL && daemon->log->level == LOG_LEVEL_DEBUG) {
         log_event(daemon->log, LOG_LEVEL_DEBUG, "refused", "what", refusal.what, "member",
                   daemon_member_name(daemon, refusal.member), "reason", refusal.reason, "rule",
@@ -130,9 +151,15 @@ static void log_refusal(struct daemon *daemon) {
 /* Workers are refused very often, so log one counter per second. */
 static void log_refused_slot(struct daemon *daemon, const struct control_counter *counter) {
     struct slotshare_explanation why;
-    if (daemon->log->level == LOG_LEVEL_DEBUG && counter->wants > counter->in_use &&
-        log_rate_limit_allows_event(&daemon->slot_rate, daemon->now, 1000) &&
-        slotshare_explain_counter(daemon->own.handle, counter->name, &why) == SLOTSHARE_OK &&
+
+    if (daemon->log->level != LOG_LEVEL_DEBUG || counter->wants <= counter->in_use) {
+        return;
+    }
+    if (!log_rate_limit_allows_event(&daemon->slot_rate, daemon->now, FREQUENT_LOG_MS)) {
+        return;
+    }
+
+    if (slotshare_explain_counter(daemon->own.handle, counter->name, &why) == SLOTSHARE_OK &&
         !why.would_admit) {
         log_event(daemon->log, LOG_LEVEL_DEBUG, "refused", "what", "slot", "counter", counter->name,
                   "reason", why.reason, NULL);
@@ -143,6 +170,7 @@ static void log_refused_slot(struct daemon *daemon, const struct control_counter
 
 static void perform_core_action(struct daemon *daemon, const struct core_action *action) {
     uint32_t index;
+
     switch (action->type) {
     case CORE_STORE_PERSISTENT:
         daemon->persistent = action->persistent;
@@ -213,8 +241,11 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
 }
 
 static void perform_core_actions(struct daemon *daemon) {
-    const struct core_action *action;
-    while (!daemon->broken && (action = core_next_action(daemon->core)) != NULL) {
+    while (!daemon->broken) {
+        const struct core_action *action = core_next_action(daemon->core);
+        if (action == NULL) {
+            return;
+        }
         perform_core_action(daemon, action);
     }
 }
@@ -233,15 +264,18 @@ static void log_counter_table_full(struct daemon *daemon, const char *name) {
 
 bool daemon_pass_counter_to_core(struct daemon *daemon, const struct control_counter *counter) {
     uint32_t key;
+
     if (counter->limit < 0 && counter->lowered < 0 && !counter->record) { /* it has no shares */
         return true;
     }
+
     log_refused_slot(daemon, counter);
     if (quota_exceeds_id_table(daemon, counter) ||
         !counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
         log_counter_table_full(daemon, counter->name);
         return false;
     }
+
     pass_counter_usage_to_core(daemon, key, counter);
     return true;
 }
@@ -253,6 +287,7 @@ int daemon_update_counter(const struct control_counter *counter, void *arg) {
 
 static int pass_scanned_counter(const struct control_counter *counter, void *arg) {
     struct daemon *daemon = arg;
+
     if (quota_list_admits_counter(&daemon->scan_list, daemon, counter) &&
         !daemon_pass_counter_to_core(daemon, counter)) {
         daemon->scanned = false;
@@ -261,10 +296,13 @@ static int pass_scanned_counter(const struct control_counter *counter, void *arg
 }
 
 void daemon_continue_counter_scan(struct daemon *daemon) {
-    daemon->scan_next =
-        daemon->serving ? control_each_rate_limit_over_reserve(daemon->control, daemon->scan_next,
-                                                               pass_scanned_counter, daemon)
-                        : UINT32_MAX;
+    if (daemon->serving) {
+        daemon->scan_next = control_each_rate_limit_over_reserve(daemon->control, daemon->scan_next,
+                                                                 pass_scanned_counter, daemon);
+    } else {
+        daemon->scan_next = UINT32_MAX; /* without a segment, there is nothing to scan */
+    }
+
     daemon->due.scanning = daemon->scan_next != UINT32_MAX;
     if (!daemon->due.scanning) {
         core_scan_done(daemon->core, daemon->now, daemon->scanned,
@@ -280,6 +318,7 @@ static void scan_counters_above_reserve(struct daemon *daemon) {
     daemon->due.scan = false;
     core_scan_begin(daemon->core, daemon->now);
     perform_core_actions(daemon);
+
     daemon->scanned = true;
     daemon->scan_next = 0;
     daemon->scan_list = (struct quota_list){.omits = CORE_OMITS_NOTHING};
@@ -292,6 +331,7 @@ static void scan_counters_above_reserve(struct daemon *daemon) {
 void daemon_perform_actions(struct daemon *daemon) {
     log_refusal(daemon);
     perform_core_actions(daemon);
+
     /* Scan once per event. The core requests an incomplete scan again at its own pace. */
     if (daemon->due.scan) {
         scan_counters_above_reserve(daemon);

@@ -22,11 +22,14 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/driver/notes.h"
 #include "conf/cluster/windows.h"
 
 #define BOUNDS "bounds 1 "
+#define SERVED "served "
+#define VACANT "\nvacant "
 
 enum { TEXT_MAX = 64 * (CORE_MEMBERS_MAX + 1) };
 
@@ -37,9 +40,11 @@ static bool store_notes_and_usage_bounds(struct daemon *daemon, const struct cor
     char *text = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&text, &size);
+
     if (out == NULL) {
         return false;
     }
+
     (void)fprintf(out, "%" PRIu64 "\n" BOUNDS "%" PRIu64 " %" PRIu64 " %d\n",
                   notes->offline_members, notes->offline_at_base_share, notes->offline_age,
                   notes->offline_reported);
@@ -49,29 +54,44 @@ static bool store_notes_and_usage_bounds(struct daemon *daemon, const struct cor
             (void)fprintf(out, "%u %s\n", bound, counter_ids_name(daemon->keys, keys[i]));
         }
     }
-    bool good = ferror(out) == 0;
-    good = fclose(out) == 0 && good && size <= STATE_TEXT_MAX &&
-           state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text, size,
-                       NULL, 0) == 0;
+
+    const bool written = ferror(out) == 0;
+    const bool closed = fclose(out) == 0;
+    bool stored = false;
+    if (closed && written && size <= STATE_TEXT_MAX) {
+        stored = state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text,
+                             size, NULL, 0) == 0;
+    }
     free(text);
-    return good;
+    return stored;
 }
 
+/* Rule 56: a member confirms an offline note by storing it, and withdraws that confirmation before
+ * it acts on a message from a listed member. */
 static void store_offline_note_confirmation(struct daemon *daemon, const struct core_notes *notes) {
     char text[32];
     char error[1024];
     const int size = snprintf(text, sizeof text, "%" PRIu64 "\n", notes->offline_members);
     const bool changed = notes->offline_id != daemon->notes.offline_id;
+
     daemon->notes.offline_id = notes->offline_id;
-    if ((notes->offline_id != 0 && notes->offline_complete &&
-         store_notes_and_usage_bounds(daemon, notes)) ||
-        !changed) {
+    const bool has_numbers = notes->offline_id != 0 && notes->offline_complete;
+    if (has_numbers && store_notes_and_usage_bounds(daemon, notes)) {
         return;
     }
-    if ((notes->offline_id == 0 ||
-         state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text,
-                     (size_t)size, NULL, 0) != 0) &&
-        state_remove_file(daemon->state, STATE_OFFLINE, error, sizeof error) != 0) {
+    if (!changed) {
+        return;
+    }
+
+    /* Store the confirmation without the numbers. */
+    if (notes->offline_id != 0 &&
+        state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text,
+                    (size_t)size, NULL, 0) == 0) {
+        return;
+    }
+
+    /* The former confirmation must not stay on the disk. If it does, the bridge must stop. */
+    if (state_remove_file(daemon->state, STATE_OFFLINE, error, sizeof error) != 0) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "state_not_written", "reason", error, NULL);
         daemon->broken = true;
     }
@@ -92,15 +112,21 @@ void daemon_notes_store(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     struct core_notes notes;
     char text[TEXT_MAX];
+
     core_notes(daemon->core, daemon->now, &notes);
-    const bool matter = conf_has_quota(committed);
-    notes.offline_id = matter ? notes.offline_id : 0;
+    const bool has_quota = conf_has_quota(committed);
+    if (!has_quota) {
+        notes.offline_id = 0;
+    }
     store_offline_note_confirmation(daemon, &notes);
-    if (!matter || (notes.quarantined == 0 && notes.epoch == daemon->notes.epoch &&
-                    notes.served == daemon->notes.served)) {
+    if (!has_quota) {
         return;
     }
-    if (!store_first_checkpoint(daemon)) {
+
+    /* The age of a quarantined part grows, so notes that have one always change. */
+    const bool is_unchanged = notes.quarantined == 0 && notes.epoch == daemon->notes.epoch &&
+                              notes.served == daemon->notes.served;
+    if (is_unchanged || !store_first_checkpoint(daemon)) {
         return;
     }
 
@@ -111,6 +137,7 @@ void daemon_notes_store(struct daemon *daemon) {
                          notes.quarantine_age[i].changed, notes.quarantine_age[i].uncounted,
                          notes.quarantine_age[i].bound);
     }
+
     /* Without this file the others tell this node again, so a failure is not reported. */
     if (state_store(daemon->state, STATE_NOTES, notes.epoch, 1, text, (size_t)size, NULL, 0) == 0) {
         daemon->notes = notes;
@@ -120,37 +147,56 @@ void daemon_notes_store(struct daemon *daemon) {
 uint64_t daemon_when_offline_note_is_stored(struct daemon *daemon) {
     enum { SETTLE_MS = 2000 }; /* for the note, a heartbeat that confirms it, and its numbers */
     struct core_member_state state;
-    uint64_t time = 0;
+    uint64_t latest = 0;
+
     if (!daemon->serving || !conf_has_quota(daemon->configs.committed.conf)) {
         return 0;
     }
+
     daemon_each_member(daemon, member) {
-        if (!member->self && core_member_state(daemon->core, member->hash, &state) &&
-            state.committed && state.leaving && state.received + SETTLE_MS > time) {
-            time = state.received + SETTLE_MS;
+        if (member->self || !core_member_state(daemon->core, member->hash, &state)) {
+            continue;
+        }
+        if (state.committed && state.leaving) {
+            latest = MAX(state.received + SETTLE_MS, latest);
         }
     }
-    return time;
+    return latest;
+}
+
+/* Parse the text of NAME.notes, which begins with SERVED. */
+static void parse_notes(const struct state_saved *saved, struct core_notes *notes) {
+    char *cursor = NULL;
+
+    notes->served = strtoull(saved->text + (sizeof SERVED - 1), &cursor, 10);
+    while (strncmp(cursor, VACANT, sizeof VACANT - 1) == 0 &&
+           notes->quarantined < CORE_MEMBERS_MAX) {
+        struct core_quarantine_age *part = &notes->quarantine_age[notes->quarantined++];
+        part->changed = strtoull(cursor + (sizeof VACANT - 1), &cursor, 10);
+        part->uncounted = strtoull(cursor, &cursor, 10);
+        part->bound = strtoull(cursor, &cursor, 10);
+    }
+}
+
+/* Load a file, and return whether it is of this epoch. Free saved->whole in any case. */
+static bool load_for_epoch(const struct daemon *daemon, enum state_file file,
+                           struct state_saved *saved) {
+    return state_load(daemon->state, file, saved, NULL, 0) == 1 &&
+           saved->epoch == daemon->notes.epoch;
 }
 
 void daemon_notes_load(struct daemon *daemon) {
     struct core_notes *notes = &daemon->notes;
     struct state_saved saved;
+
     *notes = (struct core_notes){.epoch = daemon->configs.epoch};
-    if (state_load(daemon->state, STATE_NOTES, &saved, NULL, 0) == 1 &&
-        saved.epoch == notes->epoch && strncmp(saved.text, "served ", 7) == 0) {
-        char *at = NULL;
-        notes->served = strtoull(saved.text + 7, &at, 10);
-        while (strncmp(at, "\nvacant ", 8) == 0 && notes->quarantined < CORE_MEMBERS_MAX) {
-            struct core_quarantine_age *part = &notes->quarantine_age[notes->quarantined++];
-            part->changed = strtoull(at + 8, &at, 10);
-            part->uncounted = strtoull(at, &at, 10);
-            part->bound = strtoull(at, &at, 10);
-        }
+    if (load_for_epoch(daemon, STATE_NOTES, &saved) &&
+        strncmp(saved.text, SERVED, sizeof SERVED - 1) == 0) {
+        parse_notes(&saved, notes);
     }
     free(saved.whole);
-    if (state_load(daemon->state, STATE_OFFLINE, &saved, NULL, 0) == 1 &&
-        saved.epoch == notes->epoch) {
+
+    if (load_for_epoch(daemon, STATE_OFFLINE, &saved)) {
         notes->offline_id = saved.digest;
         notes->offline_members = strtoull(saved.text, NULL, 10);
     } else {
@@ -163,16 +209,26 @@ void daemon_notes_load(struct daemon *daemon) {
 static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *key,
                                    uint32_t *bound) {
     uint32_t count = 0;
-    for (char *line = NULL; (line = strsep(&text, "\n")) != NULL;) {
+    char *line;
+
+    while ((line = strsep(&text, "\n")) != NULL) {
         char *name = NULL;
         struct ruleset_match match;
         const struct ruleset rules = control_rules(daemon->control);
         if (*line == '\0' || *line == ';') {
             continue;
         }
+
         const uint64_t number = strtoull(line, &name, 10);
-        if (count == daemon->keys_max || number == 0 || number > UINT32_MAX || *name++ != ' ' ||
-            ruleset_resolve_counter(&rules, name, &match) != SLOTSHARE_OK ||
+        if (count == daemon->keys_max || number == 0 || number > UINT32_MAX) {
+            return UINT32_MAX;
+        }
+
+        const char separator = *name++;
+        if (separator != ' ') {
+            return UINT32_MAX;
+        }
+        if (ruleset_resolve_counter(&rules, name, &match) != SLOTSHARE_OK ||
             !counter_ids_find(daemon->keys, daemon->now, name, -1, &key[count])) {
             return UINT32_MAX;
         }
@@ -183,22 +239,27 @@ static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *
 
 void daemon_notes_restore_bounds(struct daemon *daemon) {
     struct state_saved saved;
+
     if (state_load(daemon->state, STATE_OFFLINE, &saved, NULL, 0) != 1) {
         return;
     }
-    char *at = strchrnul(saved.whole + (saved.text - saved.whole), '\n');
+
+    char *cursor = strchrnul(saved.whole + (saved.text - saved.whole), '\n');
+    /* One allocation holds the keys, and after them the bounds. */
     uint32_t *key = calloc(2 * (size_t)daemon->keys_max, sizeof *key);
-    if (key != NULL && strncmp(at, "\n" BOUNDS, sizeof BOUNDS) == 0) {
+    if (key != NULL && strncmp(cursor, "\n" BOUNDS, sizeof BOUNDS) == 0) {
         struct core_notes notes = {.offline_id = saved.digest, .offline_complete = true};
         uint32_t *bound = key + daemon->keys_max;
-        notes.offline_at_base_share = strtoull(at + sizeof BOUNDS, &at, 10);
-        notes.offline_age = strtoull(at, &at, 10);
-        notes.offline_reported = *at == ' ' && strtoull(at, &at, 10) == 1;
-        const uint32_t count = parse_usage_bounds(daemon, at, key, bound);
+        notes.offline_at_base_share = strtoull(cursor + sizeof BOUNDS, &cursor, 10);
+        notes.offline_age = strtoull(cursor, &cursor, 10);
+        notes.offline_reported = *cursor == ' ' && strtoull(cursor, &cursor, 10) == 1;
+
+        const uint32_t count = parse_usage_bounds(daemon, cursor, key, bound);
         if (count != UINT32_MAX) {
             core_restore_offline_bounds(daemon->core, daemon->now, &notes, count, key, bound);
         }
     }
+
     free(key);
     free(saved.whole);
 }

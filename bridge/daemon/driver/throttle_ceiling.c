@@ -1,32 +1,45 @@
 /* SPDX-License-Identifier: MIT */
+/* Rule 20: a commit returns each member to its base share, which can be far above its part of a
+ * throttled limit. So a member caps its own workers with a ceiling until the others have closed
+ * their excess connections. This file decides when to set, raise and lift that ceiling. */
 #include "bridge/daemon/driver/throttle_ceiling.h"
 
+#include "base/macros.h"
 #include "shm/control/ceiling.h"
 
-enum { USAGE_MS = 3000 }; /* after which this node knows what the others have open */
+enum { USAGE_MS = 3000 }; /* after this time, usage gossip has told what the others have open */
 
-/* Does the node have a session with the present coordinator? Otherwise its next shares come with an
- * admission. */
+/* Return whether the node has a session with the present coordinator. Otherwise its next shares
+ * come with an admission. */
 static bool has_session_with_coordinator(const struct daemon *daemon) {
-    const struct core_persistent *memory = &daemon->persistent;
-    return daemon_in_session(daemon) && memory->session.number != 0 &&
-           memcmp(&memory->session.term, &memory->term, sizeof memory->term) == 0;
+    const struct core_persistent *persistent = &daemon->persistent;
+    return daemon_in_session(daemon) && persistent->session.number != 0 &&
+           memcmp(&persistent->session.term, &persistent->term, sizeof persistent->term) == 0;
 }
 
 static uint64_t time_until_drained_ms(const struct daemon *daemon) {
     return daemon->timers.drain + USAGE_MS;
 }
 
-/* Is the usage of all members known, or have the silent ones had the time to drain? Until then, a
- * new coordinator may be dividing the part of a member that has not joined. */
+static bool usage_is_missing(const struct member *member, const struct usage_member_state *state) {
+    if (member->self || member->position < 0) {
+        return false;
+    }
+    return state->connections < 0 || state->incomplete;
+}
+
+/* Return whether the usage of all members is known, or the silent ones have had the time to drain.
+ * Until then, a new coordinator may be dividing the part of a member that has not joined. */
 static bool usage_of_all_members_is_known(const struct daemon *daemon) {
-    bool heard = daemon->now >= daemon->throttles.held_at + USAGE_MS;
+    bool all_known = daemon->now >= daemon->throttles.held_at + USAGE_MS;
+
     daemon_each_member(daemon, member) {
         const struct usage_member_state state = usage_member_state(daemon->totals, member->place);
-        heard = heard && (member->self || member->position < 0 ||
-                          (state.connections >= 0 && !state.incomplete));
+        if (all_known && usage_is_missing(member, &state)) {
+            all_known = false;
+        }
     }
-    return heard || daemon->now >= daemon->throttles.held_at + time_until_drained_ms(daemon);
+    return all_known || daemon->now >= daemon->throttles.held_at + time_until_drained_ms(daemon);
 }
 
 static void cap_counter_at_current_share(struct daemon *daemon, uint32_t index) {
@@ -37,18 +50,24 @@ static void cap_counter_at_current_share(struct daemon *daemon, uint32_t index) 
 void daemon_update_ceiling_for_new_share(struct daemon *daemon, uint32_t index, int32_t share) {
     if (!has_session_with_coordinator(daemon)) {
         cap_counter_at_current_share(daemon, index);
-    } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session &&
-               usage_of_all_members_is_known(daemon)) {
+        return;
+    }
+    if (share < 0 || daemon->now < daemon->throttles.held_at + daemon->timers.session) {
+        return;
+    }
+
+    if (usage_of_all_members_is_known(daemon)) {
         control_ceiling_lift_on_grant(daemon->control, index, share);
     }
 }
 
 void daemon_set_ceilings_before_commit(struct daemon *daemon) {
-    struct throttle_entry found;
-    for (uint32_t next = 0;
-         daemon->serving && control_next_throttle(daemon->control, &next, &found);) {
-        if (control_commit_would_reset_share(daemon->control, found.index)) {
-            cap_counter_at_current_share(daemon, found.index);
+    struct throttle_entry throttle;
+    uint32_t next = 0;
+
+    while (daemon->serving && control_next_throttle(daemon->control, &next, &throttle)) {
+        if (control_commit_would_reset_share(daemon->control, throttle.index)) {
+            cap_counter_at_current_share(daemon, throttle.index);
         }
     }
 }
@@ -56,37 +75,51 @@ void daemon_set_ceilings_before_commit(struct daemon *daemon) {
 /* Return what the other members have used of a counter, or may use. */
 static int64_t slots_held_by_other_members(const struct daemon *daemon, const char *counter) {
     int64_t sum = 0;
+
     daemon_each_member(daemon, member) {
         struct member_usage usage;
         if (!member->self &&
             member_usage(daemon->totals, counter, member->place, daemon->now, &usage)) {
-            sum += usage.share > usage.in_use ? usage.share : usage.in_use;
+            sum += MAX(usage.share, usage.in_use);
         }
     }
     return sum;
 }
 
-/* After the drain time and one window, no node has more in use than its share, so the shares are
- * safe again. */
+/* Lift the ceiling if that is safe, or raise it to what the other members leave unused. */
+static void relax_ceiling(struct daemon *daemon, const struct throttle_entry *throttle,
+                          uint32_t index, uint64_t drain_ms) {
+    struct throttles *state = &daemon->throttles;
+    const uint64_t window_ms = control_ceiling_window_ms(daemon->control, index);
+    const bool knows_usage = usage_of_all_members_is_known(daemon);
+
+    state->admitted_at = daemon->now;
+
+    /* After the drain time and one window, no node has more in use than its share, so the shares
+     * are safe again. */
+    const bool has_drained = daemon->now >= state->held_at + drain_ms + window_ms;
+    if (has_drained || (knows_usage && control_throttled_counter_is_idle(daemon->control, index))) {
+        control_ceiling_lift(daemon->control, index);
+    } else if (knows_usage) {
+        control_ceiling_raise(daemon->control, index,
+                              slots_held_by_other_members(daemon, throttle->override.counter));
+    }
+}
+
 void daemon_review_throttle_ceiling(struct daemon *daemon, const struct throttle_entry *throttle) {
     struct throttles *state = &daemon->throttles;
     const uint32_t index = throttle->index;
-    const uint64_t drained = time_until_drained_ms(daemon);
+    const uint64_t drain_ms = time_until_drained_ms(daemon);
+
     if (state->admitted_at == 0) { /* an earlier bridge may have left ceilings */
-        state->admitted_at = state->held_at = daemon->now;
-    }
-    if (has_session_with_coordinator(daemon)) {
-        const uint64_t window = control_ceiling_window_ms(daemon->control, index);
-        const bool knows_usage = usage_of_all_members_is_known(daemon);
+        state->held_at = daemon->now;
         state->admitted_at = daemon->now;
-        if (daemon->now >= state->held_at + drained + window ||
-            (knows_usage && control_throttled_counter_is_idle(daemon->control, index))) {
-            control_ceiling_lift(daemon->control, index);
-        } else if (knows_usage) {
-            control_ceiling_raise(daemon->control, index,
-                                  slots_held_by_other_members(daemon, throttle->override.counter));
-        }
-    } else if (daemon->now >= state->admitted_at + drained + daemon->timers.session) {
+    }
+
+    if (has_session_with_coordinator(daemon)) {
+        relax_ceiling(daemon, throttle, index, drain_ms);
+    } else if (daemon->now >= state->admitted_at + drain_ms + daemon->timers.session) {
+        /* A member that is cut off computes its reserve from the throttled limit. */
         control_ceiling_set_to_reserve(daemon->control, index);
         state->held_at = daemon->now;
     } else {
