@@ -1,15 +1,20 @@
 /* SPDX-License-Identifier: MIT */
+/* The entries of the audit log, as a sorted array of bounded size, and the messages by which
+ * members exchange them. */
 #include "bridge/daemon/audit/audit_log.h"
 
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/cluster/base_share.h"
 #include "shm/monitor/bridge_reply.h"
 
 enum {
-    TIME_BITS = 48,
+    TIME_BITS = 48, /* an entry whose time needs more bits is invalid */
     TEXT_MAX = 2 * (AUDIT_LOG_KEPT + 1) * (AUDIT_LOG_ENTRY_MAX + 1),
-    QUIET = 5, /* messages without a difference: then all agree, and no report was just lost */
+    /* After so many messages without a difference, all members agree, and it is not merely that a
+     * report was lost. */
+    QUIET_MESSAGES = 5,
 };
 
 void audit_log_free(struct audit_log *audit_log) {
@@ -22,13 +27,18 @@ void audit_log_free(struct audit_log *audit_log) {
 int audit_log_compare_newest_first(const void *one, const void *other) {
     const json_t *a = *(json_t *const *)one;
     const json_t *b = *(json_t *const *)other;
-    const int64_t at_a = field_number(a, "at_ms");
-    const int64_t at_b = field_number(b, "at_ms");
-    return at_a != at_b ? (at_a < at_b ? 1 : -1) : strcmp(field_text(a, "id"), field_text(b, "id"));
+    const int64_t time_a = field_number(a, "at_ms");
+    const int64_t time_b = field_number(b, "at_ms");
+
+    if (time_a != time_b) {
+        return time_a < time_b ? 1 : -1;
+    }
+    return strcmp(field_text(a, "id"), field_text(b, "id"));
 }
 
 static bool contains_entry_with_same_id(const struct audit_log *audit_log, const json_t *entry) {
     const char *id = field_text(entry, "id");
+
     for (size_t i = 0; i < audit_log->count; i++) {
         if (field_equals(audit_log->entry[i], "id", id)) {
             return true;
@@ -46,60 +56,92 @@ static bool is_smtp_reply_entry(const json_t *entry) {
     return field_equals(entry, "kind", "reply");
 }
 
-/* Remove the oldest entry of this class if there are too many. A night of replies must not displace
- * what operators did. @return its former index; audit_log->count: none was removed */
+static void remove_entry(struct audit_log *audit_log, size_t index) {
+    audit_log->sum ^= entry_hash(audit_log->entry[index]);
+    json_decref(audit_log->entry[index]);
+    audit_log->count--;
+    memmove(&audit_log->entry[index], &audit_log->entry[index + 1],
+            (audit_log->count - index) * sizeof(json_t *));
+}
+
+/* Remove the oldest reply, or the oldest other entry, if there are too many of these. The two are
+ * counted apart, so that a night of replies does not displace what operators did.
+ * @return its former index; audit_log->count: none was removed */
 static size_t drop_oldest_if_full(struct audit_log *audit_log, bool replies) {
     size_t count = 0;
+
     for (size_t i = 0; i < audit_log->count; i++) {
-        count += is_smtp_reply_entry(audit_log->entry[i]) == replies;
+        if (is_smtp_reply_entry(audit_log->entry[i]) == replies) {
+            count++;
+        }
         if (count > AUDIT_LOG_KEPT) {
-            audit_log->sum ^= entry_hash(audit_log->entry[i]);
-            json_decref(audit_log->entry[i]);
-            memmove(&audit_log->entry[i], &audit_log->entry[i + 1],
-                    (--audit_log->count - i) * sizeof(json_t *));
+            remove_entry(audit_log, i);
             return i;
         }
     }
     return audit_log->count;
 }
 
-bool audit_log_add(struct audit_log *audit_log, json_t *entry) {
+static bool has_required_fields(const json_t *entry) {
     const int64_t at_ms = field_number(entry, "at_ms");
-    if (*field_text(entry, "id") == '\0' || *field_text(entry, "kind") == '\0' || at_ms <= 0 ||
-        at_ms >> TIME_BITS != 0 || contains_entry_with_same_id(audit_log, entry) ||
-        json_dumpb(entry, NULL, 0, JSON_COMPACT) - 1 >= AUDIT_LOG_ENTRY_MAX) { /* 0: no memory */
+
+    if (*field_text(entry, "id") == '\0' || *field_text(entry, "kind") == '\0') {
         return false;
     }
+    return at_ms > 0 && at_ms >> TIME_BITS == 0;
+}
+
+/* json_dumpb() returns 0 if it is out of memory, which wraps around to a size that is too large. */
+static bool is_too_large(const json_t *entry) {
+    return json_dumpb(entry, NULL, 0, JSON_COMPACT) - 1 >= AUDIT_LOG_ENTRY_MAX;
+}
+
+bool audit_log_add(struct audit_log *audit_log, json_t *entry) {
+    if (!has_required_fields(entry) || contains_entry_with_same_id(audit_log, entry) ||
+        is_too_large(entry)) {
+        return false;
+    }
+
+    /* Move the older entries back by one. */
     size_t place = audit_log->count++;
-    for (; place > 0 && audit_log_compare_newest_first(&entry, &audit_log->entry[place - 1]) < 0;
-         place--) {
+    while (place > 0 && audit_log_compare_newest_first(&entry, &audit_log->entry[place - 1]) < 0) {
         audit_log->entry[place] = audit_log->entry[place - 1];
+        place--;
     }
     audit_log->entry[place] = json_incref(entry);
     audit_log->sum ^= entry_hash(entry);
-    const bool kept = drop_oldest_if_full(audit_log, is_smtp_reply_entry(entry)) != place;
-    audit_log->unstored = audit_log->unstored || kept;
-    return kept;
+
+    const size_t dropped = drop_oldest_if_full(audit_log, is_smtp_reply_entry(entry));
+    if (dropped == place) {
+        return false; /* the new entry was itself the oldest */
+    }
+    audit_log->unstored = true;
+    return true;
 }
 
 uint32_t audit_log_count_since(const struct audit_log *audit_log, int64_t since_ms) {
-    uint32_t count[2] = {0, 0};
+    uint32_t count[2] = {0, 0}; /* of other entries, and of replies */
+
     for (size_t i = 0;
          i < audit_log->count && field_number(audit_log->entry[i], "at_ms") >= since_ms; i++) {
         count[is_smtp_reply_entry(audit_log->entry[i])]++;
     }
-    return count[0] > count[1] ? count[0] : count[1];
+    return MAX(count[0], count[1]);
 }
 
 static char *write_entries(const struct audit_log *audit_log, json_t *const *entry, size_t count) {
     json_t *list = json_array();
-    bool whole = true;
+    bool is_complete = true;
+
     for (size_t i = 0; i < count; i++) {
-        whole = whole && json_array_append(list, entry[i]) == 0;
+        if (is_complete && json_array_append(list, entry[i]) != 0) {
+            is_complete = false;
+        }
     }
-    json_t *all = json_pack("{s:I, s:o}", "sum", (json_int_t)audit_log->sum, "entries", list);
-    char *text = whole ? json_dumps(all, JSON_COMPACT) : NULL;
-    json_decref(all);
+
+    json_t *message = json_pack("{s:I, s:o}", "sum", (json_int_t)audit_log->sum, "entries", list);
+    char *text = is_complete ? json_dumps(message, JSON_COMPACT) : NULL;
+    json_decref(message);
     return text;
 }
 
@@ -110,21 +152,25 @@ char *audit_log_serialize(const struct audit_log *audit_log) {
 char *audit_log_next_gossip_message(struct audit_log *audit_log) {
     const size_t first = audit_log->next < audit_log->count ? audit_log->next : 0;
     const size_t left = audit_log->differs ? audit_log->count - first : 0;
-    const size_t count = left < AUDIT_LOG_BATCH ? left : AUDIT_LOG_BATCH;
-    /* A member that returns lacks the newest entries, so begin with them. */
+    const size_t count = MIN(left, AUDIT_LOG_BATCH);
+
+    /* Once all agree, start over, because a member that returns lacks the newest entries. */
     audit_log->quiet = audit_log->differs ? 0 : audit_log->quiet + 1;
-    audit_log->next = audit_log->quiet < QUIET ? first + count : 0;
+    audit_log->next = audit_log->quiet < QUIET_MESSAGES ? first + count : 0;
     audit_log->differs = false;
     return write_entries(audit_log, &audit_log->entry[first], count);
 }
 
 void audit_log_receive(struct audit_log *audit_log, const char *text, size_t size) {
-    json_t *all = size <= TEXT_MAX ? json_loadb(text, size, 0, NULL) : NULL;
-    const json_t *entries = json_object_get(all, "entries");
+    json_t *message = size <= TEXT_MAX ? json_loadb(text, size, 0, NULL) : NULL;
+    const json_t *entries = json_object_get(message, "entries");
+
     for (size_t i = 0; i < json_array_size(entries) && i < (size_t)2 * AUDIT_LOG_KEPT; i++) {
         (void)audit_log_add(audit_log, json_array_get(entries, i));
     }
-    audit_log->differs =
-        audit_log->differs || (all != NULL && (uint64_t)field_number(all, "sum") != audit_log->sum);
-    json_decref(all);
+
+    if (!audit_log->differs && message != NULL) {
+        audit_log->differs = (uint64_t)field_number(message, "sum") != audit_log->sum;
+    }
+    json_decref(message);
 }

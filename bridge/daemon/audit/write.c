@@ -23,10 +23,10 @@
 #include "shm/monitor/format/override_json.h"
 
 enum {
-    SEND_MS = 1000,
+    SEND_MS = 1000,  /* between gossip messages, or polls of a single host's segment */
     STORE_MS = 5000, /* between writes. An operator's change is stored and sent at once */
     SIGNED_S = 5,    /* the longest time from a command's change to its signature */
-    RECENT_S = 60,
+    RECENT_S = 60,   /* an older throttle gets no entry */
     FILE_LIMITS = 20 /* limits of one file that get entries of their own */
 };
 
@@ -46,6 +46,7 @@ static json_t *limit_json(int32_t limit) {
 static json_t *make_audit_entry(const char *kind, const char *of, const char *node,
                                 uint64_t unique) {
     char text[CONF_SECTION_TEXT + SLOTSHARE_BINDING_MAX + 64];
+
     (void)snprintf(text, sizeof text, "%s %s %s %" PRIu64, kind, of, node, unique);
     return json_pack("{s:s, s:s, s:o, s:o}", "id", text_hex(name_hash_text(text)).text, "kind",
                      kind, "of", text_to_json_string(of), "node", text_to_json_string(node));
@@ -62,6 +63,7 @@ static void format_counter_name(const struct conf_override *override, char *out)
 static const char *author_of_override(const struct daemon *daemon,
                                       const struct conf_override *override) {
     const bool is_throttle = override->counter[0] != '\0';
+
     if (override->last.version == 0 || (is_throttle && override->over)) {
         return daemon->conf->node;
     }
@@ -74,13 +76,18 @@ static uint64_t stamp_of_override(const struct conf_override *override) {
     if (override->last.version != 0) {
         return override->last.version;
     }
-    return override->until << LIMIT_BITS ^ (uint32_t) override->limit;
+    return (override->until << LIMIT_BITS) ^ (uint32_t) override->limit;
+}
+
+/* The version of a change is its time in seconds since 1970. */
+static json_int_t version_to_ms(uint64_t version) {
+    return (json_int_t)(version % UINT32_MAX * 1000);
 }
 
 json_t *audit_override_entry(const struct daemon *daemon, const struct conf_override *override) {
-    const bool reply = conf_override_is_back_off(override);
+    const bool is_back_off = conf_override_is_back_off(override);
     const uint64_t version = override->last.version;
-    const char *kind = reply ? "reply" : "override";
+    const char *kind = is_back_off ? "reply" : "override";
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     json_t *entry =
@@ -89,12 +96,13 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
 
     format_counter_name(override, counter);
     set_field(entry, "counter", text_json_if_nonempty(counter));
-    set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
+    set_field(entry, "at_ms", json_integer(version_to_ms(version)));
     set_author_and_reason(entry, &override->note);
     if (!override->over) {
         set_field(entry, "to", json_integer(override->limit));
         set_field(entry, "until", json_integer((json_int_t) override->until));
-        set_field(entry, "reply", reply ? text_to_json_string(override->lowered.reply) : NULL);
+        set_field(entry, "reply",
+                  is_back_off ? text_to_json_string(override->lowered.reply) : NULL);
     }
     return entry;
 }
@@ -102,9 +110,10 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
 json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *node,
                          const char *kind) {
     const uint64_t version = node->last.version;
-    json_t *entry = make_audit_entry(
-        kind, node->name, version != 0 ? node->last.author : daemon->conf->node, version);
-    set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
+    const char *author = version != 0 ? node->last.author : daemon->conf->node;
+    json_t *entry = make_audit_entry(kind, node->name, author, version);
+
+    set_field(entry, "at_ms", json_integer(version_to_ms(version)));
     set_author_and_reason(entry, &node->note);
     return entry;
 }
@@ -113,6 +122,7 @@ json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *no
 
 static void send_audit_log(struct daemon *daemon) {
     char *text = audit_log_next_gossip_message(&daemon->auditor->audit_log);
+
     if (text != NULL) {
         const struct wire_changes changes = {
             .text = "", .sum = conf_changes_checksum(&daemon->changes.now), .journal = text};
@@ -128,6 +138,7 @@ static bool store_audit_file(struct daemon *daemon, enum state_file file, const 
     char error[1024] = "out of memory";
     const bool stored = text != NULL && state_store(daemon->state, file, 1, 1, text, size, error,
                                                     sizeof error) == 0;
+
     if (!stored &&
         log_rate_limit_allows_event(&daemon->auditor->store_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "state_not_written", "reason", error, "note",
@@ -140,10 +151,11 @@ static bool store_audit_file(struct daemon *daemon, enum state_file file, const 
  * another member is a little ahead. */
 static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
     const int64_t now = clock_read_ms(CLOCK_REALTIME);
+
     for (size_t i = 0; i < audit_log->count; i++) {
-        const int64_t at = field_number(audit_log->entry[i], "at_ms");
-        if (at < now + INT64_C(1000) * WALL_SAME_S) {
-            return at >= now ? at + 1 : now;
+        const int64_t at_ms = field_number(audit_log->entry[i], "at_ms");
+        if (at_ms < now + INT64_C(1000) * WALL_SAME_S) {
+            return at_ms >= now ? at_ms + 1 : now;
         }
     }
     return now;
@@ -152,14 +164,21 @@ static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
 /* Add an entry of this moment, and release it. */
 static void append_audit_entry(struct daemon *daemon, json_t *entry) {
     struct auditor *auditor = daemon->auditor;
-    if (auditor != NULL) {
-        set_field(entry, "at_ms", json_integer(next_entry_timestamp_ms(&auditor->audit_log)));
+
+    if (auditor == NULL) {
+        json_decref(entry);
+        return;
     }
-    if (auditor != NULL && audit_log_add(&auditor->audit_log, entry)) {
+
+    set_field(entry, "at_ms", json_integer(next_entry_timestamp_ms(&auditor->audit_log)));
+    if (audit_log_add(&auditor->audit_log, entry)) {
         auditor->audit_log.differs = true;
         auditor->audit_log.next = 0;
-        if (json_object_get(entry, "reply") == NULL) {
-            auditor->send_next = auditor->store_next = daemon->now;
+
+        const bool is_of_operator = json_object_get(entry, "reply") == NULL;
+        if (is_of_operator) {
+            auditor->store_next = daemon->now;
+            auditor->send_next = daemon->now;
         }
     }
     json_decref(entry);
@@ -170,6 +189,7 @@ static void append_entry_with_generated_id(struct daemon *daemon, const char *ki
                                            json_t *fields) {
     const uint64_t now = (uint64_t)next_entry_timestamp_ms(&daemon->auditor->audit_log);
     json_t *entry = make_audit_entry(kind, of, daemon->conf->node, now);
+
     (void)json_object_update_missing(entry, fields);
     json_decref(fields);
     append_audit_entry(daemon, entry);
@@ -178,32 +198,44 @@ static void append_entry_with_generated_id(struct daemon *daemon, const char *ki
 /* ---- overrides and nodes of a cluster ---- */
 
 static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rules,
-                                     const struct conf_override *of) {
-    const struct conf_limit like = conf_override_to_limit(of);
+                                     const struct conf_override *override) {
+    const struct conf_limit wanted = conf_override_to_limit(override);
     struct ruleset_match match;
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    const struct conf_limit *found = section_find(conf, conf->limits, &like);
-    format_counter_name(of, counter);
-    return found != NULL ? found->limit
-           : rules.size > 0 && ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK
-               ? match.limit
-               : LIMIT_UNKNOWN;
+    const struct conf_limit *found = section_find(conf, conf->limits, &wanted);
+
+    format_counter_name(override, counter);
+    if (found != NULL) {
+        return found->limit;
+    }
+    if (rules.size > 0 && ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK) {
+        return match.limit;
+    }
+    return LIMIT_UNKNOWN;
 }
 
 int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *of) {
     const struct configs *configs = &daemon->configs;
+
     if (!daemon->serving || configs->committed.conf == NULL) {
         return LIMIT_UNKNOWN;
     }
-    const int32_t now =
+
+    const int32_t committed =
         find_overridden_limit(configs->committed.conf, control_rules(daemon->control), of);
-    const int32_t next = configs->pending.conf != NULL
-                             ? find_overridden_limit(configs->pending.conf,
-                                                     control_pending_rules(daemon->control), of)
-                             : now;
-    /* as unsigned, negative limits are the highest */
-    return (uint32_t)next < (uint32_t)now || core_uses_pending_higher_limit(daemon->core) ? next
-                                                                                          : now;
+    int32_t pending = committed;
+    if (configs->pending.conf != NULL) {
+        pending = find_overridden_limit(configs->pending.conf,
+                                        control_pending_rules(daemon->control), of);
+    }
+
+    /* A lower limit applies before its commit. As unsigned numbers, negative ones are the highest.
+     */
+    const bool is_lower = (uint32_t)pending < (uint32_t)committed;
+    if (is_lower || core_uses_pending_higher_limit(daemon->core)) {
+        return pending;
+    }
+    return committed;
 }
 
 static const char *classify_node_change(const struct conf_node *node,
@@ -211,6 +243,7 @@ static const char *classify_node_change(const struct conf_node *node,
     const enum conf_listed listed = before != NULL ? before->listed : CONF_LISTED_IN_FILE;
     const bool drained = before != NULL && before->drained;
     const bool is_removed = node->listed == CONF_LISTED_REMOVED;
+
     if (node->listed != listed || (is_removed && drained == node->drained)) {
         return is_removed ? "remove" : "add";
     }
@@ -220,21 +253,22 @@ static const char *classify_node_change(const struct conf_node *node,
     return drained ? "resume" : "add";
 }
 
-void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
+void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *changes,
                           const struct conf_changes *before, int32_t from) {
-    for (uint32_t i = 0; i < new->overrides &&i < AUDIT_LOG_KEPT / 2; i++) {
-        const struct conf_override *old = conf_override_find(before, &new->override[i]);
-        json_t *entry = audit_override_entry(daemon, &new->override[i]);
-        set_field(entry, "from",
-                  limit_json(new->override[i].over &&old != NULL ? old->limit : from));
+    for (uint32_t i = 0; i < changes->overrides && i < AUDIT_LOG_KEPT / 2; i++) {
+        const struct conf_override *old = conf_override_find(before, &changes->override[i]);
+        json_t *entry = audit_override_entry(daemon, &changes->override[i]);
+        const bool clears_old = changes->override[i].over && old != NULL;
+
+        set_field(entry, "from", limit_json(clears_old ? old->limit : from));
         append_audit_entry(daemon, entry);
     }
-    for (uint32_t i = 0; i < new->nodes; i++) {
-        const struct conf_node *node = &new->node[i];
-        append_audit_entry(
-            daemon, audit_node_entry(
-                        daemon, node,
-                        classify_node_change(node, conf_find_node_change(before, node->name))));
+
+    for (uint32_t i = 0; i < changes->nodes; i++) {
+        const struct conf_node *node = &changes->node[i];
+        const char *kind = classify_node_change(node, conf_find_node_change(before, node->name));
+
+        append_audit_entry(daemon, audit_node_entry(daemon, node, kind));
     }
 }
 
@@ -246,6 +280,7 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
     if (daemon->auditor == NULL) {
         return;
     }
+
     json_t *fields = json_pack("{s:o, s:o, s:I}", "counter", text_to_json_string(quota->counter),
                                "what", json_sprintf("%s stated as %d used", quota->counter, used),
                                "until", (json_int_t)time(NULL) + quota->seconds);
@@ -268,38 +303,52 @@ void daemon_audit_pace(struct daemon *daemon, const struct slotshare_pace_stat *
 }
 
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle) {
-    /* An older one was found at the start, or is too old for the audit log. */
-    if (!throttle->over && !back_off_is_provisional(throttle) &&
-        throttle->last.version + RECENT_S >= (uint64_t)time(NULL)) {
-        json_t *entry = audit_override_entry(daemon, throttle);
-        set_field(entry, "from", json_integer(throttle->lowered.before));
-        append_audit_entry(daemon, entry);
+    if (throttle->over || back_off_is_provisional(throttle)) {
+        return;
     }
+
+    /* An older one was found at the start, or is too old for the audit log. */
+    if (throttle->last.version + RECENT_S < (uint64_t)time(NULL)) {
+        return;
+    }
+
+    json_t *entry = audit_override_entry(daemon, throttle);
+    set_field(entry, "from", json_integer(throttle->lowered.before));
+    append_audit_entry(daemon, entry);
 }
 
-/* Return the note of a signature if it is for this change; otherwise NULL. */
+/* Return the note of an attribution if it is for this change; otherwise NULL. */
 static const struct conf_note *find_author_of_change(const struct attribution *attribution,
                                                      const char *kind, const char *of) {
-    return attribution != NULL && strcmp(attribution->kind, kind) == 0 &&
-                   (*attribution->of == '\0' || strcmp(attribution->of, of) == 0)
-               ? &attribution->note
-               : NULL;
+    if (attribution == NULL || strcmp(attribution->kind, kind) != 0) {
+        return NULL;
+    }
+    if (*attribution->of != '\0' && strcmp(attribution->of, of) != 0) {
+        return NULL;
+    }
+    return &attribution->note;
 }
 
 /* Record the throttles that an operator has just made or ended. An end does not store its user. */
 static void audit_operator_throttles(struct daemon *daemon, const struct attribution *attribution) {
     struct throttle_entry found;
+
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
-        struct conf_override whole = found.override;
-        char of[CONF_SECTION_TEXT];
-        whole.counter[0] = '\0';
+        struct conf_override section = found.override;
+        char target[CONF_SECTION_TEXT];
+
+        section.counter[0] = '\0';
         if (!found.received) {
             daemon_audit_throttle(daemon, &found.override);
         }
-        if (whole.over && !conf_override_is_back_off(&whole) && !found.received &&
-            whole.last.version + SIGNED_S >= (uint64_t)time(NULL) &&
-            find_author_of_change(attribution, "clear", conf_override_format_target(&whole, of)) !=
-                NULL) {
+
+        const bool was_cleared_here =
+            section.over && !conf_override_is_back_off(&section) && !found.received;
+        const bool is_recent =
+            was_cleared_here && section.last.version + SIGNED_S >= (uint64_t)time(NULL);
+        if (is_recent &&
+            find_author_of_change(attribution, "clear",
+                                  conf_override_format_target(&section, target)) != NULL) {
             found.override.note = attribution->note;
             append_audit_entry(daemon, audit_override_entry(daemon, &found.override));
         }
@@ -314,23 +363,32 @@ struct loaded {
     unsigned left;
 };
 
-/* Record a limit if its number has changed. was, is: one can be NULL
+/* Record a limit if its number has changed. `before` is NULL if it is new, and `after` if it is
+ * removed.
  * @return true: recorded */
 static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
-                                   const struct conf_limit *was, const struct conf_limit *is) {
-    const struct conf_limit *limit = is != NULL ? is : was;
+                                   const struct conf_limit *before,
+                                   const struct conf_limit *after) {
+    const struct conf_limit *limit = after != NULL ? after : before;
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    if (limit == NULL || loaded->left == 0 ||
-        (was != NULL && is != NULL && (was->limit == is->limit || was->seconds != is->seconds))) {
+
+    if (limit == NULL || loaded->left == 0) {
         return false;
     }
+
+    /* A limit with another window is described with the rest of the file's differences. */
+    const bool is_in_both = before != NULL && after != NULL;
+    if (is_in_both && (before->limit == after->limit || before->seconds != after->seconds)) {
+        return false;
+    }
+
     json_t *fields = json_copy(loaded->fields);
     loaded->left--;
     counter_name_of_section(limit->scope, limit->binding, limit->name, limit->option, counter);
     set_field(fields, "counter", text_json_if_nonempty(counter));
-    set_field(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
-    set_field(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
+    set_field(fields, "from", before != NULL ? json_integer(before->limit) : NULL);
+    set_field(fields, "to", after != NULL ? json_integer(after->limit) : NULL);
     if (conf_is_per_node(limit->option)) {
         (void)json_object_del(fields, "epoch");
     }
@@ -343,24 +401,28 @@ static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
 static void audit_changed_limits(struct daemon *daemon, struct loaded *loaded, struct conf *old,
                                  struct conf *new) {
     size_t kept = 0;
+
     for (size_t i = 0; i < new->limits; i++) {
-        const struct conf_limit *is = &new->limit[i];
-        struct conf_limit *was = section_find(old, old->limits, is);
-        const bool recorded = audit_limit_if_changed(daemon, loaded, was, is);
-        if (recorded && was != NULL) {
-            was->limit = is->limit;
+        const struct conf_limit *after = &new->limit[i];
+        struct conf_limit *before = section_find(old, old->limits, after);
+        const bool recorded = audit_limit_if_changed(daemon, loaded, before, after);
+        if (recorded && before != NULL) {
+            before->limit = after->limit;
         }
-        if (!recorded || was != NULL) {
-            new->limit[kept++] = *is;
+        if (!recorded || before != NULL) {
+            new->limit[kept++] = *after;
         }
     }
+
     new->limits = kept;
+
+    /* Then record the limits that were removed. */
     kept = 0;
     for (size_t i = 0; i < old->limits; i++) {
-        const struct conf_limit *was = &old->limit[i];
-        if (section_find(new, new->limits, was) != NULL ||
-            !audit_limit_if_changed(daemon, loaded, was, NULL)) {
-            old->limit[kept++] = *was;
+        const struct conf_limit *before = &old->limit[i];
+        if (section_find(new, new->limits, before) != NULL ||
+            !audit_limit_if_changed(daemon, loaded, before, NULL)) {
+            old->limit[kept++] = *before;
         }
     }
     old->limits = kept;
@@ -370,9 +432,11 @@ static void audit_changed_limits(struct daemon *daemon, struct loaded *loaded, s
 static void reset_limits_to_values_in_file(struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
         struct conf_limit *limit = &conf->limit[i];
-        limit->limit = conf_has_warm_up(&limit->warm_up) ? (int32_t)limit->warm_up.last
-                       : limit->hours != 0               ? hours_limit_while_open(conf, limit)
-                                                         : limit->limit;
+        if (conf_has_warm_up(&limit->warm_up)) {
+            limit->limit = (int32_t)limit->warm_up.last;
+        } else if (limit->hours != 0) {
+            limit->limit = hours_limit_while_open(conf, limit);
+        }
     }
 }
 
@@ -389,10 +453,12 @@ static void record_config_difference(struct daemon *daemon, json_t *fields, stru
                                      struct conf *new) {
     struct loaded loaded = {.fields = fields, .left = FILE_LIMITS};
     char rest[1000];
+
     reset_limits_to_values_in_file(old);
     reset_limits_to_values_in_file(new);
     apply_member_changes(daemon, old);
     apply_member_changes(daemon, new);
+
     audit_changed_limits(daemon, &loaded, old, new);
     if (conf_describe_differences(old, new, rest, sizeof rest) > 0) {
         set_field(fields, "what", text_to_json_string(rest));
@@ -408,10 +474,13 @@ static void audit_config_file_changes(struct daemon *daemon, const struct config
     struct config_version old = {0};
     struct config_version new = {0};
     const bool found = state_load(daemon->state, STATE_AUDITED_FILE, &saved, NULL, 0) > 0;
+
+    /* Before the first recorded file, compare with the committed one. */
     const char *text = found ? saved.text : committed->text;
     const size_t size = found ? saved.size : committed->file_size;
     const bool same =
         text != NULL && size == file->file_size && memcmp(text, file->text, size) == 0;
+
     if (text != NULL && !same && config_version_parse(&old, daemon->config_path, text, size) == 0 &&
         config_version_parse(&new, daemon->config_path, file->text, file->file_size) == 0) {
         record_config_difference(daemon, fields, old.conf, new.conf);
@@ -419,6 +488,7 @@ static void audit_config_file_changes(struct daemon *daemon, const struct config
     if (!found || !same) {
         (void)store_audit_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
+
     config_version_free(&old);
     config_version_free(&new);
     free(saved.whole);
@@ -428,29 +498,34 @@ void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_n
                                       const char *how) {
     const struct configs *configs = &daemon->configs;
     struct config_version file = {0};
+
     if (daemon->auditor == NULL) {
         return;
     }
+
     json_t *fields = json_pack("{s:o*}", "how", text_json_if_nonempty(how));
     set_author_and_reason(fields, note);
-    if (configs->queued.conf != NULL) { /* after the commit of another one */
+
+    if (configs->queued.conf != NULL) { /* it follows the commit of the pending one */
         set_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
         audit_config_file_changes(daemon, &configs->queued, fields);
     } else if (daemon->conf->clustered) {
+        const bool needs_commit = configs->pending.conf != NULL;
         set_field(fields, "epoch",
-                  configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1)
-                                                : NULL);
+                  needs_commit ? json_integer((json_int_t)configs->epoch + 1) : NULL);
         audit_config_file_changes(daemon, daemon_latest_config(daemon), fields);
     } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
         audit_config_file_changes(daemon, &file, fields);
     }
+
     config_version_free(&file);
     json_decref(fields);
 }
 
 void daemon_audit_note_pushed_config(struct daemon *daemon) {
     const struct config_version *file = daemon_last_loaded_config(daemon);
+
     if (daemon->auditor != NULL) {
         (void)store_audit_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
@@ -460,9 +535,11 @@ void daemon_audit_note_pushed_config(struct daemon *daemon) {
  * @return (uid_t)-1: it has no login, or has ended */
 static uid_t login_user_of(uint32_t pid) {
     char text[40];
-    return read_proc_pid_file((pid_t)pid, "loginuid", text, sizeof text)
-               ? (uid_t)strtoul(text, NULL, 10)
-               : (uid_t)-1;
+
+    if (!read_proc_pid_file((pid_t)pid, "loginuid", text, sizeof text)) {
+        return (uid_t)-1;
+    }
+    return (uid_t)strtoul(text, NULL, 10);
 }
 
 struct conf_note audit_user_who_sent_signal(const struct signalfd_siginfo *signal) {
@@ -471,17 +548,26 @@ struct conf_note audit_user_who_sent_signal(const struct signalfd_siginfo *signa
     struct conf_note note = {.user = ""};
     struct passwd entry;
     struct passwd *found = NULL;
-    char room[1024];
-    /* The kernel vouches only for kill(). A service manager sends it as the bridge's own user. */
-    if (signal->ssi_code != SI_USER || (login != user && user == geteuid() && user != 0)) {
+    char buffer[1024];
+
+    /* The kernel vouches for the sender only with kill(). */
+    if (signal->ssi_code != SI_USER) {
         return note;
     }
+
+    /* A service manager sends the signal without a login, as the bridge's own user. */
+    if (login != user && user == geteuid() && user != 0) {
+        return note;
+    }
+
     /* Read only the local users, because a directory server could stop the main loop. */
     FILE *users = fopen("/etc/passwd", "re");
-    while (users != NULL && fgetpwent_r(users, &entry, room, sizeof room, &found) == 0 &&
-           found->pw_uid != user) {
-        ;
+    while (users != NULL && fgetpwent_r(users, &entry, buffer, sizeof buffer, &found) == 0) {
+        if (found->pw_uid == user) {
+            break;
+        }
     }
+
     conf_set_user_and_reason(&note, found != NULL ? found->pw_name : log_format_uint(user).text,
                              "");
     if (users != NULL) {
@@ -504,6 +590,7 @@ static void record_override_set(struct daemon *daemon, const struct conf_overrid
     const struct ruleset rules = control_rules(daemon->control);
     json_t *entry = audit_override_entry(daemon, override);
     struct ruleset_match match;
+
     if (old != NULL && old->ms > daemon->now) {
         set_field(entry, "from", json_integer(old->limit));
     } else if (ruleset_resolve_counter(&rules, field_text(entry, "counter"), &match) ==
@@ -518,11 +605,12 @@ static void record_override_cleared(struct daemon *daemon, const struct conf_ove
                                     const struct attribution *attribution) {
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
+
     format_counter_name(old, counter);
     json_t *fields = json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter",
                                text_json_if_nonempty(counter));
-    set_author_and_reason(
-        fields, find_author_of_change(attribution, "clear", conf_override_format_target(old, of)));
+    const char *target = conf_override_format_target(old, of);
+    set_author_and_reason(fields, find_author_of_change(attribution, "clear", target));
     append_entry_with_generated_id(daemon, "clear", of, fields);
 }
 
@@ -537,37 +625,52 @@ static bool audit_log_says_drained(const struct audit_log *audit_log) {
     return false;
 }
 
+static void record_drain_if_changed(struct daemon *daemon, const struct auditor *auditor,
+                                    const struct conf_changes *changes,
+                                    const struct attribution *attribution) {
+    const bool drained = changes->nodes > 0 && changes->node[0].drained;
+
+    if (drained == audit_log_says_drained(&auditor->audit_log)) {
+        return;
+    }
+
+    json_t *fields = json_object();
+    const struct conf_note *note =
+        drained ? &changes->node[0].note : find_author_of_change(attribution, "resume", "");
+    set_author_and_reason(fields, note);
+    append_entry_with_generated_id(daemon, drained ? "drain" : "resume", daemon->conf->node,
+                                   fields);
+}
+
 /* Record what has changed in the segment since it was last polled. */
 static void record_segment_changes(struct daemon *daemon, const struct attribution *attribution,
                                    const char *how) {
     struct auditor *auditor = daemon->auditor;
-    struct conf_changes now;
+    struct conf_changes current;
+
     daemon_audit_config_file_changes(daemon, find_author_of_change(attribution, "file", ""), how);
-    if (!read_changes_from_segment(daemon, &now)) {
+    if (!read_changes_from_segment(daemon, &current)) {
         return;
     }
-    for (uint32_t i = 0; i < now.overrides; i++) {
-        const struct conf_override *old = conf_override_find(&auditor->seen, &now.override[i]);
-        if (old == NULL || old->ms != now.override[i].ms) {
-            record_override_set(daemon, &now.override[i]);
+
+    for (uint32_t i = 0; i < current.overrides; i++) {
+        const struct conf_override *old = conf_override_find(&auditor->seen, &current.override[i]);
+        if (old == NULL || old->ms != current.override[i].ms) {
+            record_override_set(daemon, &current.override[i]);
         }
     }
+
     for (uint32_t i = 0; i < auditor->seen.overrides; i++) {
         const struct conf_override *old = &auditor->seen.override[i];
-        if (old->ms > daemon->now && conf_override_find(&now, old) == NULL) {
+        if (old->ms > daemon->now && conf_override_find(&current, old) == NULL) {
             record_override_cleared(daemon, old, attribution);
         }
     }
-    const bool drained = now.nodes > 0 && now.node[0].drained;
-    if (drained != audit_log_says_drained(&auditor->audit_log)) {
-        json_t *fields = json_object();
-        set_author_and_reason(fields, drained ? &now.node[0].note
-                                              : find_author_of_change(attribution, "resume", ""));
-        append_entry_with_generated_id(daemon, drained ? "drain" : "resume", daemon->conf->node,
-                                       fields);
-    }
+
+    record_drain_if_changed(daemon, auditor, &current, attribution);
+
     conf_changes_free(&auditor->seen);
-    auditor->seen = now;
+    auditor->seen = current;
 }
 
 /* Audit a rule set once it has not changed for one tick. By then, the command that made the change
@@ -575,12 +678,15 @@ static void record_segment_changes(struct daemon *daemon, const struct attributi
 static void audit_segment_changes_once_stable(struct daemon *daemon) {
     struct auditor *auditor = daemon->auditor;
     struct slotshare_segment_stat stat;
+
     if (segment_reader_stat(&daemon->own, &stat) != SLOTSHARE_OK) {
         return;
     }
-    if (auditor->audited_rules == 0 ||
-        (stat.rules == auditor->rules && stat.rules != auditor->audited_rules)) {
-        record_segment_changes(daemon, NULL, auditor->audited_rules == 0 ? "start" : "");
+
+    const bool is_first_poll = auditor->audited_rules == 0;
+    const bool is_stable = stat.rules == auditor->rules;
+    if (is_first_poll || (is_stable && stat.rules != auditor->audited_rules)) {
+        record_segment_changes(daemon, NULL, is_first_poll ? "start" : "");
         auditor->audited_rules = stat.rules;
     }
     auditor->rules = stat.rules;
@@ -588,11 +694,13 @@ static void audit_segment_changes_once_stable(struct daemon *daemon) {
 
 void daemon_audit_record_change_author(struct daemon *daemon,
                                        const struct attribution *attribution) {
-    if (daemon->auditor != NULL) {
-        audit_operator_throttles(daemon, attribution);
-        if (!daemon->conf->clustered) {
-            record_segment_changes(daemon, attribution, "");
-        }
+    if (daemon->auditor == NULL) {
+        return;
+    }
+
+    audit_operator_throttles(daemon, attribution);
+    if (!daemon->conf->clustered) {
+        record_segment_changes(daemon, attribution, "");
     }
 }
 
@@ -607,10 +715,12 @@ void daemon_audit_receive(struct daemon *daemon, const char *text) {
 /* Begin with the stored audit log. A damaged one is no reason to fail: the members have copies. */
 static void load_audit_log(struct daemon *daemon) {
     struct state_saved saved;
+
     daemon->auditor = calloc(1, sizeof *daemon->auditor);
     if (daemon->auditor == NULL) {
         return;
     }
+
     if (state_load(daemon->state, STATE_AUDIT_LOG, &saved, NULL, 0) == 1) {
         audit_log_receive(&daemon->auditor->audit_log, saved.text, saved.size);
         daemon->auditor->audit_log.unstored = false;
@@ -623,14 +733,27 @@ static void load_audit_log(struct daemon *daemon) {
     }
 }
 
+/* After a failure, try again later, unless the bridge is shutting down. */
+static void store_audit_log(struct daemon *daemon, struct auditor *auditor) {
+    char *text = audit_log_serialize(&auditor->audit_log);
+    const size_t size = text != NULL ? strlen(text) : 0;
+    const bool stored = store_audit_file(daemon, STATE_AUDIT_LOG, text, size);
+
+    auditor->audit_log.unstored = !stored && daemon->leave_until == 0;
+    auditor->store_next = daemon->now + STORE_MS;
+    free(text);
+}
+
 void daemon_audit_tick(struct daemon *daemon) {
     if (daemon->auditor == NULL && daemon->serving) {
         load_audit_log(daemon);
     }
+
     struct auditor *auditor = daemon->auditor;
     if (auditor == NULL) {
         return;
     }
+
     if (daemon->now >= auditor->send_next) {
         auditor->send_next = daemon->now + SEND_MS;
         if (daemon->conf->clustered) {
@@ -641,11 +764,6 @@ void daemon_audit_tick(struct daemon *daemon) {
     }
     if (auditor->audit_log.unstored &&
         (daemon->now >= auditor->store_next || daemon->leave_until != 0)) {
-        char *text = audit_log_serialize(&auditor->audit_log);
-        auditor->audit_log.unstored =
-            !store_audit_file(daemon, STATE_AUDIT_LOG, text, text != NULL ? strlen(text) : 0) &&
-            daemon->leave_until == 0;
-        auditor->store_next = daemon->now + STORE_MS;
-        free(text);
+        store_audit_log(daemon, auditor);
     }
 }

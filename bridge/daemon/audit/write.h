@@ -22,8 +22,8 @@ struct auditor {
 
     /* Commands change the segment of a single host without the bridge. */
     struct conf_changes seen; /**< its overrides and drain when last audited */
-    uint64_t rules,
-        audited_rules; /**< generation of its rule set at the last tick, and when last audited */
+    uint64_t rules;           /**< the generation of its rule set at the last tick */
+    uint64_t audited_rules;   /**< the generation that was audited last */
 };
 
 /** The operator to whom a change that was just made is attributed. */
