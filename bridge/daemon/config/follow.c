@@ -10,38 +10,50 @@
 
 enum { POLL_MS = 5000 };
 
-/* A member does this in daemon_enforce_queued_lower_limits(). On a single host, the next load of a
- * file ends the ceiling, whichever process makes it. */
+/* Enforce the lower limits of an edit that was refused as possibly truncated. A member does this in
+ * daemon_enforce_queued_lower_limits(). On a single host, the next load of a file ends the ceiling,
+ * whichever process makes it. */
 static void apply_single_host_ceiling(struct daemon *daemon) {
     char error[1024];
-    daemon->due.ceiling = control_set_ceiling_rules(daemon->control, daemon->last_good.partial.conf,
-                                                    error, sizeof error) != SLOTSHARE_OK;
+    const int result = control_set_ceiling_rules(daemon->control, daemon->last_good.partial.conf,
+                                                 error, sizeof error);
+
+    daemon->due.ceiling = result != SLOTSHARE_OK; /* try again at the next poll */
     if (daemon->due.ceiling) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "limits_not_lowered", "reason", error, NULL);
     }
 }
 
-/* Writing a file takes time, so wait until two polls find the same text. */
 void daemon_reload_if_file_changed(struct daemon *daemon) {
-    struct last_good *own = &daemon->last_good;
+    struct last_good *last_good = &daemon->last_good;
     struct follow *follow = &daemon->follow;
-    const bool refused = own->refused[0] != '\0';
-    if ((!own->follow && !refused) || daemon->now < follow->next) {
+    const bool was_refused = last_good->refused[0] != '\0';
+
+    if (!last_good->follow && !was_refused) {
+        return;
+    }
+    if (daemon->now < follow->next) {
         return;
     }
     follow->next = daemon->now + POLL_MS;
-    const uint64_t now = daemon_hash_present_config_file(daemon);
-    const bool settled = now == follow->seen;
-    follow->tried = follow->tried && settled;
-    follow->seen = now;
-    if (now == own->hash && now != 0) {
-        own->refused[0] = '\0';
+
+    /* Writing a file takes time, so wait until two polls find the same text. */
+    const uint64_t hash = daemon_hash_present_config_file(daemon);
+    const bool settled = hash == follow->seen;
+    if (!settled) {
+        follow->tried = false;
+    }
+    follow->seen = hash;
+
+    const bool is_new_text = last_good->follow && settled && !follow->tried;
+    if (hash == last_good->hash && hash != 0) {
+        last_good->refused[0] = '\0';
         daemon_note_file_is_last_good_config(daemon);
-    } else if ((own->follow && settled && !follow->tried) ||
-               (refused && daemon_file_is_in_force(daemon))) {
+    } else if (is_new_text || (was_refused && daemon_file_is_in_force(daemon))) {
         follow->tried = true;
         daemon_reload_file(daemon, NULL);
     }
+
     if (!daemon->conf->clustered && daemon->serving && daemon->due.ceiling) {
         apply_single_host_ceiling(daemon);
     }

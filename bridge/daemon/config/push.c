@@ -8,10 +8,17 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "bridge/daemon/base/config_diff.h"
 #include "bridge/daemon/driver/commit.h"
 
-enum { AGAIN_MS = 2000, CONTACT_MS = 3000, COPIES = 3, NODE_BITS = 20, SENT_NONE = 1 };
+enum {
+    RESEND_MS = 2000,
+    CONTACT_MS = 3000, /* a member is in contact if its last message is no older */
+    COPIES = 3,        /* how often the file is sent even if all members have its digest */
+    NODE_BITS = 20,    /* the low bits of a push number, which come from the sender's hash */
+    SENT_NONE = 1,     /* stored in place of the hash 0, which is not valid in a state file */
+};
 
 /* ---- sending ---- */
 
@@ -25,7 +32,9 @@ static uint64_t hash_of_last_loaded_file(const struct daemon *daemon) {
 static uint64_t next_push_number(const struct daemon *daemon) {
     const uint64_t clock = (uint64_t)time(NULL);
     const uint64_t next = (daemon->push.number >> NODE_BITS) + 1;
-    return (clock > next ? clock : next) << NODE_BITS | daemon->self >> (64 - NODE_BITS);
+    const uint64_t tie_breaker = daemon->self >> (64 - NODE_BITS);
+
+    return (MAX(clock, next) << NODE_BITS) | tie_breaker;
 }
 
 /* Note the last command, also for after a restart.
@@ -45,6 +54,7 @@ void daemon_push_begin(struct daemon *daemon) {
 
 void daemon_push_resume(struct daemon *daemon) {
     struct state_saved saved;
+
     /* A damaged file is no reason not to start. */
     (void)state_load(daemon->state, STATE_COMMAND, &saved, NULL, 0);
     daemon->push.number = saved.epoch;
@@ -57,28 +67,40 @@ void daemon_push_resume(struct daemon *daemon) {
 static bool member_lacks_config(const struct daemon *daemon, const struct member *member,
                                 uint64_t digest) {
     struct core_member_state state = {0};
-    return !member->self && core_member_state(daemon->core, member->hash, &state) &&
-           daemon->now <= state.received + CONTACT_MS && state.proposed != digest &&
-           (state.proposed != 0 || state.epoch_digest != digest);
+
+    if (member->self || !core_member_state(daemon->core, member->hash, &state)) {
+        return false;
+    }
+    if (daemon->now > state.received + CONTACT_MS || state.proposed == digest) {
+        return false;
+    }
+    return state.proposed != 0 || state.epoch_digest != digest;
 }
 
 /* Send the file until it is committed, because a host that is down now returns with another one. */
 void daemon_push_tick(struct daemon *daemon) {
     const struct config_version *latest = daemon_latest_config(daemon);
     struct push *push = &daemon->push;
+
     if (push->sent == 0 || daemon->now < push->next) {
         return;
     }
-    push->next = daemon->now + AGAIN_MS;
-    bool wanted = push->copies > 0;
+    push->next = daemon->now + RESEND_MS;
+
+    bool is_needed = push->copies > 0;
     daemon_each_member(daemon, member) {
-        wanted = wanted || member_lacks_config(daemon, member, latest->digest);
+        if (!is_needed) {
+            is_needed = member_lacks_config(daemon, member, latest->digest);
+        }
     }
-    if (push->sent != hash_of_last_loaded_file(daemon) ||
-        (!wanted && daemon->configs.pending.conf == NULL)) {
-        store_push_command(daemon, push->number, 0);
-    } else if (wanted && daemon->configs.queued.conf == NULL) {
-        push->copies -= push->copies > 0;
+
+    const bool is_superseded = push->sent != hash_of_last_loaded_file(daemon);
+    if (is_superseded || (!is_needed && daemon->configs.pending.conf == NULL)) {
+        store_push_command(daemon, push->number, 0); /* the push has ended */
+    } else if (is_needed && daemon->configs.queued.conf == NULL) {
+        if (push->copies > 0) {
+            push->copies -= 1;
+        }
         daemon_send_config_file(daemon, push->number);
     }
 }
@@ -88,52 +110,67 @@ void daemon_push_tick(struct daemon *daemon) {
 static int store_pushed_file(struct daemon *daemon, const struct config_version *theirs,
                              char *error, size_t size) {
     const struct conf_changes none = {0};
-    struct config_version plain;
-    if (config_version_with_changes(&plain, theirs, &none) != 0) {
+    struct config_version without_changes;
+
+    if (config_version_with_changes(&without_changes, theirs, &none) != 0) {
         return text_format_error(error, size, "out of memory");
     }
-    const char *own = daemon->last_good.text;
-    if (own != NULL) { /* without it, only the check of daemon_describe_reverted_changes() is
-                          lost */
-        (void)state_store(daemon->state, STATE_REPLACED, 1, 1, own, strlen(own), NULL, 0);
+
+    /* Keep the text that is replaced. A failure only costs the check of
+     * daemon_describe_reverted_changes(). */
+    const char *replaced = daemon->last_good.text;
+    if (replaced != NULL) {
+        (void)state_store(daemon->state, STATE_REPLACED, 1, 1, replaced, strlen(replaced), NULL, 0);
     }
-    const int result =
-        state_store(daemon->state, STATE_PUSHED, config_version_hash_file(daemon->config_path),
-                    plain.digest, plain.text, plain.size, error, size);
-    config_version_free(&plain);
+
+    const int result = state_store(
+        daemon->state, STATE_PUSHED, config_version_hash_file(daemon->config_path),
+        without_changes.digest, without_changes.text, without_changes.size, error, size);
+    config_version_free(&without_changes);
     return result;
+}
+
+static void log_file_not_adopted(const struct daemon *daemon, const struct member *member,
+                                 const char *error) {
+    log_event(daemon->log, LOG_LEVEL_ERROR, "file_not_adopted", "member", member->name, "reason",
+              error, NULL);
 }
 
 void daemon_push_receive(struct daemon *daemon, const struct member *member,
                          const struct wire_file *file) {
     char error[1024] = "it cannot be read; maybe a later version has written it";
     struct config_version theirs = {0};
+
     if (file->load <= daemon->push.number) {
         return; /* it was used, or operators have changed or sent another file since */
     }
-    const bool good = daemon_parse_member_config(daemon, member, file, &theirs);
-    if (good && daemon->configs.committed.conf == NULL &&
+
+    const bool is_valid = daemon_parse_member_config(daemon, member, file, &theirs);
+    if (is_valid && daemon->configs.committed.conf == NULL &&
         daemon->changes.now.version < theirs.conf->changes.version) {
         /* A new node needs the change that adds it first. The member sends its file again. */
         config_version_free(&theirs);
         return;
     }
 
-    const bool stored = good && store_pushed_file(daemon, &theirs, error, sizeof error) == 0;
-    const bool again = good && !stored; /* the disk can have room when the member repeats this */
-    if (!again) {
+    const bool stored = is_valid && store_pushed_file(daemon, &theirs, error, sizeof error) == 0;
+    if (stored) {
         store_push_command(daemon, file->load, 0);
+        log_event(daemon->log, LOG_LEVEL_NOTICE, "file_adopted", "member", member->name, "note",
+                  "its limits replace those of this host's file, until that changes", NULL);
+    } else if (!is_valid) {
+        store_push_command(daemon, file->load, 0);
+        log_file_not_adopted(daemon, member, error);
+    } else if (log_rate_limit_allows_event(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
+        /* Do not note this push as used, because the disk may have room when the member repeats it.
+         */
+        log_file_not_adopted(daemon, member, error);
     }
-    if (!again || log_rate_limit_allows_event(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
-        log_event(daemon->log, stored ? LOG_LEVEL_NOTICE : LOG_LEVEL_ERROR,
-                  stored ? "file_adopted" : "file_not_adopted", "member", member->name,
-                  stored ? "note" : "reason",
-                  stored ? "its limits replace those of this host's file, until that changes"
-                         : error,
-                  NULL);
-    }
+
     config_version_free(&theirs);
-    daemon->due.pushed = daemon->due.pushed || stored;
+    if (stored) {
+        daemon->due.pushed = true;
+    }
 }
 
 bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_version *file) {
@@ -141,6 +178,8 @@ bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_vers
     struct config_version pushed;
     char error[1024];
     const int found = state_load(daemon->state, STATE_PUSHED, &saved, error, sizeof error);
+
+    /* The stored epoch is the hash of the local file that was replaced. */
     if (found == 1 && saved.epoch != name_hash(file->text, file->file_size)) {
         free(saved.whole);
         return false;
@@ -151,6 +190,7 @@ bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_vers
         config_version_move(file, &pushed);
         return true;
     }
+
     if (found != 0) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "file_not_adopted", "reason", error, NULL);
     }
@@ -167,8 +207,11 @@ void daemon_push_forget_if_edited(struct daemon *daemon) {
 
 bool daemon_own_file_is_committed(const struct daemon *daemon) {
     const struct configs *configs = &daemon->configs;
-    return !daemon->push.used && configs->committed.conf != NULL && configs->pending.conf == NULL &&
-           configs->queued.conf == NULL;
+
+    if (daemon->push.used || configs->committed.conf == NULL) {
+        return false;
+    }
+    return configs->pending.conf == NULL && configs->queued.conf == NULL;
 }
 
 /* Parse a file with the members that commands have added or removed, because what a file says about
@@ -178,6 +221,7 @@ static bool parse_with_member_changes(const struct daemon *daemon,
                                       struct config_version *out) {
     const struct conf_changes *now = &daemon->changes.now;
     struct conf_changes members = {.version = now->version, .nodes = now->nodes};
+
     memcpy(members.node, now->node, sizeof members.node);
     return config_version_with_changes(out, file, &members) == 0;
 }
@@ -188,21 +232,29 @@ bool daemon_describe_reverted_changes(struct daemon *daemon, char *out, size_t s
         daemon->push.used ? daemon_latest_config(daemon) : &daemon->configs.committed;
     struct state_saved saved = {0};
     struct config_version replaced = {0};
-    struct config_version own = {0};
+    struct config_version local = {0};
     struct config_version base = {0};
     struct config_version current = {0};
     struct config_version edited = {0};
-    const bool reverts =
-        sent->conf != NULL && !daemon_own_file_is_committed(daemon) &&
-        state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == 1 &&
-        config_version_parse(&replaced, path, saved.text, saved.size) == 0 &&
-        config_version_read(&own, path, NULL) == 0 &&
-        parse_with_member_changes(daemon, &replaced, &base) &&
-        parse_with_member_changes(daemon, sent, &current) &&
-        parse_with_member_changes(daemon, &own, &edited) &&
-        conf_describe_reverted_changes(base.conf, current.conf, edited.conf, out, size) > 0;
+    bool reverts = false;
+
+    /* Compare three ways: the replaced file is the base of both the sent and the edited one. */
+    const bool may_be_outdated = sent->conf != NULL && !daemon_own_file_is_committed(daemon);
+    if (may_be_outdated && state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == 1) {
+        const bool has_files = config_version_parse(&replaced, path, saved.text, saved.size) == 0 &&
+                               config_version_read(&local, path, NULL) == 0;
+        const bool has_versions = has_files &&
+                                  parse_with_member_changes(daemon, &replaced, &base) &&
+                                  parse_with_member_changes(daemon, sent, &current) &&
+                                  parse_with_member_changes(daemon, &local, &edited);
+        if (has_versions) {
+            reverts =
+                conf_describe_reverted_changes(base.conf, current.conf, edited.conf, out, size) > 0;
+        }
+    }
+
     config_version_free(&replaced);
-    config_version_free(&own);
+    config_version_free(&local);
     config_version_free(&base);
     config_version_free(&current);
     config_version_free(&edited);
