@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Health checks of this node: shm/monitor/health/list.h. The sampler checks the segment, and this
- * file adds what only the bridge knows. */
+/* The health checks of this node, in the form of shm/monitor/health/list.h. The sampler checks the
+ * segment, and this file adds what only the bridge knows. */
 #include <limits.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -32,20 +32,31 @@ static uint64_t config_digest_of_member(const struct daemon *daemon, const struc
     return daemon_member_config_digest(daemon, member, &digest) ? digest : 0;
 }
 
-/* Return whether it is this member that has another file, and not this node. The file of more
- * members is the right one, then the committed one. An earlier version does not report this node.
- */
+/* Return whether it is this member that has the wrong file, and not this node. The right file is
+ * the one that more members have, or else the committed one. */
 static bool member_has_the_deviating_config(const struct daemon *daemon,
                                             const struct member *member, uint64_t theirs) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
     const uint64_t committed = daemon->configs.committed.digest;
-    int more = 0;
+    int lead = 0; /* how many more members have this node's file than the member's */
+
     daemon_each_member(daemon, other) {
         const uint64_t digest = config_digest_of_member(daemon, other);
-        more += (digest == ours) - (digest == theirs);
+        const int vote_for_ours = digest == ours ? 1 : 0;
+        const int vote_for_theirs = digest == theirs ? 1 : 0;
+        lead += vote_for_ours - vote_for_theirs;
     }
-    return member->report == NULL || more > 0 ||
-           (more == 0 && theirs != committed && (ours == committed || ours < theirs));
+
+    if (member->report == NULL) {
+        return true; /* an earlier version would not report this node */
+    }
+    if (lead > 0) {
+        return true;
+    }
+    if (lead != 0 || theirs == committed) {
+        return false;
+    }
+    return ours == committed || ours < theirs;
 }
 
 static void add_config_mismatch_problem(const struct daemon *daemon, struct member *member,
@@ -62,6 +73,7 @@ static void add_config_mismatch_problem(const struct daemon *daemon, struct memb
                                   .cost = cost,
                                   .advice = advice,
                                   .command = "slotshare reload"};
+
     (void)snprintf(
         advice, sizeof advice,
         "to update it, run 'slotshare reload --all' on %.64s; or correct its own file, then",
@@ -86,14 +98,15 @@ static void add_config_mismatch_problems(struct daemon *daemon, struct problem_l
             member->comparison = (struct comparison){0};
         } else if (member->differs_since != 0 &&
                    daemon->now >= member->differs_since + daemon->timers.session / 2) {
-            (void)daemon_describe_config_difference(daemon, member, theirs); /* ask in time */
+            /* Request its file now, so that the difference is known when it is reported. */
+            (void)daemon_describe_config_difference(daemon, member, theirs);
         }
 
         const bool only_lags = member->comparison.file == MEMBER_FILE_SAME &&
                                *daemon_version_mismatch_hint(daemon, member) == '\0';
-        if (daemon_condition_has_lasted(daemon, differs, &member->differs_since,
-                                        2 * daemon->timers.session) &&
-            !only_lags && member_has_the_deviating_config(daemon, member, theirs)) {
+        const bool has_lasted = daemon_condition_has_lasted(daemon, differs, &member->differs_since,
+                                                            2 * daemon->timers.session);
+        if (has_lasted && !only_lags && member_has_the_deviating_config(daemon, member, theirs)) {
             add_config_mismatch_problem(daemon, member, theirs, out);
         }
     }
@@ -103,9 +116,13 @@ static void add_config_mismatch_problems(struct daemon *daemon, struct problem_l
 static const struct member *find_member_with_other_file(struct daemon *daemon) {
     daemon_each_member(daemon, member) {
         const enum member_file file = member->comparison.file;
-        if (file != MEMBER_FILE_UNKNOWN && file != MEMBER_FILE_SAME && member->differs_since != 0 &&
-            daemon->now >= member->differs_since + PUSH_MS &&
-            *daemon_version_mismatch_hint(daemon, member) == '\0') {
+        if (file == MEMBER_FILE_UNKNOWN || file == MEMBER_FILE_SAME) {
+            continue;
+        }
+
+        const bool has_lasted =
+            member->differs_since != 0 && daemon->now >= member->differs_since + PUSH_MS;
+        if (has_lasted && *daemon_version_mismatch_hint(daemon, member) == '\0') {
             return member;
         }
     }
@@ -115,12 +132,12 @@ static const struct member *find_member_with_other_file(struct daemon *daemon) {
 /* `slotshare join` stops waiting when this entry is about a member. */
 static void add_no_limits_problem(struct daemon *daemon, struct problem_list *out) {
     const struct member *other = find_member_with_other_file(daemon);
-    const char *who = daemon->status.waits_for;
+    const char *awaited = daemon->status.waits_for;
     char cost[PROBLEM_PART_MAX];
     struct problem_facts facts = {.kind = "no-limits", .level = PROBLEM_CRITICAL, .cost = cost};
 
     (void)snprintf(cost, sizeof cost, "it waits for %.200s",
-                   *who != '\0' ? who : "the coordinator");
+                   *awaited != '\0' ? awaited : "the coordinator");
     if (other != NULL) {
         facts.about = other->name;
         facts.advice = keep_their_file;
@@ -132,23 +149,24 @@ static void add_no_limits_problem(struct daemon *daemon, struct problem_list *ou
 /* Add a configuration that is not committed. */
 static void add_uncommitted_config_problem(struct daemon *daemon, struct problem_list *out) {
     const struct configs *configs = &daemon->configs;
-    const char *who = daemon->status.waits_for;
+    const char *awaited = daemon->status.waits_for;
     char changes[200];
     char cost[PROBLEM_PART_MAX];
     struct problem_facts facts = {.kind = "pending", .node = "", .cost = cost};
     const bool lasts =
         daemon_condition_has_lasted(daemon, configs->pending.conf != NULL,
                                     &daemon->shown.pending_since, 2 * daemon->timers.session);
+
     if (!daemon->serving) {
         add_no_limits_problem(daemon, out);
     } else if (lasts) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
                                   sizeof changes);
-        (void)snprintf(cost, sizeof cost, "%s; %s; it waits for %.200s", changes,
-                       daemon->status.raises
-                           ? "the new limits already apply on the hosts that run"
-                           : "a lower limit applies at once, but none can rise yet",
-                       *who != '\0' ? who : "the coordinator");
+        const char *effect = daemon->status.raises
+                                 ? "the new limits already apply on the hosts that run"
+                                 : "a lower limit applies at once, but none can rise yet";
+        (void)snprintf(cost, sizeof cost, "%s; %s; it waits for %.200s", changes, effect,
+                       *awaited != '\0' ? awaited : "the coordinator");
         facts.since = daemon_wall_time(daemon->shown.pending_since);
         problem_add(out, &facts, "a change is not committed");
     }
@@ -158,18 +176,20 @@ static void add_ineffective_override_problems(const struct status *status,
                                               struct problem_list *out) {
     for (size_t i = 0; i < status->overrides; i++) {
         const char *problem = status->override[i].without_effect;
-        json_t *named = problem != NULL ? override_json(status->override[i].override) : NULL;
+        json_t *override_fields =
+            problem != NULL ? override_json(status->override[i].override) : NULL;
         const struct problem_facts facts = {
             .kind = "override-without-effect",
             .level = PROBLEM_WARNING,
             .node = "",
-            .about = field_text(named, "of"),
+            .about = field_text(override_fields, "of"),
             .cost = problem,
             .advice = "put the limit into the file, and clear the override"};
-        if (named != NULL) {
+
+        if (override_fields != NULL) {
             problem_add(out, &facts, "the override of %s has no effect", facts.about);
         }
-        json_decref(named);
+        json_decref(override_fields);
     }
 }
 
@@ -189,10 +209,12 @@ void daemon_describe_state_write_error(const struct daemon *daemon, char *out, s
 
 static void add_duplicate_member_problem(struct daemon *daemon, struct problem_list *out) {
     struct net_duplicate_member twin;
+
     if (!net_find_duplicate_member(daemon->net, daemon->now, &twin)) {
         return;
     }
-    char cost[PROBLEM_PART_MAX];
+
+    char description[PROBLEM_PART_MAX];
     const struct problem_facts facts = {
         .kind = "twin",
         .level = PROBLEM_WARNING,
@@ -200,13 +222,13 @@ static void add_duplicate_member_problem(struct daemon *daemon, struct problem_l
         .cost = "limits can be exceeded",
         .advice =
             "stop the mail server and the bridge of one, or run 'slotshare join' on the clone"};
-    (void)snprintf(cost, sizeof cost, "two machines are member %s, at %s and %s", twin.name,
-                   twin.address[0], twin.address[1]);
-    problem_add(out, &facts, "%s", cost);
+    (void)snprintf(description, sizeof description, "two machines are member %s, at %s and %s",
+                   twin.name, twin.address[0], twin.address[1]);
+    problem_add(out, &facts, "%s", description);
     if (log_rate_limit_allows_event(&daemon->twin_rate, daemon->now, COMPLAIN_MS)) {
-        log_event(daemon->log, LOG_LEVEL_ERROR, "member_twice", "member", twin.name, "reason", cost,
-                  "note", "limits can be exceeded: stop the mail server and the bridge of one",
-                  NULL);
+        log_event(daemon->log, LOG_LEVEL_ERROR, "member_twice", "member", twin.name, "reason",
+                  description, "note",
+                  "limits can be exceeded: stop the mail server and the bridge of one", NULL);
     }
 }
 
@@ -218,6 +240,7 @@ static void add_problem_if_node_was_removed(const struct daemon *daemon, struct 
                                         .cost = "its mail under the cluster's limits waits",
                                         .advice = "to send that mail, run 'slotshare member add' "
                                                   "for it on a member, or 'slotshare leave' on it"};
+
     if (committed != NULL && committed->self == CONF_SELF_NONE) {
         problem_add(out, &facts, "it was removed from the cluster");
     }
@@ -229,11 +252,13 @@ static void add_problem_if_ca_host_is_silent(const struct daemon *daemon,
     char path[PATH_MAX];
     struct stat status;
     const char *slash = strrchr(daemon->config_path, '/');
-    (void)snprintf(path, sizeof path, "%.*senrollment",
-                   slash != NULL ? (int)(slash + 1 - daemon->config_path) : 0, daemon->config_path);
+    const int directory_length = slash != NULL ? (int)(slash + 1 - daemon->config_path) : 0;
+
+    (void)snprintf(path, sizeof path, "%.*senrollment", directory_length, daemon->config_path);
     if (stat(path, &status) != 0 || time(NULL) - status.st_mtime < WALL_DAY_S) {
         return;
     }
+
     const struct problem_facts facts = {
         .kind = "certificate",
         .about = "CA host",
@@ -246,7 +271,8 @@ static void add_problem_if_ca_host_is_silent(const struct daemon *daemon,
     problem_add(out, &facts, "no contact with the CA host");
 }
 
-/* See update_majority_clock(). */
+/* The limits follow the time that most members have (update_majority_clock()). Add a problem if
+ * this host's clock differs from that. */
 static void add_problem_if_clock_differs(const struct daemon *daemon, struct problem_list *out) {
     static const struct problem_facts alone = {.advice = "if the clock is right, this ends with",
                                                .command = "systemctl restart slotshare-bridge"};
@@ -254,12 +280,13 @@ static void add_problem_if_clock_differs(const struct daemon *daemon, struct pro
         .advice = "they follow the clock of most members, so set the clocks that are wrong"};
     const struct conf *conf = daemon->configs.committed.conf;
     const int64_t clock = wall_clock_offset(daemon->now);
-    const int64_t of_limits = daemon->changes.clock_offset;
-    if (conf == NULL || of_limits == 0 || wall_clocks_agree(clock, of_limits)) {
+    const int64_t limits_clock = daemon->changes.clock_offset;
+
+    if (conf == NULL || limits_clock == 0 || wall_clocks_agree(clock, limits_clock)) {
         return;
     }
 
-    problem_add_clock_jump(out, conf, clock - of_limits,
+    problem_add_clock_jump(out, conf, clock - limits_clock,
                            conf->members == 1 ? &alone : &among_others);
 }
 
@@ -269,19 +296,31 @@ static bool node_is_witness(const struct daemon *daemon) {
     return self != NULL && self->witness;
 }
 
+/* A witness and a drained node hold no shares, so they need no session. */
+static bool lacks_session(const struct daemon *daemon) {
+    if (!daemon->serving || daemon_in_session(daemon)) {
+        return false;
+    }
+    return !node_is_witness(daemon) &&
+           !conf_node_is_drained(&daemon->changes.now, daemon->conf->node);
+}
+
 static void add_membership_problems(struct daemon *daemon, struct problem_list *out) {
     char error[1024];
     const struct problem_facts state = {.kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
-    const bool none = daemon->serving && !daemon_in_session(daemon) && !node_is_witness(daemon) &&
-                      !conf_node_is_drained(&daemon->changes.now, daemon->conf->node);
+    const bool no_session = lacks_session(daemon);
+
     add_problem_if_node_was_removed(daemon, out);
-    if (daemon_condition_has_lasted(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
+    if (daemon_condition_has_lasted(daemon, no_session, &daemon->shown.no_session_since,
+                                    NO_SESSION_MS)) {
         problem_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));
     }
+
     daemon_describe_state_write_error(daemon, error, sizeof error);
     if (*error != '\0') {
         problem_add(out, &state, "its state cannot be stored");
     }
+
     add_config_mismatch_problems(daemon, out);
     add_uncommitted_config_problem(daemon, out);
     add_ineffective_override_problems(&daemon->status, out);
@@ -299,6 +338,7 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
                                           .advice = "the last good one applies; when it is right",
                                           .command = daemon->conf->clustered ? "slotshare reload"
                                                                              : command};
+
     problem_write_reload_command(daemon->config_path, command);
     problem_list_init(out, daemon->conf->clustered ? daemon->conf->node : "");
     sampler_get_problems(daemon->sampler, out);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Make this node's health report, exchange reports with the members, and read them.
+ * health_reports.h has the format. */
 #include "bridge/daemon/status/health_reports.h"
 
 #include <stdlib.h>
@@ -12,9 +14,9 @@
 #include "shm/monitor/mail/table.h"
 
 enum {
-    STALE_MS = 10000,         /* drop a report after this time */
-    MESSAGE_MAX = 256 * 1024, /* bytes */
-    MAIL_BYTES_MAX = 64 * 1024,
+    STALE_MS = 10000,           /* drop a report after this time */
+    MESSAGE_MAX = 256 * 1024,   /* bytes of all reports in one message */
+    MAIL_BYTES_MAX = 64 * 1024, /* bytes of this node's reports of mail */
 };
 
 /* ---- reading a report ---- */
@@ -23,6 +25,7 @@ struct silence health_reported_silence_duration(const struct member *listener,
                                                 const struct member *member) {
     const json_t *found =
         json_object_get(json_object_get(listener->report, "unheard"), member->name);
+
     return (struct silence){.lasts = found != NULL,
                             .never = field_is_true(found, "never"),
                             .ms = field_number(found, "ms"),
@@ -44,10 +47,11 @@ void health_reports_add_problems(const struct status *status, struct problem_lis
     for (size_t unheard = 0; unheard < CORE_MEMBERS_MAX; unheard++) {
         for (size_t i = 0; i < status->listed_count; i++) {
             const json_t *report = status->listed[i]->member->report;
-            const bool next = json_object_size(json_object_get(report, "unheard")) == unheard;
+            const bool has_turn = json_object_size(json_object_get(report, "unheard")) == unheard;
             size_t j;
             json_t *entry;
-            json_array_foreach(next ? json_object_get(report, "trouble") : NULL, j, entry) {
+
+            json_array_foreach(has_turn ? json_object_get(report, "trouble") : NULL, j, entry) {
                 problem_add_json(out, entry, PROBLEM_WAIT_MS);
             }
         }
@@ -58,6 +62,7 @@ json_t *health_reports_mail_table(struct status *status) {
     struct mail_host host[CORE_MEMBERS_MAX];
     size_t hosts = 0;
     uint64_t digest = status->listed_count;
+
     for (size_t i = 0; i < status->listed_count; i++) {
         const struct member *member = status->listed[i]->member;
         if (!status->listed[i]->witness) {
@@ -66,6 +71,7 @@ json_t *health_reports_mail_table(struct status *status) {
         }
     }
 
+    /* Merge again only if the members or their reports have changed. */
     if (digest != status->mail_digest) {
         status->mail_digest = digest;
         json_decref(status->mail);
@@ -84,14 +90,15 @@ static void store_member_health_report(struct member *member, json_t *report, ui
 
 static json_t *silent_members_json(const struct daemon *daemon) {
     json_t *out = json_object();
+
     status_each_member(&daemon->status, each) {
         const bool never = each->contact == CONTACT_NEVER;
-        const uint64_t last = never ? each->member->added : each->protocol.received;
+        const uint64_t last_heard = never ? each->member->added : each->protocol.received;
         if (status_is_silent(each)) {
             set_field(out, each->member->name,
                       json_pack("{s:s, s:I, s:I, s:b}", "url", each->member->url, "ms",
-                                (json_int_t)(daemon->now - last), "since",
-                                (json_int_t)daemon_wall_time(last), "never", never));
+                                (json_int_t)(daemon->now - last_heard), "since",
+                                (json_int_t)daemon_wall_time(last_heard), "never", never));
         }
     }
     return out;
@@ -129,6 +136,7 @@ static bool has_mail_of_all_members(const struct daemon *daemon) {
 
 static json_t *build_own_health_report(const struct daemon *daemon) {
     const struct status *status = &daemon->status;
+
     status_each_member(status, each) {
         if (each->contact == CONTACT_SELF) {
             return json_pack("{s:o, s:o, s:b, s:i, s:i, s:b}", "trouble",
@@ -146,10 +154,9 @@ void health_reports_update(struct daemon *daemon, struct member *self) {
     store_member_health_report(self, build_own_health_report(daemon), daemon->now);
     daemon_each_member(daemon, member) {
         /* If a silent member still runs, others relay its report each second. */
-        const uint64_t most = health_reported_silence_duration(self, member).lasts
-                                  ? REPORTS_DELAY_MS - SILENT_MS
-                                  : STALE_MS;
-        if (member->report != NULL && daemon->now > member->reported + most) {
+        const bool is_silent = health_reported_silence_duration(self, member).lasts;
+        const uint64_t max_age_ms = is_silent ? REPORTS_DELAY_MS - SILENT_MS : STALE_MS;
+        if (member->report != NULL && daemon->now > member->reported + max_age_ms) {
             store_member_health_report(member, NULL, 0);
             mail_reports_clear(&member->mail);
         }
@@ -163,9 +170,11 @@ void health_reports_update(struct daemon *daemon, struct member *self) {
 static bool report_needs_relay(const struct daemon *daemon, const struct member *self,
                                const struct member *member) {
     bool missed = false;
+
     daemon_each_member(daemon, other) {
-        missed = missed || (health_reported_silence_duration(other, member).lasts &&
-                            !health_reported_silence_duration(other, self).lasts);
+        if (!missed && health_reported_silence_duration(other, member).lasts) {
+            missed = !health_reported_silence_duration(other, self).lasts;
+        }
     }
     return missed && !health_reported_silence_duration(self, member).lasts;
 }
@@ -184,11 +193,14 @@ static bool must_send_mail(const struct daemon *daemon, const struct member *sel
 static char *append_own_mail(struct daemon *daemon, const struct member *self, char *message) {
     const bool has_text = must_send_mail(daemon, self);
     char *longer;
+
+    /* Cut off the braces that close the last report and the message. */
     message[strlen(message) - strlen("}}")] = '\0';
     if (asprintf(&longer, "%s,\"mail_id\":%u%s%s}}", message, self->mail.digest,
                  has_text ? ",\"mail\":" : "", has_text ? daemon->status.own_mail : "") < 0) {
         longer = NULL;
     }
+
     daemon->status.sent_mail_id = self->mail.digest;
     free(message);
     return longer;
@@ -196,24 +208,27 @@ static char *append_own_mail(struct daemon *daemon, const struct member *self, c
 
 char *health_reports_serialize(struct daemon *daemon) {
     const struct member *self = daemon_member(daemon, daemon->self);
+
     if (self == NULL || self->report == NULL) {
         return strdup("{}");
     }
 
-    json_t *all = json_object();
+    json_t *reports = json_object();
     size_t size = 0;
     daemon_each_member(daemon, member) {
         if (member != self && member->report != NULL && report_needs_relay(daemon, self, member)) {
             size += json_dumpb(member->report, NULL, 0, JSON_COMPACT);
             if (size < MESSAGE_MAX / 2) {
-                (void)json_object_set(all, member->name, member->report);
+                (void)json_object_set(reports, member->name, member->report);
             }
         }
     }
-    (void)json_object_set(all, self->name, self->report);
 
-    char *message = json_dumps(all, JSON_COMPACT);
-    json_decref(all);
+    /* This node's report comes last, where append_own_mail() expects it. */
+    (void)json_object_set(reports, self->name, self->report);
+
+    char *message = json_dumps(reports, JSON_COMPACT);
+    json_decref(reports);
     if (message == NULL || daemon->status.own_mail == NULL) {
         return message;
     }
@@ -238,17 +253,31 @@ static void take_mail(struct member *member, json_t *report, bool is_relayed) {
     (void)json_object_del(report, "mail");
 }
 
+static bool is_valid_report(const json_t *report) {
+    return json_is_object(json_object_get(report, "unheard")) &&
+           json_array_size(json_object_get(report, "trouble")) <= PROBLEMS_MAX;
+}
+
 void health_reports_receive(struct daemon *daemon, const struct member *from, const char *text) {
     const struct member *self = daemon_member(daemon, daemon->self);
-    json_t *all = self != NULL && strlen(text) <= MESSAGE_MAX ? json_loads(text, 0, NULL) : NULL;
+    json_t *reports = NULL;
+
+    if (self != NULL && strlen(text) <= MESSAGE_MAX) {
+        reports = json_loads(text, 0, NULL);
+    }
+
     daemon_each_member(daemon, member) {
-        json_t *report = json_object_get(all, member->name);
-        if (all != NULL && json_is_object(json_object_get(report, "unheard")) &&
-            json_array_size(json_object_get(report, "trouble")) <= PROBLEMS_MAX &&
-            (member == from || health_reported_silence_duration(self, member).lasts)) {
-            take_mail(member, report, member != from);
+        json_t *report = json_object_get(reports, member->name);
+        if (reports == NULL || !is_valid_report(report)) {
+            continue;
+        }
+
+        /* Accept a relayed report only of a member that this node does not hear itself. */
+        const bool is_relayed = member != from;
+        if (!is_relayed || health_reported_silence_duration(self, member).lasts) {
+            take_mail(member, report, is_relayed);
             store_member_health_report(member, json_incref(report), daemon->now);
         }
     }
-    json_decref(all);
+    json_decref(reports);
 }

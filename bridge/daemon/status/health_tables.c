@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
+/* The health checks for tables of the bridge that are nearly full. */
 #include "bridge/daemon/status/health_tables.h"
 
+#include "base/macros.h"
 #include "bridge/daemon/audit/write.h"
 
 enum { WEEK_S = 7 * 86400, HOUR_MS = 3600000 };
@@ -25,11 +27,13 @@ static void add_full_table_problems(const struct daemon *daemon, struct problem_
         problem_add_if_table_is_full(out, &usage, usage_table_row_count(daemon->totals),
                                      USAGE_COUNTERS_MAX);
     }
+
     if (daemon->conf->clustered && daemon->control != NULL) {
         const uint32_t used = control_count_rate_limits_in_use(daemon->control);
-        problem_add_if_table_is_full(
-            out, &rates, used < CONTROL_BUSY_RATES ? used : CONTROL_BUSY_RATES, CONTROL_BUSY_RATES);
+        problem_add_if_table_is_full(out, &rates, MIN(used, CONTROL_BUSY_RATES),
+                                     CONTROL_BUSY_RATES);
     }
+
     if (daemon->keys_full_at != 0 && daemon->now < daemon->keys_full_at + COMPLAIN_MS) {
         problem_add_if_table_is_full(out, &contended, daemon->keys_max, daemon->keys_max);
     }
@@ -50,23 +54,29 @@ static bool is_due_for_log(const char *table, uint64_t now, uint64_t every_ms) {
         struct log_rate rate;
     } logged[TABLES];
     const uint64_t hash = name_hash_text(table);
-    size_t at = 0;
-    while (at < TABLES - 1 && logged[at].hash != 0 && logged[at].hash != hash) {
-        at++;
+
+    /* Find the table's entry, or the first free one. */
+    size_t index = 0;
+    while (index < TABLES - 1 && logged[index].hash != 0 && logged[index].hash != hash) {
+        index++;
     }
-    logged[at].hash = hash;
-    return log_rate_limit_allows_event(&logged[at].rate, now, every_ms);
+    logged[index].hash = hash;
+    return log_rate_limit_allows_event(&logged[index].rate, now, every_ms);
 }
 
 static void log_full_tables(struct daemon *daemon, const struct problem_list *problems,
                             const char *kind, uint64_t every_ms) {
     for (size_t i = 0; i < problems->count; i++) {
         const struct problem *row = &problems->row[i];
-        if (strcmp(row->kind, kind) == 0 && is_due_for_log(row->about, daemon->now, every_ms)) {
-            log_event(daemon->log, row->level > PROBLEM_NOTE ? LOG_LEVEL_WARNING : LOG_LEVEL_NOTICE,
-                      "table_full", "table", row->about, "reason", row->cost, "note",
-                      row->advice[0] != '\0' ? row->advice : NULL, NULL);
+        if (strcmp(row->kind, kind) != 0 || !is_due_for_log(row->about, daemon->now, every_ms)) {
+            continue;
         }
+
+        const enum log_level level =
+            row->level > PROBLEM_NOTE ? LOG_LEVEL_WARNING : LOG_LEVEL_NOTICE;
+        const char *advice = row->advice[0] != '\0' ? row->advice : NULL;
+        log_event(daemon->log, level, "table_full", "table", row->about, "reason", row->cost,
+                  "note", advice, NULL);
     }
 }
 

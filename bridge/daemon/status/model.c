@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Fill the status model from the protocol core, the usage table and the health reports: the state
+ * of each member, and the overrides and throttles that have not ended. */
 #include "bridge/daemon/status/model.h"
 
 #include <stdlib.h>
@@ -11,20 +13,38 @@
 
 /* ---- members, as this node sees them ---- */
 
+static const char *role_of_member(const struct daemon *daemon, const struct member *member,
+                                  bool is_witness) {
+    if (is_witness) {
+        return "witness";
+    }
+    return member->hash == daemon_coordinator(daemon) ? "coordinator" : "";
+}
+
+static enum member_contact contact_with_member(const struct daemon *daemon,
+                                               const struct member *member,
+                                               const struct core_member_state *state) {
+    if (member->self) {
+        return CONTACT_SELF;
+    }
+    if (state->received == 0) {
+        return CONTACT_NEVER;
+    }
+    return daemon->now > state->received + SILENT_MS ? CONTACT_SILENT : CONTACT_CONNECTED;
+}
+
 static void fill_member_status(const struct daemon *daemon, struct member *member,
                                struct member_status *out) {
     const struct conf_member *entry =
         conf_member_find(daemon->configs.committed.conf, member->name);
+
     *out = (struct member_status){
         .member = member, .witness = entry != NULL && entry->witness, .usage.share = -1};
-    out->role = out->witness                                 ? "witness"
-                : member->hash == daemon_coordinator(daemon) ? "coordinator"
-                                                             : "";
+    out->role = role_of_member(daemon, member, out->witness);
+
     (void)core_member_state(daemon->core, member->hash, &out->protocol);
-    out->contact = member->self                                       ? CONTACT_SELF
-                   : out->protocol.received == 0                      ? CONTACT_NEVER
-                   : daemon->now > out->protocol.received + SILENT_MS ? CONTACT_SILENT
-                                                                      : CONTACT_CONNECTED;
+    out->contact = contact_with_member(daemon, member, &out->protocol);
+
     out->session = member->self ? daemon_in_session(daemon)
                                 : !usage_member_state(daemon->totals, member->place).no_session;
     out->usage_known = usage_sum_of_member(daemon->totals, member->place, daemon->now, &out->usage);
@@ -36,25 +56,41 @@ static void fill_member_status(const struct daemon *daemon, struct member *membe
 static bool any_node_receives_from_member(const struct status *status,
                                           const struct member *member) {
     bool reachable = member->self;
+
     status_each_member(status, other) {
-        reachable = reachable || (other->member != member && other->member->report != NULL &&
-                                  !health_reported_silence_duration(other->member, member).lasts);
+        if (!reachable && other->member != member && other->member->report != NULL) {
+            reachable = !health_reported_silence_duration(other->member, member).lasts;
+        }
     }
     return reachable;
 }
 
-/* Return the shortest silence of a member that any node reports. A node that has once received
- * from it knows more than one that has started later. */
-static struct silence shortest_reported_silence(const struct status *status,
-                                                const struct member *member) {
+/* Return whether one report of a member's silence says more than another. A node that has once
+ * received from the member knows more than one that has started later. */
+static bool is_better_report(const struct silence *silence, const struct silence *best) {
+    const bool began_later = silence->since > best->since;
+
+    if (!best->lasts) {
+        return true;
+    }
+    if (silence->never != best->never) {
+        return !silence->never;
+    }
+
+    /* Prefer the latest message, or if there was none, the node that has listened longest. */
+    return silence->never ? !began_later : began_later;
+}
+
+/* Return the best of the silences that the nodes report of a member. */
+static struct silence best_reported_silence(const struct status *status,
+                                            const struct member *member) {
     struct silence best = {.url = ""};
+
     for (size_t i = 0; i < status->listed_count; i++) {
-        const struct silence one =
+        const struct silence silence =
             health_reported_silence_duration(status->listed[i]->member, member);
-        const bool later = one.since > best.since;
-        if (one.lasts &&
-            (!best.lasts || (one.never != best.never ? !one.never : later != one.never))) {
-            best = one;
+        if (silence.lasts && is_better_report(&silence, &best)) {
+            best = silence;
         }
     }
     return best;
@@ -63,45 +99,60 @@ static struct silence shortest_reported_silence(const struct status *status,
 static void classify_member_health(const struct daemon *daemon, struct member_status *out) {
     const struct member *member = out->member;
     struct reported_usage usage = {out->session, out->usage.in_use, out->usage.wants};
+
     if (!any_node_receives_from_member(&daemon->status, member)) {
         out->condition = CONDITION_DOWN;
-        out->silence = shortest_reported_silence(&daemon->status, member);
-        out->connections = out->wants = -1;
+        out->silence = best_reported_silence(&daemon->status, member);
+        out->wants = -1;
+        out->connections = -1;
         return;
     }
+
     reported_usage_of(member, &usage);
-    out->condition = conf_node_is_drained(&daemon->changes.now, member->name) ? CONDITION_DRAINED
-                     : usage.session || out->witness                          ? CONDITION_WORKS
-                                                     : CONDITION_NO_SESSION;
+    if (conf_node_is_drained(&daemon->changes.now, member->name)) {
+        out->condition = CONDITION_DRAINED;
+    } else if (usage.session || out->witness) {
+        out->condition = CONDITION_WORKS;
+    } else {
+        out->condition = CONDITION_NO_SESSION;
+    }
     out->silence = (struct silence){.url = ""};
     out->connections = usage.connections;
     out->wants = usage.wants;
 }
 
 static int compare_members_by_name(const void *one, const void *other) {
-    return strcmp((*(const struct member_status *const *)one)->member->name,
-                  (*(const struct member_status *const *)other)->member->name);
+    const struct member_status *const *a = one;
+    const struct member_status *const *b = other;
+
+    return strcmp((*a)->member->name, (*b)->member->name);
 }
 
 void status_classify_members(struct daemon *daemon) {
     struct status *status = &daemon->status;
     const struct member *self = daemon_member(daemon, daemon->self);
     size_t up = 0;
+
     status->listed_count = 0;
     if (self == NULL || self->report == NULL) {
         return;
     }
+
     status_each_member(status, each) {
         if (each->member->position >= 0 || each->member->self) {
             status->listed[status->listed_count++] = each;
         }
     }
+
     qsort(status->listed, status->listed_count, sizeof(struct member_status *),
           compare_members_by_name);
+
     for (size_t i = 0; i < status->listed_count; i++) {
         struct member_status *each = &status->member[status->listed[i] - status->member];
         classify_member_health(daemon, each);
-        up += each->condition != CONDITION_DOWN;
+        if (each->condition != CONDITION_DOWN) {
+            up++;
+        }
     }
     status->majority = 2 * up > status->listed_count;
 }
@@ -111,19 +162,23 @@ void status_classify_members(struct daemon *daemon) {
 static void list_overrides(struct daemon *daemon) {
     struct status *status = &daemon->status;
     const struct conf *committed = daemon->configs.committed.conf;
-    const struct conf_changes *now = &daemon->changes.now;
-    for (uint32_t i = 0; i < now->overrides && i < CONF_OVERRIDES_ROOM; i++) {
-        const struct conf_override *override = &now->override[i];
-        const bool throttle = override->counter[0] != '\0';
-        if (!override->over) {
-            status->override[status->overrides++] = (struct override_status){
-                .override = override,
-                .throttle = throttle,
-                .author = throttle ? override->lowered.node : override->last.author,
-                .without_effect = committed != NULL && !throttle
-                                      ? conf_why_override_is_ineffective(committed, override)
-                                      : NULL};
+    const struct conf_changes *changes = &daemon->changes.now;
+
+    for (uint32_t i = 0; i < changes->overrides && i < CONF_OVERRIDES_ROOM; i++) {
+        const struct conf_override *override = &changes->override[i];
+        const bool is_throttle = override->counter[0] != '\0';
+        if (override->over) {
+            continue;
         }
+
+        const bool may_lack_effect = committed != NULL && !is_throttle;
+        status->override[status->overrides++] = (struct override_status){
+            .override = override,
+            .throttle = is_throttle,
+            .author = is_throttle ? override->lowered.node : override->last.author,
+            .without_effect =
+                may_lack_effect ? conf_why_override_is_ineffective(committed, override) : NULL,
+        };
     }
 }
 
@@ -131,10 +186,12 @@ static void list_throttles(struct daemon *daemon) {
     struct status *status = &daemon->status;
     struct conf_override *copy = status->throttle;
     struct throttle_entry found;
-    for (uint32_t next = 0; copy < status->throttle + THROTTLES_MAX &&
-                            control_next_throttle(daemon->control, &next, &found);) {
-        if (throttle_is_effective(&found.override,
-                                  control_counter_limit(daemon->control, found.override.counter))) {
+    uint32_t next = 0;
+
+    while (copy < status->throttle + THROTTLES_MAX &&
+           control_next_throttle(daemon->control, &next, &found)) {
+        const int32_t limit = control_counter_limit(daemon->control, found.override.counter);
+        if (throttle_is_effective(&found.override, limit)) {
             *copy = found.override;
             status->override[status->overrides++] = (struct override_status){
                 .override = copy, .throttle = true, .author = copy->lowered.node};
@@ -145,18 +202,24 @@ static void list_throttles(struct daemon *daemon) {
 
 void status_refresh(struct daemon *daemon) {
     struct status *status = &daemon->status;
+
     if (!daemon->conf->clustered) {
         return; /* a single host has no members, and its overrides are only in the segment */
     }
-    status->members = status->overrides = 0;
+
+    status->overrides = 0;
+    status->members = 0;
     daemon_each_member(daemon, member) {
         fill_member_status(daemon, member, &status->member[status->members++]);
     }
+
     status_classify_members(daemon);
+
     list_overrides(daemon);
     if (daemon->serving) {
         list_throttles(daemon);
     }
+
     status->raises =
         daemon->configs.pending.conf != NULL && core_uses_pending_higher_limit(daemon->core);
     daemon_describe_awaited_members(daemon, status->waits_for, sizeof status->waits_for);

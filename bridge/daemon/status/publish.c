@@ -19,6 +19,7 @@ static json_t *member_json(const struct status *status, const struct member_stat
                                          [CONDITION_DRAINED] = "drained",
                                          [CONDITION_DOWN] = "down"};
     json_t *unheard = json_array();
+
     for (size_t i = 0; node->condition != CONDITION_DOWN && i < status->listed_count; i++) {
         const struct member *other = status->listed[i]->member;
         if (health_reported_silence_duration(node->member, other).lasts) {
@@ -36,9 +37,11 @@ static json_t *member_json(const struct status *status, const struct member_stat
 static void write_status_file(struct daemon *daemon, json_t *mail) {
     const struct status *status = &daemon->status;
     json_t *nodes = status->listed_count > 0 ? json_array() : NULL;
+
     for (size_t i = 0; i < status->listed_count; i++) {
         (void)json_array_append_new(nodes, member_json(status, status->listed[i]));
     }
+
     json_t *file =
         json_pack("{s:o, s:o*, s:O*}", "trouble", problems_to_json_array(&status->problems, false),
                   "cluster", nodes, "mail", mail);
@@ -54,17 +57,25 @@ static void write_status_file(struct daemon *daemon, json_t *mail) {
 /* ---- problems ---- */
 
 /* Give each new problem the present time, and each old one the time that it had. */
-static void set_problem_start_times(struct problem_list *found, const struct problem_list *before) {
-    for (struct problem *row = found->row; row < found->row + found->count; row++) {
-        if (row->since == 0 && row->level > PROBLEM_NOTE && strcmp(row->kind, "certificate") != 0) {
-            const struct problem *old = problem_list_find(before, row->kind, row->node, row->about);
-            row->since = old != NULL && old->since != 0 ? old->since : time(NULL);
+static void set_problem_start_times(struct problem_list *problems,
+                                    const struct problem_list *before) {
+    for (struct problem *row = problems->row; row < problems->row + problems->count; row++) {
+        if (row->since != 0 || row->level <= PROBLEM_NOTE ||
+            strcmp(row->kind, "certificate") == 0) {
+            continue;
+        }
+
+        const struct problem *old = problem_list_find(before, row->kind, row->node, row->about);
+        if (old != NULL && old->since != 0) {
+            row->since = old->since;
+        } else {
+            row->since = time(NULL);
         }
     }
 }
 
-static void log_new_floods(struct daemon *daemon, const struct problem_list *found) {
-    for (const struct problem *row = found->row; row < found->row + found->count; row++) {
+static void log_new_floods(struct daemon *daemon, const struct problem_list *problems) {
+    for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
         if (strcmp(row->kind, PROBLEM_FLOOD) == 0 &&
             problem_list_find(&daemon->status.problems, row->kind, NULL, row->about) == NULL) {
             log_event(daemon->log, LOG_LEVEL_WARNING, "sender_floods", "counter", row->about,
@@ -76,11 +87,14 @@ static void log_new_floods(struct daemon *daemon, const struct problem_list *fou
 void status_publish(struct daemon *daemon) {
     struct status *status = &daemon->status;
     struct member *self = daemon_member(daemon, daemon->self);
-    struct problem_list found;
+    struct problem_list problems;
+
     status_refresh(daemon);
-    health_check_local(daemon, &found);
-    set_problem_start_times(&found, &status->local);
-    problem_list_copy(&status->local, &found);
+    health_check_local(daemon, &problems);
+    set_problem_start_times(&problems, &status->local);
+    problem_list_copy(&status->local, &problems);
+
+    /* This node's report needs its own problems, and the cluster's problems need all reports. */
     if (self != NULL && daemon->conf->clustered && daemon->serving) {
         health_reports_update(daemon, self);
         status_classify_members(daemon);
@@ -88,11 +102,11 @@ void status_publish(struct daemon *daemon) {
 
     json_t *mail = health_reports_mail_table(status);
     if (status->listed_count > 0) {
-        health_check_cluster(daemon, &found);
-        problems_detect_in_mail_table(mail, &found);
+        health_check_cluster(daemon, &problems);
+        problems_detect_in_mail_table(mail, &problems);
     }
-    log_new_floods(daemon, &found);
-    problem_list_copy(&status->problems, &found);
+    log_new_floods(daemon, &problems);
+    problem_list_copy(&status->problems, &problems);
 
     sampler_set_cluster_problems(daemon->sampler, &status->problems);
     write_status_file(daemon, mail);

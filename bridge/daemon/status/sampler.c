@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* The thread that scans the segment and the host for problems, and feeds the history. The main loop
+ * exchanges results with it under a mutex. */
 #include "bridge/daemon/status/sampler.h"
 
 #include <pthread.h>
@@ -15,22 +17,26 @@
 #include "shm/util/periodic.h"
 
 enum {
-    PAUSE_MS = 1000,
-    HOST_S = 10,         /* a restart of a mail server takes less */
-    HOST_REST = 100,     /* times the CPU time of the host checks, which grows with the file */
-    COUNTERS_MAX = 1000, /* that delay mail, to choose from */
+    PAUSE_MS = 1000, /* between two passes */
+    /* A problem of the host is reported after this time. A restart of a mail server takes less. */
+    HOST_S = 10,
+    /* The host checks rest for so many times their CPU time, which grows with the file. */
+    HOST_REST_FACTOR = 100,
+    COUNTERS_MAX = 1000, /* counters that delay mail, from which problems are chosen */
 };
 
 struct sampler {
-    struct sampler_options of;
-    struct periodic_task repeat;
+    struct sampler_options options;
+    struct periodic_task task;
     struct segment_reader source;
     struct snapshot snapshot;
     struct problem_list found;
     struct problem_list of_host; /* what the last host checks have added, and since when */
     int64_t history_due, host_due;
     int64_t host_checked; /* in seconds since 1970 */
-    pthread_mutex_t lock; /* guards what follows. What is above belongs to the thread */
+
+    /* The fields above belong to the thread. The lock guards those below. */
+    pthread_mutex_t lock;
     struct problem_list latest, cluster;
     struct mail_reports mail; /* of the holders, until the main loop takes them */
     bool has_new_mail;
@@ -44,9 +50,11 @@ static void add_to_history(const struct slotshare_counter_stat *stat, void *hist
 static int scan_segment(struct sampler *sampler, struct history *history) {
     struct snapshot_choice choice = {.problem = true, .most = COUNTERS_MAX};
     struct slotshare_segment_stat stat;
+
     if (history == NULL || segment_reader_stat(&sampler->source, &stat) != SLOTSHARE_OK) {
         return snapshot_read(&sampler->source, &choice, &sampler->snapshot);
     }
+
     choice.visit = add_to_history;
     choice.arg = history;
     (void)pthread_mutex_lock(&sampler->lock);
@@ -61,25 +69,29 @@ static int scan_segment(struct sampler *sampler, struct history *history) {
 static void check_host(struct sampler *sampler) {
     const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
     const struct snapshot *snapshot = &sampler->snapshot;
-    struct problem_list all = sampler->found;
-    host_check_mail_servers(snapshot->segment.stat.path, snapshot, &all);
-    host_check_files(snapshot, true, &all);
-    host_check_clock(snapshot->handle, &all);
+    struct problem_list problems = sampler->found;
 
-    for (size_t i = all.count; i-- > 0;) {
-        struct problem *row = &all.row[i];
+    host_check_mail_servers(snapshot->segment.stat.path, snapshot, &problems);
+    host_check_files(snapshot, true, &problems);
+    host_check_clock(snapshot->handle, &problems);
+
+    /* Keep only the problems that these checks have added, each with the time of its first
+     * sighting. */
+    for (size_t i = problems.count; i-- > 0;) {
+        struct problem *row = &problems.row[i];
         const struct problem *old =
             problem_list_find(&sampler->of_host, row->kind, NULL, row->about);
         row->since = old != NULL ? MIN(old->since, time(NULL)) : time(NULL);
         if (problem_list_find(&sampler->found, row->kind, NULL, row->about) != NULL) {
-            problem_remove(&all, row);
+            problem_remove(&problems, row);
         }
     }
-    problem_list_copy(&sampler->of_host, &all);
+    problem_list_copy(&sampler->of_host, &problems);
     sampler->host_checked = time(NULL);
 
-    const int64_t rest_ms = HOST_REST * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
-    sampler->host_due = clock_ms() + MAX(rest_ms, all.count > 0 ? 0 : HOST_S * 1000);
+    /* While there is a problem, check again as soon as the cost allows. */
+    const int64_t rest_ms = HOST_REST_FACTOR * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
+    sampler->host_due = clock_ms() + MAX(rest_ms, problems.count > 0 ? 0 : HOST_S * 1000);
 }
 
 static void add_lasting_host_problems(struct sampler *sampler) {
@@ -97,14 +109,16 @@ static void add_lasting_host_problems(struct sampler *sampler) {
 static void take_sample(void *arg) {
     struct sampler *sampler = arg;
     struct snapshot *snapshot = &sampler->snapshot;
-    const bool due = clock_ms() >= sampler->history_due;
-    if (due) {
+
+    const bool history_is_due = clock_ms() >= sampler->history_due;
+    if (history_is_due) {
         sampler->history_due = clock_ms() + HISTORY_SAMPLE_MS;
     }
-    const uint32_t digest = snapshot->reports.digest;
-    if (scan_segment(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
+
+    const uint32_t old_digest = snapshot->reports.digest;
+    if (scan_segment(sampler, history_is_due ? sampler->options.history : NULL) == SLOTSHARE_OK) {
         const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
-        snapshot->without_slot = bypass_detector_read(sampler->of.detector);
+        snapshot->without_slot = bypass_detector_read(sampler->options.detector);
         problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
         problems_detect_in_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
         add_lasting_host_problems(sampler);
@@ -115,26 +129,28 @@ static void take_sample(void *arg) {
 
     (void)pthread_mutex_lock(&sampler->lock);
     problem_list_copy(&sampler->latest, &sampler->found);
-    if (snapshot->reports.digest != digest && snapshot->segment.stat.clustered) {
+    if (snapshot->reports.digest != old_digest && snapshot->segment.stat.clustered) {
         mail_reports_copy(&sampler->mail, &snapshot->reports);
         sampler->has_new_mail = true;
     }
     (void)pthread_mutex_unlock(&sampler->lock);
-    if (due) {
-        web_sample_counter_totals(sampler->of.web);
+    if (history_is_due) {
+        web_sample_counter_totals(sampler->options.web);
     }
 }
 
 struct sampler *sampler_start(const struct sampler_options *options) {
     struct sampler *sampler = calloc(1, sizeof *sampler);
+
     if (sampler == NULL) {
         return NULL;
     }
-    sampler->of = *options;
+
+    sampler->options = *options;
     sampler->source =
         (struct segment_reader){.name = options->name, .directory = options->directory};
     (void)pthread_mutex_init(&sampler->lock, NULL);
-    if (!periodic_start(&sampler->repeat, take_sample, sampler, PAUSE_MS)) {
+    if (!periodic_start(&sampler->task, take_sample, sampler, PAUSE_MS)) {
         free(sampler);
         return NULL;
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Read the outcomes of the workers' deliveries from the segment, add them up by class of mail, and
+ * publish them as a report. */
 #include "bridge/daemon/status/worker_mail.h"
 
 #include <inttypes.h>
@@ -12,10 +14,10 @@
 #include "shm/util/cache.h"
 
 enum {
-    READ_MS = 10, /* at most in one tick, because the protocol matters more than statistics */
-    PUBLISH_MS = 2000,
-    WITHDRAW_MS = 86400000, /* after the last outcome */
-    LOG_LOSS_MS = 3600000,
+    READ_MS = 10,      /* read no longer in one tick: the protocol matters more than statistics */
+    PUBLISH_MS = 2000, /* between two reports */
+    WITHDRAW_MS = 86400000, /* the report is withdrawn so long after the last outcome */
+    LOG_LOSS_MS = 3600000,  /* between log lines about lost outcomes */
 };
 
 /* Mail that belongs to the same rows of the report, with the names of one of its messages. */
@@ -32,14 +34,17 @@ static int64_t publish_at, withdraw_at;
 
 /* ---- reading ---- */
 
-/* All senders share one row, so thousands of them displace no class. @return 0: no limit applies */
+/* Return a key that is the same for all mail under the same limits; 0: no limit applies. All
+ * senders share one row, so that thousands of them displace no class. */
 static uint64_t class_key(const struct slotshare_explanation *why) {
     uint64_t key = 0;
+
     for (uint32_t i = 0; i < why->count; i++) {
         const struct slotshare_limit *limit = &why->counter[i];
         if (limit->limit != SLOTSHARE_UNLIMITED) {
-            key += limits_hash_name(counter_is_of_sender(limit->counter) ? MAIL_ROW_OF_SENDERS
-                                                                         : limit->counter);
+            const char *row =
+                counter_is_of_sender(limit->counter) ? MAIL_ROW_OF_SENDERS : limit->counter;
+            key += limits_hash_name(row);
         }
     }
     return key;
@@ -49,6 +54,7 @@ static uint64_t class_key(const struct slotshare_explanation *why) {
 static struct sent_meter *find_meter(slotshare *handle, const struct slotshare_connection *to,
                                      int64_t now) {
     struct slotshare_explanation why;
+
     if (slotshare_explain(handle, to, &why) != SLOTSHARE_OK) {
         return NULL;
     }
@@ -75,6 +81,7 @@ static void note_outcome(slotshare *handle, const struct outcome *outcome, int64
                                                  [OUTCOME_REJECTED] = MAIL_REJECTED,
                                                  [OUTCOME_UNREACHABLE] = MAIL_UNREACHABLE};
     char message[2 * sizeof outcome->message + 1] = "";
+
     if (outcome->message != 0) {
         (void)snprintf(message, sizeof message, "%" PRIx64, outcome->message);
     }
@@ -119,6 +126,7 @@ static void read_outcomes(struct daemon *daemon) {
 static void add_class(slotshare *handle, struct mail_rows **rows, const struct worker_class *class,
                       int64_t now) {
     const struct mail_figures mail = mail_figures_of_meter(&class->meter, now);
+
     if (!mail_figures_matter(&mail)) {
         return;
     }
@@ -132,6 +140,7 @@ static void add_class(slotshare *handle, struct mail_rows **rows, const struct w
 
 static void publish_report(slotshare *handle, int64_t now) {
     struct mail_report *report = mail_report_create("a mail worker");
+
     if (report == NULL) {
         return;
     }
