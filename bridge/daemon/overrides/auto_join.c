@@ -17,9 +17,9 @@ enum {
     POLL_MS = 500,
     CONTACT_MS = 3000, /* a change waits for all members, so begin none if one is silent */
     JOIN_S = 60,       /* a node that has not joined by then holds up other changes */
-    AGAIN_S = 300,     /* pause after that */
-    QUIET_MS = 5000,   /* at the end, time for the last connections of this host */
-    LEAVE_MS = 20000,  /* time for the others to agree */
+    REJOIN_S = 300,    /* such a node is not added again for this time */
+    QUIET_MS = 5000,   /* at a shutdown, time for this host's last connections to end */
+    LEAVE_MS = 20000,  /* time for the others to agree to this node's removal */
 };
 
 /* ---- the list of members ---- */
@@ -35,6 +35,7 @@ static bool node_may_auto_join(const struct conf *conf, const char *name, char *
 static struct conf_node make_membership_change(const struct daemon *daemon, const char *name,
                                                enum conf_listed listed, const char *url) {
     struct conf_node entry = {.listed = listed, .last = daemon_new_change_version_stamp(daemon)};
+
     (void)snprintf(entry.name, sizeof entry.name, "%s", name);
     (void)snprintf(entry.url, sizeof entry.url, "%s", url);
     return entry;
@@ -43,25 +44,35 @@ static struct conf_node make_membership_change(const struct daemon *daemon, cons
 /* Change the list of members. @return false: refused, which was logged */
 static bool change_member_list(struct daemon *daemon, const char *name, enum conf_listed listed,
                                const char *url, const char *why) {
-    const struct conf_changes new = {.nodes = 1,
-                                     .node = {make_membership_change(daemon, name, listed, url)}};
-    return daemon_apply_and_gossip_changes(daemon, &new, why);
+    const struct conf_changes change = {
+        .nodes = 1, .node = {make_membership_change(daemon, name, listed, url)}};
+    return daemon_apply_and_gossip_changes(daemon, &change, why);
 }
 
-/* Versions are seconds of the wall clock, which may have been ahead then. */
+/* Versions are seconds of the wall clock, which may have been ahead when the change was made. So
+ * the age is at least the time for which this node has known the change. */
 static uint64_t change_age_seconds(const struct daemon *daemon, const struct conf_node *entry) {
     const uint64_t clock = (uint64_t)time(NULL);
-    const uint64_t known = (daemon->now - entry->known) / 1000;
-    return clock > entry->last.version + known ? clock - entry->last.version : known;
+    const uint64_t known_s = (daemon->now - entry->known) / 1000;
+
+    if (clock > entry->last.version + known_s) {
+        return clock - entry->last.version;
+    }
+    return known_s;
 }
 
 static bool all_members_in_contact(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
+
     for (uint32_t i = 0; i < committed->members; i++) {
         const char *name = committed->member[i].name;
         struct core_member_state state;
-        if (strcmp(name, daemon->conf->node) != 0 && (!daemon_member_state(daemon, name, &state) ||
-                                                      daemon->now > state.received + CONTACT_MS)) {
+
+        if (strcmp(name, daemon->conf->node) == 0) {
+            continue;
+        }
+        if (!daemon_member_state(daemon, name, &state) ||
+            daemon->now > state.received + CONTACT_MS) {
             return false;
         }
     }
@@ -71,28 +82,36 @@ static bool all_members_in_contact(const struct daemon *daemon) {
 /* ---- a new node ---- */
 
 void daemon_auto_join_start(struct daemon *daemon, const struct conf *file) {
-    struct conf_changes *now = &daemon->changes.now;
+    struct conf_changes *changes = &daemon->changes.now;
     char url[CONF_URL_MAX + 1];
-    if (daemon->configs.committed.conf != NULL || file->self != CONF_SELF_NONE ||
-        !node_may_auto_join(file, file->node, url)) {
+
+    if (daemon->configs.committed.conf != NULL || file->self != CONF_SELF_NONE) {
         return;
     }
+    if (!node_may_auto_join(file, file->node, url)) {
+        return;
+    }
+
     const struct conf_node entry =
         make_membership_change(daemon, file->node, CONF_LISTED_MEMBER, url);
-    now->version = entry.last.version;
-    (void)conf_put_node_change(now, &entry);
+    changes->version = entry.last.version;
+    (void)conf_put_node_change(changes, &entry);
 }
 
-/* The others may have in their lists that this node has left, or could not join. A new node must
- * not propose that. */
+/* The runtime changes of the others may say that this node has left, or could not join. A new node
+ * must not propose that, so it adds itself again. */
 static void request_own_membership_again(struct daemon *daemon) {
     const struct conf_node *entry = conf_find_node_change(&daemon->changes.now, daemon->conf->node);
     const bool in_file = daemon->conf->self != CONF_SELF_NONE;
     char url[CONF_URL_MAX + 1];
-    if (entry != NULL &&
-        (entry->listed == CONF_LISTED_REMOVED ||
-         (entry->listed == CONF_LISTED_IN_FILE && !in_file)) &&
-        node_may_auto_join(daemon->configs.pending.conf, daemon->conf->node, url)) {
+
+    if (entry == NULL) {
+        return;
+    }
+
+    const bool is_unlisted =
+        entry->listed == CONF_LISTED_REMOVED || (entry->listed == CONF_LISTED_IN_FILE && !in_file);
+    if (is_unlisted && node_may_auto_join(daemon->configs.pending.conf, daemon->conf->node, url)) {
         (void)change_member_list(daemon, daemon->conf->node, CONF_LISTED_MEMBER, url,
                                  "this host returns");
     }
@@ -100,15 +119,27 @@ static void request_own_membership_again(struct daemon *daemon) {
 
 /* ---- the coordinator ---- */
 
-/* Remove nodes that have not joined in time: they have ended, or have another file. */
-static bool remove_overdue_joiners(struct daemon *daemon) {
+static bool is_overdue_joiner(const struct daemon *daemon, const struct conf *committed,
+                              const struct conf_node *entry) {
+    if (entry->listed != CONF_LISTED_MEMBER || is_member(committed, entry->name)) {
+        return false;
+    }
+    return change_age_seconds(daemon, entry) > JOIN_S &&
+           node_may_auto_join(committed, entry->name, NULL);
+}
+
+/* Remove a node that has not joined in time: it has ended, or has another file.
+ * @return true: one was removed */
+static bool remove_overdue_joiner(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
+
     for (uint32_t i = 0; i < daemon->changes.now.nodes; i++) {
         struct conf_node *entry = &daemon->changes.now.node[i];
-        entry->known = entry->known != 0 ? entry->known : daemon->now;
-        if (entry->listed == CONF_LISTED_MEMBER && !is_member(committed, entry->name) &&
-            change_age_seconds(daemon, entry) > JOIN_S &&
-            node_may_auto_join(committed, entry->name, NULL)) {
+        if (entry->known == 0) {
+            entry->known = daemon->now;
+        }
+
+        if (is_overdue_joiner(daemon, committed, entry)) {
             char name[SLOTSHARE_BINDING_MAX + 1];
             memcpy(name, entry->name, sizeof name);
             return change_member_list(
@@ -122,21 +153,25 @@ static bool remove_overdue_joiners(struct daemon *daemon) {
 /* Return whether to add this node. One that an operator has removed stays away. */
 static bool should_add_node(struct daemon *daemon, const char *name) {
     const struct conf_node *entry = conf_find_node_change(&daemon->changes.now, name);
+
     if (is_member(daemon->configs.committed.conf, name) ||
         is_member(daemon->configs.pending.conf, name)) {
         return false;
     }
-    if (entry != NULL && entry->listed != CONF_LISTED_MEMBER &&
-        strcmp(entry->last.author, name) == 0) {
+    if (entry == NULL) {
+        return true;
+    }
+    if (entry->listed != CONF_LISTED_MEMBER && strcmp(entry->last.author, name) == 0) {
         return true; /* it has left by itself */
     }
-    return entry == NULL ||
-           (entry->listed != CONF_LISTED_REMOVED && change_age_seconds(daemon, entry) >= AGAIN_S);
+
+    return entry->listed != CONF_LISTED_REMOVED && change_age_seconds(daemon, entry) >= REJOIN_S;
 }
 
 void daemon_auto_join_tick(struct daemon *daemon) {
     char name[SLOTSHARE_BINDING_MAX + 1];
     char url[CONF_URL_MAX + 1];
+
     if (daemon->configs.epoch == 0) {
         request_own_membership_again(daemon);
         return;
@@ -144,12 +179,19 @@ void daemon_auto_join_tick(struct daemon *daemon) {
     if (daemon->now < daemon->joins.next) {
         return;
     }
+
     daemon->joins.next = daemon->now + POLL_MS;
+
     if (!core_is_coordinator(daemon->core, daemon->now) ||
-        !daemon_may_make_runtime_changes(daemon) || remove_overdue_joiners(daemon) ||
-        !all_members_in_contact(daemon)) {
+        !daemon_may_make_runtime_changes(daemon)) {
         return;
     }
+
+    const bool has_removed = remove_overdue_joiner(daemon);
+    if (has_removed || !all_members_in_contact(daemon)) {
+        return;
+    }
+
     for (size_t i = 0; net_get_node_wanting_to_join(daemon->net, i, name); i++) {
         if (should_add_node(daemon, name) &&
             node_may_auto_join(daemon->configs.committed.conf, name, url)) {
@@ -169,29 +211,43 @@ static bool host_holds_slots(struct daemon *daemon) {
 /* Return whether all members have committed a configuration without this node. */
 static bool removal_is_committed(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
-    bool know = true;
+    bool all_have_committed = true;
+
     for (uint32_t i = 0; i < committed->members; i++) {
         struct core_member_state state;
-        know = know && daemon_member_state(daemon, committed->member[i].name, &state) &&
-               state.epoch >= daemon->configs.epoch;
+        if (all_have_committed) {
+            all_have_committed = daemon_member_state(daemon, committed->member[i].name, &state) &&
+                                 state.epoch >= daemon->configs.epoch;
+        }
     }
-    return know;
+    return all_have_committed;
+}
+
+/* A member that the file names is expected back, even if a pattern matches it, too. */
+static bool has_joined_by_itself(const struct daemon *daemon) {
+    const struct configs *configs = &daemon->configs;
+
+    if (configs->epoch == 0 || daemon->conf->self != CONF_SELF_NONE) {
+        return false;
+    }
+    return node_may_auto_join(configs->committed.conf, daemon->conf->node, NULL) &&
+           is_member(configs->committed.conf, daemon->conf->node);
+}
+
+static bool removal_can_be_committed(const struct daemon *daemon) {
+    return daemon_may_make_runtime_changes(daemon) &&
+           conf_has_other_sending_member(daemon_latest_config(daemon)->conf, daemon->conf->node) &&
+           all_members_in_contact(daemon);
 }
 
 bool daemon_leave_begin(struct daemon *daemon) {
-    const struct configs *configs = &daemon->configs;
     if (daemon->joins.until != 0) {
         return true; /* some service managers send the signal twice */
     }
-    /* A member that the file names is expected back, even if a pattern matches it, too. */
-    if (configs->epoch == 0 || daemon->conf->self != CONF_SELF_NONE ||
-        !node_may_auto_join(configs->committed.conf, daemon->conf->node, NULL) ||
-        !is_member(configs->committed.conf, daemon->conf->node) ||
-        !daemon_may_make_runtime_changes(daemon) ||
-        !conf_has_other_sending_member(daemon_latest_config(daemon)->conf, daemon->conf->node) ||
-        !all_members_in_contact(daemon)) {
+    if (!has_joined_by_itself(daemon) || !removal_can_be_committed(daemon)) {
         return false;
     }
+
     daemon->joins.until = daemon->now + QUIET_MS;
     return true;
 }
@@ -200,20 +256,26 @@ bool daemon_leave_continue(struct daemon *daemon) {
     struct joins *joins = &daemon->joins;
     const char *self = daemon->conf->node;
     char url[CONF_URL_MAX + 1];
+
+    /* First wait for the last connections, and then ask the others to remove this node. */
     if (!joins->removing) {
         if (host_holds_slots(daemon)) {
             return daemon->now < joins->until;
         }
         joins->until = daemon->now + LEAVE_MS;
-        /* No file has this node, so the list needs no entry for it, and can drop it when full. */
+
+        /* No file names this node, so "as in the file" removes it. A full list can drop such an
+         * entry. */
         joins->removing = change_member_list(daemon, self, CONF_LISTED_IN_FILE, "",
                                              "the bridge of this host ends");
         return joins->removing;
     }
+
     joins->left = !is_member(daemon->configs.committed.conf, self);
     if (daemon->now < joins->until) {
         return !joins->left || !removal_is_committed(daemon);
     }
+
     if (!joins->left && node_may_auto_join(daemon->configs.committed.conf, self, url)) {
         (void)change_member_list(daemon, self, CONF_LISTED_MEMBER, url,
                                  "the others have not agreed in time");

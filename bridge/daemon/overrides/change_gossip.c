@@ -7,6 +7,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/propose.h"
@@ -17,8 +18,8 @@
 #include "shm/monitor/bridge_reply.h"
 
 enum {
-    ANNOUNCE_MS = 1000,
-    AGAIN_MS = 1000,
+    ANNOUNCE_MS = 1000,       /* between messages with the checksum of the list */
+    RETRY_MS = 1000,          /* between attempts to propose the list */
     FORGOTTEN_SOON_MS = 5000, /* do not accept entries that others are about to forget */
     LOST_MAX = 100,           /* changes of operators to remember */
 };
@@ -36,46 +37,59 @@ static bool track_change_stamp(const struct conf_stamp **stamp, const struct con
 /* Find the note of the only change that is new since a configuration. Leave it empty if there are
  * several, or if an override has ended, because one user has not done all of that. */
 static struct conf_note find_author_if_only_one_new_change(const struct conf_changes *now,
-                                                           const struct conf_changes *was) {
+                                                           const struct conf_changes *before) {
     const struct conf_stamp *stamp = NULL;
     struct conf_note note = {.user = ""};
-    bool only = now->day_version == was->day_version;
+    bool is_only_change = now->day_version == before->day_version;
+
     for (uint32_t i = 0; i < now->overrides; i++) {
-        const struct conf_override *one = &now->override[i];
-        const struct conf_override *old = conf_override_find(was, one);
-        if (old == NULL || conf_stamp_compare(&old->last, &one->last) != 0) {
-            only = track_change_stamp(&stamp, &one->last) && only;
-            note = one->note;
-        } else {
-            only = only && old->over == one->over;
+        const struct conf_override *override = &now->override[i];
+        const struct conf_override *old = conf_override_find(before, override);
+
+        if (old == NULL || conf_stamp_compare(&old->last, &override->last) != 0) {
+            if (!track_change_stamp(&stamp, &override->last)) {
+                is_only_change = false;
+            }
+            note = override->note;
+        } else if (is_only_change && old->over != override->over) {
+            is_only_change = false;
         }
     }
+
     for (uint32_t i = 0; i < now->nodes; i++) {
-        const struct conf_node *old = conf_find_node_change(was, now->node[i].name);
-        if (old == NULL || conf_stamp_compare(&old->last, &now->node[i].last) != 0) {
-            only = track_change_stamp(&stamp, &now->node[i].last) && only;
-            note = now->node[i].note;
+        const struct conf_node *node = &now->node[i];
+        const struct conf_node *old = conf_find_node_change(before, node->name);
+
+        if (old == NULL || conf_stamp_compare(&old->last, &node->last) != 0) {
+            if (!track_change_stamp(&stamp, &node->last)) {
+                is_only_change = false;
+            }
+            note = node->note;
         }
     }
-    return only ? note : (struct conf_note){.user = ""};
+
+    return is_only_change ? note : (struct conf_note){.user = ""};
 }
 
 /* Propose the pending or committed file with the current changes. The difference of *outcome is
  * only what they add to it. Its result must be RELOAD_REFUSED before. */
 static void propose_config_with_changes(struct daemon *daemon, struct reload_outcome *outcome) {
     const struct config_version *from = daemon_latest_config(daemon);
-    struct config_version whole;
-    if (from->conf == NULL || daemon_copy_config_with_changes(daemon, from, &whole) != 0) {
+    struct config_version changed;
+
+    if (from->conf == NULL || daemon_copy_config_with_changes(daemon, from, &changed) != 0) {
         config_error_add(&outcome->errors, daemon->config_path,
                          from->conf == NULL ? "there is no configuration yet" : "out of memory");
         return;
     }
-    outcome->digest = whole.digest;
-    outcome->differences = conf_describe_differences(from->conf, whole.conf, outcome->difference,
+
+    outcome->digest = changed.digest;
+    outcome->differences = conf_describe_differences(from->conf, changed.conf, outcome->difference,
                                                      sizeof outcome->difference);
-    outcome->note = find_author_if_only_one_new_change(&whole.conf->changes, &from->conf->changes);
-    outcome->result = daemon_propose_config(daemon, &whole, &outcome->errors);
-    config_version_free(&whole);
+    outcome->note =
+        find_author_if_only_one_new_change(&changed.conf->changes, &from->conf->changes);
+    outcome->result = daemon_propose_config(daemon, &changed, &outcome->errors);
+    config_version_free(&changed);
 }
 
 static void log_outcome_of_runtime_changes(const struct daemon *daemon,
@@ -83,11 +97,14 @@ static void log_outcome_of_runtime_changes(const struct daemon *daemon,
     const struct conf_note *note = &outcome->note;
     const bool refused = outcome->result == RELOAD_REFUSED;
     const char *reason = note->reason[0] != '\0' ? note->reason : NULL;
+
     if (outcome->result == RELOAD_LATER) {
         return; /* logged when it is loaded */
     }
-    log_event(daemon->log, refused ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE,
-              refused ? "changes_not_loaded" : "changes_loaded", "version",
+
+    const enum log_level level = refused ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE;
+    const char *event = refused ? "changes_not_loaded" : "changes_loaded";
+    log_event(daemon->log, level, event, "version",
               log_format_uint(daemon->changes.now.version).text, "why", why, "result",
               daemon_reload_result_name(outcome->result), "changes", outcome->difference, "user",
               !refused && note->user[0] != '\0' ? note->user : NULL, "reason",
@@ -96,9 +113,10 @@ static void log_outcome_of_runtime_changes(const struct daemon *daemon,
 
 static void try_to_propose_runtime_changes(struct daemon *daemon, const char *why) {
     struct reload_outcome outcome = {.result = RELOAD_REFUSED};
+
     propose_config_with_changes(daemon, &outcome);
     daemon->due.changes = outcome.result == RELOAD_LATER || outcome.result == RELOAD_REFUSED;
-    daemon->changes.load_next = daemon->now + AGAIN_MS;
+    daemon->changes.load_next = daemon->now + RETRY_MS;
     if (outcome.result != RELOAD_REFUSED ||
         log_rate_limit_allows_event(&daemon->changes.bad_rate, daemon->now, COMPLAIN_MS)) {
         log_outcome_of_runtime_changes(daemon, &outcome, why);
@@ -114,8 +132,10 @@ static void try_to_propose_runtime_changes(struct daemon *daemon, const char *wh
 static int merge_into_runtime_changes(struct changes *changes, const struct conf_changes *more,
                                       struct conf_changes *before) {
     *before = changes->now;
-    return conf_changes_copy(&changes->now, before) == 0 ? conf_changes_merge(&changes->now, more)
-                                                         : -1;
+    if (conf_changes_copy(&changes->now, before) != 0) {
+        return -1;
+    }
+    return conf_changes_merge(&changes->now, more);
 }
 
 static void roll_back_change_list(struct changes *changes, struct conf_changes *before) {
@@ -126,48 +146,61 @@ static void roll_back_change_list(struct changes *changes, struct conf_changes *
 /* Note that another change has replaced this one. If this node made it, and it was not committed,
  * two operators made changes at the same time. On this node, an operator sees what is replaced. */
 static void record_superseded_change(struct daemon *daemon, const struct conf_stamp *change,
-                                     const char *of, const char *by) {
+                                     const char *target, const char *author) {
     const char *self = daemon->conf->node;
     const struct conf *committed = daemon->configs.committed.conf;
+
     if (strcmp(change->author, self) != 0 || committed == NULL ||
         change->version <= committed->changes.version) {
         return;
     }
+
     json_t *lost = daemon->changes.lost;
     (void)json_array_append_new(lost,
                                 json_pack("{s:I, s:o}", "version", (json_int_t)change->version,
-                                          "by", text_to_json_string(by)));
+                                          "by", text_to_json_string(author)));
     if (json_array_size(lost) > LOST_MAX) {
         (void)json_array_remove(lost, 0);
     }
-    if (strcmp(by, self) == 0) {
+    if (strcmp(author, self) == 0) {
         return;
     }
+
     log_event(daemon->log, LOG_LEVEL_WARNING, "changes_lost", "version",
-              log_format_uint(change->version).text, "of", of, "to", by, "reason",
+              log_format_uint(change->version).text, "of", target, "to", author, "reason",
               "another operator changed the same at the same time", NULL);
+}
+
+static bool node_entries_differ(const struct conf_node *a, const struct conf_node *b) {
+    return a->drained != b->drained || a->listed != b->listed || strcmp(a->url, b->url) != 0;
 }
 
 /* Note what the new list has ended or replaced, and free the former one. */
 static void log_results_of_merge(struct daemon *daemon, struct conf_changes *before) {
     const struct conf_changes *now = &daemon->changes.now;
+
     for (uint32_t i = 0; i < before->overrides; i++) {
         const struct conf_override *old = &before->override[i];
         const struct conf_override *after = conf_override_find(now, old);
         char section[CONF_SECTION_TEXT];
-        const bool same = after != NULL && conf_stamp_compare(&old->last, &after->last) == 0;
+
+        if (after == NULL) {
+            continue;
+        }
+
+        const bool same = conf_stamp_compare(&old->last, &after->last) == 0;
         if (same && after->over && !old->over) {
-            daemon_log_override_ended(daemon, after); /* earlier than on this node */
-        } else if (after != NULL && !same && !conf_override_is_back_off(old)) {
+            daemon_log_override_ended(daemon, after); /* it has ended sooner on another member */
+        } else if (!same && !conf_override_is_back_off(old)) {
             record_superseded_change(daemon, &old->last, conf_override_format_target(old, section),
                                      after->last.author);
         }
     }
+
     for (uint32_t i = 0; i < before->nodes; i++) {
         const struct conf_node *old = &before->node[i];
         const struct conf_node *after = conf_find_node_change(now, old->name);
-        if (after != NULL && (after->drained != old->drained || after->listed != old->listed ||
-                              strcmp(after->url, old->url) != 0)) {
+        if (after != NULL && node_entries_differ(after, old)) {
             record_superseded_change(daemon, &old->last, old->name, after->last.author);
         }
     }
@@ -179,7 +212,8 @@ static void log_results_of_merge(struct daemon *daemon, struct conf_changes *bef
 struct conf_stamp daemon_new_change_version_stamp(const struct daemon *daemon) {
     const uint64_t clock = (uint64_t)time(NULL);
     const uint64_t next = daemon->changes.now.version + 1;
-    struct conf_stamp stamp = {.version = clock > next ? clock : next};
+    struct conf_stamp stamp = {.version = MAX(clock, next)};
+
     (void)snprintf(stamp.author, sizeof stamp.author, "%s", daemon->conf->node);
     return stamp;
 }
@@ -190,33 +224,41 @@ static int32_t apply_local_changes(struct daemon *daemon, const struct conf_chan
                                    const char *why, struct reload_outcome *outcome) {
     struct changes *changes = &daemon->changes;
     struct conf_changes before;
-    const int32_t from =
-        new->overrides > 0 ? daemon_committed_limit(daemon, new->override) : LIMIT_UNKNOWN;
+    int32_t former_limit = LIMIT_UNKNOWN;
+
+    if (new->overrides > 0) {
+        former_limit = daemon_committed_limit(daemon, new->override);
+    }
+
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
-    if (merge_into_runtime_changes(changes, new, &before) < 0 ||
+    const bool merged = merge_into_runtime_changes(changes, new, &before) >= 0;
+    if (!merged ||
         (new->nodes > 0 && conf_find_node_change(&changes->now, new->node[0].name) == NULL)) {
         config_error_add(&outcome->errors, daemon->config_path,
                          "out of memory, or too many overrides or changed hosts");
     } else {
         propose_config_with_changes(daemon, outcome);
     }
+
     if (outcome->result == RELOAD_REFUSED) {
         roll_back_change_list(changes, &before);
     } else {
-        daemon_audit_changes(daemon, new, &before, from);
+        daemon_audit_changes(daemon, new, &before, former_limit);
         log_results_of_merge(daemon, &before);
         daemon->due.changes = outcome->result == RELOAD_LATER;
         daemon_enforce_queued_lower_limits(daemon);
         daemon->due.list = true;
         changes->send_next = daemon->now;
     }
+
     log_outcome_of_runtime_changes(daemon, outcome, why);
-    return from;
+    return former_limit;
 }
 
 bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_changes *new,
                                      const char *why) {
     struct reload_outcome outcome;
+
     (void)apply_local_changes(daemon, new, why, &outcome);
     conf_errors_free(&outcome.errors);
     return outcome.result != RELOAD_REFUSED;
@@ -224,38 +266,46 @@ bool daemon_apply_and_gossip_changes(struct daemon *daemon, const struct conf_ch
 
 /* ---- changes from members ---- */
 
-/* Return whether a node is left that takes slots. but: a node that is to be drained; "": none */
+/* Return whether a node is left that takes slots. except: a node that is to be drained; "": none */
 static bool another_sending_node_remains(const struct conf *conf,
-                                         const struct conf_changes *changes, const char *but) {
+                                         const struct conf_changes *changes, const char *except) {
     for (uint32_t i = 0; i < conf->members; i++) {
         const struct conf_member *member = &conf->member[i];
         if (!member->witness && !conf_node_is_drained(changes, member->name) &&
-            strcmp(member->name, but) != 0) {
+            strcmp(member->name, except) != 0) {
             return true;
         }
     }
     return false;
 }
 
-/* Undo the latest node if operators have drained all nodes at the same time. All members choose
+/* If operators have drained all nodes at the same time, undo the latest drain. All members choose
  * the same one. */
 static void undrain_last_node(struct daemon *daemon) {
     const struct conf *conf = daemon->configs.committed.conf;
     struct conf_changes *now = &daemon->changes.now;
-    struct conf_node *last = NULL;
+    struct conf_node *latest = NULL;
+
     if (conf == NULL || another_sending_node_remains(conf, now, "")) {
         return;
     }
+
     for (uint32_t i = 0; i < conf->members; i++) {
         struct conf_node *node = conf_find_node_change(now, conf->member[i].name);
-        if (!conf->member[i].witness && node != NULL &&
-            (last == NULL || conf_stamp_compare(&node->last, &last->last) > 0)) {
-            last = node;
+        if (conf->member[i].witness || node == NULL) {
+            continue;
+        }
+        if (latest == NULL || conf_stamp_compare(&node->last, &latest->last) > 0) {
+            latest = node;
         }
     }
-    if (last != NULL) {
-        last->drained = false;
+    if (latest != NULL) {
+        latest->drained = false;
     }
+}
+
+static bool is_too_far_ahead(uint64_t version, uint64_t own_version) {
+    return version > own_version && version - own_version > leap_max;
 }
 
 /* Merge the changes of a member. @return NULL; or what is wrong with them. */
@@ -263,10 +313,11 @@ static const char *merge_member_changes(struct daemon *daemon, struct conf_chang
     struct changes *changes = &daemon->changes;
     const uint64_t newest = conf_changes_highest_version(received);
     struct conf_changes before;
-    if (newest > received->version ||
-        (newest > changes->now.version && newest - changes->now.version > leap_max)) {
+
+    if (newest > received->version || is_too_far_ahead(newest, changes->now.version)) {
         return "impossible version";
     }
+
     daemon_set_override_end_times(daemon, received);
     conf_changes_expire_tombstones(received, daemon->now + FORGOTTEN_SOON_MS);
     const int result = merge_into_runtime_changes(changes, received, &before);
@@ -274,12 +325,14 @@ static const char *merge_member_changes(struct daemon *daemon, struct conf_chang
         roll_back_change_list(changes, &before);
         return "out of memory, or too many overrides";
     }
+
     if (result > 0) {
         undrain_last_node(daemon);
         daemon->due.changes = true;
         changes->load_next = daemon->now;
         daemon->due.ceiling = true;
     }
+
     log_results_of_merge(daemon, &before);
     return NULL;
 }
@@ -290,16 +343,20 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
     struct conf_changes received = {.version = 0};
     const char *problem = NULL;
     size_t size = strnlen(message->text, CONF_CHANGES_TEXT);
+
     if (size == CONF_CHANGES_TEXT ||
         (size > 0 && conf_changes_parse(message->text, size, &received) != 0)) {
         problem = "invalid; maybe from another version of slotshare-bridge";
     } else if (size > 0) {
         problem = merge_member_changes(daemon, &received);
     }
+
     conf_changes_free(&received);
     daemon_audit_receive(daemon, message->journal);
     if (problem == NULL) {
-        daemon->due.list = daemon->due.list || message->sum != conf_changes_checksum(&changes->now);
+        if (!daemon->due.list) {
+            daemon->due.list = message->sum != conf_changes_checksum(&changes->now);
+        }
     } else if (log_rate_limit_allows_event(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "changes_refused", "member", member->name,
                   "reason", problem, NULL);
@@ -313,22 +370,27 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
 static void gossip_runtime_changes(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     struct wire_message message = {.kind = WIRE_CHANGES};
-    struct conf_changes now = {0};
+    struct conf_changes snapshot = {0};
     char *text = NULL;
+
     changes->send_next = daemon->now + ANNOUNCE_MS;
-    if (daemon->due.list && daemon_changes_snapshot(daemon, &now) == 0) {
-        text = conf_changes_serialize(&now, true);
+    if (daemon->due.list && daemon_changes_snapshot(daemon, &snapshot) == 0) {
+        text = conf_changes_serialize(&snapshot, true);
     }
-    daemon->due.list = daemon->due.list && text == NULL;
+
+    if (text != NULL) {
+        daemon->due.list = false;
+    }
     message.changes = (struct wire_changes){.text = text != NULL ? text : "",
                                             .sum = conf_changes_checksum(&changes->now)};
     daemon_broadcast_to_members(daemon, &message);
-    conf_changes_free(&now);
+    conf_changes_free(&snapshot);
     free(text);
 }
 
 static void advance_warm_up_day(struct daemon *daemon) {
     const uint32_t day = next_warm_up_day(daemon);
+
     if (day != 0) {
         const struct conf_changes new = {
             .day = day, .day_version = daemon_new_change_version_stamp(daemon).version};
@@ -338,13 +400,18 @@ static void advance_warm_up_day(struct daemon *daemon) {
 
 void daemon_changes_tick(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
+
     advance_warm_up_day(daemon);
     if (advance_clock_for_opening_hours(daemon)) {
-        changes->now.version += changes->now.version == 0 ? 1 : 0;
-        daemon->due.list = daemon->due.ceiling = true;
+        if (changes->now.version == 0) {
+            changes->now.version = 1; /* so that the minute is written */
+        }
+        daemon->due.ceiling = true;
+        daemon->due.list = true;
         changes->send_next = daemon->now;
         try_to_propose_runtime_changes(daemon, "hours begin or end");
     }
+
     if (changes->now.version == 0 && !daemon->due.list) {
         return;
     }
@@ -362,6 +429,7 @@ void daemon_changes_tick(struct daemon *daemon) {
     } else if (daemon->due.changes && daemon->now >= changes->load_next) {
         why = "received from a member";
     }
+
     if (why != NULL) {
         try_to_propose_runtime_changes(daemon, why);
     }
@@ -372,37 +440,53 @@ void daemon_changes_tick(struct daemon *daemon) {
 
 /* ---- what operators request ---- */
 
+/* This and the next two functions return why a request is refused, or NULL. */
 static const char *validate_override_request(const struct daemon *daemon,
                                              const struct conf_override *new) {
     const struct conf_override *found = conf_override_find(&daemon->changes.now, new);
+
     if (!new->over) {
         return conf_why_override_is_ineffective(daemon->configs.committed.conf, new);
     }
-    return found == NULL || found->over
-               ? "there is no override of this section; 'slotshare override list' shows them"
-               : NULL;
+
+    if (found == NULL || found->over) {
+        return "there is no override of this section; 'slotshare override list' shows them";
+    }
+    return NULL;
 }
 
 static const char *validate_drain_request(const struct daemon *daemon, const struct conf_node *new,
                                           bool drained) {
     const struct conf *conf = daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(conf, new->name);
+
     if (!new->drained) {
         return drained ? NULL : "it is not drained";
     }
-    return member == NULL    ? "there is no such member"
-           : member->witness ? "a witness holds no slots"
-           : !another_sending_node_remains(conf, &daemon->changes.now, new->name)
-               ? "it is the last host that takes slots, so no mail would be sent. Stop its workers "
-                 "instead"
-               : NULL;
+
+    if (member == NULL) {
+        return "there is no such member";
+    }
+    if (member->witness) {
+        return "a witness holds no slots";
+    }
+    if (!another_sending_node_remains(conf, &daemon->changes.now, new->name)) {
+        return "it is the last host that takes slots, so no mail would be sent. Stop its workers "
+               "instead";
+    }
+    return NULL;
 }
 
 static const char *validate_member_removal(const struct daemon *daemon, const char *name) {
     const struct conf *conf = daemon_latest_config(daemon)->conf;
-    return conf_member_find(conf, name) == NULL         ? "there is no such member"
-           : !conf_has_other_sending_member(conf, name) ? "no other member takes slots"
-                                                        : NULL;
+
+    if (conf_member_find(conf, name) == NULL) {
+        return "there is no such member";
+    }
+    if (!conf_has_other_sending_member(conf, name)) {
+        return "no other member takes slots";
+    }
+    return NULL;
 }
 
 /* Complete a new entry: an operator either drains or resumes the node, or adds it to the members or
@@ -411,22 +495,26 @@ static const char *fill_in_drain_or_member_change(const struct daemon *daemon,
                                                   struct conf_node *node) {
     const struct conf_node *found = conf_find_node_change(&daemon->changes.now, node->name);
     const struct conf_node before = found != NULL ? *found : (struct conf_node){0};
+
     if (node->listed == CONF_LISTED_IN_FILE) {
         node->listed = before.listed;
         node->moved = before.moved;
         memcpy(node->url, before.url, sizeof node->url);
         return validate_drain_request(daemon, node, before.drained);
     }
+
     node->drained = before.drained && node->listed == CONF_LISTED_MEMBER;
-    return node->listed == CONF_LISTED_REMOVED && before.listed != CONF_LISTED_REMOVED
-               ? validate_member_removal(daemon, node->name)
-               : NULL;
+    if (node->listed == CONF_LISTED_REMOVED && before.listed != CONF_LISTED_REMOVED) {
+        return validate_member_removal(daemon, node->name);
+    }
+    return NULL;
 }
 
 /* Replace the only entry, which clears an override, by one for each override. */
 static void expand_clear_all_request(const struct daemon *daemon, struct conf_changes *new) {
     const struct conf_changes *now = &daemon->changes.now;
     const struct conf_note note = new->override[0].note;
+
     new->overrides = 0;
     for (uint32_t i = 0; i < now->overrides; i++) {
         struct conf_override override = now->override[i];
@@ -446,67 +534,94 @@ static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
     const struct conf_stamp stamp = daemon_new_change_version_stamp(daemon);
     const char *problem = NULL;
     const char *node = "";
+
     daemon_set_override_end_times(daemon, new);
-    new->version = new->day_version = new->parts_version = new->absent_last.version = 0;
+
+    /* A request has only overrides and nodes. */
+    new->absent_last.version = 0;
+    new->parts_version = 0;
+    new->day_version = 0;
+    new->version = 0;
     new->minute = 0;
     for (uint32_t i = 0; problem == NULL && i < new->overrides; i++) {
         problem = validate_override_request(daemon, &new->override[i]);
         new->override[i].last = stamp;
         new->override[i].keep = new->override[i].ms + CHANGES_REMEMBER_MS;
     }
+
     for (uint32_t i = 0; problem == NULL && i < new->nodes; i++) {
         problem = fill_in_drain_or_member_change(daemon, &new->node[i]);
         new->node[i].last = stamp;
         node = new->node[i].name;
     }
+
     if (problem != NULL) {
         admin_add_error_to_reply(reply, "%s%s%s", node, *node != '\0' ? ": " : "", problem);
+        return false;
     }
-    return problem == NULL;
+    return true;
+}
+
+/* @return false: refused */
+static bool check_change_can_be_committed(const struct daemon *daemon,
+                                          const struct conf_changes *new, json_t *reply) {
+    /* A change of the members needs no majority, because removing dead ones can bring it back. */
+    const bool changes_members = new->nodes > 0 && new->node[0].listed != CONF_LISTED_IN_FILE;
+    const bool possible =
+        changes_members ? daemon->configs.epoch != 0 : daemon_may_make_runtime_changes(daemon);
+
+    if (!possible) {
+        admin_add_error_to_reply(
+            reply, "there is no coordinator with a majority: nothing can be committed. Try "
+                   "again, or on another host; 'slotshare status' says more");
+    }
+    return possible;
 }
 
 bool daemon_apply_operator_changes(struct daemon *daemon, const json_t *request, json_t *reply,
                                    struct reload_outcome *outcome) {
     const char *text = json_string_value(json_object_get(request, "changes"));
     struct conf_changes new = {.version = 0};
+
     if (text == NULL || conf_changes_parse(text, strlen(text), &new) != 0) {
         admin_add_error_to_reply(reply, "not a change");
         return false;
     }
-    /* Removing dead members can bring the majority back. */
-    const bool lists = new.nodes > 0 && new.node[0].listed != CONF_LISTED_IN_FILE;
-    bool good = lists ? daemon->configs.epoch != 0 : daemon_may_make_runtime_changes(daemon);
-    if (!good) {
-        admin_add_error_to_reply(
-            reply, "there is no coordinator with a majority: nothing can be committed. Try "
-                   "again, or on another host; 'slotshare status' says more");
-    }
-    const bool all = field_is_true(request, "all") && new.overrides == 1;
-    const bool clears = all || (new.overrides == 1 && new.override->over);
+
+    const bool can_commit = check_change_can_be_committed(daemon, &new, reply);
+    const bool clears_all = field_is_true(request, "all") && new.overrides == 1;
+    const bool clears = clears_all || (new.overrides == 1 && new.override->over);
+
     /* The names of a section mean its counters only if the section has no override itself. */
-    const bool of_counters =
-        all || (clears && validate_override_request(daemon, new.override) != NULL);
-    const bool ended = good && of_counters && daemon->serving &&
-                       control_end_throttles(daemon->control, all ? NULL : new.override);
-    if (ended) {
-        char of[CONF_SECTION_TEXT];
+    const bool clears_throttles =
+        clears_all || (clears && validate_override_request(daemon, new.override) != NULL);
+    bool throttles_ended = false;
+    if (can_commit && clears_throttles && daemon->serving) {
+        throttles_ended = control_end_throttles(daemon->control, clears_all ? NULL : new.override);
+    }
+    if (throttles_ended) {
+        char target[CONF_SECTION_TEXT];
         daemon_audit_record_change_author(
             daemon,
-            &(struct attribution){"clear", all ? "" : conf_override_format_target(new.override, of),
-                                  new.override->note});
+            &(struct attribution){
+                "clear", clears_all ? "" : conf_override_format_target(new.override, target),
+                new.override->note});
     }
-    if (all) {
+
+    if (clears_all) {
         expand_clear_all_request(daemon, &new);
-    } else if (ended) {
+    } else if (throttles_ended) {
         new.overrides = 0; /* only a throttle had these names */
     }
-    good = good && check_and_fill_in_requested_changes(daemon, &new, reply);
-    if (good) {
-        const int32_t from =
+
+    const bool accepted = can_commit && check_and_fill_in_requested_changes(daemon, &new, reply);
+    if (accepted) {
+        const int32_t former_limit =
             apply_local_changes(daemon, &new, "requested by an operator on this host", outcome);
-        set_field(reply, "from", !clears && from != LIMIT_UNKNOWN ? json_integer(from) : NULL);
+        const bool shows_former_limit = !clears && former_limit != LIMIT_UNKNOWN;
+        set_field(reply, "from", shows_former_limit ? json_integer(former_limit) : NULL);
         set_field(reply, "version", json_integer((json_int_t)daemon->changes.now.version));
     }
     conf_changes_free(&new);
-    return good;
+    return accepted;
 }

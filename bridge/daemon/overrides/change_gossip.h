@@ -12,10 +12,9 @@ void daemon_changes_tick(struct daemon *daemon);
 /** Return the stamp of a change that this node makes now. The version is the wall clock's time, so
  * that the later of two changes wins even if the nodes are not connected. */
 struct conf_stamp daemon_new_change_version_stamp(const struct daemon *daemon);
-enum {
-    CHANGES_REMEMBER_MS = 3600000
-}; /* `keep` is so long after the end of an override: more than
-      clocks of running hosts drift apart */
+/** An override stays in the list for this time after its end (`keep`), which is more than the
+ * clocks of running hosts drift apart. */
+enum { CHANGES_REMEMBER_MS = 3600000 };
 /** Make changes as if a member had sent them, and send them to the members.
  * @param new  what changes, with stamps and the times of control_now()'s clock. Version 0
  * @return false: refused; nothing has changed */

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Poll the paces in the segment, which slow down mail to receivers that have replied "too fast".
+ * Log their changes, and exchange them with the other members. */
 #include "bridge/daemon/overrides/pace_gossip.h"
 
 #include "base/macros.h"
@@ -9,10 +11,10 @@
 enum {
     LOG_MS = 60000,   /* between lines that say how much one receiver is slowed */
     REPEAT_MS = 3000, /* for lost messages, and for nodes that start */
-    SENDS = 16,       /* in one poll, so that they crowd out no heartbeat */
+    SENDS_MAX = 16,   /* in one poll, so that they crowd out no heartbeat */
 };
 
-static void log_end(struct daemon *daemon, struct known_pace *known) {
+static void log_pace_ended(struct daemon *daemon, struct known_pace *known) {
     if (known->logged_name[0] != '\0') {
         log_event(daemon->log, LOG_LEVEL_INFO, "pace_ended", "receiver", known->logged_name, NULL);
         known->logged_name[0] = '\0';
@@ -23,10 +25,14 @@ static void log_pace(struct daemon *daemon, struct known_pace *known,
                      const struct pace_entry *entry, bool is_observed) {
     const struct pace_names *names = &entry->names;
     struct slotshare_pace_stat stat;
+
     pacing_get_stat(entry, &stat);
     const bool is_paused = stat.paused_until != 0 && !is_observed;
-    if ((entry->version == known->logged_version && !is_paused) ||
-        daemon->now < (is_paused ? known->logged_pause_end : known->log_next)) {
+    if (entry->version == known->logged_version && !is_paused) {
+        return;
+    }
+    const uint64_t next_line_at = is_paused ? known->logged_pause_end : known->log_next;
+    if (daemon->now < next_line_at) {
         return;
     }
 
@@ -55,7 +61,18 @@ static void log_pace(struct daemon *daemon, struct known_pace *known,
     }
 }
 
-/* @return false: nothing was due */
+/* Return whether the members must hear of this at once. */
+static bool is_urgent(const struct pace_news *news, const struct known_pace *known) {
+    if (news->refusals > 0) {
+        return true;
+    }
+    if (news->gap_us > 0) {
+        return news->messages > 0;
+    }
+    return news->version != known->version;
+}
+
+/* Send what a pace has counted since its last news. @return false: nothing was due */
 static bool send_news(struct daemon *daemon, struct known_pace *known,
                       const struct pace_entry *entry) {
     const struct pace_news news = {.name = entry->names.name,
@@ -66,9 +83,8 @@ static bool send_news(struct daemon *daemon, struct known_pace *known,
                                    .gap_us = entry->pace.gap_us,
                                    .messages = entry->messages - known->messages,
                                    .refusals = entry->refusals - known->refusals};
-    const bool has_changed =
-        news.refusals > 0 || (news.gap_us > 0 ? news.messages > 0 : news.version != known->version);
-    if (!has_changed && daemon->now < known->repeat_next) {
+
+    if (!is_urgent(&news, known) && daemon->now < known->repeat_next) {
         return false;
     }
 
@@ -83,28 +99,48 @@ static bool send_news(struct daemon *daemon, struct known_pace *known,
     return true;
 }
 
+/* Forget the last pace of a row, which now has another one. */
 static void begin_row(struct daemon *daemon, struct known_pace *known,
                       const struct pace_entry *entry) {
-    log_end(daemon, known);
+    log_pace_ended(daemon, known);
     *known = (struct known_pace){.id = entry->id};
-    if (daemon->throttles.poll_next == 0) { /* an earlier bridge has told of these */
+
+    /* At the first poll, an earlier bridge has already sent these counts. */
+    if (daemon->throttles.poll_next == 0) {
         known->messages = entry->messages;
         known->refusals = entry->refusals;
+    }
+}
+
+/* delaying: the number of paces that delay mail */
+static void warn_of_full_tables(struct daemon *daemon, uint32_t delaying, bool lacks_room) {
+    struct log_rate *rate = &daemon->throttles.paces_full_rate;
+
+    if (delaying == PACES_MAX && log_rate_limit_allows_event(rate, daemon->now, COMPLAIN_MS)) {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
+                  "each further receiver that is slowed ends the oldest pace", NULL);
+    }
+    if (lacks_room && log_rate_limit_allows_event(rate, daemon->now, COMPLAIN_MS)) {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
+                  "the table of refused streams is full, so further senders are not slowed", NULL);
     }
 }
 
 void daemon_paces_poll(struct daemon *daemon) {
     struct throttles *state = &daemon->throttles;
     const uint32_t first = state->pace_row;
-    uint32_t sent = 0, delaying = 0;
+    uint32_t sent = 0;
+    uint32_t delaying = 0;
     bool lacks_room = false;
+
+    /* Begin after the row that was sent last, so that each row gets its turn. */
     for (uint32_t i = 0; i < PACES_MAX; i++) {
         const uint32_t row = (first + i) % PACES_MAX;
         struct known_pace *known = &state->pace[row];
         struct pace_entry entry;
         struct ruleset_match limit;
         if (!control_read_pace(daemon->control, row, &entry, &limit)) {
-            log_end(daemon, known);
+            log_pace_ended(daemon, known);
             continue;
         }
         if (known->id != entry.id) {
@@ -116,25 +152,18 @@ void daemon_paces_poll(struct daemon *daemon) {
             delaying++;
             log_pace(daemon, known, &entry, limit.observed);
         } else {
-            log_end(daemon, known);
+            log_pace_ended(daemon, known);
         }
-        if (daemon->conf->clustered && !conf_is_per_node(limit.option) && !limit.observed &&
-            sent < SENDS && send_news(daemon, known, &entry)) {
+
+        const bool is_shared =
+            daemon->conf->clustered && !conf_is_per_node(limit.option) && !limit.observed;
+        if (is_shared && sent < SENDS_MAX && send_news(daemon, known, &entry)) {
             sent++;
             state->pace_row = row + 1;
         }
     }
 
-    if (delaying == PACES_MAX &&
-        log_rate_limit_allows_event(&state->paces_full_rate, daemon->now, COMPLAIN_MS)) {
-        log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
-                  "each further receiver that is slowed ends the oldest pace", NULL);
-    }
-    if (lacks_room &&
-        log_rate_limit_allows_event(&state->paces_full_rate, daemon->now, COMPLAIN_MS)) {
-        log_event(daemon->log, LOG_LEVEL_WARNING, "paces_full", "note",
-                  "the table of refused streams is full, so further senders are not slowed", NULL);
-    }
+    warn_of_full_tables(daemon, delaying, lacks_room);
 }
 
 void daemon_paces_receive(struct daemon *daemon, const struct member *member,

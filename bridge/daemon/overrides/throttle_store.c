@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: MIT */
+/* Write the throttles to a state file, and read them back into a new segment. The file holds the
+ * time that each has left, in the format of the runtime changes. */
 #include "bridge/daemon/overrides/throttle_store.h"
 
 #include <stdlib.h>
 #include <time.h>
 
-enum { STORE_MS = 1000 };
+enum { STORE_MS = 1000 }; /* the shortest interval between two writes */
 
 static void log_failure(struct daemon *daemon, const char *event, const char *error) {
     log_event(daemon->log, LOG_LEVEL_WARNING, event, "reason", error, "note",
@@ -15,21 +17,30 @@ static void log_failure(struct daemon *daemon, const char *event, const char *er
 void daemon_throttles_store(struct daemon *daemon) {
     struct throttles *state = &daemon->throttles;
     struct conf_changes list = {.version = 1};
-    struct throttle_entry found;
+    struct throttle_entry entry;
     char error[1024] = "out of memory";
-    bool whole = true;
+    bool is_complete = true;
+
     if (!state->unstored || daemon->now < state->store_next) {
         return;
     }
-    for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
-        found.override.ms = daemon_ms_until(daemon, found.override.ms);
-        whole = whole && conf_override_put(&list, &found.override) != NULL;
+
+    for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &entry);) {
+        entry.override.ms = daemon_ms_until(daemon, entry.override.ms);
+        if (is_complete && conf_override_put(&list, &entry.override) == NULL) {
+            is_complete = false;
+        }
     }
-    char *text = whole ? conf_changes_serialize(&list, true) : NULL;
-    state->unstored =
-        text == NULL ||
-        state_store(daemon->state, STATE_THROTTLES, (uint64_t)time(NULL),
-                    checkpoint_segment_id(daemon), text, strlen(text), error, sizeof error) != 0;
+
+    char *text = is_complete ? conf_changes_serialize(&list, true) : NULL;
+    int result = -1;
+    if (text != NULL) {
+        result =
+            state_store(daemon->state, STATE_THROTTLES, (uint64_t)time(NULL),
+                        checkpoint_segment_id(daemon), text, strlen(text), error, sizeof error);
+    }
+
+    state->unstored = result != 0;
     state->store_next = daemon->now + (state->unstored ? COMPLAIN_MS : STORE_MS);
     if (state->unstored) {
         log_failure(daemon, "lowerings_not_stored", error);
@@ -39,25 +50,40 @@ void daemon_throttles_store(struct daemon *daemon) {
 }
 
 /* Take the steps that a throttle would have taken in this time. @return false: it has ended */
-static bool apply_elapsed_throttle_recovery_steps(struct conf_override *throttle, uint64_t ms) {
-    while (throttle->ms <= ms) {
+static bool apply_elapsed_throttle_recovery_steps(struct conf_override *throttle,
+                                                  uint64_t elapsed_ms) {
+    while (throttle->ms <= elapsed_ms) {
         if (throttle->over || !back_off_recover_step(throttle)) {
             return false;
         }
     }
-    throttle->ms -= ms;
+
+    throttle->ms -= elapsed_ms;
     return true;
+}
+
+/* Parse the stored throttles, if an earlier segment has written them; this one still has its own.
+ * loaded: the result of state_load(). @return false: the file cannot be used */
+static bool parse_stored_throttles(const struct daemon *daemon, int loaded,
+                                   const struct state_saved *saved, struct conf_changes *out) {
+    if (loaded < 0) {
+        return false;
+    }
+
+    const bool is_of_earlier_segment = loaded > 0 && saved->digest != checkpoint_segment_id(daemon);
+    return !is_of_earlier_segment || conf_changes_parse(saved->text, saved->size, out) == 0;
 }
 
 void daemon_throttles_restore(struct daemon *daemon) {
     struct state_saved saved = {0};
     struct conf_changes list = {0};
     char error[1024] = "the stored list is invalid";
-    const int found = state_load(daemon->state, STATE_THROTTLES, &saved, error, sizeof error);
-    if (found < 0 || (found > 0 && saved.digest != checkpoint_segment_id(daemon) &&
-                      conf_changes_parse(saved.text, saved.size, &list) != 0)) {
+    const int loaded = state_load(daemon->state, STATE_THROTTLES, &saved, error, sizeof error);
+
+    if (!parse_stored_throttles(daemon, loaded, &saved, &list)) {
         log_failure(daemon, "lowerings_not_restored", error);
     }
+
     /* Only the wall clock ran while the host was down. If it went back, no time has passed. */
     const uint64_t clock = (uint64_t)time(NULL);
     const uint64_t passed_ms = clock > saved.epoch ? 1000 * (clock - saved.epoch) : 0;
@@ -68,6 +94,7 @@ void daemon_throttles_restore(struct daemon *daemon) {
             control_add_throttle(daemon->control, throttle, true);
         }
     }
+
     conf_changes_free(&list);
     free(saved.whole);
 }

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
+/* Find the runtime changes that time brings: the end of a quarantine or of an override, a new day
+ * for `warm_up`, and the opening or closing of `hours`. */
 #include "bridge/daemon/overrides/timed_changes.h"
 
+#include "base/macros.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/propose.h"
@@ -15,34 +18,44 @@ bool end_quarantines(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     struct changes *changes = &daemon->changes;
     struct core_member_state state;
-    if (committed == NULL || committed->quarantined_count == 0 ||
-        changes->now.parts_version != 2 * daemon->configs.epoch) {
+
+    if (committed == NULL || committed->quarantined_count == 0) {
         return false;
     }
+    if (changes->now.parts_version != 2 * daemon->configs.epoch) {
+        return false;
+    }
+
     daemon_each_member(daemon, member) {
         if (!member->self && core_member_state(daemon->core, member->hash, &state) &&
             !daemon_has_recent_contact(daemon, &state)) {
             return false;
         }
     }
+
+    /* Rule 55: a quarantine can end early, but only after the windows of the short rate limits,
+     * which are not handed over. */
     const struct conf_windows windows = conf_longest_rate_windows(committed);
-    const uint64_t unstored = conf_padded_window_ms(windows.unstored);
-    const uint64_t wait = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
+    const uint64_t short_window_ms = conf_padded_window_ms(windows.unstored);
+    const uint64_t min_wait_ms = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
     const uint64_t parts = core_quarantines_ready_to_end(daemon->core, daemon->now,
                                                          conf_padded_window_ms(windows.longest),
-                                                         unstored > wait ? unstored : wait);
+                                                         MAX(short_window_ms, min_wait_ms));
     conf_record_members_sharing_rates(&changes->now, committed, daemon->configs.epoch, parts);
     return parts != 0;
 }
 
 bool end_expired_overrides(struct daemon *daemon) {
-    struct conf_changes *now = &daemon->changes.now;
+    struct conf_changes *changes = &daemon->changes.now;
     bool ended = false;
-    for (uint32_t i = 0; i < now->overrides; i++) {
-        struct conf_override *override = &now->override[i];
+
+    for (uint32_t i = 0; i < changes->overrides; i++) {
+        struct conf_override *override = &changes->override[i];
         if (!override->over && override->ms <= daemon->now) {
             daemon_log_override_ended(daemon, override);
-            override->over = ended = daemon->due.ceiling = true;
+            daemon->due.ceiling = true;
+            override->over = true;
+            ended = true;
         }
     }
     return ended;
@@ -52,42 +65,71 @@ uint32_t next_warm_up_day(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const uint32_t today = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / WALL_DAY_S);
     const uint32_t day = changes->now.day;
-    if (changes->clock_offset == 0 || today == changes->today ||
-        !daemon_may_make_runtime_changes(daemon) ||
+
+    if (changes->clock_offset == 0 || today == changes->today) {
+        return 0;
+    }
+    if (!daemon_may_make_runtime_changes(daemon) ||
         !core_is_coordinator(daemon->core, daemon->now)) {
         return 0;
     }
+
     changes->today = today;
-    /* The last coordinator's time may be a little ahead. More than a day was a mistake. */
-    if ((today > day || today + 1 < day) &&
-        conf_warm_up_differs_between(daemon->configs.committed.conf, day, today)) {
+
+    /* Do not go back by one day, because the last coordinator's time may be a little ahead. More
+     * than a day was a mistake. */
+    const bool is_other_day = today > day || today + 1 < day;
+    if (is_other_day && conf_warm_up_differs_between(daemon->configs.committed.conf, day, today)) {
         return today;
     }
     return 0;
 }
 
+/* Advance the minute of the runtime changes. Another member's clock can be a little ahead, so go
+ * back only if the difference is larger than that. */
+static void follow_wall_clock(struct changes *changes, uint64_t now) {
+    enum { TOLERANCE_MINUTES = 2 * WALL_SAME_S / 60 };
+    const uint32_t minute = (uint32_t)(wall_time(changes->clock_offset, now) / 60);
+
+    if (changes->clock_offset == 0) {
+        return;
+    }
+    if (minute > changes->now.minute || minute + TOLERANCE_MINUTES < changes->now.minute) {
+        changes->now.minute = minute;
+    }
+}
+
+/* The ceiling is renewed when hours open or close. It is also renewed each hour, because it says
+ * when its hours open, and the clock can be corrected. */
+static bool ceiling_is_outdated(const struct changes *changes, const struct conf *conf) {
+    if (changes->clock_offset == 0) {
+        return false;
+    }
+    return changes->closed_at / 60 != changes->now.minute / 60 ||
+           hours_differ_between_minutes(conf, changes->closed_at, changes->now.minute);
+}
+
 bool advance_clock_for_opening_hours(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const struct conf *conf = daemon_latest_config(daemon)->conf;
-    const uint32_t minute = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / 60);
-    if (changes->clock_offset != 0 &&
-        (minute > changes->now.minute || minute + 2 * WALL_SAME_S / 60 < changes->now.minute)) {
-        changes->now.minute = minute;
-    }
+
+    follow_wall_clock(changes, daemon->now);
     if (conf == NULL || daemon->now < changes->hours_next || !hours_any_limit_has_schedule(conf)) {
         return false;
     }
+
     changes->hours_next = daemon->now + HOURS_CHECK_MS;
-    /* Also each hour, because a ceiling says when its hours open, and the clock can be corrected.
-     */
-    if (changes->clock_offset != 0 &&
-        (changes->closed_at / 60 != changes->now.minute / 60 ||
-         hours_differ_between_minutes(conf, changes->closed_at, changes->now.minute))) {
+    if (ceiling_is_outdated(changes, conf)) {
         daemon->due.ceiling = true;
     }
-    const uint32_t wanted = daemon_time_for_proposed_opening_hours(daemon, conf);
-    return !daemon->due.changes &&
-           (conf->changes.minute == 0
-                ? wanted != 0
-                : hours_differ_between_minutes(conf, conf->changes.minute, wanted));
+
+    const uint32_t wanted_minute = daemon_time_for_proposed_opening_hours(daemon, conf);
+    if (daemon->due.changes) {
+        return false;
+    }
+
+    const uint32_t proposed_minute = conf->changes.minute;
+    return proposed_minute == 0
+               ? wanted_minute != 0
+               : hours_differ_between_minutes(conf, proposed_minute, wanted_minute);
 }
