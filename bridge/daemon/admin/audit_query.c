@@ -8,19 +8,26 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/propose.h"
 #include "conf/backoff/policy.h"
 #include "shm/monitor/bridge_reply.h"
 
-enum { LISTED_MAX = 1000, TOGETHER_MS = 3600000, KEY_MAX = 2 * AUDIT_LOG_ENTRY_MAX };
+enum {
+    LISTED_MAX = 1000,     /* rows in one reply */
+    TOGETHER_MS = 3600000, /* the same edit on several nodes within this time is one row */
+    KEY_MAX = 2 * AUDIT_LOG_ENTRY_MAX,
+};
 
+/* What a row says in its fields "state" and "note". */
 struct change_status {
     const char *state;
     char note[1100];
 };
 
+/* What one query has found out so far. */
 struct listing {
     struct daemon *daemon;
     json_t *live;     /* by id: overrides, throttles and drains that have not ended */
@@ -46,8 +53,8 @@ static struct change_status status_of_uncommitted_change(const struct listing *l
 
 /* ---- what has not ended ---- */
 
-static void add_active_change_to_listing(struct listing *listing, json_t *entry,
-                                         struct change_status change_status) {
+static void add_live_change(struct listing *listing, json_t *entry,
+                            struct change_status change_status) {
     set_field(entry, "state", json_string(change_status.state));
     set_field(entry, "note", text_to_json_string(change_status.note));
     if (field_equals(entry, "state", CHANGE_IN_FORCE)) {
@@ -62,42 +69,78 @@ static bool changes_contain_override(const struct conf_changes *changes,
     return found != NULL && !found->over && conf_stamp_compare(&found->last, &override->last) == 0;
 }
 
+/* Return whether a committed override has been ended or replaced, but its limit still applies. The
+ * end of a lower limit is a raise, which can wait for long. */
+static bool end_of_override_waits(const struct listing *listing, const struct daemon *daemon,
+                                  const struct conf_override *override) {
+    const struct conf_changes *changes = &daemon->changes.now;
+    const struct conf_override *next = conf_override_find(changes, override);
+
+    if (override->over || changes_contain_override(changes, override)) {
+        return false;
+    }
+    if (daemon_committed_limit(daemon, override) != override->limit) {
+        return false;
+    }
+
+    const bool limit_continues = next != NULL && !next->over && next->limit == override->limit;
+    return !limit_continues && *listing->waits != '\0';
+}
+
+/* problem: why the override has no effect; NULL: it has one */
+static struct change_status status_of_live_override(const struct listing *listing,
+                                                    const struct daemon *daemon,
+                                                    const struct conf *committed,
+                                                    const struct conf_override *override,
+                                                    const char *problem) {
+    if (problem != NULL) {
+        return make_change_status("without effect", problem, "");
+    }
+    if (changes_contain_override(&committed->changes, override)) {
+        return make_change_status(CHANGE_IN_FORCE, "", "");
+    }
+    return status_of_uncommitted_change(listing, daemon_committed_limit(daemon, override) ==
+                                                     override->limit);
+}
+
+static struct change_status status_of_live_drain(const struct listing *listing,
+                                                 const struct conf_member *member) {
+    if (member != NULL && member->drained) {
+        return make_change_status(CHANGE_IN_FORCE, "", "");
+    }
+    return status_of_uncommitted_change(listing, true);
+}
+
+/* Add the overrides and the drains of a cluster. */
 static void add_live_overrides(struct listing *listing, const struct conf *committed) {
     const struct daemon *daemon = listing->daemon;
-    const struct conf_changes *now = &daemon->changes.now;
-    for (uint32_t i = 0; i < now->overrides; i++) {
-        const struct conf_override *one = &now->override[i];
-        if (one->over) {
+    const struct conf_changes *changes = &daemon->changes.now;
+
+    for (uint32_t i = 0; i < changes->overrides; i++) {
+        const struct conf_override *override = &changes->override[i];
+        if (override->over) {
             continue;
         }
-        const char *problem = conf_why_override_is_ineffective(committed, one);
-        add_active_change_to_listing(
-            listing, audit_override_entry(daemon, one),
-            problem != NULL ? make_change_status("without effect", problem, "")
-            : changes_contain_override(&committed->changes, one)
-                ? make_change_status(CHANGE_IN_FORCE, "", "")
-                : status_of_uncommitted_change(listing,
-                                               daemon_committed_limit(daemon, one) == one->limit));
+
+        const char *problem = conf_why_override_is_ineffective(committed, override);
+        add_live_change(listing, audit_override_entry(daemon, override),
+                        status_of_live_override(listing, daemon, committed, override, problem));
     }
-    /* The end of a lower limit is a raise, which can wait for long. */
+
     for (uint32_t i = 0; i < committed->changes.overrides; i++) {
-        const struct conf_override *one = &committed->changes.override[i];
-        const struct conf_override *next = conf_override_find(now, one);
-        if (!one->over && !changes_contain_override(now, one) &&
-            daemon_committed_limit(daemon, one) == one->limit &&
-            (next == NULL || next->over || next->limit != one->limit) && *listing->waits != '\0') {
-            add_active_change_to_listing(
-                listing, audit_override_entry(daemon, one),
+        const struct conf_override *override = &committed->changes.override[i];
+        if (end_of_override_waits(listing, daemon, override)) {
+            add_live_change(
+                listing, audit_override_entry(daemon, override),
                 make_change_status(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
         }
     }
-    for (uint32_t i = 0; i < now->nodes; i++) {
-        const struct conf_member *member = conf_member_find(committed, now->node[i].name);
-        if (now->node[i].drained) {
-            add_active_change_to_listing(listing, audit_node_entry(daemon, &now->node[i], "drain"),
-                                         member != NULL && member->drained
-                                             ? make_change_status(CHANGE_IN_FORCE, "", "")
-                                             : status_of_uncommitted_change(listing, true));
+
+    for (uint32_t i = 0; i < changes->nodes; i++) {
+        const struct conf_member *member = conf_member_find(committed, changes->node[i].name);
+        if (changes->node[i].drained) {
+            add_live_change(listing, audit_node_entry(daemon, &changes->node[i], "drain"),
+                            status_of_live_drain(listing, member));
         }
     }
 }
@@ -105,29 +148,33 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
 static void add_live_throttles(struct listing *listing) {
     const struct daemon *daemon = listing->daemon;
     struct throttle_entry found;
+
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
-        const struct conf_override *one = &found.override;
-        const bool climbs = conf_override_is_back_off(one) && one->lowered.times == 0;
-        if (throttle_is_effective(one, control_counter_limit(daemon->control, one->counter))) {
-            json_t *entry = audit_override_entry(daemon, one);
-            if (back_off_is_provisional(one)) { /* the audit log has no entry for it */
-                set_field(entry, "from", json_integer(one->lowered.goal));
-            }
-            add_active_change_to_listing(
-                listing, entry,
-                make_change_status(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
-                                   climbs ? log_format_int(one->limit).text : ""));
+        const struct conf_override *throttle = &found.override;
+        const bool has_risen = conf_override_is_back_off(throttle) && throttle->lowered.times == 0;
+        if (!throttle_is_effective(throttle,
+                                   control_counter_limit(daemon->control, throttle->counter))) {
+            continue;
         }
+
+        json_t *entry = audit_override_entry(daemon, throttle);
+        if (back_off_is_provisional(throttle)) { /* the audit log has no entry for it */
+            set_field(entry, "from", json_integer(throttle->lowered.goal));
+        }
+        add_live_change(listing, entry,
+                        make_change_status(CHANGE_IN_FORCE, has_risen ? "has risen to " : "",
+                                           has_risen ? log_format_int(throttle->limit).text : ""));
     }
 }
 
 /* A pace has no stamp, so the newest entry about it stands for it. */
 static void add_live_pace(struct listing *listing, const char *name) {
     const struct audit_log *log = &listing->daemon->auditor->audit_log;
+
     for (size_t i = 0; i < log->count; i++) {
         if (field_equals(log->entry[i], "of", name)) {
-            add_active_change_to_listing(listing, json_copy(log->entry[i]),
-                                         make_change_status(CHANGE_IN_FORCE, "", ""));
+            add_live_change(listing, json_copy(log->entry[i]),
+                            make_change_status(CHANGE_IN_FORCE, "", ""));
             return;
         }
     }
@@ -138,8 +185,11 @@ static void add_live_paces(struct listing *listing) {
         struct pace_entry entry;
         struct ruleset_match limit;
         struct slotshare_pace_stat stat;
-        if (control_read_pace(listing->daemon->control, row, &entry, &limit) && entry.delays_mail &&
-            !limit.observed) {
+
+        if (!control_read_pace(listing->daemon->control, row, &entry, &limit)) {
+            continue;
+        }
+        if (entry.delays_mail && !limit.observed) {
             pacing_get_stat(&entry, &stat);
             add_live_pace(listing, stat.name);
         }
@@ -149,144 +199,215 @@ static void add_live_paces(struct listing *listing) {
 static void find_live_changes(struct listing *listing) {
     struct daemon *daemon = listing->daemon;
     const struct conf_changes *seen = &daemon->auditor->seen;
+
+    /* Only a single host has these overrides. */
     for (uint32_t i = 0; i < seen->overrides; i++) {
         if (seen->override[i].ms > daemon->now) {
-            add_active_change_to_listing(listing, audit_override_entry(daemon, &seen->override[i]),
-                                         make_change_status(CHANGE_IN_FORCE, "", ""));
+            add_live_change(listing, audit_override_entry(daemon, &seen->override[i]),
+                            make_change_status(CHANGE_IN_FORCE, "", ""));
         }
     }
+
     add_live_throttles(listing);
     add_live_paces(listing);
     if (!daemon->conf->clustered) {
         return;
     }
+
     daemon_describe_awaited_members(daemon, listing->waits, sizeof listing->waits);
     add_live_overrides(listing, daemon->configs.committed.conf);
+
     listing->agreed = true;
     daemon_each_member(daemon, member) {
         uint64_t digest = 0;
-        if (daemon_member_config_digest(daemon, member, &digest)) {
-            listing->agreed = listing->agreed && digest == daemon_latest_config(daemon)->digest;
+        if (daemon_member_config_digest(daemon, member, &digest) && listing->agreed) {
+            listing->agreed = digest == daemon_latest_config(daemon)->digest;
         }
     }
 }
 
 /* ---- one entry ---- */
 
-/* Return the entry that came after this one about the same subject, and take its place. */
+/* Return the entry that came next after this one about the same subject, or NULL. Entries are
+ * visited from the newest to the oldest, so this one then takes its place. */
 static const json_t *exchange_later_entry_of_subject(struct listing *listing, json_t *entry,
                                                      const char *subject, const char *node) {
     char key[KEY_MAX];
+
     (void)snprintf(key, sizeof key, "%s %s %s", subject, node, field_text(entry, "of"));
-    const json_t *later = json_object_get(listing->later, key); /* others have references, too */
+
+    /* The entry stays valid when it is replaced here, because others have references to it. */
+    const json_t *later = json_object_get(listing->later, key);
     (void)json_object_set(listing->later, key, entry);
     return later;
 }
 
-/* Return the limit after or before a change, so that no limit is the highest. */
+/* Return the limit "from" or "to" of an entry as a number by which no limit is the highest. */
 static uint64_t audit_limit_as_ordered_number(const json_t *entry, const char *key) {
-    return json_object_get(entry, key) != NULL ? (uint64_t)field_number(entry, key) : UINT64_MAX;
+    if (json_object_get(entry, key) == NULL) {
+        return UINT64_MAX;
+    }
+    return (uint64_t)field_number(entry, key);
 }
 
+static bool sets_other_limit(const json_t *later, const json_t *entry) {
+    return audit_limit_as_ordered_number(later, "to") != audit_limit_as_ordered_number(entry, "to");
+}
+
+static bool lowers_limit(const json_t *entry) {
+    return audit_limit_as_ordered_number(entry, "to") <
+           audit_limit_as_ordered_number(entry, "from");
+}
+
+/* Return the status of an edit on `node` that is not committed yet. */
+static struct change_status status_of_uncommitted_file(const struct listing *listing,
+                                                       const struct daemon *daemon,
+                                                       const json_t *entry, const char *node,
+                                                       bool in_contact) {
+    if (in_contact && listing->agreed) {
+        const bool in_force = core_uses_pending_higher_limit(daemon->core) || lowers_limit(entry);
+        return status_of_uncommitted_change(listing, in_force);
+    }
+
+    if (in_contact ||
+        problem_list_find(&daemon->status.problems, "files-differ", node, NULL) != NULL) {
+        return make_change_status("waiting", "not all hosts have this file", "");
+    }
+    return make_change_status("waiting", "no contact with ", node);
+}
+
+/* Return the status of an edit of the configuration file. */
 static struct change_status file_change_status(struct listing *listing, json_t *entry) {
     const struct daemon *daemon = listing->daemon;
     const char *node = field_text(entry, "node");
-    const bool limit = !field_equals(entry, "of", "");
-    const bool shared = json_object_get(entry, "epoch") != NULL;
+    const bool is_of_limit = !field_equals(entry, "of", "");
+    const bool needs_commit = json_object_get(entry, "epoch") != NULL;
     const struct member *member = daemon_member(daemon, name_hash_text(node));
     uint64_t digest = 0;
-    const bool contact = daemon_member_config_digest(daemon, member, &digest);
+    const bool in_contact = daemon_member_config_digest(daemon, member, &digest);
     const bool committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
-    const json_t *here = exchange_later_entry_of_subject(listing, entry, "file", node);
-    const json_t *anywhere =
-        shared && committed ? exchange_later_entry_of_subject(listing, entry, "commit", "") : NULL;
-    if (here != NULL && !limit && committed) { /* all other settings share one subject */
+
+    /* A later edit on the same node replaces this one, and so does a committed one on any node. */
+    const json_t *later_on_node = exchange_later_entry_of_subject(listing, entry, "file", node);
+    const json_t *later_commit = NULL;
+    if (needs_commit && committed) {
+        later_commit = exchange_later_entry_of_subject(listing, entry, "commit", "");
+    }
+
+    /* All settings other than limits share one subject. */
+    if (later_on_node != NULL && !is_of_limit && committed) {
         return make_change_status(CHANGE_IN_FORCE, "unless a later file has changed it", "");
     }
-    if (here != NULL || (anywhere != NULL && audit_limit_as_ordered_number(anywhere, "to") !=
-                                                 audit_limit_as_ordered_number(entry, "to"))) {
-        return make_change_status("replaced",
-                                  limit ? "" : "by a later file, which may keep some of it", "");
+    if (later_on_node != NULL || (later_commit != NULL && sets_other_limit(later_commit, entry))) {
+        const char *note = is_of_limit ? "" : "by a later file, which may keep some of it";
+        return make_change_status("replaced", note, "");
     }
-    if (daemon->conf->clustered && member == NULL && (!shared || !committed)) {
+
+    const bool node_has_left = daemon->conf->clustered && member == NULL;
+    if (node_has_left && (!needs_commit || !committed)) {
         return make_change_status("ended", "that host is no member", "");
     }
-    if (!committed && (!contact || digest != daemon->configs.committed.digest)) {
-        if (!contact || !listing->agreed) {
-            const bool known = contact || problem_list_find(&daemon->status.problems,
-                                                            "files-differ", node, NULL) != NULL;
-            return make_change_status("waiting",
-                                      known ? "not all hosts have this file" : "no contact with ",
-                                      known ? "" : node);
-        }
-        return status_of_uncommitted_change(listing,
-                                            core_uses_pending_higher_limit(daemon->core) ||
-                                                audit_limit_as_ordered_number(entry, "to") <
-                                                    audit_limit_as_ordered_number(entry, "from"));
+    if (!committed && (!in_contact || digest != daemon->configs.committed.digest)) {
+        return status_of_uncommitted_file(listing, daemon, entry, node, in_contact);
     }
-    const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
-    return make_change_status(
-        CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
-        cover != NULL && limit ? log_format_int(field_number(cover, "to")).text : "");
+
+    const json_t *override = json_object_get(listing->covered, field_text(entry, "of"));
+    const bool is_overridden = override != NULL && is_of_limit;
+    return make_change_status(CHANGE_IN_FORCE, is_overridden ? "but now it is " : "",
+                              is_overridden ? log_format_int(field_number(override, "to")).text
+                                            : "");
 }
 
 static struct change_status status_of_override_entry(struct listing *listing, json_t *entry) {
     const json_t *later = exchange_later_entry_of_subject(listing, entry, "override", "");
-    const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
+    const json_t *in_force = json_object_get(listing->covered, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
+
     if (field_equals(entry, "kind", "clear")) {
-        return later != NULL   ? make_change_status("replaced", "", "")
-               : cover != NULL ? status_of_uncommitted_change(listing, false)
-                               : make_change_status(CHANGE_IN_FORCE, "", "");
+        if (later != NULL) {
+            return make_change_status("replaced", "", "");
+        }
+        if (in_force != NULL) {
+            return status_of_uncommitted_change(listing, false);
+        }
+        return make_change_status(CHANGE_IN_FORCE, "", "");
     }
-    if (later != NULL && field_number(later, "at_ms") / 1000 < until) {
-        return make_change_status(field_equals(later, "kind", "clear") ? "cleared" : "replaced", "",
-                                  "");
+
+    const bool was_cut_short = later != NULL && field_number(later, "at_ms") / 1000 < until;
+    if (was_cut_short) {
+        const char *state = field_equals(later, "kind", "clear") ? "cleared" : "replaced";
+        return make_change_status(state, "", "");
     }
-    return make_change_status(cover != NULL && until > time(NULL) ? "replaced" : "ended", "", "");
+    if (in_force != NULL && until > time(NULL)) {
+        return make_change_status("replaced", "", "");
+    }
+    return make_change_status("ended", "", "");
 }
 
+/* Return the status of an entry of the kind "add", "remove", "drain" or "resume". */
 static struct change_status node_change_status(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
-    const bool lists = field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
-    if (exchange_later_entry_of_subject(listing, entry, lists ? "member" : "drain", "") != NULL) {
+    const bool changes_members =
+        field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
+    const char *subject = changes_members ? "member" : "drain";
+
+    if (exchange_later_entry_of_subject(listing, entry, subject, "") != NULL) {
         return make_change_status("replaced", "", "");
     }
     if (committed != NULL && field_equals(entry, "kind", "drain")) {
-        return make_change_status("ended", "", ""); /* unless it is live */
+        return make_change_status("ended", "", ""); /* the caller checks whether it is live */
     }
-    const bool done = lists ? (member != NULL) == field_equals(entry, "kind", "add")
-                            : member == NULL || !member->drained;
-    return done ? make_change_status(CHANGE_IN_FORCE, "", "")
-           : listing->daemon->configs.pending.conf != NULL
-               ? status_of_uncommitted_change(listing, false)
-               : make_change_status("ended", "", "");
+
+    bool is_committed;
+    if (changes_members) {
+        is_committed = (member != NULL) == field_equals(entry, "kind", "add");
+    } else {
+        is_committed = member == NULL || !member->drained;
+    }
+
+    if (is_committed) {
+        return make_change_status(CHANGE_IN_FORCE, "", "");
+    }
+    if (listing->daemon->configs.pending.conf != NULL) {
+        return status_of_uncommitted_change(listing, false);
+    }
+    return make_change_status("ended", "", "");
 }
 
 static struct change_status stated_usage_status(struct listing *listing, json_t *entry) {
     if (exchange_later_entry_of_subject(listing, entry, "quota", "") != NULL) {
         return make_change_status("replaced", "", "");
     }
-    return make_change_status(field_number(entry, "until") > time(NULL) ? CHANGE_IN_FORCE : "ended",
-                              "", "");
+
+    const bool is_in_window = field_number(entry, "until") > time(NULL);
+    return make_change_status(is_in_window ? CHANGE_IN_FORCE : "ended", "", "");
 }
 
-/* Call it for all entries, the newest first. */
+static struct change_status status_by_kind(struct listing *listing, json_t *entry) {
+    if (field_equals(entry, "kind", "file")) {
+        return file_change_status(listing, entry);
+    }
+    if (field_equals(entry, "kind", "override") || field_equals(entry, "kind", "reply") ||
+        field_equals(entry, "kind", "clear")) {
+        return status_of_override_entry(listing, entry);
+    }
+    return node_change_status(listing, entry);
+}
+
+/* Call this for all entries, the newest first. */
 static struct change_status status_of_audit_entry(struct listing *listing, json_t *entry) {
     if (field_equals(entry, "kind", "quota")) {
         return stated_usage_status(listing, entry);
     }
+
+    /* Judge a live entry, too, so that it is noted as the later one of its subject. */
     const json_t *live = json_object_get(listing->live, field_text(entry, "id"));
-    const struct change_status change_status =
-        field_equals(entry, "kind", "file") ? file_change_status(listing, entry)
-        : field_equals(entry, "kind", "override") || field_equals(entry, "kind", "reply") ||
-                field_equals(entry, "kind", "clear")
-            ? status_of_override_entry(listing, entry)
-            : node_change_status(listing, entry);
-    return live != NULL
-               ? make_change_status(field_text(live, "state"), field_text(live, "note"), "")
-               : change_status;
+    const struct change_status change_status = status_by_kind(listing, entry);
+    if (live != NULL) {
+        return make_change_status(field_text(live, "state"), field_text(live, "note"), "");
+    }
+    return change_status;
 }
 
 /* ---- the list ---- */
@@ -297,22 +418,30 @@ static json_t *describe_audit_entry(const json_t *entry) {
                                            {"add", "added to the members"},
                                            {"remove", "removed from the members"},
                                            {"clear", "override cleared"}};
-    const char *of = field_text(entry, "of");
-    const bool from = json_object_get(entry, "from") != NULL;
-    const bool to = json_object_get(entry, "to") != NULL;
-    for (size_t i = 0; i < sizeof deeds / sizeof *deeds; i++) {
+    const char *subject = field_text(entry, "of");
+    const bool has_from = json_object_get(entry, "from") != NULL;
+    const bool has_to = json_object_get(entry, "to") != NULL;
+
+    for (size_t i = 0; i < ARRAY_SIZE(deeds); i++) {
         if (field_equals(entry, "kind", deeds[i][0])) {
-            return json_sprintf("%s %s", of, deeds[i][1]);
+            return json_sprintf("%s %s", subject, deeds[i][1]);
         }
     }
-    return from && to ? json_sprintf("%s %s -> %s", of,
-                                     text_format_limit(field_number(entry, "from")).text,
-                                     text_format_limit(field_number(entry, "to")).text)
-           : to
-               ? json_sprintf("%s set to %s", of, text_format_limit(field_number(entry, "to")).text)
-           : from ? json_sprintf("%s removed, was %s", of,
-                                 text_format_limit(field_number(entry, "from")).text)
-                  : json_string(field_text(entry, "what"));
+
+    if (has_from && has_to) {
+        return json_sprintf("%s %s -> %s", subject,
+                            text_format_limit(field_number(entry, "from")).text,
+                            text_format_limit(field_number(entry, "to")).text);
+    }
+    if (has_to) {
+        return json_sprintf("%s set to %s", subject,
+                            text_format_limit(field_number(entry, "to")).text);
+    }
+    if (has_from) {
+        return json_sprintf("%s removed, was %s", subject,
+                            text_format_limit(field_number(entry, "from")).text);
+    }
+    return json_string(field_text(entry, "what"));
 }
 
 /* Make a row of the list. Copy only fields of the right type, because members wrote them. */
@@ -324,10 +453,11 @@ static json_t *make_output_row(const json_t *entry, const struct change_status *
                             field_text(entry, "kind"), "what", describe_audit_entry(entry), "nodes",
                             field_text(entry, "node"), "state", change_status->state, "note",
                             text_json_if_nonempty(change_status->note));
-    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
+
+    for (size_t i = 0; i < ARRAY_SIZE(texts); i++) {
         set_field(row, texts[i], text_json_if_nonempty(field_text(entry, texts[i])));
     }
-    for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
+    for (size_t i = 0; i < ARRAY_SIZE(numbers); i++) {
         json_t *number = json_object_get(entry, numbers[i]);
         (void)json_object_set(row, numbers[i], json_is_integer(number) ? number : NULL);
     }
@@ -339,17 +469,19 @@ static json_t *make_output_row(const json_t *entry, const struct change_status *
 static bool merge_into_identical_row(json_t *rows, const json_t *row) {
     static const char *const same[] = {"kind", "what", "user", "reason", "how", "state", "note"};
     json_t *node = json_array_get(json_object_get(row, "nodes"), 0);
+
     for (size_t i = json_array_size(rows); field_equals(row, "kind", "file") && i > 0; i--) {
         const json_t *later = json_array_get(rows, i - 1);
         json_t *nodes = json_object_get(later, "nodes");
-        bool equal = field_number(later, "at") - field_number(row, "at") < TOGETHER_MS / 1000;
-        for (size_t j = 0; equal && j < sizeof same / sizeof *same; j++) {
-            equal = field_equals(later, same[j], field_text(row, same[j]));
+
+        bool can_merge = field_number(later, "at") - field_number(row, "at") < TOGETHER_MS / 1000;
+        for (size_t j = 0; can_merge && j < ARRAY_SIZE(same); j++) {
+            can_merge = field_equals(later, same[j], field_text(row, same[j]));
         }
-        for (size_t j = 0; equal && j < json_array_size(nodes); j++) {
-            equal = !json_equal(json_array_get(nodes, j), node);
+        for (size_t j = 0; can_merge && j < json_array_size(nodes); j++) {
+            can_merge = !json_equal(json_array_get(nodes, j), node);
         }
-        if (equal) {
+        if (can_merge) {
             return json_array_insert(nodes, 0, node) == 0;
         }
     }
@@ -360,23 +492,27 @@ static bool merge_into_identical_row(json_t *rows, const json_t *row) {
  * These are too old, or from a member of an earlier version. free() the array. */
 static json_t **collect_audit_entries(const struct listing *listing, size_t *count) {
     const struct audit_log *audit_log = &listing->daemon->auditor->audit_log;
-    json_t **all = calloc(audit_log->count + json_object_size(listing->live) + 1, sizeof(json_t *));
-    json_t *lacking = json_copy(listing->live);
+    json_t **entries =
+        calloc(audit_log->count + json_object_size(listing->live) + 1, sizeof(json_t *));
+    json_t *not_logged = json_copy(listing->live);
     const char *id;
     json_t *entry;
+
     *count = 0;
-    for (size_t i = 0; all != NULL && i < audit_log->count; i++) {
-        all[(*count)++] = audit_log->entry[i];
-        (void)json_object_del(lacking, field_text(audit_log->entry[i], "id"));
+    for (size_t i = 0; entries != NULL && i < audit_log->count; i++) {
+        entries[(*count)++] = audit_log->entry[i];
+        (void)json_object_del(not_logged, field_text(audit_log->entry[i], "id"));
     }
-    if (all != NULL) {
-        json_object_foreach(lacking, id, entry) {
-            all[(*count)++] = entry;
+
+    if (entries != NULL) {
+        json_object_foreach(not_logged, id, entry) {
+            entries[(*count)++] = entry;
         }
-        qsort(all, *count, sizeof(json_t *), audit_log_compare_newest_first);
+        qsort(entries, *count, sizeof(json_t *), audit_log_compare_newest_first);
     }
-    json_decref(lacking);
-    return all;
+
+    json_decref(not_logged);
+    return entries;
 }
 
 static bool entry_matches_search(const json_t *entry, const char *find) {
@@ -385,36 +521,53 @@ static bool entry_matches_search(const json_t *entry, const char *find) {
            strcasestr(field_text(entry, "what"), find) != NULL;
 }
 
+/* Return whether a change still has an effect, or waits to have one. It is listed at any age. */
+static bool is_current(const struct listing *listing, json_t *const *entry,
+                       const struct change_status *change_status) {
+    if (json_object_get(listing->live, field_text(*entry, "id")) != NULL) {
+        return true;
+    }
+    if (strcmp(change_status->state, "waiting") == 0) {
+        return true;
+    }
+    return field_equals(*entry, "kind", "drain") &&
+           strcmp(change_status->state, CHANGE_IN_FORCE) == 0;
+}
+
 json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
     struct listing listing = {
         .daemon = daemon, .live = json_object(), .covered = json_object(), .later = json_object()};
     json_t *rows = json_array();
-    json_t **all = NULL;
+    json_t **entries = NULL;
     size_t count = 0;
     json_int_t left_out = 0;
+
     if (listing.daemon->auditor != NULL) {
         find_live_changes(&listing);
-        all = collect_audit_entries(&listing, &count);
+        entries = collect_audit_entries(&listing, &count);
     }
+
     for (size_t i = 0; i < count; i++) {
-        const struct change_status change_status = status_of_audit_entry(&listing, all[i]);
-        const bool lasts = json_object_get(listing.live, field_text(all[i], "id")) != NULL ||
-                           strcmp(change_status.state, "waiting") == 0 ||
-                           (field_equals(all[i], "kind", "drain") &&
-                            strcmp(change_status.state, CHANGE_IN_FORCE) == 0);
-        if ((!lasts && field_number(all[i], "at_ms") / 1000 < since) ||
-            !entry_matches_search(all[i], find)) {
+        const struct change_status change_status = status_of_audit_entry(&listing, entries[i]);
+        const bool is_too_old = !is_current(&listing, &entries[i], &change_status) &&
+                                field_number(entries[i], "at_ms") / 1000 < since;
+        if (is_too_old || !entry_matches_search(entries[i], find)) {
             continue;
         }
-        json_t *row =
-            json_array_size(rows) < LISTED_MAX ? make_output_row(all[i], &change_status) : NULL;
-        left_out += row == NULL;
-        if (row != NULL && !merge_into_identical_row(rows, row)) {
+
+        json_t *row = NULL;
+        if (json_array_size(rows) < LISTED_MAX) {
+            row = make_output_row(entries[i], &change_status);
+        }
+        if (row == NULL) {
+            left_out++;
+        } else if (!merge_into_identical_row(rows, row)) {
             (void)json_array_append(rows, row);
         }
         json_decref(row);
     }
-    free(all);
+
+    free(entries);
     json_decref(listing.live);
     json_decref(listing.covered);
     json_decref(listing.later);

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "bridge/daemon/admin/commands.h"
 #include "bridge/daemon/admin/files_query.h"
 #include "bridge/daemon/admin/quota_view.h"
@@ -23,6 +24,7 @@
 /* Add the absolute path of the configuration, and of the file of a member that replaces it. */
 static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *reply) {
     char *path = realpath(daemon->config_path, NULL);
+
     set_field(reply, "file", text_to_json_string(path != NULL ? path : daemon->config_path));
     set_field(reply, "adopted",
               pushed ? text_to_json_string(state_path(daemon->state, STATE_PUSHED)) : NULL);
@@ -33,13 +35,16 @@ static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *r
 static bool check_pushed_file_undoes_no_change(struct daemon *daemon, const json_t *request,
                                                json_t *reply) {
     char reverts[1000];
+
     if (!daemon_describe_reverted_changes(daemon, reverts, sizeof reverts)) {
         return true;
     }
+
     set_field(reply, "reverts", text_to_json_string(reverts));
     if (!field_is_true(request, "all") || field_is_true(request, "force")) {
         return true;
     }
+
     admin_add_error_to_reply(reply,
                              "%s: is outdated, and would undo what another member has sent: %s",
                              daemon->config_path, reverts);
@@ -65,6 +70,7 @@ static void add_reload_outcome(const struct daemon *daemon, struct reload_outcom
                                                [NET_RENEWAL_SAME] = "the same",
                                                [NET_RENEWAL_NEW] = "new",
                                                [NET_RENEWAL_BAD] = "refused"};
+
     set_field(reply, "result", json_string(daemon_reload_result_name(outcome->result)));
     add_config_paths(daemon, outcome->pushed, reply);
     set_field(reply, "digest", hex_json(outcome->digest));
@@ -89,6 +95,7 @@ static struct conf_note author_and_reason_of_request(const json_t *request) {
 static void answer_restart_needed(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct config_version file;
     char settings[128];
+
     (void)request;
     if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
         conf_list_changes_needing_restart(daemon->conf, file.conf, settings, sizeof settings)) {
@@ -100,6 +107,7 @@ static void answer_restart_needed(struct daemon *daemon, const json_t *request, 
 /* Only the bridge knows the members that the file lacks, and some warnings depend on them. */
 static void add_config_warnings_to_reply(struct daemon *daemon, json_t *reply) {
     struct config_version file;
+
     if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
         daemon_add_changes_to_config(daemon, &file) == 0) {
         json_t *lines = json_array();
@@ -113,19 +121,23 @@ static void add_config_warnings_to_reply(struct daemon *daemon, json_t *reply) {
 
 static void answer_reload(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
-    const bool all = field_is_true(request, "all");
+    const bool to_all_members = field_is_true(request, "all");
+
     if (!check_pushed_file_undoes_no_change(daemon, request, reply)) {
         return;
     }
-    daemon_reload(daemon,
-                  (struct reload_request){
-                      .asked = true, .no_limits = field_is_true(request, "no_limits"), .own = all},
-                  &outcome);
+
+    const bool no_limits = field_is_true(request, "no_limits");
+    daemon_reload(
+        daemon,
+        (struct reload_request){.asked = true, .no_limits = no_limits, .own = to_all_members},
+        &outcome);
+
     if (outcome.result != RELOAD_REFUSED) {
         const struct conf_note note = author_and_reason_of_request(request);
-        daemon_audit_config_file_changes(daemon, &note, all ? "reload --all" : "");
+        daemon_audit_config_file_changes(daemon, &note, to_all_members ? "reload --all" : "");
     }
-    if (all && outcome.result != RELOAD_REFUSED) {
+    if (to_all_members && outcome.result != RELOAD_REFUSED) {
         daemon_push_begin(daemon);
     }
     add_config_warnings_to_reply(daemon, reply);
@@ -134,9 +146,11 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
 
 static void answer_reload_dry_run(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
+
     if (!check_pushed_file_undoes_no_change(daemon, request, reply)) {
         return;
     }
+
     daemon_reload_dry_run(daemon, field_is_true(request, "no_limits"), &outcome);
     add_reload_outcome(daemon, &outcome, reply);
     add_config_warnings_to_reply(daemon, reply);
@@ -145,6 +159,7 @@ static void answer_reload_dry_run(struct daemon *daemon, const json_t *request, 
 
 static void answer_change_request(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
+
     if (daemon_apply_operator_changes(daemon, request, reply, &outcome)) {
         add_reload_outcome(daemon, &outcome, reply);
     }
@@ -153,8 +168,9 @@ static void answer_change_request(struct daemon *daemon, const json_t *request, 
 static void answer_declare_dead(struct daemon *daemon, const json_t *request, json_t *reply) {
     const char *name = json_string_value(json_object_get(request, "member"));
     const size_t length = name != NULL ? strlen(name) : 0;
-    if (length > 0 && length <= SLOTSHARE_BINDING_MAX &&
-        daemon_member(daemon, name_hash(name, length)) == NULL) {
+    const bool is_valid_name = length > 0 && length <= SLOTSHARE_BINDING_MAX;
+
+    if (is_valid_name && daemon_member(daemon, name_hash(name, length)) == NULL) {
         return; /* the others have removed it already */
     }
     if (name != NULL && daemon_declare_dead(daemon, name_hash_text(name))) {
@@ -163,6 +179,7 @@ static void answer_declare_dead(struct daemon *daemon, const json_t *request, js
         daemon_perform_actions(daemon);
         return;
     }
+
     admin_add_error_to_reply(
         reply,
         "%.200s: this is no other member, or it is alive: its last message came within the last "
@@ -182,10 +199,12 @@ static void answer_log_events_query(struct daemon *daemon, const json_t *request
 /* What the limits did in the last hours: {"hours": N, "counter": NAME, optional}. */
 static void answer_history(struct daemon *daemon, const json_t *request, json_t *reply) {
     const int64_t hours = field_number(request, "hours");
-    json_t *found =
-        hours >= 1 && hours <= HISTORY_HOURS
-            ? history_json(daemon->history, (unsigned)hours, field_text(request, "counter"))
-            : NULL;
+    json_t *found = NULL;
+
+    if (hours >= 1 && hours <= HISTORY_HOURS) {
+        found = history_json(daemon->history, (unsigned)hours, field_text(request, "counter"));
+    }
+
     if (json_object_update_new(reply, found) != 0) {
         admin_add_error_to_reply(
             reply, "the history is not known: out of memory, or a wrong number of hours");
@@ -194,8 +213,10 @@ static void answer_history(struct daemon *daemon, const json_t *request, json_t 
 
 /* Who changed what: {"since": SECONDS, "find": TEXT}, both optional. */
 static void answer_audit_log_query(struct daemon *daemon, const json_t *request, json_t *reply) {
-    if (json_object_update_new(reply, daemon_audit_query(daemon, field_number(request, "since"),
-                                                         field_text(request, "find"))) != 0) {
+    json_t *changes =
+        daemon_audit_query(daemon, field_number(request, "since"), field_text(request, "find"));
+
+    if (json_object_update_new(reply, changes) != 0) {
         admin_add_error_to_reply(reply, "the changes are not known: out of memory");
     }
 }
@@ -212,7 +233,7 @@ static void answer_record_change_author(struct daemon *daemon, const json_t *req
 static const struct {
     const char *name;
     void (*answer)(struct daemon *daemon, const json_t *request, json_t *reply);
-    bool alone; /* also on a single host */
+    bool on_single_host; /* false: only in a cluster */
 } commands[] = {
     {"status", answer_status, false},
     {"reload", answer_reload, false},
@@ -232,27 +253,37 @@ static const struct {
     {"restart-needed", answer_restart_needed, true},
 };
 
+/* Return the index of a command; ARRAY_SIZE(commands): there is no such command. */
+static size_t find_command(const char *name) {
+    size_t i = 0;
+
+    while (i < ARRAY_SIZE(commands) && strcmp(commands[i].name, name) != 0) {
+        i++;
+    }
+    return i;
+}
+
 void daemon_answer_admin_command(struct daemon *daemon) {
     json_t *request;
     const char *name;
+
     daemon_read_clock(daemon);
     if (!admin_receive(daemon->admin, &request, &name)) {
         return; /* one at a time; members are served in between */
     }
+
     json_t *reply = json_object();
-    size_t i = 0;
-    while (i < sizeof commands / sizeof *commands && strcmp(commands[i].name, name) != 0) {
-        i++;
-    }
-    if (i == sizeof commands / sizeof *commands) {
+    const size_t i = find_command(name);
+    if (i == ARRAY_SIZE(commands)) {
         admin_add_error_to_reply(reply,
                                  "no such command: use the slotshare program of this version");
-    } else if (!commands[i].alone && !daemon->conf->clustered) {
+    } else if (!commands[i].on_single_host && !daemon->conf->clustered) {
         admin_add_error_to_reply(
             reply, "%s: this is for clusters, and this bridge is of a single host", name);
     } else {
         commands[i].answer(daemon, request, reply);
     }
+
     status_publish(daemon); /* so that the next command shows what this one has changed */
     admin_reply(daemon->admin, reply);
     json_decref(request);

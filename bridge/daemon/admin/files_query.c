@@ -15,11 +15,15 @@ static json_t *to_hex_json(const char *begin, const char *end) {
     static const char digits[] = "0123456789abcdef";
     const size_t size = (size_t)(end - begin);
     char *text = malloc(2 * size + 1);
-    for (size_t i = 0; text != NULL && i < size; i++) {
-        text[2 * i] = digits[(unsigned char)begin[i] >> 4];
-        text[2 * i + 1] = digits[begin[i] & 15];
+    json_t *out = NULL;
+
+    if (text != NULL) {
+        for (size_t i = 0; i < size; i++) {
+            text[2 * i] = digits[(unsigned char)begin[i] >> 4];
+            text[2 * i + 1] = digits[begin[i] & 0xf];
+        }
+        out = json_stringn(text, 2 * size);
     }
-    json_t *out = text != NULL ? json_stringn(text, 2 * size) : NULL;
     free(text);
     return out;
 }
@@ -30,22 +34,30 @@ static json_t *to_hex_json(const char *begin, const char *end) {
 static json_t *split_config_into_files(const char *text, const char *end) {
     static const char mark[] = "\n" FILES_MARK;
     json_t *files = json_array();
-    const char *name = text;
+    const char *name = text; /* the main file comes first, and its name is empty */
     const char *name_end = text;
+
     for (;;) {
-        const char *next = memmem(name_end, (size_t)(end - name_end), mark, strlen(mark));
+        /* A file ends with the newline before the next mark. */
+        const char *next_mark = memmem(name_end, (size_t)(end - name_end), mark, strlen(mark));
+        const char *text_end = next_mark != NULL ? next_mark + 1 : end;
         json_t *file = json_pack("{s:o, s:o}", "name", to_hex_json(name, name_end), "text",
-                                 to_hex_json(text, next != NULL ? next + 1 : end));
+                                 to_hex_json(text, text_end));
         if (json_array_append_new(files, file) != 0) {
             json_decref(files);
             return NULL;
         }
-        name_end = next != NULL ? memchr(next + 1, '\n', (size_t)(end - next - 1)) : NULL;
+        if (next_mark == NULL) {
+            return files;
+        }
+
+        /* The rest of the mark's line is the path of the next file. Keep its last component. */
+        name_end = memchr(next_mark + 1, '\n', (size_t)(end - next_mark - 1));
         if (name_end == NULL) {
             return files;
         }
-        const char *slash = memrchr(next, '/', (size_t)(name_end - next));
-        name = slash != NULL ? slash + 1 : next + strlen(mark);
+        const char *slash = memrchr(next_mark, '/', (size_t)(name_end - next_mark));
+        name = slash != NULL ? slash + 1 : next_mark + strlen(mark);
         text = name_end + 1;
     }
 }
@@ -53,14 +65,19 @@ static json_t *split_config_into_files(const char *text, const char *end) {
 void admin_answer_files(struct daemon *daemon, const json_t *request, json_t *reply) {
     const struct config_version *committed = &daemon->configs.committed;
     (void)request;
+
     if (!admin_client_is_privileged(daemon->admin)) {
         admin_add_error_to_reply(reply, "only root and the user of the bridge may read its files");
-    } else if (committed->conf == NULL) {
+        return;
+    }
+    if (committed->conf == NULL) {
         admin_add_error_to_reply(reply, "this new host has no committed configuration yet");
-    } else if (json_object_set_new(reply, "files",
-                                   split_config_into_files(
-                                       committed->text, committed->text + committed->file_size)) !=
-               0) {
+        return;
+    }
+
+    json_t *files =
+        split_config_into_files(committed->text, committed->text + committed->file_size);
+    if (json_object_set_new(reply, "files", files) != 0) {
         admin_add_error_to_reply(reply, "the files cannot be sent: out of memory");
     }
 }

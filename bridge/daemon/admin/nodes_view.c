@@ -11,9 +11,9 @@
 #include "bridge/daemon/admin/reply.h"
 #include "bridge/daemon/base/members.h"
 
-enum { COUNTERS_MAX = 5000 /* of one node in one reply */ };
+enum { COUNTERS_MAX = 5000 }; /* of one node in one reply */
 
-/* ---- nodes, from: what each node has in use ---- */
+/* ---- what a node has in use ---- */
 
 /* A node and its usage of one counter, or the sum of all. */
 struct node {
@@ -26,6 +26,7 @@ struct node {
 static struct node read_node_usage(const struct daemon *daemon, const struct member_status *status,
                                    const char *counter) {
     struct node node = {.status = status, .usage = status->usage, .reported = status->usage_known};
+
     if (counter != NULL) {
         node.usage = (struct member_usage){.share = -1};
         node.reported =
@@ -49,6 +50,7 @@ static json_t *node_json(const struct daemon *daemon, const struct node *node) {
     const struct member_status *status = node->status;
     const bool received = status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT;
     json_t *out = json_object();
+
     set_field(out, "name", text_to_json_string(status->member->name));
     set_field(out, "state", json_string(states[status->contact]));
     set_field(out, "role", json_string(status->role));
@@ -67,40 +69,46 @@ __attribute__((format(printf, 4, 5))) static void add_wait_reason(const struct d
                                                                   const char *format, ...) {
     char what[1600];
     va_list args;
+
     va_start(args, format);
+
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(what, sizeof what, format, args);
     va_end(args);
-    const int64_t left = (int64_t)daemon_ms_until(daemon, until);
-    const json_int_t at = left > 0 ? clock_read_ms(CLOCK_REALTIME) + left : 0;
+
+    const int64_t left_ms = (int64_t)daemon_ms_until(daemon, until);
+    const json_int_t wall_ms = left_ms > 0 ? clock_read_ms(CLOCK_REALTIME) + left_ms : 0;
     (void)json_array_append_new(
-        list, json_pack("{s:o, s:I}", "what", text_to_json_string(what), "until_ms", at));
+        list, json_pack("{s:o, s:I}", "what", text_to_json_string(what), "until_ms", wall_ms));
 }
 
 static void add_draining_member_wait_reason(const struct daemon *daemon, const struct node *node,
                                             json_t *list) {
     const struct core_timers *timers = &daemon->timers;
     const uint64_t end = node->usage.drain_end;
-    const int above = (int)(node->usage.in_use - node->usage.share);
+    const int excess = (int)(node->usage.in_use - node->usage.share);
+
     if (!node->usage.drains) { /* bridges of older versions do not send it */
         add_wait_reason(
             daemon, list, 0,
             "%s drains: it holds %d above its share, and its workers end these within %u s of "
             "when it became smaller",
-            node->status->member->name, above, (timers->drain + timers->grace) / 1000);
+            node->status->member->name, excess, (timers->drain + timers->grace) / 1000);
         return;
     }
+
+    const char *expectation = end > daemon->now ? "are to end the first of these by then"
+                                                : "should have ended these by now";
     add_wait_reason(daemon, list, end, "%s drains: it holds %d above its share, and its workers %s",
-                    node->status->member->name, above,
-                    end > daemon->now ? "are to end the first of these by then"
-                                      : "should have ended these by now");
+                    node->status->member->name, excess, expectation);
 }
 
 static void add_silent_member_wait_reason(const struct daemon *daemon,
-                                          const struct member_status *status, bool rate,
+                                          const struct member_status *status, bool is_rate_limit,
                                           json_t *list) {
     const char *name = status->member->name;
-    const uint64_t gone = status->protocol.received + daemon_member_expiry_ms(daemon);
+    const uint64_t gone_at = status->protocol.received + daemon_member_expiry_ms(daemon);
+
     if (status->condition != CONDITION_UNKNOWN && status->condition != CONDITION_DOWN) {
         add_wait_reason(daemon, list, 0,
                         "%s runs, but this host does not hear it: what it holds is not shown here",
@@ -109,13 +117,13 @@ static void add_silent_member_wait_reason(const struct daemon *daemon,
         add_wait_reason(daemon, list, 0,
                         "%s has never been connected: what it may hold is not given to others",
                         name);
-    } else if (rate) {
+    } else if (is_rate_limit) {
         add_wait_reason(daemon, list, 0,
                         "%s is silent: what it may have sent counts for one window, and its "
                         "reserve is kept for it",
                         name);
-    } else if (daemon->now < gone) {
-        add_wait_reason(daemon, list, gone,
+    } else if (daemon->now < gone_at) {
+        add_wait_reason(daemon, list, gone_at,
                         "%s is silent: what it may hold above its reserve is released then", name);
     } else {
         add_wait_reason(daemon, list, 0,
@@ -125,36 +133,42 @@ static void add_silent_member_wait_reason(const struct daemon *daemon,
 }
 
 static void add_wait_reasons_of_node(const struct daemon *daemon, const struct node *node,
-                                     bool rate, json_t *list) {
+                                     bool is_rate_limit, json_t *list) {
     const struct member_status *status = node->status;
+
     if (status_is_silent(status) && !status->witness) {
-        add_silent_member_wait_reason(daemon, status, rate, list);
+        add_silent_member_wait_reason(daemon, status, is_rate_limit, list);
         return;
     }
+
     if (!status->session && !status->witness && (node->reported || status->member->self)) {
         add_wait_reason(daemon, list, 0,
                         "%s has no session: it keeps to its reserve until a coordinator admits it",
                         node->status->member->name);
     }
+
     /* Mail that a rate limit has counted cannot be drained like a connection. */
-    if (!rate && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
+    if (!is_rate_limit && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
         add_draining_member_wait_reason(daemon, node, list);
     }
 }
 
-/* limit: -1: none, or unknown. wanting: nodes that use or request slots; asking: nodes that request
- * more than they have. */
+/* @param limit    -1: none, or unknown
+ * @param wanting  the number of nodes that use or request slots
+ * @param asking   the number of nodes that request more than they have */
 static void add_wait_reasons_of_cluster(struct daemon *daemon, int32_t limit, uint32_t wanting,
                                         uint32_t asking, json_t *list) {
     const struct configs *configs = &daemon->configs;
-    const char *who = daemon->status.waits_for;
+    const char *awaited = daemon->status.waits_for;
     char difference[300];
+
     if (daemon_coordinator(daemon) == 0) {
         add_wait_reason(
             daemon, list, 0,
             "there is no coordinator: shares do not change until a majority of the members is "
             "connected");
     }
+
     if (configs->pending.conf != NULL) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, difference,
                                   sizeof difference);
@@ -162,8 +176,8 @@ static void add_wait_reasons_of_cluster(struct daemon *daemon, int32_t limit, ui
             daemon, list, 0,
             "a change is not committed yet, so the %s of both limits counts; it waits for %s: "
             "%s",
-            daemon->status.raises ? "higher" : "lower", who[0] != '\0' ? who : "the coordinator",
-            difference);
+            daemon->status.raises ? "higher" : "lower",
+            awaited[0] != '\0' ? awaited : "the coordinator", difference);
     }
     if (limit > 0 && asking > 0 && wanting > (uint32_t)limit) {
         add_wait_reason(
@@ -181,23 +195,31 @@ static void list_usage_by_node(struct daemon *daemon, const char *counter, json_
     uint32_t wanting = 0;
     uint32_t asking = 0;
     struct ruleset_match match = {.limit = -1};
+
     if (counter != NULL && daemon->serving) {
         const struct ruleset rules = control_rules(daemon->control);
         const bool known = ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK;
         match = known ? match : (struct ruleset_match){.limit = -1};
     }
+
     status_refresh(daemon);
     status_each_member(&daemon->status, each) {
         const struct node node = read_node_usage(daemon, each, counter);
-        wanting += node.usage.wants > 0;
-        asking += node.usage.wants > node.usage.in_use;
+        if (node.usage.wants > 0) {
+            wanting++;
+        }
+        if (node.usage.wants > node.usage.in_use) {
+            asking++;
+        }
         (void)json_array_append_new(nodes, node_json(daemon, &node));
         add_wait_reasons_of_node(daemon, &node, match.seconds != 0, waits);
     }
+
     if (daemon->conf->clustered) {
-        add_wait_reasons_of_cluster(daemon, match.seconds == 0 ? match.limit : -1, wanting, asking,
-                                    waits);
+        const int32_t connection_limit = match.seconds == 0 ? match.limit : -1;
+        add_wait_reasons_of_cluster(daemon, connection_limit, wanting, asking, waits);
     }
+
     set_field(reply, "nodes", nodes);
     set_field(reply, "waits", waits);
     if (match.seconds != 0) {
@@ -215,6 +237,8 @@ json_t *daemon_nodes_json(void *daemon, const char *counter) {
     return reply;
 }
 
+/* ---- from: the counters of one node ---- */
+
 struct listing {
     json_t *list;
     size_t left_out;
@@ -222,10 +246,12 @@ struct listing {
 
 static void add_counter_to_listing(const char *name, const struct member_usage *usage, void *arg) {
     struct listing *listing = arg;
+
     if (json_array_size(listing->list) >= COUNTERS_MAX) {
         listing->left_out++;
         return;
     }
+
     json_t *item = json_pack("{s:o}", "name", text_to_json_string(name));
     add_usage_fields(item, usage);
     (void)json_array_append_new(listing->list, item);
@@ -234,6 +260,7 @@ static void add_counter_to_listing(const char *name, const struct member_usage *
 static void refuse_unknown_node(const struct daemon *daemon, const char *name, json_t *reply) {
     char text[1800] = "";
     int length = 0;
+
     daemon_each_member(daemon, member) {
         if (length < (int)sizeof text) {
             length += snprintf(text + length, sizeof text - (size_t)length, "%s %s",
@@ -246,14 +273,18 @@ static void refuse_unknown_node(const struct daemon *daemon, const char *name, j
 void admin_answer_node_counters(struct daemon *daemon, const json_t *request, json_t *reply) {
     const char *name = json_string_value(json_object_get(request, "node"));
     const struct member_status *found = NULL;
+
     status_refresh(daemon);
     status_each_member(&daemon->status, each) {
-        found = name != NULL && strcmp(each->member->name, name) == 0 ? each : found;
+        if (name != NULL && strcmp(each->member->name, name) == 0) {
+            found = each;
+        }
     }
     if (found == NULL) {
         refuse_unknown_node(daemon, name != NULL ? name : "(none)", reply);
         return;
     }
+
     struct listing listing = {.list = json_array()};
     const struct node node = read_node_usage(daemon, found, NULL);
     usage_visit_counters_of_member(daemon->totals, found->member->place, daemon->now,

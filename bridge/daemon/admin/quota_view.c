@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Break a rate limit down into what was sent, what is only assumed, and what is set aside, with the
+ * reasons. quota_view.h has the format. */
 #include "bridge/daemon/admin/quota_view.h"
 
 #include <string.h>
@@ -7,8 +9,8 @@
 #include "bridge/daemon/status/health_quota.h"
 
 enum {
-    CANDIDATES = 32, /* of the most used quotas are looked at, */
-    LISTED = 5,      /* and at most so many are listed */
+    CANDIDATES = 32, /* the command "quotas" looks at so many of the most used quotas */
+    LISTED_MAX = 5,  /* ... and lists at most so many */
 };
 
 struct breakdown {
@@ -25,157 +27,203 @@ struct cause {
     const char *word, *why;
 };
 
-/* assumed: 0 for a part that is set aside */
-static void add_unusable_quota_to_breakdown(struct breakdown *to, const char *node,
-                                            struct cause cause, int32_t assumed, uint64_t left_ms) {
+/* Add a reason why a part of the quota cannot be used. assumed: 0 for a part that is set aside */
+static void add_reason(struct breakdown *breakdown, const char *node, struct cause cause,
+                       int32_t assumed, uint64_t left_ms) {
     char why[PROBLEM_PART_MAX];
+
     (void)snprintf(why, sizeof why, "%s %s", *node != '\0' ? node : "this host", cause.why);
+
     const json_int_t until = left_ms > 0 ? daemon_quota_expiry_time(left_ms) : 0;
-    (void)json_array_append_new(to->reasons, json_pack("{s:s, s:o, s:o*, s:s, s:I, s:o}", "kind",
-                                                       assumed > 0 ? "assumed" : "set-aside",
-                                                       "node", text_to_json_string(node), "count",
-                                                       assumed > 0 ? json_integer(assumed) : NULL,
-                                                       "cause", cause.word, "until", until, "why",
-                                                       text_to_json_string(why)));
+    const char *kind = assumed > 0 ? "assumed" : "set-aside";
+    (void)json_array_append_new(
+        breakdown->reasons,
+        json_pack("{s:s, s:o, s:o*, s:s, s:I, s:o}", "kind", kind, "node",
+                  text_to_json_string(node), "count", assumed > 0 ? json_integer(assumed) : NULL,
+                  "cause", cause.word, "until", until, "why", text_to_json_string(why)));
 }
 
 /* ---- what the members count ---- */
 
-static void add_sent_and_assumed_usage(struct breakdown *to, const char *node, int32_t in_use,
-                                       struct control_assumed_sum assumed) {
+static void add_sent_and_assumed_usage(struct breakdown *breakdown, const char *node,
+                                       int32_t in_use, struct control_assumed_sum assumed) {
     static const struct cause causes[] = {
         [CONTROL_CAUSE_BOOT] = {"boot", "may have sent them just before a boot"},
         [CONTROL_CAUSE_STATE] = {"state-lost", "may have sent them before its state was lost"},
         [CONTROL_CAUSE_INHERITED] = {"inherited",
                                      "counts them for a member that may have sent them"},
         [CONTROL_CAUSES] = {"unknown", "may have sent them"}};
-    to->counted += in_use;
-    to->assumed += assumed.count;
+
+    breakdown->counted += in_use;
+    breakdown->assumed += assumed.count;
     if (assumed.count > 0) {
-        add_unusable_quota_to_breakdown(to, node, causes[cap_min(assumed.cause, CONTROL_CAUSES)],
-                                        assumed.count, assumed.left_ms);
+        add_reason(breakdown, node, causes[cap_min(assumed.cause, CONTROL_CAUSES)], assumed.count,
+                   assumed.left_ms);
     }
 }
 
 /* @return what this host counts */
-static int32_t add_own_usage(struct breakdown *to) {
-    const struct conf *conf = to->daemon->conf;
-    struct control_counter own = {.in_use = 0};
-    (void)control_read_assumed_usage(to->daemon->control, to->match.counter, &own);
-    add_sent_and_assumed_usage(to, conf->clustered ? conf->node : "", own.in_use, own.assumed);
-    return own.in_use;
+static int32_t add_own_usage(struct breakdown *breakdown) {
+    const struct conf *conf = breakdown->daemon->conf;
+    struct control_counter counter = {.in_use = 0};
+
+    (void)control_read_assumed_usage(breakdown->daemon->control, breakdown->match.counter,
+                                     &counter);
+    add_sent_and_assumed_usage(breakdown, conf->clustered ? conf->node : "", counter.in_use,
+                               counter.assumed);
+    return counter.in_use;
 }
 
 /* A member that reports no usage of a counter has its base share. */
-static void add_usage_of_members(struct breakdown *to, const struct share_holders *holders) {
-    const struct daemon *daemon = to->daemon;
-    const uint64_t hash = name_hash(to->match.counter, to->match.length);
+static void add_usage_of_members(struct breakdown *breakdown, const struct share_holders *holders) {
+    const struct daemon *daemon = breakdown->daemon;
+    const uint64_t hash = name_hash(breakdown->match.counter, breakdown->match.length);
+
     status_each_member(&daemon->status, each) {
         const struct member *member = each->member;
         struct member_usage usage = {
-            .share = base_share_of(holders, member->hash, hash, to->match.limit)};
-        (void)member_usage(daemon->totals, to->match.counter, member->place, daemon->now, &usage);
+            .share = base_share_of(holders, member->hash, hash, breakdown->match.limit)};
+        (void)member_usage(daemon->totals, breakdown->match.counter, member->place, daemon->now,
+                           &usage);
         if (member->self) {
-            usage.in_use = add_own_usage(to);
+            usage.in_use = add_own_usage(breakdown);
         } else {
             add_sent_and_assumed_usage(
-                to, member->name, usage.in_use,
+                breakdown, member->name, usage.in_use,
                 (struct control_assumed_sum){usage.assumed, usage.assumed_cause, usage.assumed_ms});
         }
+
         const bool can_send = usage.share > usage.in_use && !status_is_silent(each);
-        to->rest -= can_send ? usage.share : usage.in_use;
+        const int32_t taken = can_send ? usage.share : usage.in_use;
+        breakdown->rest -= taken;
     }
 }
 
 /* ---- what is set aside ---- */
 
-/* Rules 44, 53 and 55. A part that was handed over is free as soon as all holders have reported, so
- * it is named only if it has outlasted the commit that should have ended its quarantine. */
-static void add_quarantined_quota_shares(struct breakdown *to) {
+static bool any_part_is_uncounted(const struct core_notes *notes, uint64_t window) {
+    bool found = false;
+
+    for (uint32_t i = 0; i < notes->quarantined; i++) {
+        if (!found && notes->quarantine_age[i].uncounted < window) {
+            found = true;
+        }
+    }
+    return found;
+}
+
+/* Rules 44, 53 and 55: the part of a node that has come or gone is quarantined while it is younger
+ * than the window. A part that was handed over is free as soon as all holders have reported, so it
+ * is named only if it has outlasted the commit that should have ended its quarantine. */
+static void add_quarantined_quota_shares(struct breakdown *breakdown) {
     enum { ENDED_MS = 120000 };
     static const struct cause left = {"left", "has left without handing over what it had sent"};
     static const struct cause unbounded = {
         "left-unbounded", "has left without handing over what it had sent, which can be all of it"};
     static const struct cause moved = {"moved", "has come or gone within the window"};
-    const struct daemon *daemon = to->daemon;
+    const struct daemon *daemon = breakdown->daemon;
     const struct conf *committed = daemon->configs.committed.conf;
-    const uint64_t window = conf_padded_window_ms(to->match.seconds);
+    const uint64_t window = conf_padded_window_ms(breakdown->match.seconds);
     struct core_notes notes;
+
     core_notes(daemon->core, daemon->now, &notes);
-    bool uncounted = false; /* then counted parts stay quarantined, but they are handed out */
-    for (uint32_t i = 0; i < notes.quarantined; i++) {
-        uncounted = uncounted || notes.quarantine_age[i].uncounted < window;
-    }
+
+    /* While any part is uncounted, counted parts stay quarantined, but they are handed out. */
+    const bool uncounted = any_part_is_uncounted(&notes, window);
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         if (ages->uncounted < window) {
-            add_unusable_quota_to_breakdown(to, committed->quarantined[i],
-                                            ages->bound != 0 ? left : unbounded, 0,
-                                            window - ages->uncounted);
-        } else if (ages->changed < window && (to->match.seconds <= CONF_SECONDS_STORED ||
-                                              (ages->changed > ENDED_MS && !uncounted))) {
-            add_unusable_quota_to_breakdown(to, committed->quarantined[i], moved, 0,
-                                            window - ages->changed);
+            add_reason(breakdown, committed->quarantined[i], ages->bound != 0 ? left : unbounded, 0,
+                       window - ages->uncounted);
+            continue;
+        }
+        if (ages->changed >= window) {
+            continue;
+        }
+
+        const bool is_handed_over = breakdown->match.seconds > CONF_SECONDS_STORED;
+        const bool is_overdue = ages->changed > ENDED_MS && !uncounted;
+        if (!is_handed_over || is_overdue) {
+            add_reason(breakdown, committed->quarantined[i], moved, 0, window - ages->changed);
         }
     }
 }
 
-/* Rules 16 and 41. */
-static void add_quota_held_by_silent_members(struct breakdown *to) {
+static bool is_silent_holder(const struct daemon *daemon, const struct member_status *status) {
+    const struct member *member = status->member;
+
+    if (member->position < 0 || !status_is_silent(status)) {
+        return false;
+    }
+    return conf_member_holds_shares(&daemon->configs.committed.conf->member[member->position]);
+}
+
+/* Rules 16 and 41: a silent member may have sent until it was gone, and that counts for one more
+ * window. After that, only its reserve is kept. */
+static void add_quota_held_by_silent_members(struct breakdown *breakdown) {
     static const struct cause down = {"down", "is not in contact, and may have sent them"};
     static const struct cause kept = {"reserve",
                                       "is not in contact, and its reserve is kept for it"};
-    const struct daemon *daemon = to->daemon;
-    const uint64_t counts =
-        daemon_member_expiry_ms(daemon) + conf_padded_window_ms(to->match.seconds);
+    const struct daemon *daemon = breakdown->daemon;
+    const uint64_t counts_ms =
+        daemon_member_expiry_ms(daemon) + conf_padded_window_ms(breakdown->match.seconds);
+
     status_each_member(&daemon->status, each) {
         const struct member *member = each->member;
-        if (member->position >= 0 && status_is_silent(each) &&
-            conf_member_holds_shares(&daemon->configs.committed.conf->member[member->position])) {
-            const uint64_t last =
-                each->protocol.received != 0 ? each->protocol.received : member->added;
-            const uint64_t left =
-                last < to->released_at ? 0 : daemon_ms_until(daemon, last + counts);
-            add_unusable_quota_to_breakdown(to, member->name, left > 0 ? down : kept, 0, left);
+        if (!is_silent_holder(daemon, each)) {
+            continue;
         }
+
+        const uint64_t last_heard =
+            each->protocol.received != 0 ? each->protocol.received : member->added;
+        const bool is_released = last_heard < breakdown->released_at;
+        const uint64_t left_ms = is_released ? 0 : daemon_ms_until(daemon, last_heard + counts_ms);
+        add_reason(breakdown, member->name, left_ms > 0 ? down : kept, 0, left_ms);
     }
 }
 
 json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
-    struct breakdown all = {.daemon = daemon};
+    struct breakdown breakdown = {.daemon = daemon};
     struct share_holders holders;
     uint64_t self;
+
     if (!daemon->serving) {
         return NULL;
     }
+
     const struct ruleset rules = control_rules(daemon->control);
-    if (ruleset_resolve_counter(&rules, counter, &all.match) != SLOTSHARE_OK ||
-        all.match.seconds == 0) {
+    if (ruleset_resolve_counter(&rules, counter, &breakdown.match) != SLOTSHARE_OK ||
+        breakdown.match.seconds == 0) {
         return NULL;
     }
-    all.reasons = json_array();
-    if (daemon->conf->clustered && !conf_is_per_node(all.match.option) &&
-        ruleset_members(&rules, &holders, &self) == SLOTSHARE_OK) {
+
+    breakdown.reasons = json_array();
+    const bool is_shared = daemon->conf->clustered && !conf_is_per_node(breakdown.match.option);
+    if (is_shared && ruleset_members(&rules, &holders, &self) == SLOTSHARE_OK) {
         ruleset_apply_quarantine(&rules, &holders);
-        all.rest = all.match.limit;
-        add_usage_of_members(&all, &holders);
+        breakdown.rest = breakdown.match.limit;
+        add_usage_of_members(&breakdown, &holders);
     } else {
-        (void)add_own_usage(&all);
+        (void)add_own_usage(&breakdown);
     }
-    const size_t assumptions = json_array_size(all.reasons);
-    all.released_at = stated_usage_released_at(daemon, all.match.counter);
-    if (all.rest > 0 && all.released_at == 0) {
-        add_quarantined_quota_shares(&all);
+
+    const size_t assumptions = json_array_size(breakdown.reasons);
+    breakdown.released_at = stated_usage_released_at(daemon, breakdown.match.counter);
+    if (breakdown.rest > 0 && breakdown.released_at == 0) {
+        add_quarantined_quota_shares(&breakdown);
     }
-    if (all.rest > 0) {
-        add_quota_held_by_silent_members(&all);
+    if (breakdown.rest > 0) {
+        add_quota_held_by_silent_members(&breakdown);
     }
-    const json_int_t set_aside = json_array_size(all.reasons) > assumptions ? all.rest : 0;
+
+    /* The rest counts as set aside only if a reason for that was found. */
+    const json_int_t set_aside =
+        json_array_size(breakdown.reasons) > assumptions ? breakdown.rest : 0;
     return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:o}", "counter",
-                     text_to_json_string(all.match.counter), "limit", all.match.limit, "sent",
-                     (json_int_t)(all.counted - all.assumed), "assumed", (json_int_t)all.assumed,
-                     "set_aside", set_aside, "stored", all.match.seconds > CONF_SECONDS_STORED,
-                     "reasons", all.reasons);
+                     text_to_json_string(breakdown.match.counter), "limit", breakdown.match.limit,
+                     "sent", (json_int_t)(breakdown.counted - breakdown.assumed), "assumed",
+                     (json_int_t)breakdown.assumed, "set_aside", set_aside, "stored",
+                     breakdown.match.seconds > CONF_SECONDS_STORED, "reasons", breakdown.reasons);
 }
 
 /* ---- the command "quotas" ---- */
@@ -190,34 +238,45 @@ struct ranking {
     } row[CANDIDATES + 1]; /* the quotas, and one spare row */
 };
 
+/* Insert a counter at its rank, if it is a quota that the ranking does not have yet. */
 static void rank_counter_by_usage(const char *name, const struct member_usage *usage, void *arg) {
     struct ranking *ranking = arg;
     struct ruleset_match match;
-    size_t at = ranking->count;
-    while (at > 0 && ranking->row[at - 1].in_use < usage->in_use) {
-        at--;
+    size_t rank = ranking->count;
+
+    while (rank > 0 && ranking->row[rank - 1].in_use < usage->in_use) {
+        rank--;
     }
-    if (at == CANDIDATES ||
-        ruleset_resolve_counter(&ranking->rules, name, &match) != SLOTSHARE_OK ||
+
+    if (rank == CANDIDATES) {
+        return;
+    }
+    if (ruleset_resolve_counter(&ranking->rules, name, &match) != SLOTSHARE_OK ||
         match.seconds <= CONF_SECONDS_STORED) {
         return;
     }
+
     for (size_t i = 0; i < ranking->count; i++) {
         if (strcmp(ranking->row[i].name, name) == 0) {
             return;
         }
     }
-    memmove(&ranking->row[at + 1], &ranking->row[at], (ranking->count - at) * sizeof *ranking->row);
-    ranking->row[at].in_use = usage->in_use;
-    (void)snprintf(ranking->row[at].name, sizeof ranking->row[at].name, "%s", name);
-    ranking->count += ranking->count < CANDIDATES;
+
+    memmove(&ranking->row[rank + 1], &ranking->row[rank],
+            (ranking->count - rank) * sizeof *ranking->row);
+    ranking->row[rank].in_use = usage->in_use;
+    (void)snprintf(ranking->row[rank].name, sizeof ranking->row[rank].name, "%s", name);
+    if (ranking->count < CANDIDATES) {
+        ranking->count++;
+    }
 }
 
 static void rank_quotas_by_usage(struct daemon *daemon, struct ranking *ranking) {
     for (int cause = 0; cause < CONTROL_CAUSES; cause++) {
-        struct control_counter most;
-        if (control_find_longest_assumed_usage(daemon->control, (enum control_cause)cause, &most)) {
-            rank_counter_by_usage(most.name, &(struct member_usage){.in_use = most.in_use},
+        struct control_counter longest;
+        if (control_find_longest_assumed_usage(daemon->control, (enum control_cause)cause,
+                                               &longest)) {
+            rank_counter_by_usage(longest.name, &(struct member_usage){.in_use = longest.in_use},
                                   ranking);
         }
     }
@@ -230,13 +289,15 @@ static void rank_quotas_by_usage(struct daemon *daemon, struct ranking *ranking)
 void admin_answer_quotas(struct daemon *daemon, const json_t *request, json_t *reply) {
     json_t *list = json_array();
     struct ranking ranking = {.count = 0};
+
     (void)request;
     if (daemon->serving && daemon->checkpoint.window != 0) {
         status_refresh(daemon);
         ranking.rules = control_rules(daemon->control);
         rank_quotas_by_usage(daemon, &ranking);
     }
-    for (size_t i = 0; i < ranking.count && json_array_size(list) < LISTED; i++) {
+
+    for (size_t i = 0; i < ranking.count && json_array_size(list) < LISTED_MAX; i++) {
         json_t *quota = quota_breakdown(daemon, ranking.row[i].name);
         if (json_array_size(json_object_get(quota, "reasons")) > 0) {
             (void)json_array_append(list, quota);

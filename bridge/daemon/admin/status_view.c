@@ -5,10 +5,11 @@
 #include "bridge/daemon/status/health_local.h"
 #include "shm/monitor/format/override_json.h"
 
-enum { DRAINS_MAX = 20 /* draining counters in one reply */ };
+enum { DRAINS_MAX = 20 }; /* draining counters in one reply */
 
 static int add_draining_counter(const struct control_counter *counter, void *arg) {
     json_t *list = arg;
+
     (void)json_array_append_new(list, json_pack("{s:o, s:i}", "counter",
                                                 text_to_json_string(counter->name), "in_use",
                                                 counter->in_use));
@@ -19,6 +20,7 @@ static json_t *pending_config_json(struct daemon *daemon, const struct core_conf
     const struct configs *configs = &daemon->configs;
     char changes[1024] = "";
     json_t *drains = json_array();
+
     if (configs->pending.conf != NULL) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
                                   sizeof changes);
@@ -39,11 +41,13 @@ static json_t *member_json(const struct daemon *daemon, const struct member_stat
     json_t *out = json_pack("{s:o, s:o, s:b, s:b, s:b}", "name", text_to_json_string(member->name),
                             "url", text_to_json_string(member->url), "self", member->self,
                             "member_now", state->committed, "member_then", state->pending);
+
     if (!member->self) {
         set_field(out, "connected",
                   json_boolean(net_member_is_connected(daemon->net, member->net)));
         set_field(out, "vouched_dead", json_boolean(state->vouched_dead));
     }
+
     if (status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT) {
         set_field(out, "silent_ms", json_integer((json_int_t)(daemon->now - state->received)));
         set_field(out, "epoch", json_integer((json_int_t)state->epoch));
@@ -56,6 +60,7 @@ static json_t *member_json(const struct daemon *daemon, const struct member_stat
 
 static json_t *members_json(const struct daemon *daemon) {
     json_t *list = json_array();
+
     status_each_member(&daemon->status, each) {
         (void)json_array_append_new(list, member_json(daemon, each));
     }
@@ -65,6 +70,7 @@ static json_t *members_json(const struct daemon *daemon) {
 static json_t *override_status_json(const struct daemon *daemon,
                                     const struct override_status *status) {
     json_t *item = override_json(status->override);
+
     set_field(item, "without_effect",
               status->without_effect != NULL ? text_to_json_string(status->without_effect) : NULL);
     set_field(item, "left_ms",
@@ -75,70 +81,89 @@ static json_t *override_status_json(const struct daemon *daemon,
 
 static json_t *runtime_changes_json(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
-    const struct conf_changes *now = &daemon->changes.now;
+    const struct conf_changes *changes = &daemon->changes.now;
     json_t *overrides = json_array();
     json_t *drained = json_array();
     json_t *drained_by = json_object();
+
     for (size_t i = 0; i < daemon->status.overrides; i++) {
         (void)json_array_append_new(overrides,
                                     override_status_json(daemon, &daemon->status.override[i]));
     }
-    for (uint32_t i = 0; i < now->nodes; i++) {
-        const struct conf_node *node = &now->node[i];
+
+    for (uint32_t i = 0; i < changes->nodes; i++) {
+        const struct conf_node *node = &changes->node[i];
         if (node->drained) {
             (void)json_array_append_new(drained, text_to_json_string(node->name));
+
             json_t *note = override_user_and_reason_json(&node->note);
             set_field(note, "node", text_to_json_string(node->last.author));
             set_field(drained_by, node->name, note);
         }
     }
-    return json_pack("{s:I, s:I, s:o, s:o, s:o, s:O*}", "version", (json_int_t)now->version,
-                     "committed", (json_int_t)(committed != NULL ? committed->changes.version : 0),
-                     "overrides", overrides, "drained", drained, "drained_by", drained_by, "lost",
-                     daemon->changes.lost);
+
+    const uint64_t committed_version = committed != NULL ? committed->changes.version : 0;
+    return json_pack("{s:I, s:I, s:o, s:o, s:o, s:O*}", "version", (json_int_t)changes->version,
+                     "committed", (json_int_t)committed_version, "overrides", overrides, "drained",
+                     drained, "drained_by", drained_by, "lost", daemon->changes.lost);
 }
 
 /* Return only the reasons for which connections were refused. */
 static json_t *refused_connections_json(const struct daemon *daemon) {
-    json_t *all = net_refusal_counts_json(daemon->net);
+    json_t *counts = net_refusal_counts_json(daemon->net);
+
     for (enum refusal why = 0; why < REFUSALS; why++) {
-        if (json_integer_value(json_object_get(all, refusal_code(why))) == 0) {
-            (void)json_object_del(all, refusal_code(why));
+        if (json_integer_value(json_object_get(counts, refusal_code(why))) == 0) {
+            (void)json_object_del(counts, refusal_code(why));
         }
     }
-    return all;
+    return counts;
+}
+
+/* Describe a configuration that the others have committed without this node. */
+static json_t *foreign_config_json(const struct configs *configs,
+                                   const struct core_config_state *state) {
+    const bool same_file = configs->pending.conf == NULL && configs->foreign.conf != NULL &&
+                           configs->foreign.digest == configs->committed.digest;
+
+    return json_pack("{s:I, s:o, s:b}", "epoch", (json_int_t)state->foreign, "digest",
+                     hex_json(state->foreign_digest), "same_file", same_file);
+}
+
+static json_t *coordinator_json(const struct daemon *daemon, uint64_t coordinator) {
+    if (coordinator == 0) {
+        return json_null();
+    }
+    return text_to_json_string(daemon_member_name(daemon, coordinator));
 }
 
 void admin_add_status(struct daemon *daemon, json_t *reply) {
     struct core_config_state state = core_config_state(daemon->core);
-    uint64_t coordinator = daemon_coordinator(daemon);
+    const uint64_t coordinator = daemon_coordinator(daemon);
     char error[1024];
+
     status_refresh(daemon);
     set_field(reply, "node", text_to_json_string(daemon->conf->node));
     set_field(reply, "cluster", text_to_json_string(daemon->conf->cluster));
     daemon_describe_state_write_error(daemon, error, sizeof error);
     set_field(reply, "state_error", text_json_if_nonempty(error));
     set_field(reply, "segment", json_boolean(daemon->serving));
+
     set_field(reply, "epoch", json_integer((json_int_t)state.committed));
     set_field(reply, "digest", hex_json(state.committed_digest));
     if (state.pending_digest != 0) {
         set_field(reply, "pending", pending_config_json(daemon, &state));
     }
     if (state.foreign != 0) {
-        const struct configs *configs = &daemon->configs;
-        const bool same = configs->pending.conf == NULL && configs->foreign.conf != NULL &&
-                          configs->foreign.digest == configs->committed.digest;
-        set_field(reply, "foreign",
-                  json_pack("{s:I, s:o, s:b}", "epoch", (json_int_t)state.foreign, "digest",
-                            hex_json(state.foreign_digest), "same_file", same));
+        set_field(reply, "foreign", foreign_config_json(&daemon->configs, &state));
     }
     set_field(reply, "changes", runtime_changes_json(daemon));
     set_field(reply, "file_later", json_boolean(daemon->configs.queued.conf != NULL));
-    set_field(reply, "coordinator",
-              coordinator != 0 ? text_to_json_string(daemon_member_name(daemon, coordinator))
-                               : json_null());
+
+    set_field(reply, "coordinator", coordinator_json(daemon, coordinator));
     set_field(reply, "minority", json_boolean(core_has_minority_leader(daemon->core, daemon->now)));
     set_field(reply, "session", json_boolean(daemon_in_session(daemon)));
+
     set_field(reply, "certificates_end", json_integer(net_certificates_expiry(daemon->net)));
     set_field(reply, "refused", refused_connections_json(daemon));
     set_field(reply, "without_slot", bypass_detector_read(daemon->detector));
