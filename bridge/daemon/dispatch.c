@@ -21,6 +21,7 @@ enum {
 static void log_refused_message(struct daemon *daemon, struct member *member,
                                 enum wire_result result, size_t size) {
     struct log_rate *rate = &member->refused_rate[result];
+
     member->refused[result]++;
     if (log_rate_limit_allows_event(rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "message_refused", "member", member->name, "url",
@@ -77,19 +78,22 @@ static void dispatch_member_message(struct daemon *daemon, struct member *member
 void daemon_receive(struct daemon *daemon, struct member *member) {
     struct net_message bytes;
     struct wire_message message;
-    uint64_t until = control_now() + TURN_MS;
-    while (daemon->now <= until) {
+    const uint64_t deadline = control_now() + TURN_MS;
+
+    while (daemon->now <= deadline) {
         daemon_read_clock(daemon);
         if (!net_receive(daemon->net, member->net, daemon->now, &bytes)) {
             return;
         }
-        bool leading = core_is_coordinator(daemon->core, daemon->now);
-        enum wire_result result = wire_decode(member->decoder, bytes.bytes, bytes.size,
-                                              &daemon->names, leading, &message);
+
+        const bool is_coordinator = core_is_coordinator(daemon->core, daemon->now);
+        const enum wire_result result = wire_decode(member->decoder, bytes.bytes, bytes.size,
+                                                    &daemon->names, is_coordinator, &message);
         if (result != WIRE_OK && result != WIRE_MORE) {
             log_refused_message(daemon, member, result, bytes.size);
             continue;
         }
+
         if (daemon->serving && member->position >= 0) {
             control_set_member_contact(daemon->control, (uint32_t)member->position, daemon->now);
         }

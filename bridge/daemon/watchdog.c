@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep-alive messages for systemd, and a thread that aborts the bridge if its main loop hangs. */
 #include "bridge/daemon/watchdog.h"
 
 #include <errno.h>
@@ -13,15 +14,23 @@
 uint64_t watchdog_keepalive_interval_ms(void) {
     const char *pid = getenv("WATCHDOG_PID");
     const char *usec = getenv("WATCHDOG_USEC");
+
     if (usec == NULL || (pid != NULL && strtol(pid, NULL, 10) != getpid())) {
         return 0;
     }
-    const uint64_t us = strtoull(usec, NULL, 10);
-    return us == 0 ? 0 : us < 4000 ? 1 : us / 2000;
+
+    const uint64_t timeout_us = strtoull(usec, NULL, 10);
+    if (timeout_us == 0) {
+        return 0;
+    }
+
+    /* Use half of the time-out, but at least one millisecond. */
+    return timeout_us < 4000 ? 1 : timeout_us / 2000;
 }
 
 sigset_t termination_signal_set_with(int more) {
     sigset_t signals;
+
     sigemptyset(&signals);
     sigaddset(&signals, SIGTERM);
     sigaddset(&signals, SIGINT);
@@ -29,14 +38,17 @@ sigset_t termination_signal_set_with(int more) {
     return signals;
 }
 
-/* SIGRTMIN ends this thread. */
+/* Send keep-alive messages until a signal arrives. SIGRTMIN ends this thread, and the others end
+ * the process. */
 static void *run_keepalive_thread(void *arg) {
     const sigset_t signals = termination_signal_set_with(SIGRTMIN);
-    const uint64_t alive_ms = watchdog_keepalive_interval_ms();
-    const struct timespec alive = {.tv_sec = alive_ms > 0 ? (time_t)(alive_ms / 1000) : INT32_MAX,
-                                   .tv_nsec = (long)(alive_ms % 1000) * 1000000};
+    const uint64_t interval_ms = watchdog_keepalive_interval_ms();
+    const struct timespec interval = {.tv_sec = interval_ms > 0 ? (time_t)(interval_ms / 1000)
+                                                                : INT32_MAX,
+                                      .tv_nsec = (long)(interval_ms % 1000) * 1000000};
     int signal;
-    while ((signal = sigtimedwait(&signals, NULL, &alive)) < 0) {
+
+    while ((signal = sigtimedwait(&signals, NULL, &interval)) < 0) {
         notify_systemd("WATCHDOG=1");
     }
     if (signal != SIGRTMIN) {
@@ -65,6 +77,7 @@ enum { ABORT_DELAY_S = 2 }; /* abort after this time, even if the last line cann
 static void log_before_abort(const struct watchdog *dog, bool to_syslog) {
     const struct log log = {.fd = dog->fd, .to_syslog = to_syslog, .level = LOG_LEVEL_ERROR};
     const char *step = atomic_load_explicit(&dog->step, memory_order_relaxed);
+
     log_event(
         &log, LOG_LEVEL_ERROR, "main_loop_hangs", "step", step != NULL ? step : "start", "seconds",
         log_format_uint((uint64_t)dog->ticks_max * dog->tick_ms / 1000).text, "note",
@@ -73,8 +86,9 @@ static void log_before_abort(const struct watchdog *dog, bool to_syslog) {
 
 /* Log to standard error first, because syslog(3) can block. The timer then ends the process. */
 static _Noreturn void abort_hung_process(const struct watchdog *dog) {
-    const struct itimerspec soon = {.it_value = {.tv_sec = ABORT_DELAY_S}};
-    (void)timer_settime(dog->timer, 0, &soon, NULL);
+    const struct itimerspec delay = {.it_value = {.tv_sec = ABORT_DELAY_S}};
+
+    (void)timer_settime(dog->timer, 0, &delay, NULL);
     log_before_abort(dog, false);
     if (atomic_load_explicit(&dog->to_syslog, memory_order_relaxed)) {
         log_before_abort(dog, true);
@@ -84,6 +98,7 @@ static _Noreturn void abort_hung_process(const struct watchdog *dog) {
 
 bool watchdog_tick(struct watchdog *dog) {
     const uint64_t turns = atomic_load_explicit(&dog->turns, memory_order_relaxed);
+
     atomic_fetch_add_explicit(&dog->ticks, 1, memory_order_relaxed);
     dog->quiet = turns == dog->turns_seen ? dog->quiet + 1 : 0;
     dog->turns_seen = turns;
@@ -92,6 +107,7 @@ bool watchdog_tick(struct watchdog *dog) {
 
 static void *run_watchdog_thread(void *arg) {
     struct watchdog *dog = arg;
+
     do {
         (void)poll(NULL, 0, (int)dog->tick_ms);
     } while (!watchdog_tick(dog));
@@ -99,16 +115,21 @@ static void *run_watchdog_thread(void *arg) {
 }
 
 int watchdog_start(struct watchdog *dog, uint32_t ticks_max, uint32_t tick_ms, int fd) {
-    struct sigevent abort_us = {.sigev_notify = SIGEV_SIGNAL, .sigev_signo = SIGABRT};
+    struct sigevent abort_event = {.sigev_notify = SIGEV_SIGNAL, .sigev_signo = SIGABRT};
     pthread_t thread;
+
     dog->ticks_max = ticks_max;
     dog->tick_ms = tick_ms;
     dog->fd = fd;
-    if (timer_create(CLOCK_MONOTONIC, &abort_us, &dog->timer) != 0) {
+    if (timer_create(CLOCK_MONOTONIC, &abort_event, &dog->timer) != 0) {
         return errno;
     }
+
     const int code = pthread_create(&thread, NULL, run_watchdog_thread, dog);
-    return code != 0 ? code : pthread_detach(thread);
+    if (code != 0) {
+        return code;
+    }
+    return pthread_detach(thread);
 }
 
 void watchdog_note_iteration(struct watchdog *dog, const struct log *log) {
