@@ -38,32 +38,41 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
         /* release: a process that finds the entry reused also sees the new generation */
         atomic_store_explicit(&counter->generation, generation + 1, memory_order_release);
     }
-    /* So that the bridge's scans of rate limits skip it. relaxed: published with `use` */
+
+    /* Clear its bit, so that the bridge's scans of rate limits skip it. relaxed: this is published
+     * with `use`. */
     atomic_fetch_and_explicit(&segment->rated[index / 64], ~(UINT64_C(1) << index % 64),
                               memory_order_relaxed);
-    enum entry_kind next = ENTRY_PART; /* in a damaged chain: it is never used again */
+
+    /* An entry that cannot be unlinked, because its chain is damaged, is never used again. */
+    enum entry_kind next_kind = ENTRY_PART;
     if (counter_unlink(segment, index)) {
         counter_free_name_entries(segment, index);
-        next = ENTRY_FREE;
+        next_kind = ENTRY_FREE;
     }
-    atomic_store_explicit(&counter->use, pack_entry_state(0, next), memory_order_release);
+    atomic_store_explicit(&counter->use, pack_entry_state(0, next_kind), memory_order_release);
     atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
 }
 
+/* Return whether nothing has used the counter since the last visit, and nothing depends on it. This
+ * also records the present visit. */
 static bool counter_is_idle(const struct segment *segment, struct counter *counter) {
     uint64_t takes = atomic_load_explicit(&counter->takes, memory_order_relaxed);
     uint64_t refusals = atomic_load_explicit(&counter->refusals, memory_order_relaxed);
-    uint32_t sum = (uint32_t)(takes + refusals);
-    bool same = atomic_exchange_explicit(&counter->swept, sum, memory_order_relaxed) == sum;
+    uint32_t attempts = (uint32_t)(takes + refusals);
+    bool unused_since_last_visit =
+        atomic_exchange_explicit(&counter->swept, attempts, memory_order_relaxed) == attempts;
+
     /* seq_cst: the bridge pins the counter and then replaces its word. Here the word is read first.
      * If this does not see the pin, the word has changed when slot_compare_and_swap_count()
      * compares it. */
-    return same && counter_in_use(segment, counter) == 0 &&
+    return unused_since_last_visit && counter_in_use(segment, counter) == 0 &&
            atomic_load_explicit(&counter->pinned, memory_order_seq_cst) == 0 &&
            !counter_has_grant(counter) &&
            !throttle_exists(segment, (uint32_t)(counter - segment->counters));
 }
 
+/* Evict the counter in this entry if it is idle. @return true: it is evicted */
 static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     /* seq_cst: the word before `pinned`. If the bridge pins the counter later, it replaces the
@@ -72,16 +81,19 @@ static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint3
     if (entry_state_kind(atomic_load_explicit(&counter->use, memory_order_acquire)) != ENTRY_LIVE) {
         return false;
     }
-    bool turned = counter_word_count(word) == COUNT_EVICTED; /* by a process that died */
-    if (!turned && counter_is_idle(segment, counter) &&
+
+    /* Step 1, unless a process has taken that step and then died. */
+    bool is_evicted = counter_word_count(word) == COUNT_EVICTED;
+    if (!is_evicted && counter_is_idle(segment, counter) &&
         (counter_is_rate(segment, counter) ? rate_is_idle(segment, me, index)
                                            : counter_word_count(word) == 0)) {
-        turned = slot_compare_and_swap_count(segment, me, counter, word, COUNT_EVICTED) != 0;
+        is_evicted = slot_compare_and_swap_count(segment, me, counter, word, COUNT_EVICTED) != 0;
     }
-    if (turned) {
+
+    if (is_evicted) {
         finish_counter_removal(segment, index);
     }
-    return turned;
+    return is_evicted;
 }
 
 uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t visits) {
@@ -90,31 +102,37 @@ uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t v
         return 0;
     }
 
-    uint32_t retired = 0;
-    uint32_t count = counter_count(segment);
-    count = count ? count : 1; /* damaged: avoid a division by 0 */
-    uint32_t at = atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % count;
+    uint32_t evicted = 0;
+    uint32_t table_size = counter_count(segment);
+    table_size = table_size ? table_size : 1; /* damaged: avoid a division by 0 */
+
+    uint32_t hand =
+        atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % table_size;
     for (uint32_t i = 0; i < visits; i++) {
-        retired += evict_idle_counter(segment, me, (at + i) % count);
+        evicted += evict_idle_counter(segment, me, (hand + i) % table_size);
     }
-    atomic_store_explicit(&segment->header->sweep, (at + visits) % count, memory_order_relaxed);
+    atomic_store_explicit(&segment->header->sweep, (hand + visits) % table_size,
+                          memory_order_relaxed);
 
     handle_unlock_task(handle, &segment->header->resizing);
-    return retired;
+    return evicted;
 }
 
-/* Monitors ask for such a counter by name, and the configuration bounds their number. */
+/* Return whether this is the only counter that its limit can have. Monitors ask for such a counter
+ * by name, and the configuration bounds their number. */
 static bool is_sole_counter_of_limit(const struct segment *segment, uint32_t index) {
     struct ruleset_match match;
     if (!counter_find_limit(segment, index, &match) || match.each) {
         return false;
     }
+
     const uint8_t named_by_section =
         match.scope == SLOTSHARE_SCOPE_GLOBAL ? 0 : section_default_count_per(match.scope);
     return (match.parts & ~named_by_section) == 0;
 }
 
-/* The totals of a counter that was ever full tell why mail waits, or what a trial has found. */
+/* Return whether a counter is unused and was never full. The totals of one that was full tell why
+ * mail waits, or what a trial has found. */
 static bool is_disposable(const struct segment *segment, const struct counter *counter) {
     return counter_is_live(counter) &&
            atomic_load_explicit(&counter->refusals, memory_order_relaxed) == 0 &&
@@ -123,7 +141,11 @@ static bool is_disposable(const struct segment *segment, const struct counter *c
 }
 
 void capacity_trim_counters(slotshare *handle, uint32_t me, struct trimming *trimming) {
-    enum { DISPOSABLE_MAX = 1000, CALLS_PER_PASS = 20, VISITS_MAX = 4096 };
+    enum {
+        DISPOSABLE_MAX = 1000, /* if a pass leaves more than this, the next pass evicts them */
+        CALLS_PER_PASS = 20,
+        VISITS_MAX = 4096, /* in one call */
+    };
     const struct segment *segment = &handle->segment;
     const uint32_t used =
         atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed);
@@ -132,29 +154,32 @@ void capacity_trim_counters(slotshare *handle, uint32_t me, struct trimming *tri
         return;
     }
 
-    const uint32_t count = counter_count(segment);
-    const uint32_t visits = MIN(count / CALLS_PER_PASS + 1, (uint32_t)VISITS_MAX);
-    const uint32_t end = MIN(trimming->next + visits, count);
+    const uint32_t table_size = counter_count(segment);
+    const uint32_t visits = MIN(table_size / CALLS_PER_PASS + 1, (uint32_t)VISITS_MAX);
+    const uint32_t end = MIN(trimming->next + visits, table_size);
     for (uint32_t i = trimming->next; i < end; i++) {
         if (is_disposable(segment, &segment->counters[i]) &&
             !is_sole_counter_of_limit(segment, i)) {
-            const bool is_gone = trimming->evicts && evict_idle_counter(segment, me, i);
-            trimming->disposable += !is_gone;
+            const bool is_evicted = trimming->evicts && evict_idle_counter(segment, me, i);
+            trimming->disposable += !is_evicted;
         }
     }
     handle_unlock_task(handle, &segment->header->resizing);
 
     trimming->next = end;
-    if (end == count) {
+    /* At the end of the table, begin the next pass. */
+    if (end == table_size) {
         *trimming = (struct trimming){.evicts = trimming->disposable > DISPOSABLE_MAX};
     }
 }
 
 bool capacity_is_nearly_exhausted(const struct segment *segment) {
     uint32_t used = atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed);
-    uint32_t count = counter_count(segment);
-    /* This number can be off by a few after deaths, and even below 0. */
-    return used <= INT32_MAX && used > count - count / 8;
+    uint32_t table_size = counter_count(segment);
+
+    /* Seven eighths are in use. `used` can be off by a few after processes have died, and can even
+     * wrap below 0. */
+    return used <= INT32_MAX && used > table_size - table_size / 8;
 }
 
 /* ---- growing --------------------------------------------------------------------------------- */
@@ -167,11 +192,12 @@ _Thread_local int capacity_errno;
 
 /* Write to each page without changing it. In a system call, a page without disk space is an error,
  * and not a SIGBUS. @return 0 or -1 and errno */
-static int touch_pages(char *start, const char *end, uintptr_t page) {
-    for (char *at = start; at < end; at += page) {
+static int touch_pages(char *start, const char *end, uintptr_t page_size) {
+    for (char *address = start; address < end; address += page_size) {
         long result;
-        do { /* an atomic "or 0"; it wakes nobody */
-            result = syscall(SYS_futex, at, FUTEX_WAKE_OP, 0, NULL, at,
+        /* This futex operation is an atomic "or 0", and wakes nobody. */
+        do {
+            result = syscall(SYS_futex, address, FUTEX_WAKE_OP, 0, NULL, address,
                              FUTEX_OP(FUTEX_OP_OR, 0, FUTEX_OP_CMP_EQ, 0));
         } while (result < 0 && (errno == EINTR || errno == EAGAIN));
         if (result < 0) {
@@ -183,63 +209,71 @@ static int touch_pages(char *start, const char *end, uintptr_t page) {
 
 /* Allocate by the mapping, because the process may be unable to open the file. */
 bool capacity_allocate_pages(const struct segment *segment, void *from, void *to) {
-    const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
-    char *start = (char *)from - (uintptr_t)from % page;
+    const uintptr_t page_size = (uintptr_t)sysconf(_SC_PAGESIZE);
+    char *start = (char *)from - (uintptr_t)from % page_size;
+
     int result;
     do {
         result = madvise(start, (size_t)((char *)to - start), MADV_POPULATE_WRITE);
     } while (result != 0 && errno == EINTR);
     if (result != 0 && errno == EINVAL) { /* Linux before 5.14 */
-        result = touch_pages(start, to, page);
+        result = touch_pages(start, to, page_size);
     }
-    /* EFAULT: the file system is full. */
-    const int why = result == 0 ? 0 : errno == EFAULT ? ENOSPC : errno;
+
+    /* madvise() and the futex call report a full file system as EFAULT. */
+    const int error = result == 0 ? 0 : errno == EFAULT ? ENOSPC : errno;
+
     /* relaxed: only displayed. Seldom written, because acquires read this cache line. */
-    if (atomic_load_explicit(&segment->header->grow_errno, memory_order_relaxed) != (uint32_t)why) {
-        atomic_store_explicit(&segment->header->grow_errno, (uint32_t)why, memory_order_relaxed);
+    if (atomic_load_explicit(&segment->header->grow_errno, memory_order_relaxed) !=
+        (uint32_t)error) {
+        atomic_store_explicit(&segment->header->grow_errno, (uint32_t)error, memory_order_relaxed);
     }
-    capacity_errno = why;
-    return why == 0;
+
+    capacity_errno = error;
+    return error == 0;
 }
 
-static uint32_t next_table_size(uint32_t now, uint32_t max) {
-    return now > max / 2 ? max : 2 * now;
+/* Double a size, up to `max`. */
+static uint32_t next_table_size(uint32_t size, uint32_t max) {
+    return size > max / 2 ? max : 2 * size;
 }
 
-/* There is room up to `next`. If this fails, another process has made at least as much room. */
-static void raise_table_size(_Atomic uint32_t *now, uint32_t before, uint32_t next) {
+/* Publish that the table has space for `new_size` entries. If this fails, another process has made
+ * it at least as large. */
+static void raise_table_size(_Atomic uint32_t *size, uint32_t before, uint32_t new_size) {
     /* release: see usable_table_entries() */
-    (void)atomic_compare_exchange_strong_explicit(now, &before, next, memory_order_acq_rel,
+    (void)atomic_compare_exchange_strong_explicit(size, &before, new_size, memory_order_acq_rel,
                                                   memory_order_relaxed);
 }
 
 bool capacity_grow_counter_table(const struct segment *segment, uint32_t before) {
-    uint32_t next = next_table_size(before, segment->counter_max);
-    if (counter_count(segment) == before && next > before &&
-        capacity_allocate_pages(segment, &segment->counters[before], &segment->counters[next])) {
-        raise_table_size(&segment->header->counters_now, before, next);
+    uint32_t new_size = next_table_size(before, segment->counter_max);
+    if (counter_count(segment) == before && new_size > before &&
+        capacity_allocate_pages(segment, &segment->counters[before],
+                                &segment->counters[new_size])) {
+        raise_table_size(&segment->header->counters_now, before, new_size);
     }
     return counter_count(segment) > before;
 }
 
 bool capacity_grow_owner_table(const struct segment *segment, uint32_t before) {
-    uint32_t next = next_table_size(before, segment->owner_max);
-    if (owner_count(segment) == before && next > before &&
-        capacity_allocate_pages(segment, &segment->owners[before], &segment->owners[next])) {
-        raise_table_size(&segment->header->owners_now, before, next);
+    uint32_t new_size = next_table_size(before, segment->owner_max);
+    if (owner_count(segment) == before && new_size > before &&
+        capacity_allocate_pages(segment, &segment->owners[before], &segment->owners[new_size])) {
+        raise_table_size(&segment->header->owners_now, before, new_size);
     }
     return owner_count(segment) > before;
 }
 
 bool capacity_grow_slot_table(const struct segment *segment, uint32_t before) {
-    uint32_t next = next_table_size(before, segment->chunk_max);
-    if (chunk_count(segment) == before && next > before &&
-        capacity_allocate_pages(segment, &segment->chunks[before], &segment->chunks[next]) &&
+    uint32_t new_size = next_table_size(before, segment->chunk_max);
+    if (chunk_count(segment) == before && new_size > before &&
+        capacity_allocate_pages(segment, &segment->chunks[before], &segment->chunks[new_size]) &&
         capacity_allocate_pages(segment, &segment->slots[(size_t)before * SLOTS_PER_CHUNK],
-                                &segment->slots[(size_t)next * SLOTS_PER_CHUNK]) &&
+                                &segment->slots[(size_t)new_size * SLOTS_PER_CHUNK]) &&
         capacity_allocate_pages(segment, &segment->names[(size_t)before * SLOTS_PER_CHUNK],
-                                &segment->names[(size_t)next * SLOTS_PER_CHUNK])) {
-        raise_table_size(&segment->header->chunks_now, before, next);
+                                &segment->names[(size_t)new_size * SLOTS_PER_CHUNK])) {
+        raise_table_size(&segment->header->chunks_now, before, new_size);
     }
     return chunk_count(segment) > before;
 }

@@ -8,8 +8,8 @@
  *
  * - Evicting. A counter is evicted if it has no slots in use, the bridge does not use it, and no
  *   slot of it was acquired since the last visit (the clock algorithm: Corbato, "A paging
- * experiment with the Multics system", 1968). One process at a time does that (a try-lock,
- * liveness.h).
+ *   experiment with the Multics system", 1968). One process at a time does that (a try-lock,
+ *   liveness.h).
  * - Growing in place. Every process maps the file with the largest size of the table. The unused
  *   part is a hole that needs no memory. To grow, allocate disk space for the next part of the
  *   hole, then raise one number. So processes map nothing again, no entry moves, and a kill in
@@ -65,6 +65,6 @@ static inline uint32_t capacity_room_for_senders(const struct segment *segment) 
     /* relaxed: the bound need not be exact */
     const uint32_t used =
         atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed);
-    const uint32_t most = segment->counter_max - segment->counter_max / 4;
-    return used < most ? most - used : 0;
+    const uint32_t allowed = segment->counter_max - segment->counter_max / 4;
+    return used < allowed ? allowed - used : 0;
 }

@@ -14,38 +14,51 @@
 
 /* ---- entries --------------------------------------------------------------------------------- */
 
-/* An owner writes its claims into its own record first, so that recovery finds them. */
+/* An owner notes each entry that it claims in its own record first, so that recovery finds it. */
 
-enum { CLAIM_TRIES = 4096, CLAIM_RUN = 8 };
+enum {
+    CLAIM_TRIES = 4096,    /* the most entries that one search for a free entry checks */
+    CLAIM_RUN = 8,         /* the neighbouring entries that it checks between two leaps */
+    CHAIN_TRIES = 1000000, /* a chain that cannot be walked in so many tries is damaged */
+    LENGTH_MASK = 0xffff,  /* the part of counter.length that is the length of the name */
+    NAME_WORDS_MAX = NAME_INLINE + NAME_PART * NAME_PARTS_MAX,
+};
+
+#define NO_ENTRY UINT32_MAX
+#define GOLDEN_RATIO_FRACTION UINT64_C(0x9e3779b9) /* 0.618 * 2^32 */
 
 /* Return how far a search moves on after its entry number `tried`. Entries in use form long runs,
  * such as the whole first half of a table that has just grown. So the search of a table that is too
  * large to check whole leaps by the golden ratio, which spreads its probes evenly. */
-static uint32_t free_entry_probe_stride(uint32_t count, uint32_t tried) {
-    const bool leaps = count > CLAIM_TRIES && tried % CLAIM_RUN == CLAIM_RUN - 1;
-    return leaps ? (uint32_t)(count * UINT64_C(0x9e3779b9) >> 32) : 1;
+static uint32_t free_entry_probe_stride(uint32_t table_size, uint32_t tried) {
+    const bool leaps = table_size > CLAIM_TRIES && tried % CLAIM_RUN == CLAIM_RUN - 1;
+    return leaps ? (uint32_t)(table_size * GOLDEN_RATIO_FRACTION >> 32) : 1;
 }
 
-/* Claim a free entry, as number `number` of the caller (0: the counter itself, 1..: parts of its
- * name). Checks a limited number of entries.
- * @return its index, or UINT32_MAX: none found. */
-static uint32_t claim_free_entry(const struct segment *segment, uint32_t me, uint32_t number) {
+/* Claim a free entry. This checks at most CLAIM_TRIES entries.
+ * @param claim_number  0: for the counter itself; from 1 on: for a part of its name
+ * @return its index; NO_ENTRY: none was found */
+static uint32_t claim_free_entry(const struct segment *segment, uint32_t me,
+                                 uint32_t claim_number) {
     struct header *header = segment->header;
-    uint32_t count = counter_count(segment);
-    uint32_t tries = count < CLAIM_TRIES ? count : CLAIM_TRIES;
+    uint32_t table_size = counter_count(segment);
+    uint32_t tries = table_size < CLAIM_TRIES ? table_size : CLAIM_TRIES;
+
     for (uint32_t i = 0; i < tries; i++) {
-        const uint32_t stride = free_entry_probe_stride(count, i);
+        const uint32_t stride = free_entry_probe_stride(table_size, i);
         /* relaxed: only where to start the search */
         uint32_t index =
-            atomic_fetch_add_explicit(&header->cursor, stride, memory_order_relaxed) % count;
+            atomic_fetch_add_explicit(&header->cursor, stride, memory_order_relaxed) % table_size;
         struct counter *counter = &segment->counters[index];
         uint32_t use = atomic_load_explicit(&counter->use, memory_order_relaxed);
         if (entry_state_kind(use) != ENTRY_FREE) {
             continue;
         }
+
         /* release: recovery that sees the claimed entry also sees its owner's record of the
          * claim */
-        atomic_store_explicit(&segment->owners[me].claims[number], index + 1, memory_order_relaxed);
+        atomic_store_explicit(&segment->owners[me].claims[claim_number], index + 1,
+                              memory_order_relaxed);
         if (atomic_compare_exchange_strong_explicit(&counter->use, &use,
                                                     pack_entry_state(me, ENTRY_CLAIMED),
                                                     memory_order_acq_rel, memory_order_relaxed)) {
@@ -53,11 +66,12 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me, uin
             return index;
         }
     }
-    atomic_store_explicit(&segment->owners[me].claims[number], NONE, memory_order_relaxed);
-    return UINT32_MAX;
+
+    atomic_store_explicit(&segment->owners[me].claims[claim_number], NONE, memory_order_relaxed);
+    return NO_ENTRY;
 }
 
-/* Reset a claimed entry: this count, and an odd generation. */
+/* Give a claimed entry this count, and an odd generation, which keeps readers away from it. */
 static void reset_claimed_entry(const struct segment *segment, uint32_t me, struct counter *counter,
                                 uint32_t count) {
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
@@ -66,6 +80,7 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
         atomic_store_explicit(&counter->generation, generation + 1, memory_order_relaxed);
     }
     atomic_thread_fence(memory_order_release);
+
     /* An evicted entry has the count COUNT_EVICTED, a new one has 0. */
     uint64_t word;
     do {
@@ -74,33 +89,37 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
              slot_compare_and_swap_count(segment, me, counter, word, count) == 0);
 }
 
-/* Make the generation even, because the entry is in the table. *generation: changed from the odd to
- * the even one. */
+/* Publish an entry that is in its chain, by making its generation even.
+ * @param generation  the odd generation; it is changed to the even one */
 static void mark_entry_as_inserted(struct counter *counter, uint32_t *generation) {
-    uint32_t odd = *generation;
-    /* release: the next acquire sees the whole entry. If this fails, another process has done it.
-     */
-    atomic_compare_exchange_strong_explicit(&counter->generation, &odd, *generation + 1,
+    uint32_t expected = *generation;
+    /* release: the next acquire sees the whole entry. This fails if another process has published
+     * the entry first. */
+    atomic_compare_exchange_strong_explicit(&counter->generation, &expected, *generation + 1,
                                             memory_order_acq_rel, memory_order_relaxed);
     *generation += 1;
 }
 
-/* End the claims of `owner`: the entries stay in the table, or become free again. The parts come
- * before the counter itself, because recovery returns if that is no longer CLAIMED. */
-static void release_claimed_entries(const struct segment *segment, uint32_t owner, bool stay) {
+/* End the claims of `owner`. With `keep`, its entries stay in the table, and otherwise they become
+ * free again. The parts of the name come before the counter itself, because recovery returns if the
+ * counter is no longer CLAIMED. */
+static void release_claimed_entries(const struct segment *segment, uint32_t owner, bool keep) {
     struct owner *record = &segment->owners[owner];
+
     for (uint32_t i = NAME_PARTS_MAX + 1; i-- > 0;) {
         uint32_t claim = atomic_load_explicit(&record->claims[i], memory_order_relaxed);
         struct counter *counter = claim == NONE ? NULL : counter_at(segment, claim - 1);
         uint32_t claimed = pack_entry_state(owner, ENTRY_CLAIMED);
-        const enum entry_kind next = !stay ? ENTRY_FREE : i == 0 ? ENTRY_LIVE : ENTRY_PART;
+        const enum entry_kind next_kind = !keep ? ENTRY_FREE : i == 0 ? ENTRY_LIVE : ENTRY_PART;
+
         if (counter != NULL &&
             atomic_compare_exchange_strong_explicit(&counter->use, &claimed,
-                                                    pack_entry_state(0, next), memory_order_acq_rel,
-                                                    memory_order_relaxed) &&
-            !stay) {
+                                                    pack_entry_state(0, next_kind),
+                                                    memory_order_acq_rel, memory_order_relaxed) &&
+            !keep) {
             atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
         }
+
         atomic_store_explicit(&record->claims[i], NONE, memory_order_relaxed);
     }
 }
@@ -108,18 +127,22 @@ static void release_claimed_entries(const struct segment *segment, uint32_t owne
 /* ---- finding --------------------------------------------------------------------------------- */
 
 /* A name in words, as the table stores it. */
-struct words {
-    uint32_t word[NAME_INLINE + NAME_PART * NAME_PARTS_MAX];
-    uint32_t count, length;
+struct name_words {
+    uint32_t word[NAME_WORDS_MAX];
+    uint32_t count;  /* of words */
+    uint32_t length; /* in bytes */
     uint64_t hash;
 };
 
 static void pack_name_into_words(const struct segment *segment, const char *name, size_t length,
-                                 struct words *out) {
+                                 struct name_words *out) {
     out->length = (uint32_t)length;
     out->count = (uint32_t)((length + 3) / 4);
+
+    /* Pad the last word with zeros. */
     out->word[out->count ? out->count - 1 : 0] = 0;
     memcpy(out->word, name, length);
+
     out->hash = XXH3_64bits_withSecret(name, length, segment->header->secret,
                                        sizeof segment->header->secret);
 }
@@ -134,6 +157,8 @@ static _Atomic uint32_t *name_word_at(const struct segment *segment, struct coun
     if (number < NAME_INLINE) {
         return &counter->name[number];
     }
+
+    /* The rest of the name is in a list of further entries. */
     _Atomic uint32_t *link = &counter->part;
     for (number -= NAME_INLINE;; number -= NAME_PART) {
         struct counter_part *part =
@@ -147,7 +172,7 @@ static _Atomic uint32_t *name_word_at(const struct segment *segment, struct coun
 
 /* relaxed: names are read between two reads of the generation, see generation_is_unchanged() */
 static bool name_equal(const struct segment *segment, struct counter *counter,
-                       const struct words *name) {
+                       const struct name_words *name) {
     for (uint32_t i = 0; i < name->count; i++) {
         const _Atomic uint32_t *word = name_word_at(segment, counter, i);
         if (word == NULL || atomic_load_explicit(word, memory_order_relaxed) != name->word[i]) {
@@ -164,14 +189,15 @@ static bool generation_is_unchanged(const struct counter *counter, uint32_t gene
 }
 
 static bool entry_has_name(const struct segment *segment, struct counter *counter,
-                           const struct words *name, uint32_t *generation) {
+                           const struct name_words *name, uint32_t *generation) {
     bool equal;
-    /* If the generation has changed meanwhile, compare again: perhaps another process has published
-     * the entry, which does not raise the chain's version. */
+
+    /* If the generation has changed meanwhile, compare again. Another process may have published
+     * the entry, and that does not raise the chain's version. */
     do {
         *generation = atomic_load_explicit(&counter->generation, memory_order_acquire);
         equal = atomic_load_explicit(&counter->hash, memory_order_relaxed) == name->hash &&
-                (atomic_load_explicit(&counter->length, memory_order_relaxed) & 0xffff) ==
+                (atomic_load_explicit(&counter->length, memory_order_relaxed) & LENGTH_MASK) ==
                     name->length &&
                 name_equal(segment, counter, name);
     } while (!generation_is_unchanged(counter, *generation));
@@ -189,10 +215,11 @@ static bool entry_is_being_removed(const struct counter *counter) {
 /* Search a chain once.
  * @return SLOTSHARE_OK: found; SLOTSHARE_FULL: not in this chain, whose head was *head all the
  *         time; SLOTSHARE_ESTALE: the chain has changed, search again; SLOTSHARE_EDAMAGED. */
-static int search_hash_chain(const struct segment *segment, const struct words *name,
+static int search_hash_chain(const struct segment *segment, const struct name_words *name,
                              uint64_t *head, uint32_t *index, uint32_t *generation) {
     _Atomic uint64_t *bucket = hash_bucket_of(segment, name->hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
+
     uint32_t next = bucket_chain_head(*head);
     for (uint32_t steps = 0; next != NONE; steps++) {
         struct counter *counter = counter_at(segment, next - 1);
@@ -201,18 +228,21 @@ static int search_hash_chain(const struct segment *segment, const struct words *
             return atomic_load_explicit(bucket, memory_order_acquire) == *head ? SLOTSHARE_EDAMAGED
                                                                                : SLOTSHARE_ESTALE;
         }
+
         if (entry_has_name(segment, counter, name, generation) &&
             !entry_is_being_removed(counter)) {
             *index = next - 1;
             if (*generation % 2 == 0) {
                 return SLOTSHARE_OK;
             }
+
             /* Linked, but its inserter has not published it yet. If the chain is unchanged, the
              * entry is in the table, and any process can publish it. */
             atomic_thread_fence(memory_order_acquire);
             if (atomic_load_explicit(bucket, memory_order_acquire) != *head) {
                 return SLOTSHARE_ESTALE;
             }
+
             if (segment->read_only) {
                 *generation += 1; /* as another process will publish it */
             } else {
@@ -220,14 +250,17 @@ static int search_hash_chain(const struct segment *segment, const struct words *
             }
             return SLOTSHARE_OK;
         }
+
         next = atomic_load_explicit(&counter->next, memory_order_acquire);
     }
+
+    /* The name is absent only if the chain has not changed during the search. */
     atomic_thread_fence(memory_order_acquire);
     return atomic_load_explicit(bucket, memory_order_acquire) == *head ? SLOTSHARE_FULL
                                                                        : SLOTSHARE_ESTALE;
 }
 
-static int find_by_packed_name(const struct segment *segment, const struct words *name,
+static int find_by_packed_name(const struct segment *segment, const struct name_words *name,
                                uint64_t *head, uint32_t *index, uint32_t *generation) {
     int result;
     do {
@@ -238,21 +271,24 @@ static int find_by_packed_name(const struct segment *segment, const struct words
 
 int counter_find(const struct segment *segment, const char *name, size_t length, uint32_t *index,
                  uint32_t *generation) {
-    struct words words;
+    struct name_words packed;
     uint64_t head;
-    pack_name_into_words(segment, name, length, &words);
-    return find_by_packed_name(segment, &words, &head, index, generation);
+
+    pack_name_into_words(segment, name, length, &packed);
+    return find_by_packed_name(segment, &packed, &head, index, generation);
 }
 
 /* ---- inserting ------------------------------------------------------------------------------- */
 
 /* relaxed throughout: published by the compare-and-swap on the bucket (release) */
-static void fill_counter_entry(struct counter *counter, const struct words *name) {
-    /* Values that the entry has not had before: see struct recomputation in caps.c. */
+static void fill_counter_entry(struct counter *counter, const struct name_words *name) {
+    /* Stamp the cap and the ceiling with the entry's generation, so that they get values that this
+     * entry has not had before. See struct recomputation in caps.c. */
     uint64_t entry_generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     atomic_store_explicit(&counter->cap,
                           CAP_UNSET | (entry_generation / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT,
                           memory_order_relaxed);
+
     atomic_store_explicit(&counter->wait, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->expected, 0, memory_order_relaxed);
@@ -275,88 +311,105 @@ static void fill_counter_entry(struct counter *counter, const struct words *name
     atomic_store_explicit(&counter->needed, 0, memory_order_relaxed);
 }
 
-/* relaxed: as fill_counter_entry() */
-static void mark_as_rate_limit(const struct segment *segment, uint32_t index, bool rate) {
+/* Set or clear the entry's bit in the set of rate limits. relaxed: as in fill_counter_entry() */
+static void mark_as_rate_limit(const struct segment *segment, uint32_t index, bool is_rate) {
     const uint64_t bit = UINT64_C(1) << index % 64;
-    if (rate) {
+    if (is_rate) {
         atomic_fetch_or_explicit(&segment->rated[index / 64], bit, memory_order_relaxed);
     } else if (counter_is_rate(segment, &segment->counters[index])) {
         atomic_fetch_and_explicit(&segment->rated[index / 64], ~bit, memory_order_relaxed);
     }
 }
 
-/* Claim an entry and as many parts as the name needs. @return SLOTSHARE_OK, SLOTSHARE_ECOUNTERS. */
-static int build_counter_entry(const struct segment *segment, uint32_t me, const struct words *name,
-                               bool rate, uint32_t *out) {
+/* Claim and fill an entry, and as many further entries as the name needs.
+ * @return SLOTSHARE_OK, SLOTSHARE_ECOUNTERS. */
+static int build_counter_entry(const struct segment *segment, uint32_t me,
+                               const struct name_words *name, bool is_rate, uint32_t *out) {
     uint32_t index = claim_free_entry(segment, me, 0);
-    if (index == UINT32_MAX) {
+    if (index == NO_ENTRY) {
         return SLOTSHARE_ECOUNTERS;
     }
+
     struct counter *counter = &segment->counters[index];
-    const uint32_t start = rate ? rate_init_window(segment, index) : 0;
-    if (start == COUNT_EVICTED) {
+    const uint32_t first_count = is_rate ? rate_init_window(segment, index) : 0;
+    if (first_count == COUNT_EVICTED) {
         release_claimed_entries(segment, me, false);
         return SLOTSHARE_ECOUNTERS;
     }
-    mark_as_rate_limit(segment, index, rate);
-    reset_claimed_entry(segment, me, counter, start);
+
+    mark_as_rate_limit(segment, index, is_rate);
+    reset_claimed_entry(segment, me, counter, first_count);
     fill_counter_entry(counter, name);
+
+    /* Link a further entry for each part of a long name. Its `cap` names the counter that it
+     * belongs to. */
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     _Atomic uint32_t *link = &counter->part;
-    uint32_t number = 1;
-    for (uint32_t done = NAME_INLINE; done < name->count; done += NAME_PART) {
-        uint32_t part = claim_free_entry(segment, me, number++);
-        if (part == UINT32_MAX) {
+    uint32_t claim_number = 1;
+    for (uint32_t words_placed = NAME_INLINE; words_placed < name->count;
+         words_placed += NAME_PART) {
+        uint32_t part = claim_free_entry(segment, me, claim_number++);
+        if (part == NO_ENTRY) {
             release_claimed_entries(segment, me, false);
             return SLOTSHARE_ECOUNTERS;
         }
+
         atomic_store_explicit(&segment->counters[part].cap,
                               (uint64_t)generation << 32 | (index + 1), memory_order_relaxed);
         atomic_store_explicit(link, part + 1, memory_order_relaxed);
         link = &name_continuation_entry(segment, part + 1)->next;
     }
     atomic_store_explicit(link, NONE, memory_order_relaxed);
+
     for (uint32_t i = 0; i < name->count; i++) {
         atomic_store_explicit(name_word_at(segment, counter, i), name->word[i],
                               memory_order_relaxed);
     }
+
     *out = index;
     return SLOTSHARE_OK;
 }
 
 int counter_insert(const struct segment *segment, uint32_t me, const char *name, size_t length,
-                   bool rate, uint32_t *index, uint32_t *generation) {
-    struct words words;
+                   bool is_rate, uint32_t *index, uint32_t *generation) {
+    struct name_words packed;
     uint64_t head;
-    pack_name_into_words(segment, name, length, &words);
-    uint32_t mine = UINT32_MAX; /* not built yet */
-    uint32_t odd = 0;
+    pack_name_into_words(segment, name, length, &packed);
+
+    /* Search, and link a new entry as the head of the chain that was searched. If that chain has
+     * changed meanwhile, search again with the same entry in hand. */
+    uint32_t new_index = NO_ENTRY; /* not built yet */
+    uint32_t odd_generation = 0;
     do {
-        int result = find_by_packed_name(segment, &words, &head, index, generation);
-        if (result !=
-            SLOTSHARE_FULL) { /* perhaps another process has inserted the name meanwhile */
+        int result = find_by_packed_name(segment, &packed, &head, index, generation);
+        if (result != SLOTSHARE_FULL) {
+            /* Another process may have inserted the name while this one built an entry. */
             release_claimed_entries(segment, me, false);
             return result;
         }
-        if (mine == UINT32_MAX) {
-            result = build_counter_entry(segment, me, &words, rate, &mine);
+
+        if (new_index == NO_ENTRY) {
+            result = build_counter_entry(segment, me, &packed, is_rate, &new_index);
             if (result != SLOTSHARE_OK) {
                 return result;
             }
             /* Read this before other processes can find and publish the entry. With a generation
              * from after that, publishing it again would make it odd. */
-            odd = atomic_load_explicit(&segment->counters[mine].generation, memory_order_relaxed);
+            odd_generation = atomic_load_explicit(&segment->counters[new_index].generation,
+                                                  memory_order_relaxed);
         }
-        atomic_store_explicit(&segment->counters[mine].next, bucket_chain_head(head),
+
+        atomic_store_explicit(&segment->counters[new_index].next, bucket_chain_head(head),
                               memory_order_relaxed);
         /* release: a search of the chain sees the whole entry */
     } while (!atomic_compare_exchange_strong_explicit(
-        hash_bucket_of(segment, words.hash), &head,
-        pack_bucket_word(bucket_version(head) + 1, mine + 1), memory_order_acq_rel,
+        hash_bucket_of(segment, packed.hash), &head,
+        pack_bucket_word(bucket_version(head) + 1, new_index + 1), memory_order_acq_rel,
         memory_order_relaxed));
-    *index = mine;
-    *generation = odd;
-    mark_entry_as_inserted(&segment->counters[mine], generation);
+
+    *index = new_index;
+    *generation = odd_generation;
+    mark_entry_as_inserted(&segment->counters[new_index], generation);
     release_claimed_entries(segment, me, true);
     return SLOTSHARE_OK;
 }
@@ -366,7 +419,9 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
 bool counter_is_live(const struct counter *counter) {
     uint32_t use = atomic_load_explicit(&counter->use, memory_order_acquire);
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_acquire);
-    /* CLAIMED with an even generation: in the table, but its inserter has not finished */
+
+    /* An entry that is CLAIMED and has an even generation is in the table, although its inserter
+     * has not finished. */
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_relaxed);
     return generation % 2 == 0 && generation != 0 && counter_word_count(word) != COUNT_EVICTED &&
            (entry_state_kind(use) == ENTRY_LIVE || entry_state_kind(use) == ENTRY_CLAIMED);
@@ -379,6 +434,7 @@ int counter_in_use(const struct segment *segment, const struct counter *counter)
                                 &in_use);
         return (int)in_use;
     }
+
     uint32_t count = counter_word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
     return count == COUNT_EVICTED ? 0 : (int)(count + counter_carried_over_connections(counter));
 }
@@ -388,12 +444,14 @@ int counter_name(const struct segment *segment, uint32_t index, char *out) {
     if (counter == NULL) {
         return -1;
     }
+
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_acquire);
-    uint32_t length = atomic_load_explicit(&counter->length, memory_order_relaxed) & 0xffff;
+    uint32_t length = atomic_load_explicit(&counter->length, memory_order_relaxed) & LENGTH_MASK;
     if (generation % 2 != 0 || length == 0 || length > SLOTSHARE_COUNTER_MAX) {
         return -1;
     }
-    uint32_t words[NAME_INLINE + NAME_PART * NAME_PARTS_MAX];
+
+    uint32_t words[NAME_WORDS_MAX];
     for (uint32_t i = 0; i < (length + 3) / 4; i++) {
         const _Atomic uint32_t *word = name_word_at(segment, counter, i);
         if (word == NULL) {
@@ -403,6 +461,8 @@ int counter_name(const struct segment *segment, uint32_t index, char *out) {
     }
     memcpy(out, words, length);
     out[length] = '\0';
+
+    /* The copy is valid only if the entry has kept its counter meanwhile. */
     return generation_is_unchanged(counter, generation) && strlen(out) == length ? (int)length : -1;
 }
 
@@ -418,6 +478,7 @@ void counter_request_larger_share(const struct segment *segment, uint32_t index)
     _Atomic uint64_t *summary = &segment->wanted[segment->wanted_words + index / 4096];
     uint64_t bit = UINT64_C(1) << (index % 64);
     uint64_t summary_bit = UINT64_C(1) << (index / 64 % 64);
+
     /* Bridges of the first version read the summary. Check both bits each time, because a process
      * may have died after setting the first. */
     if (!(atomic_load_explicit(word, memory_order_relaxed) & bit)) {
@@ -431,6 +492,8 @@ void counter_request_larger_share(const struct segment *segment, uint32_t index)
 uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64_t *set,
                              uint32_t from) {
     uint64_t mask = UINT64_MAX << (from % 64);
+
+    /* Skip from one 64-bit word of the set to the next. The mask hides the bits below `from`. */
     for (uint32_t i = from; i < counter_count(segment); i = (i | 63) + 1, mask = UINT64_MAX) {
         uint64_t bits = atomic_load_explicit(&set[i / 64], memory_order_acquire) & mask;
         if (bits != 0) {
@@ -442,41 +505,49 @@ uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64
 
 /* ---- removing -------------------------------------------------------------------------------- */
 
-/* Find the entry in its chain.
- * @return 1: found, *previous is the link to it, or NULL for the head; 0: not in the chain; -1: the
- *         chain has changed or is damaged. */
+enum { CHAIN_CHANGED = -1, NOT_IN_CHAIN = 0, IN_CHAIN = 1 };
+
+/* Find an entry in its chain.
+ * @param previous  set to the link that points to the entry; NULL: it is the head
+ * @return IN_CHAIN, NOT_IN_CHAIN; CHAIN_CHANGED, also if the chain is damaged */
 static int locate_in_chain(const struct segment *segment, uint32_t index, uint64_t *head,
                            _Atomic uint32_t **previous) {
     uint64_t hash = atomic_load_explicit(&segment->counters[index].hash, memory_order_relaxed);
     _Atomic uint64_t *bucket = hash_bucket_of(segment, hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
     *previous = NULL;
+
     uint32_t next = bucket_chain_head(*head);
     for (uint32_t steps = 0; next != NONE && steps <= counter_count(segment); steps++) {
         if (next - 1 == index) {
-            return 1;
+            return IN_CHAIN;
         }
+
         struct counter *counter = counter_at(segment, next - 1);
         if (counter == NULL) {
-            return -1;
+            return CHAIN_CHANGED;
         }
         *previous = &counter->next;
         next = atomic_load_explicit(&counter->next, memory_order_acquire);
     }
+
     atomic_thread_fence(memory_order_acquire);
-    return atomic_load_explicit(bucket, memory_order_acquire) == *head ? 0 : -1;
+    return atomic_load_explicit(bucket, memory_order_acquire) == *head ? NOT_IN_CHAIN
+                                                                       : CHAIN_CHANGED;
 }
 
 bool counter_unlink(const struct segment *segment, uint32_t index) {
     uint64_t hash = atomic_load_explicit(&segment->counters[index].hash, memory_order_relaxed);
     _Atomic uint64_t *bucket = hash_bucket_of(segment, hash);
-    for (uint32_t tries = 0; tries < 1000000; tries++) {
+
+    for (uint32_t tries = 0; tries < CHAIN_TRIES; tries++) {
         uint64_t head;
         _Atomic uint32_t *previous;
         int found = locate_in_chain(segment, index, &head, &previous);
         if (found < 0) {
             continue;
         }
+
         uint32_t first = bucket_chain_head(head);
         if (found) {
             uint32_t next =
@@ -487,6 +558,7 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
                 first = next;
             }
         }
+
         /* Always raise the version, even if a predecessor has unlinked the entry before it died,
          * because searches that passed the entry must notice. */
         if (atomic_compare_exchange_strong_explicit(
@@ -495,27 +567,32 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
             return true;
         }
     }
-    return false; /* a loop: damaged */
+    return false; /* the chain is damaged, for example by a loop */
 }
 
 void counter_free_name_entries(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
-    /* The parts have the odd generation before the last even one. */
-    uint64_t parent = (uint64_t)(generation - 2) << 32 | (index + 1);
+    /* Each part names its counter by the odd generation under which it was built, which is two
+     * below the present one. */
+    uint64_t parent_id = (uint64_t)(generation - 2) << 32 | (index + 1);
+
+    /* Collect the parts that still belong to this counter. */
     uint32_t parts[NAME_PARTS_MAX];
     uint32_t count = 0;
     uint32_t next = atomic_load_explicit(&counter->part, memory_order_relaxed);
     while (count < NAME_PARTS_MAX && next != NONE) {
         const struct counter *part = counter_at(segment, next - 1);
-        if (part == NULL || atomic_load_explicit(&part->cap, memory_order_relaxed) != parent) {
+        if (part == NULL || atomic_load_explicit(&part->cap, memory_order_relaxed) != parent_id) {
             break; /* freed by a predecessor that died, and possibly used again */
         }
         parts[count++] = next;
         next = atomic_load_explicit(&name_continuation_entry(segment, next)->next,
                                     memory_order_relaxed);
     }
-    while (count-- > 0) { /* the last one first, so that the links to it stay until it is free */
+
+    /* Free the last part first, so that the links to each part stay until it is free. */
+    while (count-- > 0) {
         uint32_t use = pack_entry_state(0, ENTRY_PART);
         if (atomic_compare_exchange_strong_explicit(&segment->counters[parts[count] - 1].use, &use,
                                                     pack_entry_state(0, ENTRY_FREE),
@@ -532,7 +609,9 @@ void counter_recover_interrupted_insert(const struct segment *segment, uint32_t 
     if (counter == NULL) {
         return;
     }
-    int found = 0; /* in its chain; -1: the chain has changed */
+
+    /* Find out whether the owner had linked the entry before it died. */
+    int found = NOT_IN_CHAIN;
     if (atomic_load_explicit(&counter->use, memory_order_acquire) ==
         pack_entry_state(victim, ENTRY_CLAIMED)) {
         uint64_t head;
@@ -540,8 +619,10 @@ void counter_recover_interrupted_insert(const struct segment *segment, uint32_t 
         uint32_t tries = 0;
         do {
             found = locate_in_chain(segment, claim - 1, &head, &previous);
-        } while (found < 0 && tries++ < 1000000);
+        } while (found < 0 && tries++ < CHAIN_TRIES);
     }
+
+    /* An entry that is linked is in the table, so finish its insertion. Otherwise free it. */
     const bool linked = found > 0;
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (linked && generation % 2 != 0) {

@@ -35,7 +35,7 @@ int counter_find(const struct segment *segment, const char *name, size_t length,
 /** Find a counter by name, and insert it if it is not there. me: the caller's owner record.
  * @return SLOTSHARE_OK, SLOTSHARE_ECOUNTERS, SLOTSHARE_EDAMAGED. */
 int counter_insert(const struct segment *segment, uint32_t me, const char *name, size_t length,
-                   bool rate, uint32_t *index, uint32_t *generation);
+                   bool is_rate, uint32_t *index, uint32_t *generation);
 
 /** Copy a live counter's name. out: at least SLOTSHARE_COUNTER_MAX + 1 bytes.
  * @return its length; -1: not live, changed meanwhile, or damaged. */
@@ -56,19 +56,20 @@ static inline uint64_t counter_unique_id(const struct segment *segment, uint32_t
  */
 bool counter_is_live(const struct counter *counter);
 
-/** Limit `most` by the counter's ceiling, if this cap has one. A ceiling enforces a lower limit
+/** Limit `share` by the counter's ceiling, if this cap has one. A ceiling enforces a lower limit
  * that the cluster has not agreed on, without changing the share that other nodes know. While it is
  * being changed it reads as 0, so every acquire under this cap fails. */
 static inline uint32_t counter_apply_ceiling(const struct counter *counter, uint64_t cap,
-                                             uint32_t most) {
+                                             uint32_t share) {
     if (!(cap & CAP_HAS_CEILING)) {
-        return most;
+        return share;
     }
+
     /* acquire: as for the cap, which was stored after it */
     uint64_t ceiling = atomic_load_explicit(&counter->ceiling, memory_order_acquire);
-    uint32_t bound =
+    uint32_t value =
         ((ceiling >> 32) & CAP_GEN_MASK) == cap_limits_generation(cap) ? (uint32_t)ceiling : 0;
-    return bound < most ? bound : most;
+    return value < share ? value : share;
 }
 
 /** Return the share that acquires must keep to while the session is valid. */

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* The ring in which SMTP clients pass the outcomes of deliveries to the bridge. outcome_ring.h
+ * explains why it needs neither locks nor recovery. */
 #include "shm/table/outcome_ring.h"
 
 #include "base/macros.h"
@@ -23,9 +25,10 @@ struct ring {
 _Static_assert(sizeof(struct row) == 448 && sizeof(struct ring) <= THROTTLES_BYTES,
                "the ring of outcomes has the shape of this layout");
 
-/* @return NULL: the first release has filled that room with a rule set */
+/* Return the ring, which lies at the end of the first rule set's buffer.
+ * @return NULL: the first release has filled that space with a rule set */
 static struct ring *find_ring(const struct segment *segment) {
-    /* relaxed: as in paces.c */
+    /* relaxed: such a rule set was written long before */
     const uint32_t used =
         atomic_load_explicit(&segment->header->rules_used[0], memory_order_relaxed);
     if (used > segment->rules_bytes - THROTTLES_BYTES) {
@@ -43,31 +46,34 @@ static void pack_row(const struct outcome *outcome, struct row *row) {
                         .age_s = outcome->age_s,
                         .message = outcome->message};
 
-    char *at = row->text;
-    size_t room = sizeof row->text - ARRAY_SIZE(texts); /* without their NULs */
+    /* Put the texts one after the other, and cut those that do not fit. */
+    char *next_text = row->text;
+    size_t bytes_left = sizeof row->text - ARRAY_SIZE(texts); /* without their NULs */
     for (size_t i = 0; i < ARRAY_SIZE(texts); i++) {
-        const size_t length = strnlen(texts[i], room);
-        memcpy(at, texts[i], length);
-        at += length + 1;
-        room -= length;
+        const size_t length = strnlen(texts[i], bytes_left);
+        memcpy(next_text, texts[i], length);
+        next_text += length + 1;
+        bytes_left -= length;
     }
 }
 
-/* @return false: the row is damaged, or of a later format */
+/* Fill `out` from a row. Its strings then point into `text`.
+ * @return false: the row is damaged, or of a later format */
 static bool unpack_row(const struct row *row, char text[OUTCOME_TEXT_BYTES], struct outcome *out) {
     if (row->format != ROW_FORMAT || row->kind > OUTCOME_UNREACHABLE) {
         return false;
     }
+
     *out = (struct outcome){
         .kind = row->kind, .message = row->message, .age_s = row->age_s, .flags = row->flags};
     memcpy(text, row->text, OUTCOME_TEXT_BYTES);
 
     const char **const texts[] = {&out->to.binding, &out->to.domain, &out->to.host, &out->reply};
-    size_t at = 0;
+    size_t offset = 0;
     for (size_t i = 0; i < ARRAY_SIZE(texts); i++) {
-        *texts[i] = text + at;
-        at += strnlen(text + at, OUTCOME_TEXT_BYTES - at) + 1;
-        if (at > OUTCOME_TEXT_BYTES) {
+        *texts[i] = text + offset;
+        offset += strnlen(text + offset, OUTCOME_TEXT_BYTES - offset) + 1;
+        if (offset > OUTCOME_TEXT_BYTES) {
             return false;
         }
     }
@@ -111,15 +117,15 @@ bool outcome_ring_next(const struct segment *segment, struct outcome_cursor *cur
 
     while (cursor->next < end) {
         struct row row;
-        const uint64_t wanted = cursor->next;
-        const uint64_t found =
-            atomic_copy_load_row(&row, ring->row[wanted % OUTCOME_ROWS], sizeof row);
-        if (found < wanted && wanted >= cursor->overdue) {
-            break; /* its writer gets one pause to finish */
+        const uint64_t wanted_number = cursor->next;
+        const uint64_t found_number =
+            atomic_copy_load_row(&row, ring->row[wanted_number % OUTCOME_ROWS], sizeof row);
+        if (found_number < wanted_number && wanted_number >= cursor->overdue) {
+            break; /* unfinished: its writer has until the reader's next call */
         }
 
         cursor->next++;
-        if (found == wanted && unpack_row(&row, cursor->text, out)) {
+        if (found_number == wanted_number && unpack_row(&row, cursor->text, out)) {
             return true;
         }
         cursor->lost++;

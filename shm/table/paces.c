@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* The table of paces in shared memory (paces.h). The decisions are those of conf/backoff/pace.c.
+ * This file loads their state, stores the results, and keeps the times. */
 #include "shm/table/paces.h"
 
 #include <stdio.h>
@@ -10,12 +12,14 @@
 #include "shm/segment/atomic_copy.h"
 
 enum {
-    KEEP_MS = 15 * 60 * 1000, /* after its pause. Steady mail ends even the widest gap sooner */
-    TURN_MAX_MS = 3 * PACE_MOST_US / 1000,
-    YIELD_MS = 50, /* for which connections leave a turn to a caller that goes before them */
+    /* How long a row stays after its pause. Steady mail ends even the widest gap sooner. */
+    KEEP_MS = 15 * 60 * 1000,
+    TURN_MAX_MS = 3 * PACE_MOST_US / 1000, /* a turn that is further away is ignored */
+    YIELD_MS = 50,      /* for which connections leave a turn to a caller that goes before them */
+    PRIORITY_CYCLE = 4, /* a stream with priority goes first in all but the last of so many turns */
 };
 
-/* relaxed, in all three: no word of a row depends on another */
+/* These three functions are relaxed, because no word of a row depends on another. */
 static uint64_t load(const _Atomic uint64_t *word) {
     return atomic_load_explicit(word, memory_order_relaxed);
 }
@@ -29,12 +33,12 @@ static bool replace(_Atomic uint64_t *word, uint64_t before, uint64_t after) {
                                                    memory_order_relaxed);
 }
 
-/* Raise a word to at least `least`, and then add to it. */
-static void advance(_Atomic uint64_t *word, uint64_t least, uint64_t more) {
+/* Raise a word to at least `minimum`, and then add to it. */
+static void advance(_Atomic uint64_t *word, uint64_t minimum, uint64_t increment) {
     uint64_t before;
     do {
         before = load(word);
-    } while (!replace(word, before, MAX(before, least) + more));
+    } while (!replace(word, before, MAX(before, minimum) + increment));
 }
 
 union state {
@@ -43,15 +47,17 @@ union state {
 };
 _Static_assert(sizeof(struct pace) == sizeof(uint64_t), "the state is one word");
 
-/* A time that is out of reach stops no mail. It is damage, or a pause of 0.5.0 for all streams. */
-static uint64_t time_left(uint64_t until, uint64_t most_ms) {
+/* Return the time until `until`, or 0 if that is more than `max_ms` away. Such a time must stop no
+ * mail, because it is damage, or a pause that version 0.5.0 has set for all streams. */
+static uint64_t time_left(uint64_t until, uint64_t max_ms) {
     const uint64_t now = clock_boot();
-    return until > now && until - now <= most_ms ? until - now : 0;
+    return until > now && until - now <= max_ms ? until - now : 0;
 }
 
 /* ---- rows ---- */
 
-/* A rule set of the first release can fill its whole room. relaxed: it was written long before */
+/* The table lies at the end of the second rule set's buffer, but a rule set of the first release
+ * can fill that whole buffer. relaxed: such a rule set was written long before */
 static bool table_is_usable(const struct segment *segment) {
     const struct header *header = segment->header;
     return atomic_load_explicit(&header->rules_used[1], memory_order_relaxed) <=
@@ -64,27 +70,30 @@ static uint64_t hash_text(const char *text) {
 
 struct pace_row *paces_find(const struct segment *segment, const struct pace_names *names) {
     const uint64_t now = clock_boot();
-    const uint64_t key = hash_text(names->name), counter = hash_text(names->counter);
-    struct pace_row *of_counter = NULL;
+    const uint64_t name_key = hash_text(names->name);
+    const uint64_t counter_key = hash_text(names->counter);
+    struct pace_row *row_of_counter = NULL;
     if (!paces_may_exist(segment, now) || !table_is_usable(segment)) {
         return NULL;
     }
 
+    /* A pace with the same name is preferred to one that only has the same counter. */
     for (struct pace_row *row = segment->paces; row < segment->paces + PACES_MAX; row++) {
         if (load(&row->until) <= now) {
             continue;
         }
-        if (load(&row->key) == key) {
+        if (load(&row->key) == name_key) {
             return row;
         }
-        if (load(&row->counter) == counter) {
-            of_counter = row;
+        if (load(&row->counter) == counter_key) {
+            row_of_counter = row;
         }
     }
-    return of_counter;
+    return row_of_counter;
 }
 
-/* Two processes choose the same row for a new pace, so the one that loses finds it afterwards.
+/* Find a pace, or add it. Two processes that add the same pace choose the same row, so the one that
+ * loses the race finds it afterwards.
  * @return NULL: there is no table */
 static struct pace_row *find_or_add(const struct segment *segment, const struct pace_names *names) {
     struct pace_row *row = paces_find(segment, names);
@@ -92,21 +101,26 @@ static struct pace_row *find_or_add(const struct segment *segment, const struct 
         return row;
     }
 
-    uint64_t oldest = UINT64_MAX;
+    /* Choose the row that has been free for longest, or else the one that would be forgotten
+     * first. */
+    uint64_t earliest_until = UINT64_MAX;
     row = segment->paces;
     for (struct pace_row *other = row; other < segment->paces + PACES_MAX; other++) {
         const uint64_t until = load(&other->until);
-        if (until < oldest) {
-            oldest = until;
+        if (until < earliest_until) {
+            earliest_until = until;
             row = other;
         }
     }
+
+    /* Claim it. */
     const uint64_t until = clock_boot() + KEEP_MS;
     advance(&segment->header->paces_until, until, 0);
-    if (!replace(&row->until, oldest, until)) {
+    if (!replace(&row->until, earliest_until, until)) {
         return paces_find(segment, names);
     }
 
+    /* Remove what the former pace has left, and name the new one. */
     _Atomic uint64_t *const words[] = {&row->state,   &row->turn,    &row->paused,   &row->prepaid,
                                        &row->yield,   &row->refused, &row->messages, &row->refusals,
                                        &row->version, &row->peers};
@@ -114,6 +128,7 @@ static struct pace_row *find_or_add(const struct segment *segment, const struct 
         store(words[i], 0);
     }
     streams_free_of_pace(segment, (uint32_t)(row - segment->paces));
+
     store(&row->key, hash_text(names->name));
     store(&row->counter, hash_text(names->counter));
     atomic_copy_store(row->names, names, sizeof *names);
@@ -142,6 +157,7 @@ bool paces_read(const struct segment *segment, uint32_t index, struct pace_entry
                                .pause_ms = time_left(load(&row->paused), PACE_LONGEST_PAUSE_MS),
                                .messages = (uint32_t)load(&row->messages),
                                .refusals = (uint32_t)load(&row->refusals)};
+
     out->lacks_room = streams_were_full(segment);
     out->delays_mail = pace_has_gap(&out->pace) || load(&row->paused) != 0;
 
@@ -163,7 +179,8 @@ bool paces_next(const struct segment *segment, uint32_t *next, struct pace_entry
     return false;
 }
 
-/* With the time, it is also later than a version that only other hosts know. */
+/* Raise the version to at least the time of day in milliseconds. So it is also later than a version
+ * that only other hosts know. */
 static void raise_version(struct pace_row *row) {
     struct timespec now = {0};
     (void)timespec_get(&now, TIME_UTC);
@@ -173,26 +190,30 @@ static void raise_version(struct pace_row *row) {
 /* ---- turns ---- */
 
 static bool goes_before_connections(const struct pace_hold *hold, enum pace_use use) {
-    return use == PACE_MESSAGE || (hold->goes_first && load(&hold->row->messages) % 4 != 3);
+    return use == PACE_MESSAGE ||
+           (hold->goes_first && load(&hold->row->messages) % PRIORITY_CYCLE != PRIORITY_CYCLE - 1);
 }
 
 uint64_t paces_wait_ms(const struct pace_hold *hold, enum pace_use use) {
     const struct pace_row *row = hold->row;
-    const struct stream_state own = stream_read(hold->stream);
+    const struct stream_state stream = stream_read(hold->stream);
     const union state state = {load(&row->state)};
-    if (use == PACE_MESSAGE && own.prepaid > 0) {
+
+    if (use == PACE_MESSAGE && stream.prepaid > 0) {
         return 0;
     }
     if (!pace_has_gap(&state.pace)) {
-        return own.pause_ms;
+        return stream.pause_ms;
     }
 
+    /* A caller that does not go first has its turn a little later, so that it loses to one that
+     * does. */
     uint64_t turn = load(&row->turn);
     if (!goes_before_connections(hold, use)) {
         turn += hold->goes_first ? YIELD_MS : load(&row->yield);
     }
     const uint64_t turn_ms = time_left(turn, TURN_MAX_MS);
-    return MAX(turn_ms, own.pause_ms);
+    return MAX(turn_ms, stream.pause_ms);
 }
 
 void paces_note_waiter(const struct pace_hold *hold, enum pace_use use) {
@@ -201,30 +222,34 @@ void paces_note_waiter(const struct pace_hold *hold, enum pace_use use) {
     }
 }
 
-/* An event changes two words. Only the stream's is retried: if two streams race for the pace's, the
- * gap misses one step. */
+/* A turn changes the stream's word and the pace's word. Only the change of the stream's is retried.
+ * If two streams race for the pace's word, the gap misses one step. */
 void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
     struct pace_row *row = hold->row;
-    struct stream_state own = stream_read(hold->stream);
-    const bool was_paused = own.policy.is_paused;
+    struct stream_state stream = stream_read(hold->stream);
+    const bool was_paused = stream.policy.is_paused;
     store(&row->refused, 0);
-    while (use == PACE_MESSAGE && own.prepaid > 0) {
-        own.prepaid--;
-        if (stream_write(hold->stream, &own)) {
+
+    /* A message that its connection has paid for takes no turn. */
+    while (use == PACE_MESSAGE && stream.prepaid > 0) {
+        stream.prepaid--;
+        if (stream_write(hold->stream, &stream)) {
             return;
         }
-        own = stream_read(hold->stream);
+        stream = stream_read(hold->stream);
     }
 
-    union state before, after;
+    /* Take a turn. That of a connection also pays for its first message. */
+    union state before;
+    union state after;
     struct pace_step step;
     do {
-        own = stream_read(hold->stream);
+        stream = stream_read(hold->stream);
         after.word = before.word = load(&row->state);
-        step = pace_note_message(&after.pace, &own.policy);
-        own.pause_ms = MAX(own.pause_ms, step.pause_ms);
-        own.prepaid += use == PACE_CONNECTION && own.prepaid < STREAM_PREPAID_MAX;
-    } while (!stream_write(hold->stream, &own));
+        step = pace_note_message(&after.pace, &stream.policy);
+        stream.pause_ms = MAX(stream.pause_ms, step.pause_ms);
+        stream.prepaid += use == PACE_CONNECTION && stream.prepaid < STREAM_PREPAID_MAX;
+    } while (!stream_write(hold->stream, &stream));
     (void)replace(&row->state, before.word, after.word);
 
     advance(&row->turn, clock_boot(), step.turn_ms);
@@ -232,11 +257,14 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
     if (step.is_news) {
         raise_version(row);
     }
-    if (own.policy.is_paused) {
+
+    if (stream.policy.is_paused) {
         return; /* other hosts would take a probe for accepted mail */
     }
 
     advance(&row->messages, 0, 1);
+    /* Clear the note of a pause once all pauses are over, and a stream has recovered or the pace
+     * has let go. */
     if ((was_paused || pace_has_let_go(&after.pace)) && load(&row->paused) <= clock_boot()) {
         store(&row->paused, 0);
     }
@@ -244,7 +272,7 @@ void paces_take_turn(const struct pace_hold *hold, enum pace_use use) {
 
 /* ---- refusals ---- */
 
-/* A pace keeps its names, and gets the new reply. */
+/* Store the times that follow from a refusal, and its reply. The pace keeps its other names. */
 static void apply_refusal(const struct segment *segment, struct pace_row *row, const char *reply,
                           struct pace_step step) {
     const uint64_t now = clock_boot();
@@ -252,55 +280,65 @@ static void apply_refusal(const struct segment *segment, struct pace_row *row, c
         advance(&row->paused, now + step.pause_ms, 0);
     }
     advance(&row->turn, now + step.turn_ms, 0);
+
     advance(&row->until, now + step.pause_ms + KEEP_MS, 0);
     advance(&segment->header->paces_until, now + step.pause_ms + KEEP_MS, 0);
+
     atomic_copy_store(row->names + offsetof(struct pace_names, reply) / 8, reply,
                       CONF_REPLY_MAX + 1);
 }
 
 unsigned paces_note_refusal(const struct segment *segment, const struct pace_names *names,
-                            uint64_t stream, uint64_t connection, enum pace_refusal refusal) {
-    const uint64_t message = connection != 0 ? hash_pair(connection, stream) : 0;
+                            uint64_t stream_hash, uint64_t connection, enum pace_refusal refusal) {
+    /* A message counts only once, even if several of its recipients are refused. */
+    const uint64_t message_key = connection != 0 ? hash_pair(connection, stream_hash) : 0;
     struct pace_row *row = find_or_add(segment, names);
-    if (row == NULL || (message != 0 && load(&row->refused) == message)) {
-        return 0;
-    }
-    struct stream_row *held =
-        streams_find_or_add(segment, stream, (uint32_t)(row - segment->paces));
-    if (held == NULL) {
+    if (row == NULL || (message_key != 0 && load(&row->refused) == message_key)) {
         return 0;
     }
 
-    union state before, after;
-    struct stream_state own;
+    struct stream_row *stream_row =
+        streams_find_or_add(segment, stream_hash, (uint32_t)(row - segment->paces));
+    if (stream_row == NULL) {
+        return 0;
+    }
+
+    /* As in paces_take_turn(), only the change of the stream's word is retried. */
+    union state before;
+    union state after;
+    struct stream_state stream;
     struct pace_step step;
     do {
-        own = stream_read(held);
+        stream = stream_read(stream_row);
         after.word = before.word = load(&row->state);
-        if (own.policy.rounds.sent > 0) {
-            own.pause_ms = 0; /* that was the wait for this reply */
+
+        if (stream.policy.rounds.sent > 0) {
+            stream.pause_ms = 0; /* the stream was only waiting for this reply */
         }
         if (refusal == PACE_BOUNCE) {
-            pace_note_unused_turns(&own.policy, own.prepaid);
+            pace_note_unused_turns(&stream.policy, stream.prepaid);
         }
-        step = pace_note_refusal(&after.pace, &own.policy, refusal);
-        own.pause_ms = MAX(own.pause_ms, step.pause_ms);
+
+        step = pace_note_refusal(&after.pace, &stream.policy, refusal);
+        stream.pause_ms = MAX(stream.pause_ms, step.pause_ms);
         if (step.pause_ms > PACE_MOST_US / 1000) {
-            own.prepaid = 0;
+            stream.prepaid = 0;
         }
-    } while (!stream_write(held, &own));
+    } while (!stream_write(stream_row, &stream));
     (void)replace(&row->state, before.word, after.word);
 
-    stream_keep(segment, held, (uint32_t)own.pause_ms);
+    stream_keep(segment, stream_row, (uint32_t)stream.pause_ms);
     apply_refusal(segment, row, names->reply, step);
     atomic_copy_store(row->names + offsetof(struct pace_names, stream) / 8, names->stream,
                       sizeof names->stream);
-    store(&row->refused, message);
+
+    store(&row->refused, message_key);
     if (step.is_news) {
         advance(&row->refusals, 0, 1);
         raise_version(row);
     }
-    return MAX(pace_strikes_in_a_row(&own.policy.rounds),
+
+    return MAX(pace_strikes_in_a_row(&stream.policy.rounds),
                pace_strikes_in_a_row(&after.pace.rounds));
 }
 
@@ -326,7 +364,9 @@ void paces_merge(const struct segment *segment, const struct pace_news *news, ui
     (void)snprintf(names.counter, sizeof names.counter, "%s", news->counter);
     (void)snprintf(names.host, sizeof names.host, "%s", news->host);
     back_off_sanitize_reply(names.reply, news->reply);
-    /* A mere repetition adds no row, or hosts would remind each other of a pace for ever. */
+
+    /* News that only repeats a known pace adds no row. Otherwise hosts would remind each other of a
+     * pace for ever. */
     const bool is_current = news->refusals > 0 || news->pause_ms > 0;
     struct pace_row *row = is_current ? find_or_add(segment, &names) : paces_find(segment, &names);
     if (row == NULL) {
@@ -339,24 +379,28 @@ void paces_merge(const struct segment *segment, const struct pace_news *news, ui
         end_row(segment, row);
         return;
     }
+
     if (news->messages > 0) { /* only the bridge writes this word */
         store(&row->peers, load(&row->peers) | UINT64_C(1) << member % 64);
     }
 
-    union state before, after;
+    union state before;
+    union state after;
     uint32_t wait_ms = 0;
-    bool follows;
+    bool follows_peer;
     do {
         after.word = before.word = load(&row->state);
-        /* Refusals cross on their way, but none from before an operator's end counts. */
-        follows = is_newer || (news->refusals > 0 && before.pace.gap_us > 0);
+        /* Refusals of two hosts can cross on their way, so one with an older version counts, too.
+         * But it does not if an operator has ended the pace since. */
+        follows_peer = is_newer || (news->refusals > 0 && before.pace.gap_us > 0);
         pace_note_peer_messages(&after.pace, news->messages);
         after.pace.peers = (uint8_t)__builtin_popcountll(load(&row->peers));
-        if (follows) {
+        if (follows_peer) {
             wait_ms = pace_follow_peer(&after.pace, news);
         }
     } while (!replace(&row->state, before.word, after.word));
-    if (follows) {
+
+    if (follows_peer) {
         apply_refusal(segment, row, names.reply, (struct pace_step){.turn_ms = wait_ms});
     }
 }

@@ -46,11 +46,11 @@ void paces_note_waiter(const struct pace_hold *hold, enum pace_use use);
 void paces_take_turn(const struct pace_hold *hold, enum pace_use use);
 
 /** Note a refusal. In a full table, a new pace replaces the one that would be forgotten first.
- * @param stream      the hash of its names
- * @param connection  tells connections apart, so that a message counts once; 0: unknown
+ * @param stream_hash  the hash of its names
+ * @param connection   tells connections apart, so that a message counts once; 0: unknown
  * @return pace_strikes_in_a_row() of the stream or of the pace, whichever is more */
 unsigned paces_note_refusal(const struct segment *segment, const struct pace_names *names,
-                            uint64_t stream, uint64_t connection, enum pace_refusal refusal);
+                            uint64_t stream_hash, uint64_t connection, enum pace_refusal refusal);
 
 /** A copy of a row. */
 struct pace_entry {

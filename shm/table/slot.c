@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Acquire and release one slot, and finish these operations for an owner that has died in them.
+ * slot.h has the numbered rules that comments in this file refer to. */
 #include "shm/table/slot.h"
 
 #include "shm/table/counter.h"
@@ -14,15 +16,16 @@
  * - ack: set (acq_rel) before its proof is replaced (release). A thread that reads, with acquire,
  *   that the proof is gone sees the ack.
  * - cap: stored with release before slot_invalidate_acquires(). An acquire reads the word
- *   (acquire), then the cap. If it read the word from before the touch, its CAS fails. Otherwise it
+ *   (acquire), then the cap. If it read the word from before that call, its CAS fails. Otherwise it
  *   sees the new cap.
  * - the CAS of an acquire is seq_cst because the limits generation is read after it (caps.h). That
  *   of a release is seq_cst because a waiter's flag is read after it (wait.h).
  * - a slot's word: HELD is stored with release after the CAS. Other processes read it only for
  *   recovery, after the kernel has reported the death of its writer, which orders everything. */
 
+/* Rule 1: announce an operation before it changes a counter's word. @return its seq */
 static uint32_t announce_operation(struct owner *self, uint32_t slot, enum announce_what what) {
-    /* relaxed: only this thread changes seq; helpers change only ack */
+    /* relaxed: only this thread changes seq, and other threads change only ack */
     uint64_t last = atomic_load_explicit(&self->announce, memory_order_relaxed);
     uint32_t seq = (announced_operation_seq(last) + 1) & SEQ_MAX;
     atomic_store_explicit(&self->announce, pack_announced_operation(seq, slot, what),
@@ -43,25 +46,29 @@ static void acknowledge_operation(const struct segment *segment, uint64_t tag) {
     if (other == NULL) {
         return; /* no owner, or damaged */
     }
+
     uint64_t announce = atomic_load_explicit(&other->announce, memory_order_acquire);
     if (announced_operation_seq(announce) == counter_word_seq(tag) &&
         announced_operation_type(announce) != ANNOUNCE_IDLE && !(announce & ANNOUNCE_ACK)) {
-        /* If this fails, another helper has set it, or the owner has started another operation. */
+        /* If this fails, another thread has set it, or the owner has started another operation. */
         atomic_compare_exchange_strong_explicit(&other->announce, &announce,
                                                 announce | ANNOUNCE_ACK, memory_order_acq_rel,
                                                 memory_order_relaxed);
     }
 }
 
+/* Return the place where `self` keeps its proof for the owner that this word names. */
 static struct proof *recovery_proof_entry_for(struct owner *self, uint64_t word) {
     return &self->proof[counter_word_owner(word) % PROOFS];
 }
 
-/* Replace a proof of another owner or counter. It names its counter only while that is certain, so
- * that recovery after a death in here does not rely on it. */
+/* Replace a proof of another owner or counter. Rule 1: first set ack for the owner of the old
+ * proof. The proof names a counter only while that is certain, so that recovery after a death in
+ * this function does not rely on a wrong one. */
 COLD static void replace_recovery_proof(const struct segment *segment, struct proof *proof,
                                         uint64_t word, uint32_t index) {
     acknowledge_operation(segment, atomic_load_explicit(&proof->tag, memory_order_relaxed));
+
     atomic_store_explicit(&proof->counter, NONE, memory_order_relaxed);
     /* release, in this order: a thread that sees that the old proof is gone also sees the ack */
     atomic_store_explicit(&proof->tag, counter_word_tag(word), memory_order_release);
@@ -76,7 +83,9 @@ static inline void save_recovery_proof(const struct segment *segment, uint32_t m
     if (other == me || other == OWNER_NOBODY) { /* no proof is needed */
         return;
     }
+
     struct proof *proof = recovery_proof_entry_for(&segment->owners[me], word);
+    /* If the proof is of the same owner and counter, the later tag simply replaces it. */
     if (UNLIKELY(atomic_load_explicit(&proof->counter, memory_order_relaxed) != index + 1 ||
                  counter_word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) !=
                      other)) {
@@ -93,26 +102,31 @@ static inline struct counter *counter_of_slot(const struct segment *segment,
     return counter_at(segment, atomic_load_explicit(&slot->counter, memory_order_relaxed));
 }
 
-/* Why an acquire fails: the count has reached the cap, or the counter was evicted, whose count is
- * above any cap. */
+/* Return why an acquire fails. Either the count has reached the cap, or the counter was evicted,
+ * which makes its count higher than any cap. */
 static int result_code_of_refusal(uint64_t word) {
     return counter_word_count(word) == COUNT_EVICTED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
 }
 
-/* Is there a free slot above `count`? *cover: why. */
+/* Return whether another slot can be acquired while `count` are in use.
+ * @param cover  set to the reason */
 static inline bool share_has_free_slot(const struct segment *segment, const struct counter *counter,
-                                       uint64_t cap, uint32_t count, uint64_t known,
+                                       uint64_t cap, uint32_t count, uint64_t recent_time,
                                        enum slot_cover *cover) {
     if (count >= counter_apply_ceiling(counter, cap, COUNT_MAX)) {
         return false;
     }
+
     /* acquire: shares that were stored before the session was extended are visible */
-    uint64_t end = atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
-    if (LIKELY(count < cap_unlent_reserve(cap) && (end != 0 || !cap_is_cluster_wide(cap)))) {
+    uint64_t session_end =
+        atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
+    if (LIKELY(count < cap_unlent_reserve(cap) &&
+               (session_end != 0 || !cap_is_cluster_wide(cap)))) {
         *cover = COVER_RESERVE;
-    } else if (count < cap_share(cap) && end > known) {
+    } else if (count < cap_share(cap) && session_end > recent_time) {
         *cover = COVER_LENT;
-    } else if (end <= known && count < segment_share_without_session(segment, cap, known)) {
+    } else if (session_end <= recent_time &&
+               count < segment_share_without_session(segment, cap, recent_time)) {
         *cover = COVER_REGAINED;
     } else {
         *cover = COVER_NOTHING;
@@ -122,25 +136,28 @@ static inline bool share_has_free_slot(const struct segment *segment, const stru
 }
 
 bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t generation,
-                       uint64_t known) {
+                       uint64_t recent_time) {
     const struct counter *counter = &segment->counters[index];
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
+
     enum slot_cover cover;
     return result_code_of_refusal(word) != SLOTSHARE_FULL ||
            atomic_load_explicit(&counter->generation, memory_order_acquire) != generation ||
            share_has_free_slot(segment, counter, cap,
                                counter_word_count(word) + counter_carried_over_connections(counter),
-                               known, &cover);
+                               recent_time, &cover);
 }
 
 int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
-                     uint32_t generation, uint32_t slot, uint64_t known,
+                     uint32_t generation, uint32_t slot, uint64_t recent_time,
                      struct acquire_result *out) {
     struct counter *counter = &segment->counters[index];
     struct owner *self = &segment->owners[me];
     struct slot *record = &segment->slots[slot];
-    for (;;) { /* if the word has changed, another thread has made progress: lock-free */
+
+    /* Each retry means that another thread has changed the word, so the loop is lock-free. */
+    for (;;) {
         uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
         /* The generation is read after the word. If it is the one whose name was compared, and the
          * CAS below finds the word unchanged, the entry was not evicted in between. */
@@ -148,21 +165,26 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
                      generation)) {
             return SLOTSHARE_ESTALE;
         }
+
         uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
         uint32_t count = counter_word_count(word);
         if (!share_has_free_slot(segment, counter, cap,
-                                 count + counter_carried_over_connections(counter), known,
+                                 count + counter_carried_over_connections(counter), recent_time,
                                  &out->cover)) {
             return result_code_of_refusal(word);
         }
+
+        /* Rule 1: save the tag that is about to be overwritten, and announce the operation. */
         save_recovery_proof(segment, me, word, index);
         atomic_store_explicit(&record->counter, index, memory_order_relaxed);
         uint32_t seq = announce_operation(self, slot, ANNOUNCE_ACQUIRE);
         uint64_t held = pack_slot_word(me, seq, SLOT_HELD);
         out->before = word;
+
         if (LIKELY(atomic_compare_exchange_strong_explicit(
                 &counter->word, &word, pack_counter_word(count + 1, me, seq), memory_order_seq_cst,
                 memory_order_relaxed))) {
+            /* Rule 2: mark the slot as held, and only then end the announcement. */
             atomic_store_explicit(&record->word, held, memory_order_release);
             mark_operation_finished(self, seq);
             out->tag = held;
@@ -174,18 +196,21 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
 
 int slot_find_all_of_connection(const struct segment *segment, slotshare_slot slot,
                                 uint32_t record[SLOTSHARE_COUNTERS_MAX]) {
-    bool whole = slot_is_held(segment, slot);
+    bool links_are_valid = slot_is_held(segment, slot);
+
     record[0] = (uint32_t)slot.record;
-    for (uint32_t i = 0; whole && i < slot_linked_count(slot.tag); i++) {
+    for (uint32_t i = 0; links_are_valid && i < slot_linked_count(slot.tag); i++) {
         /* relaxed: stored before the word */
         record[i + 1] =
             atomic_load_explicit(&segment->slots[record[i]].link, memory_order_relaxed) - 1;
-        whole = record[i + 1] < slot_count(segment);
+        links_are_valid = record[i + 1] < slot_count(segment);
     }
-    /* acquire: if the slot was released meanwhile, the links can be those of another one */
+
+    /* Check the slot again. If it was released meanwhile, the links can be those of another
+     * connection. acquire: the links are read before that check. */
     atomic_thread_fence(memory_order_acquire);
     return !slot_is_held(segment, slot) ? SLOTSHARE_ESTALE
-           : whole                      ? SLOTSHARE_OK
+           : links_are_valid            ? SLOTSHARE_OK
                                         : SLOTSHARE_EDAMAGED;
 }
 
@@ -197,6 +222,9 @@ static int finish_release(const struct segment *segment, uint32_t me, uint32_t s
     int result = SLOTSHARE_EDAMAGED;
     uint64_t word =
         counter != NULL ? atomic_load_explicit(&counter->word, memory_order_acquire) : 0;
+
+    /* A count of 0, or of an evicted counter, cannot include this slot, so the segment is
+     * damaged. */
     while (result != SLOTSHARE_OK && counter_word_count(word) != 0 &&
            counter_word_count(word) != COUNT_EVICTED) {
         save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
@@ -206,6 +234,7 @@ static int finish_release(const struct segment *segment, uint32_t me, uint32_t s
             result = SLOTSHARE_OK;
         }
     }
+
     atomic_store_explicit(&record->word, pack_slot_word(me, seq, SLOT_FREE), memory_order_release);
     mark_operation_finished(&segment->owners[me], seq);
     return result;
@@ -218,6 +247,8 @@ int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint
         atomic_load_explicit(&record->word, memory_order_acquire) != tag) {
         return SLOTSHARE_ESTALE;
     }
+
+    /* Rule 3: claim the slot first, so that only one of two threads that release it goes on. */
     uint32_t seq = announce_operation(&segment->owners[me], slot, ANNOUNCE_RELEASE);
     /* acq_rel: the winner sees the counter's index, which the acquire stored before HELD. Recovery
      * sees the announcement that this word names. */
@@ -227,14 +258,17 @@ int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint
         mark_operation_finished(&segment->owners[me], seq);
         return SLOTSHARE_ESTALE;
     }
+
     return finish_release(segment, me, seq, record, counter);
 }
 
 uint64_t slot_compare_and_swap_count(const struct segment *segment, uint32_t me,
                                      struct counter *counter, uint64_t word, uint32_t count) {
-    /* Nothing to recover: an IDLE announcement, only a fresh tag. */
+    /* There is nothing to recover here, so the announcement is IDLE. It only provides a fresh
+     * tag. */
     uint32_t seq = announce_operation(&segment->owners[me], 0, ANNOUNCE_IDLE);
     save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
+
     const uint64_t after = pack_counter_word(count, me, seq);
     return atomic_compare_exchange_strong_explicit(&counter->word, &word, after,
                                                    memory_order_seq_cst, memory_order_relaxed)
@@ -261,6 +295,7 @@ static bool has_recovery_proof(const struct segment *segment, uint32_t victim, u
             return true;
         }
     }
+
     return atomic_load_explicit(&segment->owners[victim].announce, memory_order_acquire) &
            ANNOUNCE_ACK;
 }
@@ -275,11 +310,14 @@ static bool operation_took_effect(const struct segment *segment, uint32_t victim
     return has_recovery_proof(segment, victim, seq);
 }
 
+/* Finish an acquire. If it has raised the count, the slot becomes HELD, and otherwise it stays
+ * free. */
 static void recover_acquire(const struct segment *segment, uint32_t victim, uint32_t seq,
                             struct slot *record) {
     struct owner *self = &segment->owners[victim];
     uint64_t held = pack_slot_word(victim, seq, SLOT_HELD);
     struct counter *counter = counter_of_slot(segment, record);
+
     if (atomic_load_explicit(&record->word, memory_order_acquire) != held && counter != NULL &&
         operation_took_effect(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, held, memory_order_release);
@@ -287,18 +325,22 @@ static void recover_acquire(const struct segment *segment, uint32_t victim, uint
     mark_operation_finished(self, seq);
 }
 
+/* Finish a release that has claimed its slot, so that the count is lowered exactly once. */
 static void recover_release(const struct segment *segment, uint32_t victim, uint32_t seq,
                             uint32_t slot, struct slot *record) {
     struct owner *self = &segment->owners[victim];
     uint64_t word = atomic_load_explicit(&record->word, memory_order_acquire);
     struct counter *counter = counter_of_slot(segment, record);
+
     if (slot_state(word) != SLOT_RELEASING || slot_owner(word) != victim) {
-        mark_operation_finished(self, seq); /* it had not begun, or was complete */
+        mark_operation_finished(self, seq); /* the release had not begun, or was complete */
         return;
     }
-    /* RELEASING under an older seq: an earlier recovery found that operation not done, announced
-     * the next one, and died before it could write that into the slot. So the announced one is not
-     * done either. */
+
+    /* If the count was lowered, only the slot remains to be freed.
+     * The slot can be RELEASING under an older seq. Then an earlier recovery has found that
+     * operation not done, has announced the next one, and has died before it could write that into
+     * the slot. So the announced operation is not done either. */
     if (slot_seq(word) == seq && counter != NULL &&
         operation_took_effect(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, pack_slot_word(victim, seq, SLOT_FREE),
@@ -306,10 +348,12 @@ static void recover_release(const struct segment *segment, uint32_t victim, uint
         mark_operation_finished(self, seq);
         return;
     }
-    uint32_t next = announce_operation(self, slot, ANNOUNCE_RELEASE);
-    atomic_store_explicit(&record->word, pack_slot_word(victim, next, SLOT_RELEASING),
+
+    /* Rule 5: repeat the release as the victim, with its next seq. */
+    uint32_t next_seq = announce_operation(self, slot, ANNOUNCE_RELEASE);
+    atomic_store_explicit(&record->word, pack_slot_word(victim, next_seq, SLOT_RELEASING),
                           memory_order_release);
-    (void)finish_release(segment, victim, next, record, &counter);
+    (void)finish_release(segment, victim, next_seq, record, &counter);
 }
 
 void slot_recover(const struct segment *segment, uint32_t victim) {
@@ -317,12 +361,14 @@ void slot_recover(const struct segment *segment, uint32_t victim) {
     if (self == NULL) {
         return;
     }
+
     uint64_t announce = atomic_load_explicit(&self->announce, memory_order_acquire);
     uint32_t seq = announced_operation_seq(announce);
     struct slot *record = slot_at(segment, announced_operation_slot(announce));
     if (announced_operation_type(announce) == ANNOUNCE_IDLE) {
         return;
     }
+
     if (record == NULL) {
         mark_operation_finished(self, seq); /* damaged */
     } else if (announced_operation_type(announce) == ANNOUNCE_ACQUIRE) {

@@ -39,9 +39,7 @@
 /** Why an acquire was allowed. */
 enum slot_cover {
     COVER_RESERVE = 0,
-    COVER_LENT,     /* valid only in a session: check the clock after the acquire, see
-                     * slot_try_acquire()
-                     */
+    COVER_LENT,     /* valid only in a session: check the clock after the acquire */
     COVER_REGAINED, /* valid only without a session, when the reserve is whole again: check again */
     COVER_NOTHING,  /* above the limit, which is only observed */
 };
@@ -61,27 +59,27 @@ struct acquire_result {
  * above the reserve is valid only while this host has a session, and one above the share only long
  * after the session (segment_share_without_session()). The caller must check the clock after the
  * acquire, and undo it (slot_release()) if this condition is not met. A check before the acquire is
- * not enough, because the thread can sleep between the two. But if `known` is after the end of the
- * session, the acquire is refused at once, so that an expired share does not change the count each
- * time.
+ * not enough, because the thread can sleep between the two. But if `recent_time` is after the end
+ * of the session, the acquire is refused at once, so that an expired share does not change the
+ * count each time.
  *
  * If the limit is only observed, the acquire succeeds in any case, with COVER_NOTHING. Records and
  * recovery do not depend on that.
  *
- * @param me          the caller's owner record; no other thread uses it at the same time
- * @param index       of the counter, in range
- * @param generation  of the counter when its name was compared
- * @param known       a CLOCK_BOOTTIME in ms that has passed
+ * @param me           the caller's owner record; no other thread uses it at the same time
+ * @param index        of the counter, in range
+ * @param generation   of the counter when its name was compared
+ * @param recent_time  a CLOCK_BOOTTIME in ms that has passed
  * @return SLOTSHARE_OK: *out is set; SLOTSHARE_FULL; SLOTSHARE_ESTALE: the counter was evicted.
  */
 int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
-                     uint32_t generation, uint32_t slot, uint64_t known,
+                     uint32_t generation, uint32_t slot, uint64_t recent_time,
                      struct acquire_result *out);
 
 /** Return whether slot_try_acquire() would succeed now, or fail for another reason than
  * SLOTSHARE_FULL. Changes nothing. */
 bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t generation,
-                       uint64_t known);
+                       uint64_t recent_time);
 
 /** Return whether the acquire that returned the slot still holds it. */
 static inline bool slot_is_held(const struct segment *segment, slotshare_slot slot) {

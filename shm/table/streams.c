@@ -1,28 +1,48 @@
 /* SPDX-License-Identifier: MIT */
+/* The set-associative table of the streams that paces hold (streams.h). A row is two words: a key,
+ * which also says how long the row is in use, and the packed state of the stream. */
 #include "shm/table/streams.h"
 
-enum { ROW_FORMAT = 1, TAG_BITS = 29, MINUTE_MS = 60000, KEEP_MINUTES = 11, TIME_BITS = 36 };
+enum {
+    ROW_FORMAT = 1,
+    TAG_BITS = 29,  /* of the hash of a stream's names, in its key */
+    TIME_BITS = 36, /* of the time when a pause ends */
+    MINUTE_MS = 60000,
+    MINUTE_MASK = 0xffffff, /* key.until has 24 bits */
+    KEEP_MINUTES = 11,      /* at least ten, because the present minute has begun already */
+};
 #define TAG_MASK ((UINT64_C(1) << TAG_BITS) - 1)
 #define TIME_MASK ((UINT64_C(1) << TIME_BITS) - 1)
+#define ROUNDS_MASK 31U  /* each number of struct pace_rounds has five bits */
+#define PREPAID_MASK 15U /* and `prepaid` has four */
 
 union key {
     uint64_t word;
     struct {
-        uint64_t format : 3, tag : TAG_BITS;
-        uint64_t pace : 8, until : 24; /* until: the minute in which the row is free */
+        uint64_t format : 3;
+        uint64_t tag : TAG_BITS;
+        uint64_t pace : 8;   /* the index of the row of its pace */
+        uint64_t until : 24; /* the minute in which the row becomes free */
     };
 };
 
+/* The stored form of struct stream_state. */
 union state {
     uint64_t word;
     struct {
         uint64_t resumes : TIME_BITS; /* the last bits of the time when its pause ends */
-        uint64_t owed : 8, strikes : 5, sent : 5, unrefused : 5, is_paused : 1, prepaid : 4;
+        uint64_t owed : 8;
+        uint64_t strikes : 5;
+        uint64_t sent : 5;
+        uint64_t unrefused : 5;
+        uint64_t is_paused : 1;
+        uint64_t prepaid : 4;
     };
 };
 _Static_assert(sizeof(union key) == 8 && sizeof(union state) == 8, "each is one word");
 
-/* relaxed, in this whole file unless it says otherwise: no word depends on another */
+/* Accesses in this file are relaxed unless they say otherwise, because no word depends on
+ * another. */
 static union key load_key(const struct stream_row *row) {
     return (union key){atomic_load_explicit(&row->key, memory_order_relaxed)};
 }
@@ -37,8 +57,9 @@ static bool is_in_use(union key key) {
     return key.format == ROW_FORMAT && key.until > clock_boot() / MINUTE_MS;
 }
 
-static union key kept_after(union key key, uint32_t pause_ms) {
-    key.until = ((clock_boot() + pause_ms) / MINUTE_MS + KEEP_MINUTES) & 0xffffff;
+/* Return the key with its time extended to KEEP_MINUTES after a pause that begins now. */
+static union key extend_key(union key key, uint32_t pause_ms) {
+    key.until = ((clock_boot() + pause_ms) / MINUTE_MS + KEEP_MINUTES) & MINUTE_MASK;
     return key;
 }
 
@@ -47,6 +68,7 @@ static void free_row(struct stream_row *row) {
     atomic_store_explicit(&row->key, 0, memory_order_relaxed);
 }
 
+/* Return the first of the STREAM_WAYS rows in which a stream with this hash can be. */
 static struct stream_row *set_of(const struct segment *segment, uint64_t hash) {
     return &segment->streams->row[hash % (STREAMS_MAX / STREAM_WAYS) * STREAM_WAYS];
 }
@@ -63,15 +85,16 @@ struct stream_row *streams_find(const struct segment *segment, uint64_t hash, ui
     return NULL;
 }
 
-/* Two processes choose the same row for a new stream, so the one that loses finds it afterwards. */
+/* Two processes that add the same stream choose the same row, so the one that loses the race finds
+ * it afterwards. */
 struct stream_row *streams_find_or_add(const struct segment *segment, uint64_t hash,
                                        uint32_t pace) {
-    struct stream_row *const known = streams_find(segment, hash, pace);
-    if (known != NULL) {
-        return known;
+    struct stream_row *const existing = streams_find(segment, hash, pace);
+    if (existing != NULL) {
+        return existing;
     }
 
-    const union key own = {
+    const union key new_key = {
         .format = ROW_FORMAT, .tag = hash >> 32 & TAG_MASK, .pace = (uint8_t)pace};
     struct stream_row *const set = set_of(segment, hash);
     for (struct stream_row *row = set; row < set + STREAM_WAYS; row++) {
@@ -79,7 +102,7 @@ struct stream_row *streams_find_or_add(const struct segment *segment, uint64_t h
         if (is_in_use(key)) {
             continue;
         }
-        if (!replace(&row->key, key.word, kept_after(own, 0).word)) {
+        if (!replace(&row->key, key.word, extend_key(new_key, 0).word)) {
             return streams_find(segment, hash, pace);
         }
 
@@ -93,10 +116,12 @@ struct stream_row *streams_find_or_add(const struct segment *segment, uint64_t h
     return NULL;
 }
 
-/* A time that no pause can reach has passed, or is damage. */
+/* Only the last bits of a pause's end are stored. If that end seems further away than the longest
+ * pause, it has passed, or the row is damaged. */
 struct stream_state stream_read(const struct stream_row *row) {
     const union state state = {atomic_load_explicit(&row->state, memory_order_relaxed)};
     const uint64_t left_ms = ((uint64_t)state.resumes - clock_boot()) & TIME_MASK;
+
     return (struct stream_state){
         .policy = {.owed = state.owed,
                    .rounds = {state.strikes, state.sent, state.unrefused},
@@ -110,11 +135,11 @@ bool stream_write(struct stream_row *row, const struct stream_state *state) {
     const struct pace_stream *policy = &state->policy;
     const union state packed = {.resumes = (clock_boot() + state->pause_ms) & TIME_MASK,
                                 .owed = policy->owed,
-                                .strikes = policy->rounds.strikes & 31U,
-                                .sent = policy->rounds.sent & 31U,
-                                .unrefused = policy->rounds.unrefused & 31U,
+                                .strikes = policy->rounds.strikes & ROUNDS_MASK,
+                                .sent = policy->rounds.sent & ROUNDS_MASK,
+                                .unrefused = policy->rounds.unrefused & ROUNDS_MASK,
                                 .is_paused = policy->is_paused,
-                                .prepaid = state->prepaid & 15U};
+                                .prepaid = state->prepaid & PREPAID_MASK};
     if (!replace(&row->state, state->word, packed.word)) {
         return false;
     }
@@ -125,19 +150,21 @@ bool stream_write(struct stream_row *row, const struct stream_state *state) {
     return true;
 }
 
+/* Return the minute in which the last row becomes free. */
 static uint64_t last_minute(const struct segment *segment) {
     return atomic_load_explicit(&segment->streams->until, memory_order_relaxed);
 }
 
 void stream_keep(const struct segment *segment, struct stream_row *row, uint32_t pause_ms) {
-    const union key key = load_key(row), kept = kept_after(key, pause_ms);
+    const union key key = load_key(row);
+    const union key extended = extend_key(key, pause_ms);
     if (is_in_use(key)) {
-        (void)replace(&row->key, key.word, kept.word);
+        (void)replace(&row->key, key.word, extended.word);
     }
 
     const uint64_t last = last_minute(segment);
-    if (kept.until > last) {
-        (void)replace(&segment->streams->until, last, kept.until);
+    if (extended.until > last) {
+        (void)replace(&segment->streams->until, last, extended.until);
     }
 }
 
@@ -164,6 +191,6 @@ void streams_free_of_pace(const struct segment *segment, uint32_t pace) {
 }
 
 bool streams_were_full(const struct segment *segment) {
-    const uint64_t at = atomic_load_explicit(&segment->streams->full_at, memory_order_relaxed);
-    return at != 0 && clock_boot() - at < MINUTE_MS;
+    const uint64_t full_at = atomic_load_explicit(&segment->streams->full_at, memory_order_relaxed);
+    return full_at != 0 && clock_boot() - full_at < MINUTE_MS;
 }
