@@ -1,89 +1,147 @@
 /* SPDX-License-Identifier: MIT */
+/* The note with which priority callers keep the free slots of a counter for themselves
+ * (priority.h). Pure functions compute its next state, and loops of compare-and-swap store it. */
 #include "shm/wait/priority.h"
 
 #include "conf/ruleset/ruleset.h"
 #include "shm/table/counter.h"
 #include "shm/wait/fairness.h"
 
-/* counter.first: {when it was renewed:12, priority callers served in a row:2, OTHERS:1, WAITS:1,
- * priority_last_served_binding():16} */
+/* counter.first: {when it was renewed:12, priority callers served in a row:2, ORDINARY_WAITS:1,
+ * PRIORITY_WAITS:1, priority_last_served_binding():16} */
 enum {
-    WAITS = FAIRNESS_BINDINGS, /* a priority caller wants a slot */
-    OTHERS = 2 * WAITS,        /* another caller was refused since the last one was served */
-    IN_A_ROW = 4 * WAITS,
-    ROW_FULL = 3 * IN_A_ROW,
+    PRIORITY_WAITS = FAIRNESS_BINDINGS,  /* a priority caller wants a slot */
+    ORDINARY_WAITS = 2 * PRIORITY_WAITS, /* an ordinary one was refused since the last was served */
+    STREAK_UNIT = 4 * PRIORITY_WAITS,    /* one priority caller served in a row */
+    STREAK_FULL = 3 * STREAK_UNIT,       /* the next slot is for an ordinary caller */
     TIME_SHIFT = 20,
-    TIME_MS = 16, /* so the time repeats after 65 s. An old word is cleared when it is seen */
-    WANTED_MS = 1000,
+    TIME_UNIT_MS = 16, /* so the time repeats after 65 s. An old word is cleared when it is seen */
+    WANTED_MS = 1000,  /* how long a refused priority caller counts as waiting */
 };
-_Static_assert(4 * IN_A_ROW == 1 << TIME_SHIFT, "the fields have no gaps");
+_Static_assert(4 * STREAK_UNIT == 1 << TIME_SHIFT, "the fields have no gaps");
 
 static uint32_t stamp_with_current_time(uint32_t word) {
-    return (uint32_t)(clock_coarse() / TIME_MS) << TIME_SHIFT | word % (1u << TIME_SHIFT);
+    return (uint32_t)(clock_coarse() / TIME_UNIT_MS) << TIME_SHIFT | word % (1u << TIME_SHIFT);
 }
 
 static uint32_t priority_state_age_ms(uint32_t word) {
-    return ((stamp_with_current_time(word) - word) >> TIME_SHIFT) * TIME_MS;
+    return ((stamp_with_current_time(word) - word) >> TIME_SHIFT) * TIME_UNIT_MS;
 }
 
 static bool is_turn_of_ordinary_callers(uint32_t word) {
-    return (word & ROW_FULL) == ROW_FULL;
+    return (word & STREAK_FULL) == STREAK_FULL;
 }
 
 bool priority_lists_binding(const struct segment *segment, uint32_t index, const char *binding) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     const struct ruleset rules = segment_rules(segment, NULL);
-    return *binding != '\0' && ruleset_has_priority(&rules) &&
-           counter_name(segment, index, name) > 0 &&
+    if (*binding == '\0' || !ruleset_has_priority(&rules)) {
+        return false;
+    }
+
+    return counter_name(segment, index, name) > 0 &&
            ruleset_binding_has_priority(&rules, name, binding);
 }
 
 enum priority_turn priority_whose_turn(const struct counter *counter) {
     const uint32_t word = priority_load_state(counter);
-    return !(word & WAITS) || priority_state_age_ms(word) >= PRIORITY_MS ? PRIORITY_ANYBODY
-           : is_turn_of_ordinary_callers(word)                           ? PRIORITY_OTHERS
-                                                                         : PRIORITY_LISTED;
+    if (!(word & PRIORITY_WAITS) || priority_state_age_ms(word) >= PRIORITY_MS) {
+        return PRIORITY_ANYBODY;
+    }
+    return is_turn_of_ordinary_callers(word) ? PRIORITY_OTHERS : PRIORITY_LISTED;
 }
 
 bool priority_caller_is_waiting(const struct counter *counter) {
     const uint32_t word = priority_load_state(counter);
-    return word & WAITS && priority_state_age_ms(word) < WANTED_MS;
+    return word & PRIORITY_WAITS && priority_state_age_ms(word) < WANTED_MS;
 }
 
-/* The callers that have the turn renew it. If they do not, they are gone. */
-static uint32_t priority_state_after_refusal(uint32_t word, bool listed) {
-    const bool over = priority_state_age_ms(word) >= PRIORITY_MS;
-    if (listed) {
-        word &=
-            is_turn_of_ordinary_callers(word) && over ? ~(uint32_t)(ROW_FULL | OTHERS) : UINT32_MAX;
-        return is_turn_of_ordinary_callers(word) ? word | WAITS
-                                                 : stamp_with_current_time(word | WAITS);
+/* ---- the next state ---- */
+
+/* Only the callers that have the turn renew the lease. So if it has lapsed, they are gone.
+ * @param has_lapsed  the lease is older than PRIORITY_MS */
+static uint32_t state_after_priority_refusal(uint32_t word, bool has_lapsed) {
+    uint32_t kept_bits = UINT32_MAX;
+    if (is_turn_of_ordinary_callers(word) && has_lapsed) {
+        kept_bits = ~(uint32_t)(STREAK_FULL | ORDINARY_WAITS);
     }
-    word &= priority_state_age_ms(word) >= WANTED_MS ? ~(uint32_t)WAITS : UINT32_MAX;
-    return word == 0                           ? 0
-           : is_turn_of_ordinary_callers(word) ? stamp_with_current_time(word)
-                                               : word | OTHERS;
+    word &= kept_bits;
+
+    if (is_turn_of_ordinary_callers(word)) {
+        return word | PRIORITY_WAITS;
+    }
+    return stamp_with_current_time(word | PRIORITY_WAITS);
+}
+
+static uint32_t state_after_ordinary_refusal(uint32_t word) {
+    const bool priority_caller_is_gone = priority_state_age_ms(word) >= WANTED_MS;
+    const uint32_t kept_bits = priority_caller_is_gone ? ~(uint32_t)PRIORITY_WAITS : UINT32_MAX;
+    word &= kept_bits;
+    if (word == 0) {
+        return 0;
+    }
+
+    if (is_turn_of_ordinary_callers(word)) {
+        return stamp_with_current_time(word);
+    }
+    return word | ORDINARY_WAITS;
+}
+
+static uint32_t priority_state_after_refusal(uint32_t word, bool listed) {
+    const bool has_lapsed = priority_state_age_ms(word) >= PRIORITY_MS;
+    if (listed) {
+        return state_after_priority_refusal(word, has_lapsed);
+    }
+    return state_after_ordinary_refusal(word);
+}
+
+/* The streak grows only while an ordinary caller waits. */
+static uint32_t state_after_priority_acquire(uint32_t word, bool more_are_waiting) {
+    word &= ~(uint32_t)PRIORITY_WAITS;
+    if (more_are_waiting) {
+        word |= PRIORITY_WAITS;
+    }
+    if (word & ORDINARY_WAITS && !is_turn_of_ordinary_callers(word)) {
+        word += STREAK_UNIT;
+    }
+
+    if (!(word & (PRIORITY_WAITS | ORDINARY_WAITS))) {
+        return 0;
+    }
+    return stamp_with_current_time(word);
+}
+
+/* An ordinary caller that is served ends the streak. */
+static uint32_t state_after_ordinary_acquire(uint32_t word) {
+    if (!(word & PRIORITY_WAITS) || priority_state_age_ms(word) >= WANTED_MS) {
+        return 0;
+    }
+
+    const uint32_t without_streak = word & ~(uint32_t)(STREAK_FULL | ORDINARY_WAITS);
+    if (is_turn_of_ordinary_callers(word)) {
+        return stamp_with_current_time(without_streak);
+    }
+    return without_streak;
 }
 
 static uint32_t priority_state_after_acquire(uint32_t word, bool listed, bool more) {
     if (listed) {
-        word = (word & ~(uint32_t)WAITS) | (more ? WAITS : 0);
-        word += word & OTHERS && !is_turn_of_ordinary_callers(word) ? IN_A_ROW : 0;
-        return word & (WAITS | OTHERS) ? stamp_with_current_time(word) : 0;
+        return state_after_priority_acquire(word, more);
     }
-    const uint32_t rest = word & ~(uint32_t)(ROW_FULL | OTHERS);
-    return !(word & WAITS) || priority_state_age_ms(word) >= WANTED_MS ? 0
-           : is_turn_of_ordinary_callers(word) ? stamp_with_current_time(rest)
-                                               : rest;
+    return state_after_ordinary_acquire(word);
 }
 
-/* Replace a word. @return false: it has changed, and *word is the new one */
+/* ---- storing it ---- */
+
+/* Replace the state, unless it is `next` already.
+ * @return false: it has changed meanwhile, and *word is the new state */
 static bool swap_priority_state(struct counter *counter, uint32_t *word, uint32_t next) {
     return next == *word ||
            atomic_compare_exchange_weak_explicit(&counter->first, word, next, memory_order_relaxed,
                                                  memory_order_relaxed);
 }
 
+/* An ordinary caller leaves a state of 0 alone, so that acquires stay on their fast path. */
 void priority_note_refused(struct counter *counter, bool listed) {
     for (uint32_t word = priority_load_state(counter);
          (listed || word != 0) &&
@@ -91,12 +149,15 @@ void priority_note_refused(struct counter *counter, bool listed) {
     }
 }
 
-/* Other callers of the same kind that still wait renew what this takes away. */
+/* Other callers of the same kind that still wait set the cleared bits again at their next try. An
+ * ordinary caller has something to take back only while it has the turn. */
 void priority_withdraw_waiter(struct counter *counter, bool listed, bool more) {
-    const uint32_t gone = !listed ? ROW_FULL | OTHERS : more ? 0 : WAITS;
+    const uint32_t cleared_bits = !listed ? STREAK_FULL | ORDINARY_WAITS
+                                  : more  ? 0
+                                          : PRIORITY_WAITS;
     for (uint32_t word = priority_load_state(counter);
          (listed || is_turn_of_ordinary_callers(word)) &&
-         !swap_priority_state(counter, &word, word & ~gone);) {
+         !swap_priority_state(counter, &word, word & ~cleared_bits);) {
     }
 }
 

@@ -43,8 +43,8 @@ struct rate_claim {
 /** Return how much of a rate limit is claimed. This writes nothing. */
 uint32_t rate_claimed_capacity(const struct counter *counter);
 
-/** Return how much of a rate limit is claimed, unless the claim is `own`. */
-uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct rate_claim *own);
+/** Return how much of a rate limit is claimed, unless the claim is `claim`. */
+uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct rate_claim *claim);
 
 /**
  * Note that a rate limit has refused a message, and claim its capacity if it is overdue.
@@ -53,21 +53,21 @@ uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct r
  * @param turnover   not 0 if a limit of connections refuses it, too. While that number stays the
  *                   same, no slot has become free, so the message could not use the capacity
  */
-void rate_claim_on_refusal(struct rate_claim *own, struct counter *counter, uint32_t count,
+void rate_claim_on_refusal(struct rate_claim *claim, struct counter *counter, uint32_t count,
                            uint64_t pause_ms, uint64_t window_ms, uint64_t turnover);
 
 /** If the message has a claim, make or renew one on another of its rate limits. Otherwise small
  * messages would fill each of them while it waits for the other. */
-void rate_claim_on_further_counter(struct rate_claim *own, struct counter *counter);
+void rate_claim_on_further_counter(struct rate_claim *claim, struct counter *counter);
 
 /** Return whether the message waits for this rate limit, or has a further claim on it. */
-bool rate_claim_covers_counter(const struct rate_claim *own, const struct counter *counter);
+bool rate_claim_covers_counter(const struct rate_claim *claim, const struct counter *counter);
 
 /** Claim capacity at once or renew the claim, unless another caller has one. */
-void rate_claim_immediately(struct rate_claim *own, struct counter *counter, uint32_t count);
+void rate_claim_immediately(struct rate_claim *claim, struct counter *counter, uint32_t count);
 
 /** Give up the claim, but remember since when the message waits. */
-void rate_claim_withdraw(struct rate_claim *own);
+void rate_claim_withdraw(struct rate_claim *claim);
 
 /** Give up the claim, and forget the message. */
-void rate_claim_end(struct rate_claim *own);
+void rate_claim_end(struct rate_claim *claim);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Sleep on the futex of a counter, and wake its waiters in a fair order (wait.h). The futexes that
+ * wake queues and the bridge are here, too. */
 #include "shm/wait/wait.h"
 
 #include <limits.h>
@@ -11,14 +13,21 @@
 #include "shm/table/hot.h"
 #include "shm/wait/fairness.h"
 
+/* counter.wait: {step:19, round:8, flags:5}. Each wake-up adds a step. */
 enum {
-    ROUND = 32,
+    ROUND = 32, /* the unit of the round */
     ROUNDS = 256,
-    STEP = ROUND * ROUNDS,
+    STEP = ROUND * ROUNDS, /* the unit of the step */
     QUEUE_BITS = WAIT_QUEUES | WAIT_NEXT,
     ALL_BITS = ROUND - 1,
-    QUARTERS = 4, /* per millisecond */
-    SECOND = 1000 * QUARTERS,
+    FUTEX_BITS = 32, /* in the set of a ..._BITSET operation */
+};
+
+/* Short times in this file are in quarters of a millisecond. */
+enum {
+    QUARTERS_PER_MS = 4,
+    QUARTERS_PER_S = 1000 * QUARTERS_PER_MS,
+    NS_PER_MS = 1000000,
 };
 
 /* A system with 32 bits can have a time_t of 64. Only this call takes such a timeout there. */
@@ -38,42 +47,46 @@ static uint32_t waiter_round_number(uint32_t value) {
     return value / ROUND % ROUNDS;
 }
 
+/* Compare only the steps. The difference is signed, because they wrap. */
 bool wait_slot_was_released_since(uint32_t before, uint32_t now) {
     return (int32_t)((now | (STEP - 1)) - (before | (STEP - 1))) > 0;
 }
 
-/* Return the bit of waiters that have their turn so many rounds after this one. */
+/* Return the futex bit of waiters that have their turn so many rounds after the one in `value`. */
 static uint32_t futex_bit_for_round(uint32_t value, uint32_t rounds) {
-    return UINT32_C(1) << (waiter_round_number(value) + rounds) % 32;
+    return UINT32_C(1) << (waiter_round_number(value) + rounds) % FUTEX_BITS;
 }
 
-/* Was the thread served here, but not in this round? */
+/* Return whether the thread's last turn was at this counter, but not in the present round. */
 static bool was_served_in_earlier_round(const struct counter *counter, uint32_t value,
                                         const struct wait_pass *last) {
     return last->counter == counter && last->round != waiter_round_number(value);
 }
 
-/* Return the CLOCK_MONOTONIC in QUARTERS of a millisecond. */
+/* Return CLOCK_MONOTONIC in quarters of a millisecond. */
 static uint64_t now_in_quarter_ms(void) {
     struct timespec now;
     (void)clock_gettime(CLOCK_MONOTONIC, &now);
-    return (uint64_t)now.tv_sec * SECOND + (uint64_t)now.tv_nsec * QUARTERS / 1000000;
+    return (uint64_t)now.tv_sec * QUARTERS_PER_S +
+           (uint64_t)now.tv_nsec * QUARTERS_PER_MS / NS_PER_MS;
 }
 
 static struct timespec to_timespec(uint64_t quarters) {
-    return (struct timespec){.tv_sec = (time_t)(quarters / SECOND),
-                             .tv_nsec = (long)(quarters % SECOND) * 1000000 / QUARTERS};
+    return (struct timespec){.tv_sec = (time_t)(quarters / QUARTERS_PER_S),
+                             .tv_nsec =
+                                 (long)(quarters % QUARTERS_PER_S) * NS_PER_MS / QUARTERS_PER_MS};
 }
 
 uint32_t wait_register(struct counter *counter, uint32_t bit) {
     uint32_t value = atomic_fetch_or_explicit(&counter->wait, bit, memory_order_seq_cst) | bit;
+
     /* The caller now reads the count, with acquire. That load must not come before this fence. */
     atomic_thread_fence(memory_order_seq_cst);
     return value;
 }
 
 void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
-    /* relaxed: only an order among those that wait */
+    /* relaxed: affects only the order of waiters */
     uint32_t value = atomic_load_explicit(&counter->wait, memory_order_relaxed);
     while (!wait_slot_was_released_since(since, value) &&
            !atomic_compare_exchange_weak_explicit(&counter->wait, &value,
@@ -82,23 +95,26 @@ void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
     }
 }
 
-/* Leave the slot free for a caller that only tries, if it will try before the next release. The
- * expected time between releases follows from their number since the waiter arrived. */
+/* Pause, and so leave the slot free, if a caller that does not wait will try again before the next
+ * release is expected. The time between releases is estimated from their number since the waiter
+ * arrived. */
 static void leave_slot_for_nonblocking_caller(struct counter *counter, const struct wait_turn *turn,
                                               uint32_t value) {
-    uint16_t expected = atomic_load_explicit(&counter->expected, memory_order_relaxed);
-    if (expected == 0) {
+    uint16_t retry_at = atomic_load_explicit(&counter->expected, memory_order_relaxed);
+    if (retry_at == 0) {
         return;
     }
+
     const uint64_t now = now_in_quarter_ms();
     const uint32_t releases = (value - turn->first) / STEP;
-    const uint64_t between = (now - turn->since) / (releases != 0 ? releases : 1);
-    const int16_t left = (int16_t)(expected - (uint16_t)now);
+    const uint64_t between_releases = (now - turn->since) / (releases != 0 ? releases : 1);
+    const int16_t until_retry = (int16_t)(retry_at - (uint16_t)now);
+
     /* relaxed: only decides which waiter pauses */
-    if (left > 0 && (uint64_t)left <= between &&
-        atomic_compare_exchange_strong_explicit(&counter->expected, &expected, 0,
+    if (until_retry > 0 && (uint64_t)until_retry <= between_releases &&
+        atomic_compare_exchange_strong_explicit(&counter->expected, &retry_at, 0,
                                                 memory_order_relaxed, memory_order_relaxed)) {
-        const struct timespec pause = to_timespec((uint64_t)left + 1);
+        const struct timespec pause = to_timespec((uint64_t)until_retry + 1);
         (void)nanosleep(&pause, NULL);
     }
 }
@@ -106,23 +122,30 @@ static void leave_slot_for_nonblocking_caller(struct counter *counter, const str
 bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass *last,
                 struct wait_turn *turn, uint64_t timeout_ms) {
     const uint64_t now = now_in_quarter_ms();
-    const struct timespec end = to_timespec(now + timeout_ms * QUARTERS);
+    const struct timespec deadline = to_timespec(now + timeout_ms * QUARTERS_PER_MS);
+
+    /* The turn is fixed at the first sleep: this round for a thread that was served in an earlier
+     * one, and otherwise the next. */
     if (turn->bit == 0) {
         *turn = (struct wait_turn){
             .bit = futex_bit_for_round(*value, !was_served_in_earlier_round(counter, *value, last)),
             .first = *value,
             .since = now};
     }
+
     struct owner *owner = last->owner;
     const uint32_t bit =
         owner != NULL ? fairness_add_waiter(counter, owner, last->binding, turn->bit) : turn->bit;
-    const bool woken = futex(&counter->wait, FUTEX_WAIT_BITSET, *value, &end, bit) == 0;
+    const bool woken = futex(&counter->wait, FUTEX_WAIT_BITSET, *value, &deadline, bit) == 0;
     const bool chosen = owner != NULL && fairness_remove_waiter(owner);
-    /* relaxed: affects only the order of waiters */
+
+    /* A wake-up that is meant for one chosen waiter also reaches others with the same futex bit,
+     * and these must ignore it. relaxed: affects only the order of waiters */
     const uint32_t after = atomic_load_explicit(&counter->wait, memory_order_relaxed);
     if (!chosen && (!woken || fairness_wakeup_is_targeted(counter, after / STEP))) {
         return false;
     }
+
     *value = after; /* other releases may have woken other waiters during this sleep */
     leave_slot_for_nonblocking_caller(counter, turn, *value);
     return true;
@@ -133,39 +156,45 @@ static bool next_slot_is_for_queue(uint32_t value) {
     return (value & QUEUE_BITS) == QUEUE_BITS;
 }
 
-/* Clear some of the bits. stay: those that remain set if the slot is for a queue.
- * @return the word before; if it had the bits, the caller must do the wake-ups. */
-static uint32_t clear_wake_flags(struct counter *counter, uint32_t which, uint32_t stay) {
+/* Clear these flags of the futex, and advance its step. This changes nothing if none is set.
+ * @param kept_for_queue  the flags that stay set if the slot is for a queue
+ * @return the word before. If it had the flags, the caller must do the wake-ups */
+static uint32_t clear_wake_flags(struct counter *counter, uint32_t flags, uint32_t kept_for_queue) {
     /* seq_cst, here and below: after the caller's release or the removal of a claim, and before the
      * sleeper's next read of it */
     uint32_t value = atomic_load_explicit(&counter->wait, memory_order_seq_cst);
     uint32_t next;
     do {
-        if ((value & which) == 0) {
+        if ((value & flags) == 0) {
             break;
         }
+
         /* Rounds count turns of sleepers. If only queues wait, each release starts a round. */
-        next = (value & ~(next_slot_is_for_queue(value) ? which & ~stay : which)) + STEP +
+        next = (value & ~(next_slot_is_for_queue(value) ? flags & ~kept_for_queue : flags)) + STEP +
                (value & WAIT_SLEEPERS ? 0 : ROUND);
     } while (!atomic_compare_exchange_weak_explicit(&counter->wait, &value, next,
                                                     memory_order_seq_cst, memory_order_seq_cst));
     return value;
 }
 
-/* Wake the next waiter. value: the word before. @return false: there is no sleeper. */
+/* Wake a waiter of this round, or else begin the next round and wake one of that.
+ * @param value  the word before its flags were cleared
+ * @return false: there is no sleeper */
 static bool wake_next_waiter(struct counter *counter, uint32_t value) {
-    uint32_t later = futex_bit_for_round(value, 1);
+    uint32_t next_round_bit = futex_bit_for_round(value, 1);
     fairness_unmark_targeted_wakeup(counter);
-    if (futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, ~later) > 0) {
+    if (futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, ~next_round_bit) > 0) {
         return true;
     }
+
     /* The round is over. relaxed: affects only the order of waiters. A carry into the step does no
      * harm, because a wake-up follows. */
     atomic_fetch_add_explicit(&counter->wait, ROUND, memory_order_relaxed);
-    return futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, later) > 0;
+    return futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, next_round_bit) > 0;
 }
 
-/* Wake a waiter of the binding that has its turn. @return false: there is none, or it is awake */
+/* Wake a waiter of the binding that has its turn.
+ * @return false: there is none, or it is awake already and no priority applies */
 static bool wake_next_binding(const struct segment *segment, struct counter *counter,
                               enum priority_turn turn) {
     bool wrapped = false;
@@ -173,12 +202,14 @@ static bool wake_next_binding(const struct segment *segment, struct counter *cou
     if (bit == 0) {
         return false;
     }
+
     /* One more step, so that the waiter does not fall asleep after the wake-up. release: if that
      * keeps it awake, it sees that its wait entry is gone. */
-    const uint32_t more = STEP + (wrapped ? ROUND : 0);
+    const uint32_t increment = STEP + (wrapped ? ROUND : 0);
     fairness_mark_targeted_wakeup(
         counter,
-        (atomic_fetch_add_explicit(&counter->wait, more, memory_order_release) + more) / STEP);
+        (atomic_fetch_add_explicit(&counter->wait, increment, memory_order_release) + increment) /
+            STEP);
     return futex(&counter->wait, FUTEX_WAKE_BITSET, INT_MAX, NULL, bit) > 0 ||
            turn != PRIORITY_ANYBODY;
 }
@@ -194,14 +225,18 @@ static void wake_waiter_if_any(const struct segment *segment, struct counter *co
             (turn == PRIORITY_ANYBODY && wake_next_waiter(counter, value))) {
             return;
         }
+
         /* There is no sleeper. But a caller that has seen the claim is going to sleep, and has set
          * its bit before it read the claim. seq_cst: either it sees no claim, or its bit is visible
          * here. */
         atomic_store_explicit(&counter->yield, 0, memory_order_seq_cst);
         value = clear_wake_flags(counter, WAIT_SLEEPERS, 0);
     }
-    if (turn != PRIORITY_ANYBODY) { /* it is for a queue, or for a caller that only tries */
-        (void)wait_register(counter, WAIT_SLEEPERS); /* for those that sleep on */
+
+    /* The slot is for a queue, or for a caller that does not wait. Set the flag again for the
+     * waiters that go on sleeping. */
+    if (turn != PRIORITY_ANYBODY) {
+        (void)wait_register(counter, WAIT_SLEEPERS);
     }
 }
 
@@ -224,13 +259,15 @@ COLD void wait_wake_slow(const struct segment *segment, struct counter *counter)
     } else {
         wake_waiter_if_any(segment, counter, bits);
     }
+
     wake_queues_and_bridge(segment, counter, bits);
 }
 
 void wait_wake_all_of_counter(const struct segment *segment, struct counter *counter) {
-    /* With the fence in wait_register(): a waiter whose bit is not visible yet sees why it is
-     * woken. */
+    /* This pairs with the fence in wait_register(). A waiter whose flag is not visible yet sees the
+     * change for which it would be woken. */
     atomic_thread_fence(memory_order_seq_cst);
+
     /* A waiter can sleep while the bit is clear: an earlier waiter was woken and will set the bit
      * again, or was killed. So wake sleepers without reading the bit. */
     uint32_t bits = clear_wake_flags(counter, ALL_BITS, 0);
@@ -240,8 +277,9 @@ void wait_wake_all_of_counter(const struct segment *segment, struct counter *cou
 
 void wait_wake_all_of_segment(const struct segment *segment) {
     queues_wake(segment->header);
-    /* With the fence in wait_register(): an owner whose `waiting` is not visible yet sees the new
-     * caps. */
+
+    /* This pairs with the fence in wait_register(). An owner whose `waiting` is not visible yet
+     * sees the new caps. */
     atomic_thread_fence(memory_order_seq_cst);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         uint32_t waiting = atomic_load_explicit(&segment->owners[i].waiting, memory_order_relaxed);
@@ -255,9 +293,8 @@ void wait_wake_all_of_segment(const struct segment *segment) {
 /* ---- turns ----------------------------------------------------------------------------------- */
 
 /* A claim decides only the order of callers, not how many slots they acquire, so relaxed accesses
- * are enough. It has the time when it ends, twice, because the first version also uses the lowest
- * bit.
- */
+ * are enough. counter.yield has the time when the claim ends, or 0 if there is none. The time is
+ * shifted left by one bit, because the first version also uses the lowest bit. */
 enum { CLAIM_MS = 150 }; /* longer than REAP_EVERY_MS, so that a queue tries again in time */
 
 void wait_claim_slot_for_waiter(struct counter *counter) {
@@ -266,13 +303,14 @@ void wait_claim_slot_for_waiter(struct counter *counter) {
 }
 
 void wait_end_and_wake_next(const struct segment *segment, struct counter *counter, uint32_t value,
-                            bool room) {
+                            bool has_free_slot) {
     /* seq_cst: after the acquire, see wait.h */
-    uint32_t now = atomic_load_explicit(&counter->wait, memory_order_seq_cst);
-    if (wait_slot_was_released_since(value, now)) {
+    uint32_t present_value = atomic_load_explicit(&counter->wait, memory_order_seq_cst);
+    if (wait_slot_was_released_since(value, present_value)) {
         return;
     }
-    if (room && now & WAIT_SLEEPERS) {
+
+    if (has_free_slot && present_value & WAIT_SLEEPERS) {
         wake_waiter_if_any(segment, counter, clear_wake_flags(counter, WAIT_SLEEPERS, 0));
     } else if (wait_slot_claim_expiry(counter) != 0) {
         atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);
@@ -281,12 +319,15 @@ void wait_end_and_wake_next(const struct segment *segment, struct counter *count
 
 COLD bool wait_free_slot_is_claimed(struct counter *counter) {
     uint32_t until = wait_slot_claim_expiry(counter);
-    /* More than CLAIM_MS is left: the claim is many days old, and the clock has wrapped. */
-    uint32_t left = (until - ((uint32_t)clock_coarse() << 1)) >> 1;
-    if (until == 0 || (left != 0 && left <= CLAIM_MS)) {
+
+    /* If more than CLAIM_MS seems to be left, the claim has ended, or is so old that the clock has
+     * wrapped. */
+    uint32_t left_ms = (until - ((uint32_t)clock_coarse() << 1)) >> 1;
+    if (until == 0 || (left_ms != 0 && left_ms <= CLAIM_MS)) {
         return until != 0;
     }
-    /* If this fails, there is a new claim, which the next acquire sees. */
+
+    /* Remove the expired claim. If this fails, there is a new one, which the next acquire sees. */
     atomic_compare_exchange_strong_explicit(&counter->yield, &until, 0, memory_order_relaxed,
                                             memory_order_relaxed);
     return false;
@@ -306,16 +347,21 @@ bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *la
     if (last->counter == counter && last->round == wait_current_round(counter)) {
         return false;
     }
+
     wait_record_served(counter, last);
     return true;
 }
 
 void wait_announce_retry(struct counter *counter, struct wait_pass *last) {
-    enum { LONGEST = 4000 * QUARTERS };
+    enum { PAUSE_MAX = 4000 * QUARTERS_PER_MS };
+
     /* relaxed, here and below: affects only the order of callers */
     if (!(atomic_load_explicit(&counter->wait, memory_order_relaxed) & WAIT_SLEEPERS)) {
         return;
     }
+
+    /* The caller's next pause is assumed to be as long as its last one. 0 means that this is
+     * unknown, so a measured pause is at least 1. */
     const uint64_t now = now_in_quarter_ms();
     if (last->refused != counter) {
         last->pause = 0;
@@ -324,14 +370,18 @@ void wait_announce_retry(struct counter *counter, struct wait_pass *last) {
     }
     last->refused = counter;
     last->tried = now;
-    if (last->pause == 0 || last->pause > LONGEST) {
+
+    if (last->pause == 0 || last->pause > PAUSE_MAX) {
         return;
     }
+
     /* If there are several such callers, keep the one that comes first. */
-    const uint16_t other = atomic_load_explicit(&counter->expected, memory_order_relaxed);
-    const uint16_t next = (uint16_t)(now + last->pause);
-    if (other == 0 || (int16_t)(other - (uint16_t)now) <= 0 || (int16_t)(next - other) < 0) {
-        atomic_store_explicit(&counter->expected, next != 0 ? next : 1, memory_order_relaxed);
+    const uint16_t announced = atomic_load_explicit(&counter->expected, memory_order_relaxed);
+    const uint16_t retry_at = (uint16_t)(now + last->pause);
+    if (announced == 0 || (int16_t)(announced - (uint16_t)now) <= 0 ||
+        (int16_t)(retry_at - announced) < 0) {
+        atomic_store_explicit(&counter->expected, retry_at != 0 ? retry_at : 1,
+                              memory_order_relaxed);
     }
 }
 
@@ -344,7 +394,7 @@ void queues_wake(struct header *header) {
 }
 
 void queues_sleep(struct header *header, uint32_t value, uint64_t timeout_ms) {
-    const struct timespec timeout = to_timespec(timeout_ms * QUARTERS);
+    const struct timespec timeout = to_timespec(timeout_ms * QUARTERS_PER_MS);
     (void)futex(&header->queues, FUTEX_WAIT, value, &timeout, 0);
 }
 
@@ -357,9 +407,10 @@ void doorbell_ring(struct header *header) {
 
 bool doorbell_sleep(struct header *header, int timeout_ms) {
     if (atomic_load_explicit(&header->doorbell, memory_order_acquire) == 0) {
-        const struct timespec timeout = to_timespec((uint64_t)timeout_ms * QUARTERS);
+        const struct timespec timeout = to_timespec((uint64_t)timeout_ms * QUARTERS_PER_MS);
         (void)futex(&header->doorbell, FUTEX_WAIT, 0, timeout_ms < 0 ? NULL : &timeout, 0);
     }
+
     const bool rang = atomic_exchange_explicit(&header->doorbell, 0, memory_order_acq_rel) == 1;
     /* With the fence in request_larger_share(): either the bridge sees the bit of a counter that is
      * wanted, or the worker sees that it must ring again. */

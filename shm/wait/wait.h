@@ -17,7 +17,7 @@
  *    meanwhile to look for dead processes. A round ends when no sleeper has its turn in it. So each
  *    thread has one turn in each round, and a wait is never longer than two turns of all others.
  *  - While waiters have different bindings, these take turns instead (fairness.h). A round ends
- * when each binding has had its turn.
+ *    when each binding has had its turn.
  *  - Callers with priority come before all this (priority.h).
  *  - A release that wakes a waiter claims the free slot for it (`yield`). Other callers do not take
  *    that slot. The claim times out after CLAIM_MS, in case the waiter is stopped or killed.
@@ -59,7 +59,7 @@ struct wait_pass {
 struct wait_turn {
     uint32_t bit;   /* the futex bit that it sleeps with; 0: it has not slept yet */
     uint32_t first; /* the futex value when it first slept */
-    uint64_t since; /* when it first slept: CLOCK_MONOTONIC, in QUARTERS of a millisecond */
+    uint64_t since; /* when it first slept: CLOCK_MONOTONIC, in quarters of a millisecond */
 };
 
 /**
@@ -108,7 +108,7 @@ void wait_claim_slot_for_waiter(struct counter *counter);
  * has woken another waiter since `value`, leave all this to that waiter.
  */
 void wait_end_and_wake_next(const struct segment *segment, struct counter *counter, uint32_t value,
-                            bool room);
+                            bool has_free_slot);
 
 static inline uint32_t wait_slot_claim_expiry(const struct counter *counter) {
     /* relaxed: affects only the order of callers */
