@@ -8,6 +8,7 @@
 
 #include <string.h>
 
+#include "base/macros.h"
 #include "shm/limits/excess.h"
 #include "shm/limits/recount.h"
 #include "shm/table/rate_window.h"
@@ -16,51 +17,60 @@
 
 /* ---- resolving ------------------------------------------------------------------------------- */
 
-/* Reloads can overwrite a set while it is read. Then the limits generation has advanced at the end,
- * so read again. Reloads are rare, so many failed tries mean damage. */
-enum { TRIES = 100 };
+/* A reload can overwrite a rule set while it is read. The reader then finds that the limits
+ * generation has advanced, and reads again. Reloads are rare, so this many failed tries mean
+ * damage. */
+enum { RESOLVE_TRIES = 100 };
+
+enum { CEILING_BUFFER = 2 }; /* the index of the ceiling rule set in segment.rules */
 
 struct ruleset caps_ceiling_rules(const struct segment *segment) {
     const uint32_t ceiling = atomic_load_explicit(&segment->header->ceiling, memory_order_acquire);
-    return ceiling % 2 != 0 ? segment_rules_in_buffer(segment, 2) : (struct ruleset){.size = 0};
+    return ceiling % 2 != 0 ? segment_rules_in_buffer(segment, CEILING_BUFFER)
+                            : (struct ruleset){.size = 0};
 }
 
-/* Return what the set in force says about a counter of another set. If it does not have that
- * counter, there is no limit yet. */
-static int match_in_active_rules(const struct ruleset *now, const struct ruleset_match *found,
+/* Return what the active rule set says about a counter that was found in another set. If the active
+ * set does not have that counter, there is no limit yet. */
+static int match_in_active_rules(const struct ruleset *active, const struct ruleset_match *found,
                                  struct ruleset_match *out) {
-    int result = ruleset_resolve_counter(now, found->counter, out);
-    if (result == SLOTSHARE_ENAME) {
-        *out = *found;
-        out->scope = SLOTSHARE_SCOPE_NONE;
-        out->limit = SLOTSHARE_UNLIMITED;
-        out->rule = out->line = 0;
-        out->overridden = out->observed = false;
-        result = SLOTSHARE_OK;
+    const int result = ruleset_resolve_counter(active, found->counter, out);
+    if (result != SLOTSHARE_ENAME) {
+        return result;
     }
-    return result;
+
+    *out = *found;
+    out->scope = SLOTSHARE_SCOPE_NONE;
+    out->limit = SLOTSHARE_UNLIMITED;
+    out->line = 0;
+    out->rule = 0;
+    out->observed = false;
+    out->overridden = false;
+    return SLOTSHARE_OK;
 }
 
-/* Add the counters that are limited by a set which is not in force yet. */
-static void add_counters_of_pending_rules(const struct ruleset *now, const struct ruleset *set,
+/* Add the counters of a connection that `upcoming` limits, a rule set that is not in force yet. */
+static void add_counters_of_pending_rules(const struct ruleset *active,
+                                          const struct ruleset *upcoming,
                                           const struct slotshare_connection *connection,
                                           bool message, struct ruleset_matches *matches) {
     struct ruleset_matches found;
     struct ruleset_match match;
-    if (ruleset_resolve(set, connection, message, &found) != SLOTSHARE_OK) {
+    if (ruleset_resolve(upcoming, connection, message, &found) != SLOTSHARE_OK) {
         return;
     }
+
     for (uint32_t i = 0; i < found.count; i++) {
         if (found.match[i].limit >= 0 &&
-            match_in_active_rules(now, &found.match[i], &match) == SLOTSHARE_OK) {
+            match_in_active_rules(active, &found.match[i], &match) == SLOTSHARE_OK) {
             ruleset_add_unique_match(matches, &match);
         }
     }
 }
 
 static bool limits_gen_is_unchanged(const struct segment *segment, uint64_t limits_gen) {
-    /* whatever was read before is older than any change after that of the limits generation: see
-     * advance_limits_gen() */
+    /* The second read of a sequence lock. The fence keeps the reads of the rule sets before it: see
+     * advance_limits_gen(). */
     atomic_thread_fence(memory_order_acquire);
     return atomic_load_explicit(&segment->header->limits_gen, memory_order_relaxed) == limits_gen;
 }
@@ -68,17 +78,19 @@ static bool limits_gen_is_unchanged(const struct segment *segment, uint64_t limi
 int caps_resolve_connection(const struct segment *segment,
                             const struct slotshare_connection *connection, bool message,
                             struct ruleset_matches *matches, uint64_t *rules) {
-    for (int i = 0; i < TRIES; i++) {
+    for (int i = 0; i < RESOLVE_TRIES; i++) {
         uint64_t limits_gen =
             atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
-        struct ruleset set = segment_rules(segment, rules);
+        struct ruleset active = segment_rules(segment, rules);
         struct ruleset pending = caps_pending_rules(segment);
         struct ruleset ceiling = caps_ceiling_rules(segment);
-        int result = ruleset_resolve(&set, connection, message, matches);
+
+        int result = ruleset_resolve(&active, connection, message, matches);
         if (result == SLOTSHARE_OK) {
-            add_counters_of_pending_rules(&set, &pending, connection, message, matches);
-            add_counters_of_pending_rules(&set, &ceiling, connection, message, matches);
+            add_counters_of_pending_rules(&active, &pending, connection, message, matches);
+            add_counters_of_pending_rules(&active, &ceiling, connection, message, matches);
         }
+
         if (limits_gen_is_unchanged(segment, limits_gen)) {
             return result;
         }
@@ -88,13 +100,16 @@ int caps_resolve_connection(const struct segment *segment,
 
 int caps_resolve_counter(const struct segment *segment, const char *name,
                          struct ruleset_match *match, uint64_t *rules) {
-    const struct ruleset now = segment_rules(segment, rules);
-    int result = ruleset_resolve_counter(&now, name, match);
+    const struct ruleset active = segment_rules(segment, rules);
+    int result = ruleset_resolve_counter(&active, name, match);
+
+    /* If the active set lacks the counter, try the pending set, and then the ceiling set. */
     for (int i = 0; result == SLOTSHARE_ENAME && i < 2; i++) {
-        struct ruleset set = i == 0 ? caps_pending_rules(segment) : caps_ceiling_rules(segment);
+        struct ruleset upcoming =
+            i == 0 ? caps_pending_rules(segment) : caps_ceiling_rules(segment);
         struct ruleset_match found;
-        if (ruleset_resolve_counter(&set, name, &found) == SLOTSHARE_OK) {
-            result = match_in_active_rules(&now, &found, match);
+        if (ruleset_resolve_counter(&upcoming, name, &found) == SLOTSHARE_OK) {
+            result = match_in_active_rules(&active, &found, match);
         }
     }
     return result;
@@ -102,61 +117,82 @@ int caps_resolve_counter(const struct segment *segment, const char *name,
 
 /* ---- caps ------------------------------------------------------------------------------------ */
 
-/* A counter under one rule set. */
-struct computed {
-    struct node_limit part; /* this node's part of the limit */
-    struct share_holders members;
-    uint64_t self;
-    bool shared; /* the nodes of a cluster share the limit */
+/* One counter's limit under one rule set, and how it is divided. */
+struct division {
+    struct node_limit part;       /* this node's part of the limit */
+    struct share_holders members; /* the nodes that hold shares of it */
+    uint64_t self;                /* this node among them; 0: it holds no shares */
+    bool shared;                  /* the nodes of a cluster share the limit */
 };
 
 /* Return the limit of the file if an override raises it, and otherwise the limit in force. */
 static int32_t limit_without_raising_override(const struct ruleset_match *match) {
-    const bool raised =
-        match->overridden && match->base >= 0 && (match->limit < 0 || match->limit > match->base);
-    return raised ? match->base : match->limit;
+    if (!match->overridden || match->base < 0) {
+        return match->limit;
+    }
+
+    const bool is_raised = match->limit < 0 || match->limit > match->base;
+    return is_raised ? match->base : match->limit;
 }
 
 /* Return the reserve of a limit that is not shared. An override that raises a limit is a loan, and
  * ends with the session of that host (reload.h). So the reserve is the limit in the file. It is 0
  * if the file does not have this section, because connections count elsewhere then. */
 static int32_t reserve_of_local_limit(const struct ruleset_match *match) {
-    return match->overridden && match->line == 0 ? 0 : limit_without_raising_override(match);
+    if (match->overridden && match->line == 0) {
+        return 0;
+    }
+    return limit_without_raising_override(match);
 }
 
 /* Set the base share and the reserve of this node. */
 static void compute_base_share_and_reserve(const struct ruleset *rules,
                                            const struct ruleset_match *match,
-                                           struct computed *computed) {
-    const uint64_t counter = name_hash(match->counter, match->length);
-    struct node_limit *part = &computed->part;
+                                           struct division *division) {
+    const uint64_t counter_hash = name_hash(match->counter, match->length);
+    struct node_limit *part = &division->part;
+
+    /* A drained node gets nothing, even of an unlimited counter. */
     if (ruleset_summary(rules).drained) {
-        part->base_share = part->reserve = 0; /* also if it is unlimited */
-    } else if (computed->shared) {
-        part->base_share = base_share_of(&computed->members, computed->self, counter, match->limit);
-        part->reserve = base_reserve_of(&computed->members, computed->self, match->limit);
+        part->reserve = 0;
+        part->base_share = 0;
+        return;
+    }
+
+    if (division->shared) {
+        part->base_share =
+            base_share_of(&division->members, division->self, counter_hash, match->limit);
+        part->reserve = base_reserve_of(&division->members, division->self, match->limit);
+        return;
+    }
+
+    part->base_share = match->limit;
+    if (match->has_hours && !ruleset_summary(rules).clustered) {
+        part->reserve = 0;
     } else {
-        part->base_share = match->limit;
-        part->reserve = match->has_hours && !ruleset_summary(rules).clustered
-                            ? 0
-                            : reserve_of_local_limit(match);
+        part->reserve = reserve_of_local_limit(match);
     }
 }
 
+/* Compute this node's part of a limit. @return SLOTSHARE_OK, SLOTSHARE_EDAMAGED. */
 static int compute_node_limit(const struct segment *segment, const struct ruleset *rules,
-                              const struct ruleset_match *match, struct computed *out) {
-    *out = (struct computed){.part = {.limit = match->limit, .seconds = match->seconds},
+                              const struct ruleset_match *match, struct division *out) {
+    *out = (struct division){.part = {.limit = match->limit, .seconds = match->seconds},
                              .shared =
                                  segment_is_clustered(segment) && !conf_is_per_node(match->option)};
+
     if (out->shared && ruleset_members(rules, &out->members, &out->self) != SLOTSHARE_OK) {
         return SLOTSHARE_EDAMAGED;
     }
     if (out->shared && match->seconds != 0) {
         ruleset_apply_quarantine(rules, &out->members);
     }
-    /* A drained node refuses everything, and so does one that holds no shares. */
+
+    /* A drained node refuses everything, even under an observed limit. So does a node that holds no
+     * shares. */
     out->part.observed =
         match->observed && !ruleset_summary(rules).drained && (!out->shared || out->self != 0);
+
     compute_base_share_and_reserve(rules, match, out);
     return SLOTSHARE_OK;
 }
@@ -164,50 +200,62 @@ static int compute_node_limit(const struct segment *segment, const struct rulese
 /* Do the same for a counter given by its name. @return false: the set does not have it */
 static bool compute_node_limit_by_name(const struct segment *segment, const struct ruleset *rules,
                                        const char *name, struct ruleset_match *match,
-                                       struct computed *out) {
+                                       struct division *out) {
     return ruleset_resolve_counter(rules, name, match) == SLOTSHARE_OK &&
            compute_node_limit(segment, rules, match, out) == SLOTSHARE_OK;
 }
 
 /* Return true if shares stay as they are when `next` follows `now`: if nothing changes, or only the
  * limit, to a higher one. */
-static bool limit_change_keeps_shares(const struct computed *now, const struct computed *next) {
-    const struct node_limit *a = &now->part;
-    const struct node_limit *b = &next->part;
-    const bool same =
-        a->limit == b->limit && a->base_share == b->base_share && a->reserve == b->reserve;
-    return (same || shares_survive_limit_increase(&now->members, a->limit, b->limit)) &&
-           a->observed == b->observed && a->seconds == b->seconds &&
+static bool limit_change_keeps_shares(const struct division *now, const struct division *next) {
+    const struct node_limit *before = &now->part;
+    const struct node_limit *after = &next->part;
+    const bool is_same = before->limit == after->limit && before->base_share == after->base_share &&
+                         before->reserve == after->reserve;
+    if (!is_same && !shares_survive_limit_increase(&now->members, before->limit, after->limit)) {
+        return false;
+    }
+
+    return before->observed == after->observed && before->seconds == after->seconds &&
            share_holders_equal(&now->members, &next->members);
 }
 
-/* Return true for a rate limit. It could take long until all events fit another limit, so shares
- * stay, but are at most the new base shares. */
-static bool change_keeps_rate_shares(const struct computed *now, const struct computed *next) {
+/* Return true if both limits are rate limits. It could take long until all events fit the new
+ * limit, so the shares stay, but are cut to the new base shares. */
+static bool change_keeps_rate_shares(const struct division *now, const struct division *next) {
     return now->part.seconds != 0 && next->part.seconds != 0 && next->part.limit >= 0;
 }
 
-/* Set counter_setup.ceiling: what the third rule set lowers this counter to. If that is an
- * override, set its end. */
+/* Set setup->ceiling to what the ceiling rule set lowers this counter to. If an override or closed
+ * hours cause that, also note when they end. */
 static void find_locally_lowered_limit(const struct segment *segment, const char *name,
                                        const struct ruleset *in_force,
                                        struct counter_setup *setup) {
     struct ruleset rules = caps_ceiling_rules(segment);
     struct ruleset_match lower;
-    struct computed computed;
-    if (!compute_node_limit_by_name(segment, &rules, name, &lower, &computed) ||
-        computed.part.observed) {
+    struct division division;
+    if (!compute_node_limit_by_name(segment, &rules, name, &lower, &division) ||
+        division.part.observed) {
         return;
     }
-    const struct ruleset_summary about = ruleset_summary(&rules);
-    const int32_t most = about.foreign ? computed.part.reserve : computed.part.base_share;
-    const bool lowers = about.foreign ? limit_is_lower(computed.part.reserve, setup->now.reserve)
-                                      : limit_is_lower(computed.part.limit, setup->now.limit);
-    const bool drains = about.drained && !ruleset_summary(in_force).drained;
-    setup->ceiling = lowers || drains ? (uint32_t)most + 1 : 0;
-    setup->ceiling_limit = !about.foreign && lowers ? (uint32_t)computed.part.limit + 1 : 0;
-    setup->until = lowers && lower.overridden ? lower.until : setup->until;
-    if (lowers && lower.opens_at != 0) { /* a member closes its hours by this set */
+
+    /* If the other members have committed another configuration (`foreign`), this node keeps to its
+     * reserve. Otherwise the set lowers the limit, and the node keeps to its base share of that. */
+    const struct ruleset_summary summary = ruleset_summary(&rules);
+    const int32_t allowed = summary.foreign ? division.part.reserve : division.part.base_share;
+    const bool lowers = summary.foreign ? limit_is_lower(division.part.reserve, setup->now.reserve)
+                                        : limit_is_lower(division.part.limit, setup->now.limit);
+    const bool drains = summary.drained && !ruleset_summary(in_force).drained;
+    setup->ceiling = lowers || drains ? (uint32_t)allowed + 1 : 0;
+    setup->ceiling_limit = !summary.foreign && lowers ? (uint32_t)division.part.limit + 1 : 0;
+    if (!lowers) {
+        return;
+    }
+
+    if (lower.overridden) {
+        setup->until = lower.until;
+    }
+    if (lower.opens_at != 0) { /* a member closes its hours by this set */
         setup->opens_at = lower.opens_at;
         setup->utc_offset_min = lower.utc_offset_min;
     }
@@ -216,27 +264,31 @@ static void find_locally_lowered_limit(const struct segment *segment, const char
 /* If this counter is throttled, the throttle is a ceiling, too. */
 static void find_throttle_ceiling(const struct segment *segment, const struct ruleset_match *match,
                                   struct counter_setup *setup) {
-    struct conf_override lowered;
+    struct conf_override throttle;
     uint32_t index;
     uint32_t generation;
+
     /* relaxed: only avoids a search. The limits generation advances after a throttle. */
     if (atomic_load_explicit(&segment->header->throttles, memory_order_relaxed) == 0 ||
         counter_find(segment, match->counter, match->length, &index, &generation) != SLOTSHARE_OK ||
-        !throttle_read(segment, index, &lowered) ||
-        !throttle_is_effective(&lowered, match->limit)) {
+        !throttle_read(segment, index, &throttle) ||
+        !throttle_is_effective(&throttle, match->limit)) {
         return;
     }
-    setup->lowered = cap_min((uint32_t)lowered.limit, cap_encode_limit(match->limit)) + 1;
-    setup->until = lowered.until;
-    memcpy(setup->reply, lowered.lowered.reply, sizeof setup->reply);
-    const uint32_t here = cap_min(throttle_get_ceiling(segment, index),
-                                  throttle_local_accepted_count(segment, index));
-    const uint32_t most = cap_min(setup->lowered - 1, here) + 1;
-    setup->ceiling = setup->ceiling != 0 ? cap_min(setup->ceiling, most) : most;
+
+    setup->lowered = cap_min((uint32_t)throttle.limit, cap_encode_limit(match->limit)) + 1;
+    setup->until = throttle.until;
+    memcpy(setup->reply, throttle.lowered.reply, sizeof setup->reply);
+
+    /* This node can be held to less than the throttle. The fields store each bound plus one. */
+    const uint32_t local_bound = cap_min(throttle_get_ceiling(segment, index),
+                                         throttle_local_accepted_count(segment, index));
+    const uint32_t ceiling = cap_min(setup->lowered - 1, local_bound) + 1;
+    setup->ceiling = setup->ceiling != 0 ? cap_min(setup->ceiling, ceiling) : ceiling;
 }
 
-/* Return true if the cluster uses the higher limits of the pending rule set already. Relaxed: only
- * displayed. */
+/* Return true if the cluster uses the higher limits of the pending rule set already.
+ * relaxed: the result is only displayed */
 static bool pending_limits_are_in_use(const struct segment *segment,
                                       const struct ruleset *pending) {
     const struct header *header = segment->header;
@@ -247,9 +299,10 @@ static bool pending_limits_are_in_use(const struct segment *segment,
 
 int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
                               uint64_t rules, struct counter_setup *setup) {
-    struct computed now;
-    struct computed next;
-    struct ruleset_match later;
+    struct division now;
+    struct division next;
+    struct ruleset_match pending_match;
+
     *setup = (struct counter_setup){.unraised = limit_without_raising_override(match),
                                     .line = match->line,
                                     .until = match->overridden ? match->until : 0,
@@ -259,44 +312,57 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
                                     .node = conf_is_per_node(match->option),
                                     .rules = rules};
     setup->pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
-    struct ruleset set = segment_rules_of_generation(segment, rules);
-    if (compute_node_limit(segment, &set, match, &now) != SLOTSHARE_OK) {
+
+    struct ruleset active = segment_rules_of_generation(segment, rules);
+    if (compute_node_limit(segment, &active, match, &now) != SLOTSHARE_OK) {
         return SLOTSHARE_EDAMAGED;
     }
+
     setup->now = now.part;
-    find_locally_lowered_limit(segment, match->counter, &set, setup);
+    find_locally_lowered_limit(segment, match->counter, &active, setup);
     find_throttle_ceiling(segment, match, setup);
+
+    /* If only an override limits the counter, and its end is pending, stop enforcing it now. There
+     * is nothing left to divide, so this need not wait for the commit. */
     struct ruleset pending = segment_rules_of_generation(segment, setup->pending);
-    if (setup->pending != 0 && setup->ceiling == 0 && !ruleset_summary(&set).drained &&
+    if (setup->pending != 0 && setup->ceiling == 0 && !ruleset_summary(&active).drained &&
         !ruleset_summary(&pending).drained && ruleset_drops_override(&pending, match)) {
         setup->now.observed = true;
         return SLOTSHARE_OK;
     }
-    /* If the pending set does not have this counter, no connection will acquire its slots. Until
-     * then, it stays as it is. */
+
+    /* If the pending set does not have this counter, no connection will acquire its slots after the
+     * commit. Until then, the counter stays as it is. */
     if (setup->pending == 0 ||
-        !compute_node_limit_by_name(segment, &pending, match->counter, &later, &next)) {
+        !compute_node_limit_by_name(segment, &pending, match->counter, &pending_match, &next)) {
         return SLOTSHARE_OK;
     }
+
+    /* Work out this node's part under the pending set. */
     setup->changes = !limit_change_keeps_shares(&now, &next);
     setup->keeps = setup->changes && change_keeps_rate_shares(&now, &next);
-    if (setup->changes) { /* divide it among the members that are not absent */
-        const uint32_t members = next.members.count;
+    if (setup->changes) { /* divide the limit among the members that are not absent */
+        const uint32_t member_count = next.members.count;
         ruleset_exclude_absent_members(&pending, &next.members);
-        setup->absent = next.members.count < members;
-        compute_base_share_and_reserve(&pending, &later, &next);
+        setup->absent = next.members.count < member_count;
+        compute_base_share_and_reserve(&pending, &pending_match, &next);
     }
     setup->next = next.part;
+
     if (setup->ceiling_limit == 0 || setup->opens_at == 0) {
-        setup->opens_at = later.opens_at;
-        setup->utc_offset_min = later.utc_offset_min;
+        setup->opens_at = pending_match.opens_at;
+        setup->utc_offset_min = pending_match.utc_offset_min;
     }
+
+    /* A pending limit that is lower is in force already, so monitoring shows that one. */
     if (!next.part.observed && limit_is_lower(next.part.limit, caps_effective_limit(setup))) {
         setup->reply[0] = '\0';
-        setup->until = later.overridden ? later.until : 0; /* the lower limit is in force already */
+        setup->until = pending_match.overridden ? pending_match.until : 0;
         setup->waits = true;
         setup->ceiling_limit = 0;
     }
+
+    /* Monitoring shows a higher one as soon as the cluster uses it. */
     if (!setup->node && !setup->changes && next.part.limit > now.part.limit &&
         pending_limits_are_in_use(segment, &pending)) {
         setup->now.limit = next.part.limit;
@@ -304,21 +370,40 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
     return SLOTSHARE_OK;
 }
 
-/* Lower a cap to the pending set, unless that only observes. Nothing is refused if both sets only
- * observe. So a file that enforces acts at once, and one that only observes acts after its commit.
- * grant limit: of the grant. While members are absent, a share that is a part of the pending limit
- * can exceed the base share there. Rule 50. */
+/* Return the most that a share may be under the pending set, which is usually the base share there.
+ * Rule 50: while members are absent, the others lend each other their new base shares. So a share
+ * that was granted from the pending limit may be up to all of that limit. */
+static int32_t max_share_under_pending_limit(const struct counter_setup *setup,
+                                             int32_t grant_limit) {
+    const bool is_from_pending_limit =
+        setup->absent && grant_limit == setup->next.limit && grant_limit != 0;
+    return is_from_pending_limit ? grant_limit : setup->next.base_share;
+}
+
+/* Pack a cap, lowered to the pending set unless that only observes. The cap refuses nothing only if
+ * both sets observe. So a file that enforces a limit acts at once, and one that only observes it
+ * acts after its commit.
+ * @param grant_limit  the limit from which the share was granted; 0: there is no grant */
 static uint64_t lower_cap_to_pending_limit(const struct counter_setup *setup, uint32_t share,
                                            uint32_t reserve, int32_t grant_limit) {
-    const bool changes = setup->changes && !setup->next.observed;
-    const bool observed = setup->now.observed && !changes && setup->lowered == 0;
-    if (changes) {
-        const bool part = setup->absent && grant_limit == setup->next.limit && grant_limit != 0;
-        share = cap_min(share, cap_encode_limit(part ? grant_limit : setup->next.base_share));
+    const bool pending_applies = setup->changes && !setup->next.observed;
+    const bool is_observed = setup->now.observed && !pending_applies && setup->lowered == 0;
+    if (pending_applies) {
+        share = cap_min(share, cap_encode_limit(max_share_under_pending_limit(setup, grant_limit)));
         reserve = cap_min(reserve, cap_encode_limit(setup->next.reserve));
     }
-    return pack_cap_word(share, reserve) | (setup->ceiling != 0 ? CAP_HAS_CEILING : 0) |
-           (observed ? CAP_OBSERVE : 0) | (setup->node ? CAP_NODE : 0);
+
+    uint64_t cap = pack_cap_word(share, reserve);
+    if (setup->ceiling != 0) {
+        cap |= CAP_HAS_CEILING;
+    }
+    if (is_observed) {
+        cap |= CAP_OBSERVE;
+    }
+    if (setup->node) {
+        cap |= CAP_NODE;
+    }
+    return cap;
 }
 
 uint64_t caps_compute_base_cap(const struct counter_setup *setup) {
@@ -332,6 +417,7 @@ bool caps_get_setup_and_rule(const struct segment *segment, const char *name,
     *setup = (struct counter_setup){.now = {.limit = -1, .base_share = -1, .reserve = -1},
                                     .unraised = -1,
                                     .scope = SLOTSHARE_SCOPE_NONE};
+
     if (caps_resolve_counter(segment, name, match, &rules) != SLOTSHARE_OK) {
         *match =
             (struct ruleset_match){.scope = SLOTSHARE_SCOPE_NONE, .limit = SLOTSHARE_UNLIMITED};
@@ -351,45 +437,54 @@ bool caps_get_counter_setup(const struct segment *segment, const char *name,
 static uint32_t share_kept_after_change(const struct segment *segment,
                                         const struct counter_setup *setup, const char *name,
                                         uint32_t share) {
-    struct ruleset old = segment_rules_of_generation(segment, setup->rules - 1);
-    struct ruleset new = segment_rules_of_generation(segment, setup->rules);
+    struct ruleset old_rules = segment_rules_of_generation(segment, setup->rules - 1);
+    struct ruleset new_rules = segment_rules_of_generation(segment, setup->rules);
     struct ruleset_match match;
-    struct computed before;
-    struct computed now;
-    if (!compute_node_limit_by_name(segment, &old, name, &match, &before) ||
-        !compute_node_limit_by_name(segment, &new, name, &match, &now)) {
+    struct division before;
+    struct division now;
+    if (!compute_node_limit_by_name(segment, &old_rules, name, &match, &before) ||
+        !compute_node_limit_by_name(segment, &new_rules, name, &match, &now)) {
         return CAP_UNLIMITED;
     }
-    return limit_change_keeps_shares(&before, &now) ? share
-           : change_keeps_rate_shares(&before, &now)
-               ? cap_min(share, cap_encode_limit(now.part.base_share))
-               : (uint32_t)CAP_UNLIMITED;
+
+    if (limit_change_keeps_shares(&before, &now)) {
+        return share;
+    }
+    if (change_keeps_rate_shares(&before, &now)) {
+        return cap_min(share, cap_encode_limit(now.part.base_share));
+    }
+    return CAP_UNLIMITED;
 }
 
 /* Return the cap under the current rule sets. It depends only on them, on the old cap and on its
  * grant, so any number of processes can compute it. No grant raises the old cap here. */
 static uint64_t recompute_cap(const struct segment *segment, const struct counter_setup *setup,
                               const char *name, uint64_t cap, uint64_t grant) {
-    const uint64_t opening = caps_compute_base_cap(setup);
+    const uint64_t base_cap = caps_compute_base_cap(setup);
+
     if (cap & CAP_GRANTED) {
-        /* the set before is still there during a commit */
-        const bool commits = setup->pending == setup->rules;
-        const uint32_t share = commits
+        /* A granted share stays, unless a commit changes the allocation. During a commit, the
+         * former rule set is still there to compare with. */
+        const bool is_committing = setup->pending == setup->rules;
+        const uint32_t share = is_committing
                                    ? share_kept_after_change(segment, setup, name, cap_share(cap))
                                    : cap_share(cap);
         if (share == CAP_UNLIMITED) {
-            return opening;
+            return base_cap;
         }
-        uint32_t reserve = commits ? cap_encode_limit(setup->now.reserve) : cap_reserve(cap);
+
+        uint32_t reserve = is_committing ? cap_encode_limit(setup->now.reserve) : cap_reserve(cap);
         return CAP_GRANTED | lower_cap_to_pending_limit(setup, share, reserve,
                                                         limit_encoded_in_grant_number(grant));
     }
+
+    /* Between a withdrawal and caps_restore_to_active_rules(), caps only go down. */
     if (cap != CAP_UNSET &&
         atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
-        return lower_cap_to_pending_limit(setup, cap_min(cap_share(cap), cap_share(opening)),
-                                          cap_min(cap_reserve(cap), cap_reserve(opening)), 0);
+        return lower_cap_to_pending_limit(setup, cap_min(cap_share(cap), cap_share(base_cap)),
+                                          cap_min(cap_reserve(cap), cap_reserve(base_cap)), 0);
     }
-    return opening;
+    return base_cap;
 }
 
 uint64_t caps_compute_without_storing(const struct segment *segment,
@@ -399,34 +494,41 @@ uint64_t caps_compute_without_storing(const struct segment *segment,
     return cap_is_current(cap, limits_gen) ? cap : recompute_cap(segment, setup, name, cap, 0);
 }
 
-/* The values that a cap is computed from. None of them occurs twice, so a process that was stopped
- * in between changes nothing. */
+/* The values from which a cap is computed. None of them ever returns after a change, so a process
+ * that was stopped during the computation stores nothing. */
 struct recomputation {
-    uint64_t limits_gen, cap, ceiling, span;
+    uint64_t limits_gen;
+    uint64_t cap;
+    uint64_t ceiling;
+    uint64_t span;       /* rate_packed_window_length() */
     uint32_t generation; /* the generation of the counter */
 };
 
-/* Return the time of a rate limit. While the next set has another time, the longer one applies. */
+/* Return the window of a rate limit, in seconds. While the pending set has another window, the
+ * longer one applies. */
 static uint32_t longer_of_rate_windows(const struct counter_setup *setup) {
-    const uint32_t next = setup->changes ? setup->next.seconds : 0;
-    return next > setup->now.seconds ? next : setup->now.seconds;
+    const uint32_t pending_seconds = setup->changes ? setup->next.seconds : 0;
+    return MAX(pending_seconds, setup->now.seconds);
 }
 
-/* Store the new cap. @return false: another process has changed the counter. */
+/* Store what belongs to the new cap, and then the cap itself.
+ * @return false: another process has changed the counter */
 static bool store_cap(const struct segment *segment, uint32_t index,
                       const struct recomputation *from, const struct counter_setup *setup,
-                      uint64_t next) {
+                      uint64_t new_cap) {
     struct counter *counter = &segment->counters[index];
-    const uint32_t before = counter_enforced_share(counter, from->cap);
+    const uint32_t old_share = counter_enforced_share(counter, from->cap);
     const uint64_t ceiling = from->limits_gen << 32 | (setup->ceiling - 1);
     uint64_t old_ceiling = from->ceiling;
     uint64_t old_cap = from->cap;
+
     /* release: before the cap, which says that there is a ceiling */
     if (setup->ceiling != 0 && ceiling != old_ceiling &&
         !atomic_compare_exchange_strong_explicit(&counter->ceiling, &old_ceiling, ceiling,
                                                  memory_order_release, memory_order_relaxed)) {
         return false;
     }
+
     if (counter_is_rate(segment, counter) &&
         !rate_set_window_seconds(segment, index, from->span, from->limits_gen,
                                  longer_of_rate_windows(setup))) {
@@ -437,12 +539,14 @@ static bool store_cap(const struct segment *segment, uint32_t index,
             segment, index, from->generation,
             rate_allowance_of_new_counter((uint32_t)setup->unraised, setup->now.seconds));
     }
-    next |= (from->limits_gen & CAP_GEN_MASK) << CAP_GEN_SHIFT;
-    if (!atomic_compare_exchange_strong_explicit(&counter->cap, &old_cap, next,
+
+    new_cap |= (from->limits_gen & CAP_GEN_MASK) << CAP_GEN_SHIFT;
+    if (!atomic_compare_exchange_strong_explicit(&counter->cap, &old_cap, new_cap,
                                                  memory_order_acq_rel, memory_order_relaxed)) {
         return false;
     }
-    excess_on_cap_lowered(segment, counter, before, next);
+
+    excess_on_cap_lowered(segment, counter, old_share, new_cap);
     return true;
 }
 
@@ -450,14 +554,15 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     const struct header *header = segment->header;
     for (;;) {
-        /* acquire: read the limits generation first. The rule sets are as old as the limits
-         * generation, or newer. */
+        /* acquire, and the limits generation first: the rule sets that are read below are then at
+         * least as new as that generation. */
         struct recomputation from = {
             .limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_acquire),
             .cap = atomic_load_explicit(&counter->cap, memory_order_acquire),
             .ceiling = atomic_load_explicit(&counter->ceiling, memory_order_acquire),
             .span = rate_packed_window_length(segment, index),
             .generation = atomic_load_explicit(&counter->generation, memory_order_acquire)};
+
         struct counter_setup setup;
         char name[SLOTSHARE_COUNTER_MAX + 1];
         if (from.limits_gen == LIMITS_GEN_NONE || cap_is_current(from.cap, from.limits_gen) ||
@@ -465,12 +570,14 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
             !caps_get_counter_setup(segment, name, &setup)) {
             return;
         }
+
         /* relaxed: a grant that raises a cap above the pending base share is stored before that
          * cap */
         uint64_t grant = atomic_load_explicit(&counter->grant, memory_order_relaxed);
-        uint64_t next = recompute_cap(segment, &setup, name, from.cap, grant);
-        bool same = limits_gen_is_unchanged(segment, from.limits_gen);
-        if (same && store_cap(segment, index, &from, &setup, next)) {
+        uint64_t new_cap = recompute_cap(segment, &setup, name, from.cap, grant);
+
+        bool rules_are_unchanged = limits_gen_is_unchanged(segment, from.limits_gen);
+        if (rules_are_unchanged && store_cap(segment, index, &from, &setup, new_cap)) {
             return;
         }
     }
@@ -484,6 +591,7 @@ uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index,
     if (counter_name(segment, index, name) >= 0) {
         (void)caps_get_counter_setup(segment, name, &setup);
     }
+
     return CAP_GRANTED | cap_generation |
            lower_cap_to_pending_limit(&setup, share, cap_reserve(before),
                                       limit_encoded_in_grant_number(grant));
@@ -492,27 +600,30 @@ uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index,
 /* ---- publishing and committing --------------------------------------------------------------- */
 
 /* Make all acquires follow the current rule sets: connections find their counters again, and
- * revalidate them. Call it directly after a change, before another rule set is written, so that
- * every reader notices the change. needs: connections may need other counters than before. */
-static void advance_limits_gen(const struct segment *segment, bool needs) {
+ * revalidate them. Call this directly after a change, before another rule set is written, so that
+ * every reader notices the change.
+ * @param changes_counters  connections may need other counters than before */
+static void advance_limits_gen(const struct segment *segment, bool changes_counters) {
     struct header *header = segment->header;
     uint64_t limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_relaxed);
-    bool moved = false;
-    while (limits_gen != LIMITS_GEN_NONE && !moved) {
-        /* A predecessor can have died between these two stores. */
-        const uint64_t last = atomic_load_explicit(&header->needs, memory_order_relaxed);
-        const uint64_t next = (last > limits_gen ? last : limits_gen) + 1;
-        if (needs) {
+    bool has_advanced = false;
+    while (limits_gen != LIMITS_GEN_NONE && !has_advanced) {
+        /* header.needs can be ahead, if a predecessor has died between the two stores below. */
+        const uint64_t last_needs = atomic_load_explicit(&header->needs, memory_order_relaxed);
+        const uint64_t next = (last_needs > limits_gen ? last_needs : limits_gen) + 1;
+        if (changes_counters) {
             /* relaxed: followed by the limits generation */
             atomic_store_explicit(&header->needs, next, memory_order_relaxed);
             recount_schedule(header);
         }
+
         /* seq_cst: an acquire that does not see the new limits generation is in the count already.
          * This fails if the segment was closed, or if caps_invalidate() has advanced the limits
          * generation just before. */
-        moved = atomic_compare_exchange_strong_explicit(&header->limits_gen, &limits_gen, next,
-                                                        memory_order_seq_cst, memory_order_relaxed);
+        has_advanced = atomic_compare_exchange_strong_explicit(
+            &header->limits_gen, &limits_gen, next, memory_order_seq_cst, memory_order_relaxed);
     }
+
     /* Counts that are read from now on are not older than the limits generation, whatever their
      * order is. */
     atomic_thread_fence(memory_order_seq_cst);
@@ -531,9 +642,13 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
         counter_name(segment, index, name) < 0) {
         return;
     }
+
     caps_revalidate(segment, index);
+
     /* acquire: as in caps_revalidate() */
     const uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
+
+    /* Invalidate the caps if this one is current, but has another ceiling than it should now. */
     if (caps_get_counter_setup(segment, name, &setup) &&
         counter_apply_ceiling(counter, cap, UINT32_MAX) != setup.ceiling - 1 &&
         cap_is_current(cap,
@@ -546,29 +661,30 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
 
 /* Return true if connections may need other counters under this set than under the one in force. */
 static bool rule_set_needs_other_counters(const struct segment *segment, struct ruleset set) {
-    struct ruleset now = segment_rules(segment, NULL);
-    return set.size > 0 && !rulesets_have_same_counters(&now, &set);
+    struct ruleset active = segment_rules(segment, NULL);
+    return set.size > 0 && !rulesets_have_same_counters(&active, &set);
 }
 
 void caps_publish_pending(const struct segment *segment, uint32_t me, const void *rules,
                           size_t size) {
     struct header *header = segment->header;
-    /* Skip generations of withdrawn sets, so that no reader mistakes the new set for one of them.
-     */
+    /* Skip the generations of withdrawn sets, so that no reader mistakes the new set for one of
+     * them. The step is 2 because the lowest bit selects the buffer that is not in force. */
     uint64_t next = atomic_load_explicit(&header->rules, memory_order_relaxed) + 1;
     uint64_t published = atomic_load_explicit(&header->published, memory_order_relaxed);
     while (next <= published) {
         next += 2;
     }
     atomic_store_explicit(&header->published, next, memory_order_relaxed);
-    /* release: a reader of the bytes that follow also sees that the limits generation has advanced
-     * since they were in use (limits_gen_is_unchanged()) */
+
+    /* A reader of the set before the last may still be reading this buffer. release: if it sees the
+     * new bytes, it also sees that the limits generation has advanced since the old ones were in
+     * use (limits_gen_is_unchanged()). */
     atomic_thread_fence(memory_order_release);
-    /* A reader of the set before the last may still use these bytes. At its end, it notices that
-     * the limits generation has advanced (limits_gen_is_unchanged()). */
     memcpy(segment->rules[next & 1], rules, size);
     atomic_store_explicit(&header->rules_used[next & 1], (uint32_t)size, memory_order_relaxed);
     atomic_store_explicit(&header->pending, next, memory_order_release);
+
     advance_limits_gen(segment, rule_set_needs_other_counters(
                                     segment, segment_rules_of_generation(segment, next)));
     (void)recount_run_if_due(segment, me);
@@ -583,20 +699,25 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
                             size_t size) {
     struct header *header = segment->header;
     uint32_t ceiling = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
-    /* This set may be in use while its bytes change. Then the reader notices the new limits
-     * generation at its end. */
-    const bool needs = rule_set_needs_other_counters(segment, caps_ceiling_rules(segment));
+
+    /* First switch the old set off, by an even number. A reader may still use it while its bytes
+     * change below, but then notices the new limits generation at its end. */
+    const bool changes_counters =
+        rule_set_needs_other_counters(segment, caps_ceiling_rules(segment));
     ceiling += ceiling % 2;
     atomic_store_explicit(&header->ceiling, ceiling, memory_order_release);
-    advance_limits_gen(segment, needs);
+    advance_limits_gen(segment, changes_counters);
+
     atomic_thread_fence(memory_order_release);
     if (size > 0) {
-        memcpy(segment->rules[2], rules, size);
-        atomic_store_explicit(&header->rules_used[2], (uint32_t)size, memory_order_relaxed);
+        memcpy(segment->rules[CEILING_BUFFER], rules, size);
+        atomic_store_explicit(&header->rules_used[CEILING_BUFFER], (uint32_t)size,
+                              memory_order_relaxed);
         atomic_store_explicit(&header->ceiling, ceiling + 1, memory_order_release);
         advance_limits_gen(segment,
                            rule_set_needs_other_counters(segment, caps_ceiling_rules(segment)));
     }
+
     (void)recount_run_if_due(segment, me);
 }
 
@@ -606,7 +727,8 @@ void caps_withdraw_pending(const struct segment *segment) {
     if (pending == 0) {
         return;
     }
-    /* relaxed, and release: followed by the limits generation */
+
+    /* relaxed and release are enough, because the limits generation advances afterwards. */
     atomic_store_explicit(&header->lowers, 1, memory_order_relaxed);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
     advance_limits_gen(segment, rule_set_needs_other_counters(
@@ -616,11 +738,13 @@ void caps_withdraw_pending(const struct segment *segment) {
 int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
-    return counter_name(segment, index, name) >= 0 &&
-                   caps_get_counter_setup(segment, name, &setup) && !setup.node && setup.changes &&
-                   !setup.keeps && !setup.next.observed
-               ? setup.next.base_share
-               : -1;
+    if (counter_name(segment, index, name) < 0 || !caps_get_counter_setup(segment, name, &setup)) {
+        return -1;
+    }
+    if (setup.node || !setup.changes || setup.keeps || setup.next.observed) {
+        return -1;
+    }
+    return setup.next.base_share;
 }
 
 void caps_revalidate_bridge_counters(const struct segment *segment) {
@@ -635,15 +759,20 @@ void caps_activate_pending_rules(const struct segment *segment) {
     if (next == 0) {
         return;
     }
+
     /* relaxed: followed by the limits generation */
     atomic_store_explicit(&header->lowers, 0, memory_order_relaxed);
-    /* A predecessor can have died after this store, and before it advanced the limits
-     * generation. */
-    bool needs = next == atomic_load_explicit(&header->rules, memory_order_relaxed) ||
-                 rule_set_needs_other_counters(segment, segment_rules_of_generation(segment, next));
+
+    /* If the set is active already, a predecessor has died after the commit below, perhaps before
+     * it advanced the limits generation. */
+    bool changes_counters =
+        next == atomic_load_explicit(&header->rules, memory_order_relaxed) ||
+        rule_set_needs_other_counters(segment, segment_rules_of_generation(segment, next));
+
     /* This store is the commit. If a successor finds both numbers equal, it continues from here. */
     atomic_store_explicit(&header->rules, next, memory_order_seq_cst);
-    advance_limits_gen(segment, needs);
+    advance_limits_gen(segment, changes_counters);
+
     caps_revalidate_bridge_counters(segment);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
 }
@@ -654,9 +783,9 @@ struct ruleset caps_pending_rules(const struct segment *segment) {
 }
 
 bool caps_node_is_drained(const struct segment *segment) {
-    struct ruleset now = segment_rules(segment, NULL);
-    struct ruleset next = caps_pending_rules(segment);
+    struct ruleset active = segment_rules(segment, NULL);
+    struct ruleset pending = caps_pending_rules(segment);
     struct ruleset ceiling = caps_ceiling_rules(segment);
-    return ruleset_summary(&now).drained || ruleset_summary(&next).drained ||
+    return ruleset_summary(&active).drained || ruleset_summary(&pending).drained ||
            ruleset_summary(&ceiling).drained;
 }

@@ -67,8 +67,8 @@ struct counter_setup {
     uint32_t lowered; /* what a throttle has left of the limit, + 1; 0: there is none */
     /* The reply that has caused the throttle; "": an operator has. */
     char reply[CONF_REPLY_MAX + 1];
-    uint32_t
-        ceiling; /* most slots in use by the third rule set, + 1; 0: it does not lower the limit */
+    /* The most slots that the third rule set or a throttle allows, + 1; 0: neither lowers it. */
+    uint32_t ceiling;
 };
 
 /** Collect the setup of the counter in this match. rules: the generation of the rule set that

@@ -1,19 +1,22 @@
 /* SPDX-License-Identifier: MIT */
+/* Compute how many slots of a counter are above what this host may hold, and by when they must be
+ * released. excess.h explains which slots these are. */
 #include "shm/limits/excess.h"
 
 #include "shm/table/counter.h"
 
-enum { OVER_MS = 100 }; /* unit of counter.over, so that 32 bits last for 13 years */
+enum { OVER_UNIT_MS = 100 }; /* of counter.over, so that its 32 bits last for 13 years */
 
+/* Return the present time as a value of counter.over, where 0 means that there is no excess. */
 static uint32_t excess_start_time_now(void) {
-    uint32_t now = (uint32_t)(clock_boot() / OVER_MS);
-    return now ? now : 1;
+    const uint32_t now = (uint32_t)(clock_boot() / OVER_UNIT_MS);
+    return now != 0 ? now : 1;
 }
 
 void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t after) {
-    uint32_t most =
+    uint32_t share =
         counter_enforced_share(counter, atomic_load_explicit(&counter->cap, memory_order_acquire));
-    if (before <= most && after > most) {
+    if (before <= share && after > share) {
         atomic_store_explicit(&counter->over, excess_start_time_now(), memory_order_relaxed);
     }
 }
@@ -21,21 +24,27 @@ void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t a
 void excess_on_cap_lowered(const struct segment *segment, struct counter *counter, uint32_t before,
                            uint64_t after) {
     const uint32_t count = (uint32_t)counter_in_use(segment, counter);
-    /* Events cannot end. */
-    const bool above =
+    /* A rate limit is never in excess, because its events cannot be ended. */
+    const bool is_in_excess =
         count > counter_enforced_share(counter, after) && !counter_is_rate(segment, counter);
-    /* relaxed: independent of other data. With an old value, a reader computes an earlier
+
+    /* Start or clear the timer, unless it is running for an excess that began before this change.
+     * relaxed: independent of other data. With an old value, a reader computes an earlier
      * deadline. */
-    if (!above || count <= before ||
+    if (!is_in_excess || count <= before ||
         atomic_load_explicit(&counter->over, memory_order_relaxed) == 0) {
-        atomic_store_explicit(&counter->over, above ? excess_start_time_now() : 0,
+        atomic_store_explicit(&counter->over, is_in_excess ? excess_start_time_now() : 0,
                               memory_order_relaxed);
     }
 }
 
 uint32_t excess_count_above_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
-    const uint32_t most = cap_min(ceiling, cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part);
-    return !(cap & CAP_UNSET) && count > most ? count - most : 0;
+    const uint32_t share = cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part;
+    const uint32_t allowed = cap_min(ceiling, share);
+    if (cap & CAP_UNSET || count <= allowed) {
+        return 0;
+    }
+    return count - allowed;
 }
 
 /* Return how many of `count` are above what this host can hold now. */
@@ -44,8 +53,9 @@ static uint32_t count_above_current_cap(const struct segment *segment,
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     const uint32_t ceiling = counter_apply_ceiling(counter, cap, CAP_UNLIMITED);
     if (count <= cap_min(ceiling, cap_unlent_reserve(cap))) {
-        return 0; /* at any time */
+        return 0; /* this many are allowed with or without a session */
     }
+
     return excess_count_above_cap(cap, ceiling,
                                   segment_in_session(segment)
                                       ? cap_share(cap)
@@ -71,14 +81,19 @@ uint64_t excess_release_deadline(const struct segment *segment, const struct cou
     if (!segment_is_clustered(segment) || (cap & CAP_NODE)) {
         return UINT64_MAX;
     }
-    uint64_t drain = atomic_load_explicit(&header->drain, memory_order_relaxed);
-    uint64_t over = atomic_load_explicit(&counter->over, memory_order_relaxed);
-    uint64_t end = atomic_load_explicit(&header->session_end, memory_order_acquire);
-    const bool session = segment_in_session(segment);
-    if (over != 0 && (session || (uint32_t)counter_in_use(segment, counter) >
-                                     counter_apply_ceiling(counter, cap, cap_share(cap)))) {
-        return over * OVER_MS + drain;
+
+    uint64_t drain_ms = atomic_load_explicit(&header->drain, memory_order_relaxed);
+    uint64_t over_since = atomic_load_explicit(&counter->over, memory_order_relaxed);
+    uint64_t session_end = atomic_load_explicit(&header->session_end, memory_order_acquire);
+    const bool in_session = segment_in_session(segment);
+
+    /* If the slots are above the share, the time runs since that began. */
+    if (over_since != 0 &&
+        (in_session || (uint32_t)counter_in_use(segment, counter) >
+                           counter_apply_ceiling(counter, cap, cap_share(cap)))) {
+        return over_since * OVER_UNIT_MS + drain_ms;
     }
-    /* above the reserve, since the session ended */
-    return (session ? clock_boot() : end) + drain;
+
+    /* Otherwise they are only above the reserve, and the time runs since the session ended. */
+    return (in_session ? clock_boot() : session_end) + drain_ms;
 }

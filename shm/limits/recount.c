@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: MIT */
+/* Store the names of each connection with its slot, and use them after a change of the limits to
+ * find the connections that are carried over (recount.h). */
 #include "shm/limits/recount.h"
 
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/base/array.h"
 #include "conf/base/hash.h"
 #include "shm/limits/caps.h"
@@ -13,35 +16,51 @@
 #include "shm/table/slot.h"
 #include "shm/wait/wait.h"
 
+enum {
+    NAME_COUNT = 3,    /* host, domain and binding */
+    CACHED_NAMES = 64, /* the sets of names whose counters a pass remembers */
+    PASS_SHIFT = 20,   /* of the pass's number in counter.carried_over, which keeps 12 bits of it */
+    PASS_LAG_MAX = 1000, /* a pass that so many later ones have overtaken stores nothing */
+};
+
 /* ---- the names of a connection --------------------------------------------------------------- */
 
-/* Host, domain and binding, each with a NUL. Omit a name that does not fit, as if the caller had
- * not set it. */
+/* The text is host, domain and binding, each with a NUL. A name that does not fit is omitted, as if
+ * the caller had not set it. */
 bool pack_connection_names(const struct slotshare_connection *connection,
                            slotshare_counters *counters) {
-    bool whole = true;
     const char *const names[] = {connection->host, connection->domain, connection->binding};
+    bool all_fit = true;
     size_t used = 0;
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
-        const size_t left = sizeof counters->names - used - (2 - i);
-        const size_t length = names[i] == NULL ? 0 : strnlen(names[i], left);
-        if (length < left) {
-            memcpy(counters->names + used, names[i] == NULL ? "" : names[i], length);
+
+    for (size_t i = 0; i < ARRAY_SIZE(names); i++) {
+        const size_t later_nuls = NAME_COUNT - 1 - i;
+        const size_t space = sizeof counters->names - used - later_nuls;
+        const size_t length = names[i] == NULL ? 0 : strnlen(names[i], space);
+        if (length < space) {
+            const char *name = names[i] == NULL ? "" : names[i];
+            memcpy(counters->names + used, name, length);
             used += length;
+        } else {
+            all_fit = false;
         }
-        whole = whole && length < left;
         counters->names[used++] = '\0';
     }
+
     counters->length = (uint16_t)used;
     counters->key = XXH3_64bits(counters->names, used);
-    return whole;
+    return all_fit;
 }
 
-/* @param text  SLOTSHARE_NAMES_MAX bytes of any value, and room for three more */
+/* Find the names in a packed text. One NUL is appended for each, so that damage cannot make a name
+ * run past the end.
+ * @param text  SLOTSHARE_NAMES_MAX bytes of any value, and space for NAME_COUNT more */
 static struct slotshare_connection split_names(char *text) {
-    memset(text + SLOTSHARE_NAMES_MAX, 0, 3);
+    memset(text + SLOTSHARE_NAMES_MAX, 0, NAME_COUNT);
+
     const char *domain = text + strlen(text) + 1;
-    return (struct slotshare_connection){domain + strlen(domain) + 1, domain, text};
+    const char *binding = domain + strlen(domain) + 1;
+    return (struct slotshare_connection){.binding = binding, .domain = domain, .host = text};
 }
 
 struct slotshare_connection unpack_connection_names(const slotshare_counters *counters,
@@ -55,22 +74,28 @@ const char *packed_binding_name(const slotshare_counters *counters) {
     if (length == 0 || length > sizeof counters->names || counters->names[length - 1] != '\0') {
         return "";
     }
-    const char *before = memrchr(counters->names, '\0', length - 1);
-    return before != NULL ? before + 1 : "";
+
+    /* The binding is the last name. */
+    const char *previous_nul = memrchr(counters->names, '\0', length - 1);
+    return previous_nul != NULL ? previous_nul + 1 : "";
 }
 
 void write_connection_names(struct slot_names *names, const slotshare_counters *counters) {
-    const size_t most = sizeof counters->names;
-    const size_t length = counters->length < most ? counters->length : most;
+    const size_t max_length = sizeof counters->names;
+    const size_t length = counters->length < max_length ? counters->length : max_length;
+
     /* If the process dies in here, there is no key, and the next user of the record writes the
      * text. */
     atomic_store_explicit(&names->key, 0, memory_order_relaxed);
     atomic_thread_fence(memory_order_release);
-    for (size_t at = 0; at < length; at += sizeof(uint64_t)) {
+
+    for (size_t offset = 0; offset < length; offset += sizeof(uint64_t)) {
         uint64_t word = 0;
-        memcpy(&word, counters->names + at, length - at < sizeof word ? length - at : sizeof word);
-        atomic_store_explicit(&names->text[at / sizeof word], word, memory_order_relaxed);
+        memcpy(&word, counters->names + offset,
+               length - offset < sizeof word ? length - offset : sizeof word);
+        atomic_store_explicit(&names->text[offset / sizeof word], word, memory_order_relaxed);
     }
+
     atomic_store_explicit(&names->key, counters->key, memory_order_release);
 }
 
@@ -81,6 +106,7 @@ static bool copy_connection_names(const struct segment *segment, uint32_t slot, 
     const uint64_t key = atomic_load_explicit(&names->key, memory_order_acquire);
     atomic_copy_load(text, names->text, SLOTSHARE_NAMES_MAX);
     *connection = split_names(text);
+
     const char *end = connection->binding + strlen(connection->binding) + 1;
     return end <= text + SLOTSHARE_NAMES_MAX && XXH3_64bits(text, (size_t)(end - text)) == key;
 }
@@ -94,20 +120,36 @@ bool read_connection_names(const struct segment *segment, slotshare_slot slot, c
 
 /* ---- the counters of a connection ------------------------------------------------------------ */
 
-/* Counters with a limit that a connection needs. */
-struct needs {
+/* The counters with a limit that a connection needs. */
+struct required_counters {
     uint64_t key; /* the key of the connection's names */
     uint32_t count;
     uint32_t counter[SLOTSHARE_COUNTERS_MAX];
 };
 
-/* Find what the connection of this slot needs now. @return false: it has ended, or is damaged */
+/* Return whether the limit of this match restricts connections that are open already. A rate limit
+ * does not, because they began before it existed. */
+static bool limits_open_connections(const struct segment *segment,
+                                    const struct ruleset_match *match, uint64_t rules,
+                                    struct counter_setup *setup) {
+    if (conf_is_rate_limit(match->option)) {
+        return false;
+    }
+    if (caps_get_setup_from_match(segment, match, rules, setup) != SLOTSHARE_OK) {
+        return false;
+    }
+    return cap_reserve(caps_compute_base_cap(setup)) != CAP_UNLIMITED || setup->ceiling != 0;
+}
+
+/* Find the counters that the connection of this slot needs now.
+ * @return false: it has ended, or is damaged */
 static bool find_required_counters(const struct segment *segment, uint32_t me, uint32_t slot,
-                                   struct needs *out) {
-    char text[SLOTSHARE_NAMES_MAX + 3];
+                                   struct required_counters *out) {
+    char text[SLOTSHARE_NAMES_MAX + NAME_COUNT];
     struct slotshare_connection names;
     struct ruleset_matches matches;
     uint64_t rules;
+
     out->count = 0;
     if (!copy_connection_names(segment, slot, text, &names)) {
         return false;
@@ -115,16 +157,16 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
     if (caps_resolve_connection(segment, &names, false, &matches, &rules) != SLOTSHARE_OK) {
         return true;
     }
+
     for (uint32_t i = 0; i < matches.count; i++) {
         const struct ruleset_match *match = &matches.match[i];
         struct counter_setup setup;
         uint32_t generation;
         uint32_t *counter = &out->counter[out->count];
-        if (conf_is_rate_limit(match->option) || /* the connection began before the limit existed */
-            caps_get_setup_from_match(segment, match, rules, &setup) != SLOTSHARE_OK ||
-            (cap_reserve(caps_compute_base_cap(&setup)) == CAP_UNLIMITED && setup.ceiling == 0)) {
+        if (!limits_open_connections(segment, match, rules, &setup)) {
             continue;
         }
+
         /* If the table is too full to create the counter, that counter has no slots either. */
         if (counter_insert(segment, me, match->counter, match->length, false, counter,
                            &generation) == SLOTSHARE_OK) {
@@ -135,12 +177,13 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
     return true;
 }
 
-/* Does the connection of this slot have a slot of the counter, or has it ended? */
+/* Return true if the connection of this slot has a slot of the counter, or has ended. */
 static bool connection_holds_counter(const struct segment *segment, uint32_t slot,
                                      uint32_t counter) {
     const struct slot *slots = segment->slots;
     const uint64_t word = atomic_load_explicit(&slots[slot].word, memory_order_acquire);
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
+
     bool found =
         slot_find_all_of_connection(segment, (slotshare_slot){slot, word}, record) != SLOTSHARE_OK;
     for (uint32_t i = 0; !found && i <= slot_linked_count(word); i++) {
@@ -151,66 +194,79 @@ static bool connection_holds_counter(const struct segment *segment, uint32_t slo
 
 /* ---- one pass -------------------------------------------------------------------------------- */
 
-/* A counter that counts a connection, without a slot for it. */
-struct miss {
-    uint64_t since;
-    uint32_t counter, slot;
+/* A connection that a counter must count, although it has no slot there. */
+struct missing_slot {
+    uint64_t since;   /* when the connection acquired its slot */
+    uint32_t counter; /* the counter where it has none */
+    uint32_t slot;    /* the record that identifies the connection */
 };
 
 struct pass {
     const struct segment *segment;
-    uint32_t me, number;
+    uint32_t me;
+    uint32_t number;
     uint64_t limits_gen; /* connections need the same counters since this limits generation */
-    /* The counters of the last names, by their keys, because many connections have the same. */
-    struct needs known[64];
-    struct miss *miss;
-    size_t misses, room;
+    /* The counters of recent names, by their keys, because many connections have the same names. */
+    struct required_counters cache[CACHED_NAMES];
+    struct missing_slot *missing;
+    size_t missing_count;
+    size_t missing_capacity;
 };
 
-/* Sort by counter, oldest first, as in excess.c. */
-static int compare_by_counter_then_age(const void *one, const void *other) {
-    const struct miss *a = one;
-    const struct miss *b = other;
+/* Sort by counter, and then as in excess.h: oldest first, with ties broken by the slot record. */
+static int compare_by_counter_then_age(const void *left, const void *right) {
+    const struct missing_slot *a = left;
+    const struct missing_slot *b = right;
+
     if (a->counter != b->counter) {
         return a->counter < b->counter ? -1 : 1;
     }
-    return a->since != b->since ? (a->since < b->since ? -1 : 1) : a->slot < b->slot ? -1 : 1;
+    if (a->since != b->since) {
+        return a->since < b->since ? -1 : 1;
+    }
+    return a->slot < b->slot ? -1 : 1;
 }
 
-/* Add the counters where the connection has no slot. limits_gen: of its slot. @return false:
- * no memory */
+/* Note each counter that must count this connection, but of which it has no slot.
+ * @param limits_gen  of its slot
+ * @return false: no memory */
 static bool add_missing_slots(struct pass *pass, uint32_t slot, uint64_t limits_gen) {
     const struct segment *segment = pass->segment;
     struct slot *record = &segment->slots[slot];
     const uint64_t key = atomic_load_explicit(&segment->names[slot].key, memory_order_relaxed);
-    struct needs *needs = &pass->known[key % (sizeof pass->known / sizeof *pass->known)];
-    const size_t before = pass->misses;
-    if (needs->key != key) {
-        needs->key = key;
-        if (!find_required_counters(segment, pass->me, slot, needs)) {
-            needs->key = 0;
+    struct required_counters *required = &pass->cache[key % CACHED_NAMES];
+    const size_t count_before = pass->missing_count;
+
+    if (required->key != key) {
+        required->key = key;
+        if (!find_required_counters(segment, pass->me, slot, required)) {
+            required->key = 0;
             return true;
         }
     }
-    for (uint32_t i = 0; i < needs->count; i++) {
-        if (connection_holds_counter(segment, slot, needs->counter[i])) {
+
+    for (uint32_t i = 0; i < required->count; i++) {
+        if (connection_holds_counter(segment, slot, required->counter[i])) {
             continue;
         }
-        struct miss *miss = array_add(&pass->miss, &pass->misses, &pass->room, sizeof *miss);
-        if (miss == NULL) {
+
+        struct missing_slot *missing = array_add(&pass->missing, &pass->missing_count,
+                                                 &pass->missing_capacity, sizeof *missing);
+        if (missing == NULL) {
             return false;
         }
-        miss->since = atomic_load_explicit(&record->since, memory_order_relaxed);
-        miss->counter = needs->counter[i];
-        miss->slot = slot;
-        counter_bitmap_add(segment->carried_over, miss->counter); /* it stays in the set */
+        missing->since = atomic_load_explicit(&record->since, memory_order_relaxed);
+        missing->counter = required->counter[i];
+        missing->slot = slot;
+        counter_bitmap_add(segment->carried_over, missing->counter); /* it stays in the set */
     }
-    /* Compare-and-swap, because the record can have another connection now, under the current
-     * limits generation. */
-    atomic_compare_exchange_strong_explicit(&record->limits_gen, &limits_gen,
-                                            pass->misses > before ? LIMITS_GEN_CARRIED_OVER
-                                                                  : pass->limits_gen,
-                                            memory_order_relaxed, memory_order_relaxed);
+
+    /* Mark the slot as carried over, or as up to date. This is a compare-and-swap, because the
+     * record can have another connection now, under the current limits generation. */
+    atomic_compare_exchange_strong_explicit(
+        &record->limits_gen, &limits_gen,
+        pass->missing_count > count_before ? LIMITS_GEN_CARRIED_OVER : pass->limits_gen,
+        memory_order_relaxed, memory_order_relaxed);
     return true;
 }
 
@@ -228,21 +284,24 @@ static bool find_missing_slots(struct pass *pass) {
             return false;
         }
     }
-    array_sort(pass->miss, pass->misses, sizeof *pass->miss, compare_by_counter_then_age);
+
+    array_sort(pass->missing, pass->missing_count, sizeof *pass->missing,
+               compare_by_counter_then_age);
     return true;
 }
 
 /* ---- results --------------------------------------------------------------------------------- */
 
-/* A counter stores the last bits of a pass's number. */
-static bool is_later_recount_pass(uint32_t bits, uint32_t number) {
-    return (int32_t)((bits - number) << 20) > 0;
+/* Return whether the pass that a counter names is later than pass `number`. The counter stores only
+ * the last bits of a number, so compare these by their signed difference. */
+static bool is_later_recount_pass(uint32_t stored_bits, uint32_t number) {
+    return (int32_t)((stored_bits - number) << PASS_SHIFT) > 0;
 }
 
-/* Was this pass stopped for so long that the bits are ambiguous? */
+/* Return whether this pass was stopped for so long that those bits may be ambiguous. */
 static bool recount_pass_is_outdated(const struct pass *pass) {
     return atomic_load_explicit(&pass->segment->header->pass, memory_order_relaxed) - pass->number >
-           1000;
+           PASS_LAG_MAX;
 }
 
 /* Store the result in the counter. @return true: it counts fewer connections than before */
@@ -252,15 +311,19 @@ static bool store_carried_over_count(const struct pass *pass, uint32_t index, ui
     if (before == 0 && count == 0) {
         return false;
     }
+
     count = count < COUNT_MAX ? count : COUNT_MAX;
-    /* release, and then the touch: as with a lower cap (slot.h, rule 7) */
+
+    /* Rule 7 of slot.h: store a higher count with release, and then make the acquires in progress
+     * fail, as for a lower cap. */
     do {
-        if (is_later_recount_pass(before >> 20, pass->number)) {
+        if (is_later_recount_pass(before >> PASS_SHIFT, pass->number)) {
             return false;
         }
     } while (!atomic_compare_exchange_weak_explicit(&counter->carried_over, &before,
                                                     pack_carried_over_word(pass->number, count),
                                                     memory_order_release, memory_order_relaxed));
+
     if (count > carried_over_count(before)) {
         uint32_t held = slot_invalidate_acquires(pass->segment, pass->me, counter);
         excess_on_count_raised(counter, held + carried_over_count(before), held + count);
@@ -269,55 +332,64 @@ static bool store_carried_over_count(const struct pass *pass, uint32_t index, ui
 }
 
 /* Mark the oldest connections, as many as are above what this host can hold. */
-static void mark_oldest_as_excess(const struct pass *pass, const struct miss *miss, size_t count) {
-    const struct counter *counter = &pass->segment->counters[miss->counter];
-    const size_t above = excess_connection_count(pass->segment, counter);
-    for (size_t i = 0; i < count && i < above; i++) {
-        struct slot *slot = &pass->segment->slots[miss[i].slot];
-        uint64_t past = LIMITS_GEN_CARRIED_OVER;
-        atomic_compare_exchange_strong_explicit(&slot->limits_gen, &past,
-                                                LIMITS_GEN_EXCESS | miss[i].counter,
+static void mark_oldest_as_excess(const struct pass *pass, const struct missing_slot *missing,
+                                  size_t count) {
+    const struct counter *counter = &pass->segment->counters[missing->counter];
+    const size_t excess = excess_connection_count(pass->segment, counter);
+    for (size_t i = 0; i < count && i < excess; i++) {
+        struct slot *slot = &pass->segment->slots[missing[i].slot];
+        uint64_t expected = LIMITS_GEN_CARRIED_OVER;
+        atomic_compare_exchange_strong_explicit(&slot->limits_gen, &expected,
+                                                LIMITS_GEN_EXCESS | missing[i].counter,
                                                 memory_order_relaxed, memory_order_relaxed);
     }
 }
 
-/* @return true: a counter counts fewer than before */
+/* Store the result for one counter, whose connections are pass->missing[first] and the next ones.
+ * @return true: it counts fewer connections than before */
 static bool update_carried_over_count(const struct pass *pass, uint32_t index, size_t first,
                                       size_t count) {
     if (recount_pass_is_outdated(pass)) {
         return false;
     }
-    bool fewer = store_carried_over_count(pass, index, (uint32_t)count);
-    if (fewer) {
+
+    const bool counts_fewer = store_carried_over_count(pass, index, (uint32_t)count);
+    if (counts_fewer) {
         wait_wake_all_of_counter(pass->segment, &pass->segment->counters[index]);
     }
+
     if (count > 0) {
-        mark_oldest_as_excess(pass, &pass->miss[first], count);
+        mark_oldest_as_excess(pass, &pass->missing[first], count);
     }
-    return fewer;
+    return counts_fewer;
 }
 
-/* Update each counter that lacks connections now, or did before. The set has the same order as the
- * misses. */
+/* Update each counter that has carried-over connections now, or had some before. Both the set and
+ * pass->missing are sorted by counter, so one walk through each is enough. */
 static bool update_carried_over_counts(const struct pass *pass) {
     const struct segment *segment = pass->segment;
-    bool fewer = false;
-    size_t at = 0;
-    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->carried_over, i)) != UINT32_MAX;
-         i++) {
-        const size_t first = at;
-        while (at < pass->misses && pass->miss[at].counter == i) {
-            at++;
+    bool counts_fewer = false;
+    size_t next = 0;
+
+    for (uint32_t i = 0;; i++) {
+        i = counter_bitmap_next(segment, segment->carried_over, i);
+        if (i == UINT32_MAX) {
+            break;
         }
-        fewer |= update_carried_over_count(pass, i, first, at - first);
+
+        const size_t first = next;
+        while (next < pass->missing_count && pass->missing[next].counter == i) {
+            next++;
+        }
+        counts_fewer |= update_carried_over_count(pass, i, first, next - first);
     }
-    return fewer;
+    return counts_fewer;
 }
 
 /* ---- passes ---------------------------------------------------------------------------------- */
 
 /* @return true: a counter counts fewer connections than before */
-static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_t left) {
+static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_t passes_left) {
     struct header *header = segment->header;
     /* seq_cst: a pass with a later number sees the same limits generation or a later one */
     struct pass pass = {.segment = segment,
@@ -325,19 +397,24 @@ static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_
                         .number =
                             atomic_fetch_add_explicit(&header->pass, 1, memory_order_seq_cst) + 1,
                         .limits_gen = atomic_load_explicit(&header->needs, memory_order_seq_cst)};
-    bool fewer = false;
+
+    bool counts_fewer = false;
     if (find_missing_slots(&pass)) {
-        fewer = update_carried_over_counts(&pass);
-        uint32_t next = pass.misses > 0 ? RECOUNT_PASSES : left - 1;
+        counts_fewer = update_carried_over_counts(&pass);
+
+        /* Passes go on for as long as any connection is carried over. */
+        uint32_t next = pass.missing_count > 0 ? RECOUNT_PASSES : passes_left - 1;
         /* If this fails, limits have changed or another pass has ended. */
-        atomic_compare_exchange_strong_explicit(&header->carried_over, &left, next,
+        atomic_compare_exchange_strong_explicit(&header->carried_over, &passes_left, next,
                                                 memory_order_relaxed, memory_order_relaxed);
     }
-    free(pass.miss);
-    return fewer;
+
+    free(pass.missing);
+    return counts_fewer;
 }
 
 bool recount_run_if_due(const struct segment *segment, uint32_t me) {
-    uint32_t left = atomic_load_explicit(&segment->header->carried_over, memory_order_relaxed);
-    return left != 0 && run_recount_pass(segment, me, left);
+    uint32_t passes_left =
+        atomic_load_explicit(&segment->header->carried_over, memory_order_relaxed);
+    return passes_left != 0 && run_recount_pass(segment, me, passes_left);
 }
