@@ -8,13 +8,19 @@
 #include "shm/segment/liveness.h"
 #include "shm/segment/lock.h"
 
-enum { USERS_MAX = 1000 };
+enum {
+    USERS_MAX = 1000,
+    DEFAULT_GROWTH = 16, /* by default, the table of counters can grow to so many times its size */
+};
 
-/* Count the processes that use the segment, up to USERS_MAX. fd: of the lock file */
+/* Count the processes that use the segment, up to USERS_MAX.
+ * @param fd  of the lock file */
 static uint32_t count_attached_processes(const struct segment *old, int fd) {
     /* If the owners are not known, any lock means that there may be one. */
     uint32_t users = old->owner_max == 0 &&
                      lock_range_is_held(fd, LOCK_OWNERS, LOCK_FAMILIES - LOCK_OWNERS) != 0;
+
+    /* A process counts once, by the record of its leader. */
     for (uint32_t i = 1; i < old->owner_max && users < USERS_MAX; i++) {
         const uint64_t state = atomic_load_explicit(&old->owners[i].state, memory_order_acquire);
         users += owner_kind(state) != OWNER_FREE && owner_leader(state) == i &&
@@ -24,13 +30,15 @@ static uint32_t count_attached_processes(const struct segment *old, int fd) {
 }
 
 uint32_t incompatible_segment_close_if_unused(const struct segment *old, int fd) {
-    uint32_t users = count_attached_processes(old, fd);
-    if (users == 0 && old->owner_max > 0) {
-        segment_mark_closed(old);
-        /* A process may have begun to use it just before. Its further acquires fail. */
-        users = count_attached_processes(old, fd);
+    const uint32_t users = count_attached_processes(old, fd);
+    if (users != 0 || old->owner_max == 0) {
+        return users;
     }
-    return users;
+
+    /* Count again, because a process may have begun to use the segment just before it was closed.
+     * The further acquires of such a process fail. */
+    segment_mark_closed(old);
+    return count_attached_processes(old, fd);
 }
 
 bool incompatible_segment_read_config(const struct segment *old, bool changes, struct conf **out) {
@@ -38,13 +46,16 @@ bool incompatible_segment_read_config(const struct segment *old, bool changes, s
     if (old->rules[0] == NULL) {
         return false;
     }
+
     const struct ruleset rules = segment_rules(old, NULL);
     if (ruleset_summary(&rules).clustered || ruleset_decompile(&rules, out) != 0) {
         return false;
     }
+
+    /* Take over the sizes of the old tables, if they are plausible. */
     struct conf *conf = *out;
     const struct header *header = old->header;
-    conf->counters_max = 16 * conf->counters; /* the default of both */
+    conf->counters_max = DEFAULT_GROWTH * conf->counters;
     if (header->parts.owners > 1 + OWNERS_BRIDGE && header->parts.owners <= OWNERS_MAX &&
         header->parts.slots > 0 &&
         header->parts.slots <= CONF_SLOTS_MAX + OWNERS_MAX * SLOTS_PER_CHUNK &&
@@ -56,6 +67,7 @@ bool incompatible_segment_read_config(const struct segment *old, bool changes, s
     if (conf->counters > conf->counters_max) {
         conf->counters = conf->counters_max;
     }
+
     if (!changes) {
         conf_changes_free(&conf->changes);
     } else if (conf_changes_apply(conf) != 0) {

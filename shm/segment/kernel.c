@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Clocks and other facts of this host (kernel.h), and a few helpers to read the kernel's text
+ * files. */
 #include "shm/segment/kernel.h"
 
 #include <errno.h>
@@ -11,46 +13,62 @@
 #include <time.h>
 #include <unistd.h>
 
-/* Return the time in nanoseconds. */
+#include "base/macros.h"
+
+enum {
+    NS_PER_MS = 1000000,
+    NS_PER_S = 1000000000,
+    TICK_SECONDS_SHIFT = 30, /* clock_tick() is {seconds:34, nanoseconds:30} */
+};
+
+/* ---- clocks ---- */
+
+/* Return the time in nanoseconds; 0: the clock cannot be read. */
 static uint64_t read_clock_ns(clockid_t clock) {
     struct timespec now;
     if (clock_gettime(clock, &now) != 0) {
         return 0;
     }
-    return (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
+    return (uint64_t)now.tv_sec * NS_PER_S + (uint64_t)now.tv_nsec;
 }
 
 /* Return for how long the host was suspended, in nanoseconds. This is the difference between two
  * clocks of the same rate. If the thread is interrupted between the two readings, the difference is
  * too large, so read them again. */
 static uint64_t time_suspended_ns(void) {
-    enum { TRIES = 16, CLOSE_NS = 100000 };
-    uint64_t least = UINT64_MAX;
+    enum { TRIES = 16, UNINTERRUPTED_NS = 100000 };
+    uint64_t smallest = UINT64_MAX;
+
     for (int i = 0; i < TRIES; i++) {
-        uint64_t before = read_clock_ns(CLOCK_MONOTONIC);
-        uint64_t apart = read_clock_ns(CLOCK_BOOTTIME) - before;
-        least = apart < least ? apart : least;
-        if (read_clock_ns(CLOCK_MONOTONIC) - before < CLOSE_NS) {
+        const uint64_t start = read_clock_ns(CLOCK_MONOTONIC);
+        const uint64_t difference = read_clock_ns(CLOCK_BOOTTIME) - start;
+        smallest = MIN(difference, smallest);
+        if (read_clock_ns(CLOCK_MONOTONIC) - start < UNINTERRUPTED_NS) {
             break;
         }
     }
-    return least;
+    return smallest;
 }
 
 uint64_t clock_boot(void) {
-    uint64_t suspended = time_suspended_ns();
-    return read_clock_ns(CLOCK_MONOTONIC_RAW) / 1000000 + suspended / 1000000;
+    const uint64_t suspended_ns = time_suspended_ns();
+    return read_clock_ns(CLOCK_MONOTONIC_RAW) / NS_PER_MS + suspended_ns / NS_PER_MS;
 }
 
 uint64_t clock_to_boottime_deadline(uint64_t until) {
-    uint64_t theirs =
-        read_clock_ns(CLOCK_BOOTTIME) / 1000000; /* first, so that the result is not late */
-    uint64_t now = clock_boot();
-    return until > now ? theirs + (until - now) / 12 * 11 : theirs - (now - until);
+    /* Read this clock first, so that a delay between the two readings makes the result earlier. */
+    const uint64_t boottime = read_clock_ns(CLOCK_BOOTTIME) / NS_PER_MS;
+    const uint64_t now = clock_boot();
+    if (until <= now) {
+        return boottime - (now - until);
+    }
+
+    /* NTP can slow CLOCK_BOOTTIME down by a twelfth (kernel.h). */
+    return boottime + (until - now) / 12 * 11;
 }
 
 uint64_t clock_coarse(void) {
-    return read_clock_ns(CLOCK_MONOTONIC_COARSE) / 1000000;
+    return read_clock_ns(CLOCK_MONOTONIC_COARSE) / NS_PER_MS;
 }
 
 uint64_t clock_tick(void) {
@@ -58,23 +76,29 @@ uint64_t clock_tick(void) {
     if (clock_gettime(CLOCK_MONOTONIC_COARSE, &now) != 0) {
         return 0;
     }
-    return (uint64_t)now.tv_sec << 30 | (uint64_t)now.tv_nsec;
+    return (uint64_t)now.tv_sec << TICK_SECONDS_SHIFT | (uint64_t)now.tv_nsec;
 }
 
+/* ---- files and text ---- */
+
 void close_keeping_errno(int fd) {
-    const int why = errno;
+    const int saved_errno = errno;
     if (fd >= 0) {
         close(fd);
     }
-    errno = why;
+    errno = saved_errno;
 }
 
 ssize_t host_read_file(const char *path, char *out, size_t size) {
     /* O_NONBLOCK: do not wait if it is a pipe */
-    int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
-    ssize_t length = fd < 0 ? -1 : read(fd, out, size - 1);
+    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    ssize_t length = -1;
+    if (fd >= 0) {
+        length = read(fd, out, size - 1);
+    }
     close_keeping_errno(fd);
-    out[length > 0 ? length : 0] = '\0';
+
+    out[MAX(length, 0)] = '\0';
     return length;
 }
 
@@ -94,21 +118,28 @@ void text_sanitize_ascii(char *text) {
     }
 }
 
+/* ---- the boot and the namespaces ---- */
+
 bool host_boot_id(uint8_t out[16]) {
-    static _Atomic uint64_t known[2];
+    static _Atomic uint64_t cache[2];
     /* relaxed: each word is complete by itself, and never changes again */
-    uint64_t words[2] = {atomic_load_explicit(&known[0], memory_order_relaxed),
-                         atomic_load_explicit(&known[1], memory_order_relaxed)};
+    uint64_t words[2] = {atomic_load_explicit(&cache[0], memory_order_relaxed),
+                         atomic_load_explicit(&cache[1], memory_order_relaxed)};
+
     if (words[0] == 0 || words[1] == 0) {
         char text[64], high[17], low[17];
         (void)host_read_file("/proc/sys/kernel/random/boot_id", text, sizeof text);
         const bool found = sscanf(text, "%8[0-9a-f]-%4[0-9a-f]-%4[0-9a-f]-%4[0-9a-f]-%12[0-9a-f]",
                                   high, high + 8, high + 12, low, low + 4) == 5;
+
         words[0] = found ? strtoull(high, NULL, 16) : 0;
         words[1] = found ? strtoull(low, NULL, 16) : 0;
-        atomic_store_explicit(&known[0], words[0], memory_order_relaxed);
-        atomic_store_explicit(&known[1], words[1], memory_order_relaxed);
+
+        atomic_store_explicit(&cache[0], words[0], memory_order_relaxed);
+        atomic_store_explicit(&cache[1], words[1], memory_order_relaxed);
     }
+
+    /* Return the bytes in the order of the text, the most significant first. */
     for (int i = 0; i < 16; i++) {
         out[i] = (uint8_t)(words[i / 8] >> (56 - i % 8 * 8));
     }
@@ -122,22 +153,24 @@ uint32_t host_namespace_inode(const char *kind) {
     return stat(path, &status) == 0 ? (uint32_t)status.st_ino : 0;
 }
 
-/* Return the number of the pid namespace. A process cannot change its own, so remember it for the
- * time after a change of the root directory. */
-static _Atomic uint32_t known_pids;
+/* A process cannot change its pid namespace. So the number is remembered for the time after a
+ * change of the root directory, when /proc is out of reach. */
+static _Atomic uint32_t known_pid_namespace;
+
 uint32_t host_pid_namespace(void) {
-    uint32_t now = atomic_load_explicit(&known_pids, memory_order_relaxed);
-    if (now == 0) {
-        now = host_namespace_inode("pid");
-        atomic_store_explicit(&known_pids, now, memory_order_relaxed);
+    uint32_t inode = atomic_load_explicit(&known_pid_namespace, memory_order_relaxed);
+    if (inode == 0) {
+        inode = host_namespace_inode("pid");
+        atomic_store_explicit(&known_pid_namespace, inode, memory_order_relaxed);
     }
-    return now;
+    return inode;
 }
 
 void host_reread_pid_ns_after_fork(void) {
-    const uint32_t now = host_namespace_inode("pid");
-    /* Without /proc: the first process of a namespace has no parent there. */
-    if (now != 0 || getppid() == 0) {
-        atomic_store_explicit(&known_pids, now, memory_order_relaxed);
+    const uint32_t inode = host_namespace_inode("pid");
+    /* Without /proc, keep the parent's number, unless this is the first process of a new namespace.
+     * Such a process has no parent there. */
+    if (inode != 0 || getppid() == 0) {
+        atomic_store_explicit(&known_pid_namespace, inode, memory_order_relaxed);
     }
 }

@@ -7,8 +7,20 @@
 
 #include <string.h>
 
-static uint64_t round_up(uint64_t value, uint64_t to) {
-    return (value + to - 1) / to * to;
+#include "base/macros.h"
+
+enum {
+    BITMAP_WORD_BITS = 64,
+    BITMAPS = 4, /* wanted, known, carried over, rated */
+    RULE_SETS = 3,
+};
+
+/* Bounds for the sizes in a header that is not trusted. */
+#define TABLE_ENTRIES_MAX (UINT32_C(1) << 27)
+#define RULES_BYTES_MAX (UINT32_C(1) << 30)
+
+static uint64_t round_up(uint64_t value, uint64_t unit) {
+    return (value + unit - 1) / unit * unit;
 }
 
 /* When the table has its largest size, a chain has about four entries. At the start, with a
@@ -21,58 +33,91 @@ static uint32_t hash_bucket_count_for(uint32_t counters) {
     return buckets;
 }
 
-/* Compute the offsets from the numbers, both to create and to check a segment. */
+/* Compute the offsets from the sizes of the tables, both to create and to check a segment. Tables
+ * that begin at a page are rounded up to HEADER_BYTES. */
 static void compute_offsets(struct segment_parts *parts) {
-    uint64_t at = HEADER_BYTES + REPORTS * sizeof(struct report);
-    parts->owners_offset = at;
-    at += (uint64_t)parts->owners * sizeof(struct owner);
-    parts->chunks_offset = at;
-    at = round_up(at + (uint64_t)parts->chunks * sizeof(uint64_t), CACHE_LINE);
-    parts->slots_offset = at;
-    at = round_up(at + (uint64_t)parts->slots * sizeof(struct slot), HEADER_BYTES);
-    parts->names_offset = at;
-    at += (uint64_t)parts->slots * sizeof(struct slot_names);
-    parts->buckets_offset = at;
-    at += (uint64_t)parts->buckets * sizeof(uint64_t);
-    parts->wanted_offset = at;
-    uint64_t words = parts->counters / 64;
-    at = round_up(at + (4 * words + round_up(words, 64) / 64) * sizeof(uint64_t), CACHE_LINE);
-    parts->rules_offset = at;
-    parts->counters_offset = round_up(at + 3 * (uint64_t)parts->rules_bytes, HEADER_BYTES);
-    parts->rates_offset = round_up(
-        parts->counters_offset + (uint64_t)parts->counters * sizeof(struct counter), HEADER_BYTES);
-    parts->size = round_up(parts->rates_offset + (uint64_t)parts->counters * sizeof(struct rate),
-                           HEADER_BYTES);
+    uint64_t offset = HEADER_BYTES + REPORTS * sizeof(struct report);
+    parts->owners_offset = offset;
+    offset += (uint64_t)parts->owners * sizeof(struct owner);
+
+    parts->chunks_offset = offset;
+    offset = round_up(offset + (uint64_t)parts->chunks * sizeof(uint64_t), CACHE_LINE);
+
+    parts->slots_offset = offset;
+    offset = round_up(offset + (uint64_t)parts->slots * sizeof(struct slot), HEADER_BYTES);
+
+    parts->names_offset = offset;
+    offset += (uint64_t)parts->slots * sizeof(struct slot_names);
+
+    parts->buckets_offset = offset;
+    offset += (uint64_t)parts->buckets * sizeof(uint64_t);
+
+    /* The summary of the wanted bits has one bit for each of their words. */
+    parts->wanted_offset = offset;
+    const uint64_t bitmap_words = parts->counters / BITMAP_WORD_BITS;
+    const uint64_t summary_words = round_up(bitmap_words, BITMAP_WORD_BITS) / BITMAP_WORD_BITS;
+    const uint64_t all_words = BITMAPS * bitmap_words + summary_words;
+    offset = round_up(offset + all_words * sizeof(uint64_t), CACHE_LINE);
+
+    parts->rules_offset = offset;
+    offset = round_up(offset + RULE_SETS * (uint64_t)parts->rules_bytes, HEADER_BYTES);
+
+    parts->counters_offset = offset;
+    offset = round_up(offset + (uint64_t)parts->counters * sizeof(struct counter), HEADER_BYTES);
+
+    parts->rates_offset = offset;
+    offset = round_up(offset + (uint64_t)parts->counters * sizeof(struct rate), HEADER_BYTES);
+
+    parts->size = offset;
 }
 
 uint32_t layout_round_up_counters(uint32_t counters) {
-    return (uint32_t)round_up(counters, 64);
+    return (uint32_t)round_up(counters, BITMAP_WORD_BITS);
 }
 
 void layout_compute(struct segment_parts *parts, uint32_t owners, uint32_t slots, uint32_t counters,
                     size_t rules_bytes) {
     *parts = (struct segment_parts){0};
     parts->owners = 1 + OWNERS_BRIDGE + owners; /* record 0 means no owner */
+
     /* Each process has at least one chunk to itself. */
-    uint32_t least = owners * SLOTS_PER_CHUNK;
-    parts->slots = (uint32_t)round_up(slots > least ? slots : least, SLOTS_PER_CHUNK);
+    const uint32_t min_slots = owners * SLOTS_PER_CHUNK;
+    parts->slots = (uint32_t)round_up(MAX(slots, min_slots), SLOTS_PER_CHUNK);
     parts->chunks = parts->slots / SLOTS_PER_CHUNK;
+
     parts->counters = layout_round_up_counters(counters);
     parts->buckets = hash_bucket_count_for(parts->counters);
-    /* Twice the present size, so that a larger rule set can be loaded later. Also room for
-     * overrides with names of up to 64 characters. */
-    enum { SPARE = 65536 + CONF_OVERRIDES_MAX * 336 + THROTTLES_BYTES };
-    parts->rules_bytes = (uint32_t)round_up(2 * (uint64_t)rules_bytes + SPARE, CACHE_LINE);
+
+    /* A rule set's buffer has twice the present size, so that a larger set can be loaded later. It
+     * also has space for overrides with names of up to 64 characters, and for the table at its
+     * end. */
+    enum {
+        OVERRIDE_BYTES = 336,
+        SPARE_BYTES = 65536 + CONF_OVERRIDES_MAX * OVERRIDE_BYTES + THROTTLES_BYTES,
+    };
+    parts->rules_bytes = (uint32_t)round_up(2 * (uint64_t)rules_bytes + SPARE_BYTES, CACHE_LINE);
+
     compute_offsets(parts);
 }
 
-static int table_sizes_are_valid(const struct segment_parts *parts) {
-    return parts->owners > 1 + OWNERS_BRIDGE && parts->owners <= OWNERS_MAX && parts->slots > 0 &&
-           parts->slots <= UINT32_C(1) << 27 && parts->slots % SLOTS_PER_CHUNK == 0 &&
-           parts->chunks == parts->slots / SLOTS_PER_CHUNK && parts->counters > 0 &&
-           parts->counters <= UINT32_C(1) << 27 && parts->counters % 64 == 0 &&
-           parts->buckets == hash_bucket_count_for(parts->counters) &&
-           parts->rules_bytes > THROTTLES_BYTES && parts->rules_bytes <= UINT32_C(1) << 30 &&
+/* Return whether a size is from 1 to TABLE_ENTRIES_MAX, and a multiple of `unit`. */
+static bool is_valid_table_size(uint32_t size, uint32_t unit) {
+    return size > 0 && size <= TABLE_ENTRIES_MAX && size % unit == 0;
+}
+
+static bool table_sizes_are_valid(const struct segment_parts *parts) {
+    if (parts->owners <= 1 + OWNERS_BRIDGE || parts->owners > OWNERS_MAX) {
+        return false;
+    }
+    if (!is_valid_table_size(parts->slots, SLOTS_PER_CHUNK) ||
+        parts->chunks != parts->slots / SLOTS_PER_CHUNK) {
+        return false;
+    }
+    if (!is_valid_table_size(parts->counters, BITMAP_WORD_BITS) ||
+        parts->buckets != hash_bucket_count_for(parts->counters)) {
+        return false;
+    }
+    return parts->rules_bytes > THROTTLES_BYTES && parts->rules_bytes <= RULES_BYTES_MAX &&
            parts->rules_bytes % CACHE_LINE == 0;
 }
 
@@ -87,13 +132,15 @@ int layout_check(const struct header *header, size_t size, struct segment_parts 
         *wrong = "a segment of another layout";
         return SLOTSHARE_ELAYOUT;
     }
-    /* Copy before checking, because a hostile process can change them meanwhile. */
+
+    /* Copy the sizes before checking them, because a hostile process can change them meanwhile. */
     const struct segment_parts stored = header->parts;
     *out = stored;
     if (!table_sizes_are_valid(out)) {
         *wrong = "damaged: the sizes in its header make no sense";
         return SLOTSHARE_EDAMAGED;
     }
+
     compute_offsets(out);
     if (memcmp(out, &stored, sizeof stored) != 0) {
         *wrong = "damaged: the offsets in its header do not follow from its sizes";
@@ -103,10 +150,12 @@ int layout_check(const struct header *header, size_t size, struct segment_parts 
         *wrong = "damaged: the file is not as long as its header says";
         return SLOTSHARE_EDAMAGED;
     }
+
+    /* The tables that grow have present sizes, too, which must be within the largest ones. */
     const uint32_t counters = atomic_load_explicit(&header->counters_now, memory_order_relaxed);
     const uint32_t owners = atomic_load_explicit(&header->owners_now, memory_order_relaxed);
     const uint32_t chunks = atomic_load_explicit(&header->chunks_now, memory_order_relaxed);
-    if (counters == 0 || counters > out->counters || counters % 64 != 0 ||
+    if (counters == 0 || counters > out->counters || counters % BITMAP_WORD_BITS != 0 ||
         owners <= 1 + OWNERS_BRIDGE || owners > out->owners || chunks == 0 ||
         chunks > out->chunks) {
         *wrong = "damaged: the sizes of its tables make no sense";

@@ -64,7 +64,7 @@ uint64_t liveness_process_id(const struct segment *segment);
  * Store in this process's owner record what distinguishes it from later processes with the same
  * pid. Set owner.process and owner.attached first.
  * @param family  has locked the byte of its family (liveness_lock_via_inherited_fd()); otherwise it
- * has a lock of its own, and other namespaces ask only for that
+ *                has a lock of its own, and other namespaces ask only for that
  */
 void liveness_record_identity(const struct segment *segment, struct owner *owner, bool family);
 
