@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* Usage that a host may have had, but has no record of: after a crash, or after it has lost its
- * state. The names of these counters are unknown, so each quota is raised to the assumed
- * amount whenever the bridge reads it. That is before other nodes can use it. Workers wait for
- * that, except that they count what is assumed for crashes themselves
+ * state. The names of these counters are unknown, so each quota is raised to the assumed amount
+ * whenever the bridge reads it. That is before other nodes can use the quota. Workers wait for the
+ * bridge to do so, except after a crash, whose usage they count themselves
  * (rate_allowance_of_new_counter()).
  *
  * In the segment, assumed usage is like any other. The bridge keeps a note of it for monitoring. */
@@ -10,6 +10,7 @@
 
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/cluster/base_share.h"
 #include "shm/table/counter.h"
 
@@ -26,54 +27,85 @@ static int64_t counter_window_ms(const struct control *control, uint32_t index) 
         (uint32_t)rate_packed_window_length(&control->handle->segment, index));
 }
 
-static void track_longest_assumed_usage(struct most_assumed *most, struct most_assumed next) {
-    enum { SAME_MS = 60000 }; /* a boot gives all counters about the same time */
-    if (most->count == 0 || next.end > most->end + SAME_MS ||
-        (next.end > most->end - SAME_MS && next.count > most->count)) {
-        *most = next;
+/* Remember the counter whose assumed usage counts longest. Of two that end at about the same time,
+ * prefer the one with more events. */
+static void track_longest_assumed_usage(struct most_assumed *longest, struct most_assumed next) {
+    enum { SAME_TIME_MS = 60000 }; /* a boot gives all counters about the same time */
+    const bool ends_later = next.end > longest->end + SAME_TIME_MS;
+    const bool ends_no_earlier = next.end > longest->end - SAME_TIME_MS;
+
+    if (longest->count == 0 || ends_later || (ends_no_earlier && next.count > longest->count)) {
+        *longest = next;
     }
 }
 
-/* If both entries are in use, the later part absorbs the new one. The earlier part then still ends
- * in time, so a host that boots each week does not show the sum of a year. */
+/* Choose the entry for a new part: an empty one, or else the one with the later part. That part
+ * absorbs the new one. The earlier part then still ends in time, so a host that boots each week
+ * does not show the sum of a year. This also empties the entries that have expired. */
+static struct assumed_part *choose_entry_for_part(struct sample *sample, int64_t window_ms,
+                                                  int64_t now) {
+    struct assumed_part *chosen = NULL;
+    for (struct assumed_part *entry = sample->assumed;
+         entry < sample->assumed + CONTROL_ASSUMPTIONS; entry++) {
+        if (entry->since + window_ms <= now) {
+            entry->count = 0;
+        }
+
+        if (chosen == NULL) {
+            chosen = entry;
+        } else if (chosen->count > 0 && (entry->count == 0 || entry->since > chosen->since)) {
+            chosen = entry;
+        }
+    }
+    return chosen;
+}
+
 void assumed_usage_note(struct control *control, uint32_t index,
                         const struct control_assumption *part) {
     struct sample *sample = &control->sample[index];
-    const int64_t now = (int64_t)clock_boot(), window = counter_window_ms(control, index);
+    const int64_t now = (int64_t)clock_boot();
+    const int64_t window_ms = counter_window_ms(control, index);
     const int64_t since = now - (int64_t)part->ms;
-    struct assumed_part *place = NULL;
-    if (part->count == 0 || part->ms >= (uint64_t)window) {
+    if (part->count == 0 || part->ms >= (uint64_t)window_ms) {
         return;
     }
+
+    /* Drop the notes about a former counter in this entry. */
     if (sample->assumed_in != counter_generation(control, index)) {
         sample->assumed_in = counter_generation(control, index);
         memset(sample->assumed, 0, sizeof sample->assumed);
     }
-    for (struct assumed_part *one = sample->assumed; one < sample->assumed + CONTROL_ASSUMPTIONS;
-         one++) {
-        one->count = one->since + window > now ? one->count : 0;
-        if (place == NULL || (place->count > 0 && (one->count == 0 || one->since > place->since))) {
-            place = one;
-        }
+
+    /* The merged part has the later time, and the cause of the larger of the two. */
+    struct assumed_part *entry = choose_entry_for_part(sample, window_ms, now);
+    if (entry->count == 0 || entry->since <= since) {
+        entry->since = since;
     }
-    place->since = place->count > 0 && place->since > since ? place->since : since;
-    place->cause = part->count > place->count ? part->cause : place->cause;
-    place->count = cap_min(place->count + part->count, CONF_LIMIT_MAX);
-    track_longest_assumed_usage(&control->most_assumed[place->cause],
-                                (struct most_assumed){index, place->count, place->since + window});
+    if (part->count > entry->count) {
+        entry->cause = part->cause;
+    }
+    entry->count = cap_min(entry->count + part->count, CONF_LIMIT_MAX);
+
+    track_longest_assumed_usage(
+        &control->most_assumed[entry->cause],
+        (struct most_assumed){index, entry->count, entry->since + window_ms});
 }
 
 uint32_t assumed_usage_read(const struct control *control, uint32_t index, uint32_t in_use,
                             struct control_assumption out[CONTROL_ASSUMPTIONS]) {
     const struct sample *sample = &control->sample[index];
     uint32_t parts = 0;
-    for (uint32_t i = 0;
-         i < CONTROL_ASSUMPTIONS && sample->assumed_in == counter_generation(control, index); i++) {
-        const struct assumed_part *one = &sample->assumed[i];
-        const int64_t age = (int64_t)clock_boot() - one->since;
-        const uint32_t count = cap_min(one->count, in_use);
-        if (count > 0 && age < counter_window_ms(control, index)) {
-            out[parts++] = (struct control_assumption){count, one->cause, (uint64_t)age};
+
+    for (uint32_t i = 0; i < CONTROL_ASSUMPTIONS; i++) {
+        if (sample->assumed_in != counter_generation(control, index)) {
+            break; /* the notes are about a former counter in this entry */
+        }
+
+        const struct assumed_part *entry = &sample->assumed[i];
+        const int64_t age_ms = (int64_t)clock_boot() - entry->since;
+        const uint32_t count = cap_min(entry->count, in_use);
+        if (count > 0 && age_ms < counter_window_ms(control, index)) {
+            out[parts++] = (struct control_assumption){count, entry->cause, (uint64_t)age_ms};
             in_use -= count;
         }
     }
@@ -85,13 +117,19 @@ struct control_assumed_sum assumed_usage_sum(const struct control *control, uint
     struct control_assumption part[CONTROL_ASSUMPTIONS];
     struct control_assumed_sum sum = {.count = 0};
     const uint32_t parts = assumed_usage_read(control, index, in_use, part);
+
     for (uint32_t i = 0; i < parts; i++) {
-        const uint64_t left = (uint64_t)counter_window_ms(control, index) - part[i].ms;
-        if ((causes >> part[i].cause & 1) != 0) {
-            sum.cause = (int32_t)part[i].count > sum.count ? part[i].cause : sum.cause;
-            sum.count += (int32_t)part[i].count;
-            sum.left_ms = left > sum.left_ms ? left : sum.left_ms;
+        const uint64_t left_ms = (uint64_t)counter_window_ms(control, index) - part[i].ms;
+        const bool is_included = (causes >> part[i].cause & 1) != 0;
+        if (!is_included) {
+            continue;
         }
+
+        if ((int32_t)part[i].count > sum.count) {
+            sum.cause = part[i].cause;
+        }
+        sum.count += (int32_t)part[i].count;
+        sum.left_ms = MAX(left_ms, sum.left_ms);
     }
     return sum;
 }
@@ -112,69 +150,87 @@ bool control_read_assumed_usage(struct control *control, const char *name,
     if (control_counter_lookup(control, name, &index) != SLOTSHARE_OK) {
         return false;
     }
-    *out = read_counter_usage(control, index, UINT32_MAX);
+
+    *out = read_counter_usage(control, index, ALL_CAUSES);
     return true;
 }
 
 bool control_find_longest_assumed_usage(struct control *control, enum control_cause cause,
                                         struct control_counter *out) {
-    const struct most_assumed *most = &control->most_assumed[cause];
-    if (most->count == 0 ||
-        counter_name(&control->handle->segment, most->index, control->name) < 0) {
+    const struct most_assumed *longest = &control->most_assumed[cause];
+    if (longest->count == 0 ||
+        counter_name(&control->handle->segment, longest->index, control->name) < 0) {
         return false;
     }
-    *out = read_counter_usage(control, most->index, 1U << cause);
+
+    *out = read_counter_usage(control, longest->index, 1U << cause);
     out->name = control->name;
     return out->assumed.count > 0;
 }
 
 /* ---- counting it ---- */
 
-/* Count at least `least` events. Those that are missing get this age. */
-static void raise_usage_to_at_least(struct control *control, uint32_t index, uint32_t least,
+/* Raise the usage of a quota to at least `minimum`. The added events date from `since`. */
+static void raise_usage_to_at_least(struct control *control, uint32_t index, uint32_t minimum,
                                     int64_t since, enum control_cause cause) {
     const struct segment *segment = &control->handle->segment;
-    const uint64_t age = (uint64_t)((int64_t)clock_boot() - since);
+    const uint64_t age_ms = (uint64_t)((int64_t)clock_boot() - since);
     struct rate_stored rate;
-    if (rate_read_quota_usage(segment, index, &rate) && rate.in_use < least &&
-        age < conf_padded_window_ms(rate.seconds)) {
-        const uint32_t added =
-            rate_raise_usage_to(segment, control->me, index, (struct rate_age){least, age});
-        assumed_usage_note(control, index, &(struct control_assumption){added, cause, age});
+    if (!rate_read_quota_usage(segment, index, &rate) || rate.in_use >= minimum) {
+        return;
     }
+    if (age_ms >= conf_padded_window_ms(rate.seconds)) {
+        return;
+    }
+
+    const uint32_t added =
+        rate_raise_usage_to(segment, control->me, index, (struct rate_age){minimum, age_ms});
+    assumed_usage_note(control, index, &(struct control_assumption){added, cause, age_ms});
 }
 
 void control_record_crash(struct control_assumed *assumed, struct control_crash crash) {
-    uint32_t at = assumed->crashes;
-    assumed->crashes += assumed->crashes < CONTROL_CRASHES;
-    for (; at > 0 && assumed->crash[at - 1].since < crash.since; at--) {
-        if (at < CONTROL_CRASHES) {
-            assumed->crash[at] = assumed->crash[at - 1];
-        }
+    uint32_t position = assumed->crashes;
+    if (assumed->crashes < CONTROL_CRASHES) {
+        assumed->crashes++;
     }
-    if (at < CONTROL_CRASHES) {
-        assumed->crash[at] = crash;
+
+    /* The latest crash is first, so move the earlier ones back. In a full list, the last one is
+     * dropped. */
+    while (position > 0 && assumed->crash[position - 1].since < crash.since) {
+        if (position < CONTROL_CRASHES) {
+            assumed->crash[position] = assumed->crash[position - 1];
+        }
+        position--;
+    }
+    if (position < CONTROL_CRASHES) {
+        assumed->crash[position] = crash;
     }
 }
 
 void control_record_stated_usage(struct control_assumed *assumed, uint64_t hash, int64_t since) {
-    uint32_t at = 0;
-    while (at < assumed->statements && assumed->statement[at].hash != hash) {
-        at++;
+    /* Find the entry to give up: an earlier statement about this quota, a free one, or the last. */
+    uint32_t position = 0;
+    while (position < assumed->statements && assumed->statement[position].hash != hash) {
+        position++;
     }
-    at = cap_min(at, CONTROL_STATEMENTS - 1);
-    assumed->statements += at == assumed->statements;
-    memmove(&assumed->statement[1], &assumed->statement[0], at * sizeof *assumed->statement);
+    position = cap_min(position, CONTROL_STATEMENTS - 1);
+    if (position == assumed->statements) {
+        assumed->statements++;
+    }
+
+    memmove(&assumed->statement[1], &assumed->statement[0], position * sizeof *assumed->statement);
     assumed->statement[0] = (struct control_statement){hash, since};
 }
 
 bool control_usage_was_stated_since(const struct control_assumed *assumed, const char *name,
                                     int64_t time) {
-    const uint64_t hash = name_hash_text(name);
-    const uint64_t whole = name_hash(name, strcspn(name, ","));
+    const uint64_t counter_hash = name_hash_text(name);
+    const uint64_t limit_hash = name_hash(name, strcspn(name, ","));
+
     for (uint32_t i = 0; i < assumed->statements; i++) {
         const struct control_statement *statement = &assumed->statement[i];
-        if ((statement->hash == hash || statement->hash == whole) && statement->since >= time) {
+        if ((statement->hash == counter_hash || statement->hash == limit_hash) &&
+            statement->since >= time) {
             return true;
         }
     }
@@ -183,40 +239,52 @@ bool control_usage_was_stated_since(const struct control_assumed *assumed, const
 
 static bool usage_was_stated_after(const struct control *control, uint32_t index, int64_t time) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    return control->assumed.statements > 0 &&
-           counter_name(&control->handle->segment, index, name) >= 0 &&
+    if (control->assumed.statements == 0) {
+        return false;
+    }
+    return counter_name(&control->handle->segment, index, name) >= 0 &&
            control_usage_was_stated_since(&control->assumed, name, time);
 }
 
+/* Raise a quota to rate_allowance_of_new_counter() for each crash that concerns it. */
 static void apply_usage_assumed_for_crashes(struct control *control, uint32_t index,
                                             const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
     const struct sample *sample = &control->sample[index];
-    const uint32_t each =
+    const uint32_t per_crash =
         rate_allowance_of_new_counter((uint32_t)setup->unraised, setup->now.seconds);
     struct rate_stored rate;
     if (assumed->crashes == 0 || setup->unraised < 0 ||
         !rate_read_quota_usage(&control->handle->segment, index, &rate)) {
         return;
     }
-    /* A worker has counted them if it was the first to use the counter. */
-    const bool first_visit = !rate.listed && sample->restored != rate.generation &&
-                             sample->assumed_in != rate.generation;
-    uint32_t least = 0;
+
+    /* If a worker was the first to use the counter, it has counted this usage already. Then the
+     * usage only needs its note, which the first visit makes. */
+    const bool is_first_visit = !rate.listed && sample->restored != rate.generation &&
+                                sample->assumed_in != rate.generation;
+    uint32_t minimum = 0;
+
     for (uint32_t i = 0; i < assumed->crashes; i++) {
         const struct control_crash *crash = &assumed->crash[i];
         const enum control_cause cause =
             crash->kind == CONTROL_CRASH_INHERITED ? CONTROL_CAUSE_INHERITED : CONTROL_CAUSE_BOOT;
-        const uint64_t age = (uint64_t)((int64_t)clock_boot() - crash->since);
-        if (crash->kind == (setup->node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER) ||
-            usage_was_stated_after(control, index, crash->since)) {
+        const uint64_t age_ms = (uint64_t)((int64_t)clock_boot() - crash->since);
+
+        /* An inherited crash is only for shared quotas, and one that was handed over is only for
+         * the limits of this node. */
+        const enum control_crash_kind ignored_kind =
+            setup->node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER;
+        if (crash->kind == ignored_kind || usage_was_stated_after(control, index, crash->since)) {
             continue;
         }
-        least += each;
-        if (first_visit && rate.in_use >= least) {
-            assumed_usage_note(control, index, &(struct control_assumption){each, cause, age});
+
+        minimum += per_crash;
+        if (is_first_visit && rate.in_use >= minimum) {
+            assumed_usage_note(control, index,
+                               &(struct control_assumption){per_crash, cause, age_ms});
         }
-        raise_usage_to_at_least(control, index, least, crash->since, cause);
+        raise_usage_to_at_least(control, index, minimum, crash->since, cause);
     }
 }
 
@@ -227,11 +295,15 @@ bool control_rate_inherit_crash_usage(struct control *control, const struct cont
         control->sample[rate->index].inherited == (uint32_t)hand_over) {
         return false;
     }
-    const bool pinned = atomic_load_explicit(&control->handle->segment.counters[rate->index].pinned,
-                                             memory_order_relaxed) != 0; /* by this thread */
+
+    /* Pin the counter meanwhile. relaxed: only this thread changes the pin */
+    const bool was_pinned =
+        atomic_load_explicit(&control->handle->segment.counters[rate->index].pinned,
+                             memory_order_relaxed) != 0;
     if (!control_pin_counter(control, rate->index, rate->name)) {
         return false;
     }
+
     for (uint32_t i = 0; i < theirs->crashes; i++) {
         const struct rate_age part = {
             rate_allowance_of_new_counter((uint32_t)rate->unraised, rate->stored.seconds),
@@ -244,7 +316,8 @@ bool control_rate_inherit_crash_usage(struct control *control, const struct cont
                 &(struct control_assumption){part.count, CONTROL_CAUSE_INHERITED, part.ms});
         }
     }
-    if (!pinned) {
+
+    if (!was_pinned) {
         control_unpin_counter(control, rate->index);
     }
     return added;
@@ -254,17 +327,36 @@ void control_set_assumed_usage(struct control *control, const struct control_ass
     control->assumed = *assumed;
 }
 
-/* Return the base share that this host can have had when it lost its state. It grows with the
- * limit of the file, which may have been that high before. But it does not change with the members,
- * or because an operator raises the limit to make up for the loss. */
+/* Return the largest base share that this host can have had when it lost its state. That share
+ * grows with the limit of the file, which may have been so high before. But it does not change with
+ * the members, or because an operator raises the limit to make up for the loss. */
 static uint32_t base_share_when_state_was_lost(const struct control_assumed *assumed,
                                                const struct counter_setup *setup) {
     if (assumed->holders.count == 0) {
         return (uint32_t)setup->now.base_share;
     }
-    const uint32_t parts = share_holders_min_recent_count(&assumed->holders);
+
+    const uint32_t holders = share_holders_min_recent_count(&assumed->holders);
     const uint32_t limit = (uint32_t)(assumed->no_overrides ? setup->unraised : setup->now.limit);
-    return cap_min(limit, CONF_LIMIT_MAX) / parts + (limit % parts != 0);
+    uint32_t share = cap_min(limit, CONF_LIMIT_MAX) / holders;
+    if (limit % holders != 0) {
+        share++;
+    }
+    return share;
+}
+
+/* Return whether a loss of this host's state means that usage must be assumed of this quota.
+ * @param is_alone  the host has no cluster, and had none when it returned after the loss */
+static bool lost_state_affects_quota(const struct control *control, uint32_t index,
+                                     const struct counter_setup *setup, bool is_alone) {
+    const struct control_assumed *assumed = &control->assumed;
+    if (!assumed->base_shares || (!is_alone && setup->node)) {
+        return false;
+    }
+    if (assumed->base_shares_up_to != 0 && setup->now.seconds > assumed->base_shares_up_to) {
+        return false;
+    }
+    return !usage_was_stated_after(control, index, assumed->base_shares_since);
 }
 
 void control_apply_assumed_usage(struct control *control, uint32_t index,
@@ -273,23 +365,22 @@ void control_apply_assumed_usage(struct control *control, uint32_t index,
     if (setup->now.seconds == 0 || setup->now.limit <= 0) {
         return;
     }
-    const bool alone =
+
+    const bool is_alone =
         !segment_is_clustered(&control->handle->segment) && assumed->holders.count == 0;
-    if (assumed->base_shares && (alone || !setup->node) &&
-        (assumed->base_shares_up_to == 0 || setup->now.seconds <= assumed->base_shares_up_to) &&
-        !usage_was_stated_after(control, index, assumed->base_shares_since)) {
-        raise_usage_to_at_least(control, index,
-                                alone ? (uint32_t)setup->now.limit
-                                      : base_share_when_state_was_lost(assumed, setup),
-                                assumed->base_shares_since, CONTROL_CAUSE_STATE);
+    if (lost_state_affects_quota(control, index, setup, is_alone)) {
+        const uint32_t share =
+            is_alone ? (uint32_t)setup->now.limit : base_share_when_state_was_lost(assumed, setup);
+        raise_usage_to_at_least(control, index, share, assumed->base_shares_since,
+                                CONTROL_CAUSE_STATE);
     }
+
     apply_usage_assumed_for_crashes(control, index, setup);
 }
 
 void control_rate_assume_usage(struct control *control, uint32_t index, uint32_t count) {
     const struct control_assumed *assumed = &control->assumed;
-    raise_usage_to_at_least(control, index, count,
-                            assumed->base_shares ? assumed->base_shares_since
-                                                 : (int64_t)clock_boot(),
-                            CONTROL_CAUSE_STATE);
+    const int64_t since = assumed->base_shares ? assumed->base_shares_since : (int64_t)clock_boot();
+
+    raise_usage_to_at_least(control, index, count, since, CONTROL_CAUSE_STATE);
 }

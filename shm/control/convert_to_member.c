@@ -2,7 +2,7 @@
 /* Turn the segment of a single host into that of a cluster member, in place. A new segment would
  * have to wait until every worker has closed the old one, and would not know what the rate limits
  * have counted. Here workers keep their handles and their slots, because they read header.clustered
- * anew for each decision.
+ * again for each decision.
  *
  * The rule set changes first, because a clustered segment needs one that has members. A bridge that
  * dies before the flag is set leaves a single host, which its successor converts again. */
@@ -21,27 +21,31 @@
 
 bool control_is_single_host_segment(const struct control *control) {
     struct segment segment = control->paths;
-    const bool single = segment_map(&segment, true, NULL) == SLOTSHARE_OK &&
-                        !segment_from_other_boot(&segment) && !segment_is_closed(&segment) &&
-                        !segment_is_clustered(&segment);
+    const bool is_usable = segment_map(&segment, true, NULL) == SLOTSHARE_OK &&
+                           !segment_from_other_boot(&segment) && !segment_is_closed(&segment);
+    const bool is_single_host = is_usable && !segment_is_clustered(&segment);
+
     segment_unmap(&segment);
-    return single;
+    return is_single_host;
 }
 
 int convert_lock_limits(slotshare *handle, const struct error_text *error) {
-    const struct timespec pause = {.tv_nsec = 1000000};
+    const struct timespec pause = {.tv_nsec = 1000000}; /* 1 ms */
     struct segment *segment = &handle->segment;
-    for (int waited = 0; waited <= LOCK_WAIT_MS; waited++) {
+
+    for (int waited_ms = 0; waited_ms <= LOCK_WAIT_MS; waited_ms++) {
         if (liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
                                              &segment->header->changing, handle->leader)) {
             return SLOTSHARE_OK;
         }
         (void)nanosleep(&pause, NULL);
     }
+
     errno = ETIMEDOUT;
     return segment_describe_errno(segment->lock_path, "change limits", error);
 }
 
+/* Read the overrides and the drain that are in force. `out` stays as it is if that fails. */
 static void copy_runtime_changes(const struct segment *segment, struct conf_changes *out) {
     struct conf *conf = NULL;
     if (incompatible_segment_read_config(segment, true, &conf)) {
@@ -55,23 +59,31 @@ static int convert_to_member(slotshare *handle, const struct conf *conf,
                              struct conf_changes *changes, const struct error_text *error) {
     const struct segment *segment = &handle->segment;
     struct header *header = segment->header;
-    caps_activate_pending_rules(segment); /* of a process that died in a change */
+
+    /* Finish the change of a process that has died in it. */
+    caps_activate_pending_rules(segment);
     copy_runtime_changes(segment, changes);
+
     const int result = reload_publish_pending_rules(segment, handle->leader, conf, error);
     if (result != SLOTSHARE_OK) {
         return result;
     }
     caps_activate_pending_rules(segment);
-    /* To the protocol this is a new incarnation (rules 6, 38 and 42): another host may have had its
-     * name until now. Only the sole member has lent nothing, so it can use its reserve at once,
-     * unless overrides must be restored first. Relaxed: the next store publishes it. */
+
+    /* To the protocol this is a new incarnation, because another host may have had its name until
+     * now. So it counts as just created. Rules 6, 38 and 42: such a host is silent at first, and
+     * knows neither what it has lent nor what it has sent.
+     * Only a sole member has lent nothing, so it can use its reserve at once, unless overrides must
+     * be restored first. relaxed: the next store publishes this one */
     if (conf->members > 1 || changes->overrides > 0) {
         __atomic_store_n(&header->created, clock_boot(), __ATOMIC_RELAXED);
     }
-    /* Sequentially consistent, in this order: on a single host, a session that has ended makes
-     * workers reload. Until the second store, they take no more than they could before. */
+
+    /* seq_cst, and in this order, because on a single host a session that has ended makes workers
+     * reload. Until the second store, they take no more than they could before. */
     atomic_store(&header->clustered, 1);
     atomic_store(&header->session_end, 0);
+
     caps_restore_to_active_rules(segment, true);
     wait_wake_all_of_segment(segment);
     return SLOTSHARE_OK;
@@ -85,18 +97,24 @@ int control_convert_to_member(struct control *control, const struct conf *conf,
     if (!control_is_single_host_segment(control)) {
         return SLOTSHARE_OK;
     }
+
     int result = handle_open(&handle, &control->paths, &(struct config_source){.conf = conf}, false,
                              OWNER_BRIDGE, &error);
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     result = convert_lock_limits(handle, &error);
     if (result == SLOTSHARE_OK) {
         result = convert_to_member(handle, conf, changes, &error);
         liveness_unlock_singleton_task(&handle->segment.header->changing);
     }
     slotshare_close(handle);
-    /* If the rules do not fit, control_open_member_segment() replaces the segment when it is
-     * unused. */
-    return result == SLOTSHARE_ECONFIG ? SLOTSHARE_OK : result;
+
+    /* Rules that do not fit this segment are no error here. control_open_member_segment() then
+     * replaces the segment when it is unused. */
+    if (result == SLOTSHARE_ECONFIG) {
+        return SLOTSHARE_OK;
+    }
+    return result;
 }

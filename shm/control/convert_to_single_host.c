@@ -17,24 +17,39 @@
 #include "shm/table/throttle.h"
 #include "shm/wait/wait.h"
 
-/* Give the configuration the overrides that are in force. @return false: out of memory */
+/* Add those overrides to the configuration that have not ended. @return false: out of memory */
+static bool put_active_overrides(struct conf_changes *changes, uint64_t now, struct conf *conf) {
+    for (uint32_t i = 0; i < changes->overrides; i++) {
+        struct conf_override *override = &changes->override[i];
+        if (override->over || override->until <= now) {
+            continue;
+        }
+
+        override->ms = clock_boot() + 1000 * (override->until - now);
+        conf->changes.version++;
+        if (conf_override_put(&conf->changes, override) == NULL) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Give the configuration the overrides that are in force in the cluster's rule set.
+ * @return false: they are damaged, or there is no memory */
 static bool copy_active_overrides_to_config(const struct ruleset *rules, struct conf *conf) {
     const char *text = ruleset_summary(rules).changes;
     const uint64_t now = (uint64_t)time(NULL);
-    struct conf_changes cluster = {0};
-    bool good = conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), &cluster) == 0;
-    for (uint32_t i = 0; good && i < cluster.overrides; i++) {
-        struct conf_override *override = &cluster.override[i];
-        if (!override->over && override->until > now) {
-            override->ms = clock_boot() + 1000 * (override->until - now);
-            conf->changes.version++;
-            good = conf_override_put(&conf->changes, override) != NULL;
-        }
-    }
-    conf_changes_free(&cluster);
-    return good && conf_changes_apply(conf) == 0;
+    struct conf_changes changes = {0};
+
+    const bool is_copied =
+        conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), &changes) == 0 &&
+        put_active_overrides(&changes, now, conf);
+    conf_changes_free(&changes);
+
+    return is_copied && conf_changes_apply(conf) == 0;
 }
 
+/* Return whether this node holds shares under these rules; true also if they are damaged. */
 static bool holds_shares(const struct ruleset *rules) {
     struct share_holders holders;
     uint64_t self = 0;
@@ -45,25 +60,33 @@ static bool holds_shares(const struct ruleset *rules) {
  * the incarnation does, and members may remember both when this host joins again. */
 static void clear_cluster_protocol_state(struct control *control, bool usage_known) {
     const struct segment *segment = &control->handle->segment;
-    struct core_persistent memory;
-    control_load_protocol_state(control, &memory);
+    struct core_persistent state;
+
+    control_load_protocol_state(control, &state);
     control_store_protocol_state(control,
-                                 &(struct core_persistent){.generation = memory.generation});
+                                 &(struct core_persistent){.generation = state.generation});
     control_set_coordinator(control, -1);
     control_forget_cluster_usage(segment);
+
+    /* If the usage is unknown, the segment counts as new, so that rate limits wait for one
+     * window. */
     if (usage_known) {
         control_note_checkpoint_written(control, 0, 1);
-    } else { /* relaxed: the store of the flag publishes it */
+    } else {
+        /* relaxed: the store of header.clustered publishes this */
         __atomic_store_n(&segment->header->created, clock_boot(), __ATOMIC_RELAXED);
     }
+
+    /* Forget the grants and the ceilings. */
     for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->known, i)) != UINT32_MAX; i++) {
         control_set_contended(control, i, false);
         control_forget_grant(control, i);
         control_unpin_counter(control, i);
     }
-    struct throttle_entry found;
-    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
-        (void)throttle_set_ceiling(segment, found.index, UINT32_MAX);
+
+    struct throttle_entry throttle;
+    for (uint32_t next = 0; throttle_next(segment, &next, &throttle);) {
+        (void)throttle_set_ceiling(segment, throttle.index, UINT32_MAX);
     }
 }
 
@@ -73,16 +96,20 @@ static int convert_to_single_host(struct control *control, struct conf *conf, bo
     struct header *header = segment->header;
     const struct ruleset rules = segment_rules(segment, NULL);
     if (!ruleset_summary(&rules).clustered) {
-        *usage_known = true;
+        *usage_known = true; /* there is nothing to convert */
         return SLOTSHARE_OK;
     }
+
     if (!copy_active_overrides_to_config(&rules, conf)) {
         error_set(error, "%s: no memory, or the overrides in it are damaged", segment->path);
         return SLOTSHARE_EDAMAGED;
     }
+
     *usage_known = *usage_known || !holds_shares(&rules);
     clear_cluster_protocol_state(control, *usage_known);
-    /* Sequentially consistent: without a session, workers keep to their reserves until the end. */
+
+    /* seq_cst. Without a session, workers keep to their reserves until the conversion is
+     * complete. */
     atomic_store(&header->clustered, 0);
     const int result = reload_publish_pending_rules(segment, control->me, conf, error);
     if (result != SLOTSHARE_OK) {
@@ -90,10 +117,12 @@ static int convert_to_single_host(struct control *control, struct conf *conf, bo
     }
     caps_activate_pending_rules(segment);
     caps_set_ceiling_rules(segment, control->me, NULL, 0);
+
     const int64_t clock_offset = wall_clock_offset(clock_boot());
-    /* Sequentially consistent: a reader of the session's end also sees the offset and the caps. */
+    /* seq_cst: a reader of the session's end also sees the offset and the caps. */
     atomic_store(&header->clock_offset, clock_offset);
     atomic_store(&header->session_end, conf_changes_next_expiry(conf, clock_offset));
+
     caps_restore_to_active_rules(segment, true);
     wait_wake_all_of_segment(segment);
     return SLOTSHARE_OK;
@@ -106,16 +135,19 @@ int control_convert_to_single_host(struct control *control, struct conf *conf, b
         *usage_known = false;
         return SLOTSHARE_OK;
     }
+
     int result = handle_open(&control->handle, &control->paths,
                              &(struct config_source){.conf = conf}, false, OWNER_BRIDGE, &error);
     if (result != SLOTSHARE_OK) {
         return result;
     }
     control->me = control->handle->leader;
+
     result = convert_lock_limits(control->handle, &error);
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     result = convert_to_single_host(control, conf, usage_known, &error);
     liveness_unlock_singleton_task(&control->handle->segment.header->changing);
     return result;

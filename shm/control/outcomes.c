@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* The bridge reads the ring of outcomes with a cursor that it keeps in struct control. */
 #include "shm/control/outcomes.h"
 
 #include "shm/control/sample.h"

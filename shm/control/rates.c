@@ -3,11 +3,17 @@
  * of workers, and add usage from before this segment existed, or from another node. */
 #include "shm/control/sample.h"
 
+#include "base/macros.h"
 #include "shm/limits/caps.h"
 #include "shm/table/counter.h"
 #include "shm/wait/wait.h"
 
 /* ---- visiting ---- */
+
+/* Return a number that changes when a quota counts an event, or its entry gets another counter. */
+static uint64_t progress_of_quota(const struct rate_stored *rate) {
+    return (uint64_t)rate->generation << 32 | rate->next;
+}
 
 int control_visit_rate(struct control *control, uint32_t index, control_rate_visitor visit,
                        void *arg) {
@@ -17,44 +23,58 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     if (counter_name(segment, index, control->name) < 0) {
         return 0;
     }
+
     (void)caps_get_counter_setup(segment, control->name, &setup);
     control_apply_assumed_usage(control, index, &setup);
-    /* The name again, because the entry may have got another counter before this reading. */
+
+    /* Read the name again, because the entry may have got another counter before its usage was
+     * read. */
     if (!rate_read_quota_usage(segment, index, &rate.stored) ||
         counter_name(segment, index, control->name) < 0) {
         return 0;
     }
+
     rate.limit = setup.now.limit;
     rate.base_share = setup.now.base_share;
     rate.unraised = setup.unraised;
     rate.local = setup.node;
     rate.observed = setup.now.observed;
-    control->sample[index].visited = (uint64_t)rate.stored.generation << 32 | rate.stored.next;
+
+    control->sample[index].visited = progress_of_quota(&rate.stored);
     return visit(&rate, arg);
 }
 
 /* Return whether workers have used a rate limit since its last visit, or cannot use it. */
 static bool rate_changed_since_last_visit(const struct control *control, uint32_t index) {
     struct rate_stored rate;
-    return rate_read_quota_usage(&control->handle->segment, index, &rate) &&
-           (control->sample[index].visited != ((uint64_t)rate.generation << 32 | rate.next) ||
-            rate.allowed == 0 || rate.allowed < rate.demand);
+    if (!rate_read_quota_usage(&control->handle->segment, index, &rate)) {
+        return false;
+    }
+
+    if (control->sample[index].visited != progress_of_quota(&rate)) {
+        return true;
+    }
+    return rate.allowed == 0 || rate.allowed < rate.demand;
 }
 
-uint32_t control_visit_quota_batch(struct control *control, uint32_t from, uint32_t most,
+uint32_t control_visit_quota_batch(struct control *control, uint32_t from, uint32_t max_count,
                                    bool changed, control_rate_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
-    for (uint32_t i = from; (i = counter_bitmap_next(segment, segment->rated, i)) != UINT32_MAX;
-         i++) {
-        if (most-- == 0) {
+
+    for (uint32_t i = from;; i++) {
+        i = counter_bitmap_next(segment, segment->rated, i);
+        if (i == UINT32_MAX || max_count == 0) {
             return i;
         }
-        if ((!changed || rate_changed_since_last_visit(control, i)) &&
-            control_visit_rate(control, i, visit, arg) != 0) {
+        max_count--;
+
+        if (changed && !rate_changed_since_last_visit(control, i)) {
+            continue;
+        }
+        if (control_visit_rate(control, i, visit, arg) != 0) {
             return i + 1;
         }
     }
-    return UINT32_MAX;
 }
 
 void control_each_quota(struct control *control, control_rate_visitor visit, void *arg) {
@@ -65,12 +85,13 @@ void control_each_refused_quota(struct control *control, control_rate_visitor vi
     const struct segment *segment = &control->handle->segment;
     for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->wanted, i)) != UINT32_MAX;
          i++) {
-        if (!segment_is_clustered(
-                segment)) { /* in a cluster, control_each_refused_counter() does this */
-            /* relaxed: only a hint, which a caller sets again with each try */
+        /* In a cluster, control_each_refused_counter() clears the bit. relaxed: it is only a hint,
+         * which a caller sets again with each try */
+        if (!segment_is_clustered(segment)) {
             atomic_fetch_and_explicit(&segment->wanted[i / 64], ~(UINT64_C(1) << i % 64),
                                       memory_order_relaxed);
         }
+
         if (counter_is_rate(segment, &segment->counters[i]) &&
             control_visit_rate(control, i, visit, arg) != 0) {
             return;
@@ -100,9 +121,12 @@ void control_rate_revoke_allowance(struct control *control, struct control_rate 
                                    uint32_t keep) {
     const struct rate_stored before = rate->stored;
     rate_revoke_allowance(&control->handle->segment, control->me, rate->index, &rate->stored);
-    const uint32_t made = rate->stored.next - before.next;
-    if (keep > 0 && made < before.allowed && rate->stored.generation == before.generation) {
-        control_rate_grant_allowance(control, rate, cap_min(before.allowed - made, keep));
+
+    /* Give back what is left of the former allowance, up to `keep`. */
+    const uint32_t used = rate->stored.next - before.next;
+    const bool is_same_counter = rate->stored.generation == before.generation;
+    if (keep > 0 && used < before.allowed && is_same_counter) {
+        control_rate_grant_allowance(control, rate, cap_min(before.allowed - used, keep));
     }
 }
 
@@ -114,14 +138,16 @@ void control_allow_unstored_quotas(struct control *control, struct rate_unlisted
     atomic_thread_fence(memory_order_seq_cst);
 }
 
-void control_note_checkpoint_written(struct control *control, uint64_t at, uint64_t known) {
+void control_note_checkpoint_written(struct control *control, uint64_t time_ms, uint64_t known) {
     struct header *header = control->handle->segment.header;
     uint64_t unknown = 0;
-    if (known != 0) { /* release: after rate_add_events(); relaxed: the value is not used */
+
+    /* Only the first value counts. release: after rate_add_events() */
+    if (known != 0) {
         (void)atomic_compare_exchange_strong_explicit(&header->starts_known, &unknown, known,
                                                       memory_order_release, memory_order_relaxed);
     }
-    atomic_store_explicit(&header->sure, at, memory_order_relaxed);
+    atomic_store_explicit(&header->sure, time_ms, memory_order_relaxed);
 }
 
 uint32_t control_unknown_usage_window_s(const struct control *control) {
@@ -132,6 +158,7 @@ uint32_t control_unknown_usage_window_s(const struct control *control) {
     if (segment_is_clustered(segment) || (known != 0 && known <= CONF_SECONDS_STORED)) {
         return 0;
     }
+
     return known != 0 && known < CONF_SECONDS_MAX ? (uint32_t)known : CONF_SECONDS_MAX;
 }
 
@@ -144,11 +171,11 @@ void control_end_wait_for_unknown_usage(struct control *control) {
 
 /* Return how many events have no age, because they were stored in advance. */
 static uint32_t count_written_ahead_events(const struct control_usage *usage) {
-    uint32_t aged = 0;
+    uint32_t with_age = 0;
     for (uint32_t i = 0; i < usage->ages; i++) {
-        aged = usage->age[i].count > aged ? usage->age[i].count : aged;
+        with_age = MAX(usage->age[i].count, with_age);
     }
-    return usage->count - cap_min(aged, usage->count);
+    return usage->count - cap_min(with_age, usage->count);
 }
 
 bool control_rate_restore_usage(struct control *control, const struct control_usage *usage,
@@ -160,21 +187,27 @@ bool control_rate_restore_usage(struct control *control, const struct control_us
     if (result != SLOTSHARE_OK) {
         return result != SLOTSHARE_ECOUNTERS;
     }
-    /* The counter itself does not show an earlier call whose events have all expired. */
+
+    /* Only the first call for a counter has an effect. The sample remembers that, because the
+     * counter does not show an earlier call whose events have all expired. */
     if (!rate_read_quota_usage(segment, index, &rate) || rate.seconds <= age ||
         control->sample[index].restored == rate.generation) {
         return true;
     }
     control->sample[index].restored = rate.generation;
+
     for (uint32_t i = 0; i < usage->assumptions; i++) {
         assumed_usage_note(control, index, &usage->assumed[i]);
     }
-    if (rate.in_use == 0 && rate.allowed == 0) { /* otherwise this segment has counted them */
-        (void)rate_add_events(segment, control->me, index, usage->count, usage->age, usage->ages);
-        assumed_usage_note(
-            control, index,
-            &(struct control_assumption){count_written_ahead_events(usage), CONTROL_CAUSE_BOOT, 0});
+
+    if (rate.in_use != 0 || rate.allowed != 0) {
+        return true; /* this segment has counted the events already */
     }
+
+    (void)rate_add_events(segment, control->me, index, usage->count, usage->age, usage->ages);
+    assumed_usage_note(
+        control, index,
+        &(struct control_assumption){count_written_ahead_events(usage), CONTROL_CAUSE_BOOT, 0});
     return true;
 }
 
@@ -183,29 +216,38 @@ int control_rate_add_inherited_usage(struct control *control, const struct contr
     const struct segment *segment = &control->handle->segment;
     const char *name = usage->name;
     struct counter_setup setup;
+
     int result = control_find_or_create_any_counter(control, name, false, index);
     if (result == SLOTSHARE_OK && rate_packed_window_length(segment, *index) == 0) {
-        return SLOTSHARE_ENAME;
+        return SLOTSHARE_ENAME; /* it is not a rate limit */
     }
+
     if (result == SLOTSHARE_OK) {
-        const bool pinned = atomic_load_explicit(&segment->counters[*index].pinned,
-                                                 memory_order_relaxed) != 0; /* by this thread */
+        /* Pin the counter meanwhile. relaxed: only this thread changes the pin */
+        const bool was_pinned =
+            atomic_load_explicit(&segment->counters[*index].pinned, memory_order_relaxed) != 0;
         if (!control_pin_counter(control, *index, name)) {
             return SLOTSHARE_ESTALE;
         }
+
+        /* Count this host's own assumed usage first, and then add the other member's events to
+         * it. */
         (void)caps_get_counter_setup(segment, name, &setup);
         control_apply_assumed_usage(control, *index, &setup);
         result =
             rate_add_events(segment, control->me, *index, usage->count, usage->age, usage->ages)
                 ? SLOTSHARE_OK
                 : SLOTSHARE_ESTALE;
+
+        /* What that member had only assumed is noted as inherited here. */
         for (uint32_t i = 0; i < usage->assumptions; i++) {
             struct control_assumption part = usage->assumed[i];
             part.cause = CONTROL_CAUSE_INHERITED;
             assumed_usage_note(control, *index, &part);
         }
         control->sample[*index].inherited = (uint32_t)hand_over;
-        if (!pinned) {
+
+        if (!was_pinned) {
             control_unpin_counter(control, *index);
         }
     }
@@ -226,14 +268,20 @@ int32_t control_rate_correct_usage(struct control *control, const char *name, in
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    const bool pinned = atomic_load_explicit(&segment->counters[*index].pinned,
-                                             memory_order_relaxed) != 0; /* by this thread */
+
+    /* Pin the counter meanwhile. relaxed: only this thread changes the pin */
+    const bool was_pinned =
+        atomic_load_explicit(&segment->counters[*index].pinned, memory_order_relaxed) != 0;
     if (!control_pin_counter(control, *index, name)) {
         return SLOTSHARE_ESTALE;
     }
+
     rate.index = *index;
     (void)caps_get_counter_setup(segment, name, &setup);
     control_apply_assumed_usage(control, *index, &setup);
+
+    /* Stop the workers, so that the usage is final. Then replace it by the corrected number of
+     * events. */
     result = SLOTSHARE_ESTALE;
     if (rate_read_quota_usage(segment, *index, &rate.stored)) {
         control_rate_revoke_allowance(control, &rate, 0);
@@ -242,7 +290,8 @@ int32_t control_rate_correct_usage(struct control *control, const char *name, in
         (void)rate_add_events(segment, control->me, *index,
                               (uint32_t)(result - less > least ? result - less : least), NULL, 0);
     }
-    if (!pinned) {
+
+    if (!was_pinned) {
         control_unpin_counter(control, *index);
     }
     return result;
@@ -251,8 +300,11 @@ int32_t control_rate_correct_usage(struct control *control, const char *name, in
 void control_rate_age_usage(struct control *control, const struct control_rate *rate,
                             uint64_t before, uint64_t ms) {
     struct assumed_part *part = control->sample[rate->index].assumed;
+
     rate_age_events(&control->handle->segment, rate->index, &rate->stored, before, ms);
     for (uint32_t i = 0; i < CONTROL_ASSUMPTIONS; i++) {
-        part[i].since -= part[i].since < (int64_t)before ? (int64_t)ms : 0;
+        if (part[i].since < (int64_t)before) {
+            part[i].since -= (int64_t)ms;
+        }
     }
 }
