@@ -20,19 +20,24 @@
 #include "shm/table/hot.h"
 #include "shm/table/slot.h"
 
+/* The results of attach_to_owner_record(), besides -1 and errno. */
+enum { RECORD_ATTACHED = 0, RECORD_TAKEN = 1 };
+
 /* ---- attaching ------------------------------------------------------------------------------- */
 
 /* Each thread has a record in the segment. One lock proves that the whole process is alive. */
 
 _Thread_local struct thread_cache handle_cache;
 
+/* Describe this process in an owner record. relaxed: the values are only displayed, or are
+ * hints. */
 static void record_process_name(const struct segment *segment, struct owner *owner) {
-    /* relaxed: only displayed */
     char command[16] = {0};
     if (host_read_file("/proc/self/comm", command, sizeof command) <= 0) {
-        (void)prctl(PR_GET_NAME, command); /* without /proc, in another root: the thread's name */
+        (void)prctl(PR_GET_NAME, command); /* without /proc, use the name of the thread */
     }
     command[strcspn(command, "\n")] = '\0';
+
     atomic_copy_store(owner->command, command, sizeof command);
     atomic_store_explicit(&owner->pid_namespace, segment->pid_namespace, memory_order_relaxed);
     atomic_store_explicit(&owner->pid, (uint32_t)getpid(), memory_order_relaxed);
@@ -40,7 +45,8 @@ static void record_process_name(const struct segment *segment, struct owner *own
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
 }
 
-/* Claim a free record for this process. leader 0: as its leader. */
+/* Claim a free record for this process.
+ * @param leader  the process's first record; 0: this record becomes that */
 static bool claim_owner_record(const struct segment *segment, uint32_t index, uint32_t leader,
                                enum owner_kind kind) {
     struct owner *owner = &segment->owners[index];
@@ -48,58 +54,68 @@ static bool claim_owner_record(const struct segment *segment, uint32_t index, ui
     if (owner_kind(state) != OWNER_FREE) {
         return false;
     }
-    uint64_t mine = pack_owner_state(owner_generation(state) + 1, leader ? leader : index, kind);
-    /* The record is visible as its last user's recovery left it. seq_cst: before an acquire reads
-     * the limits generation, see segment_mark_closed(). */
-    return atomic_compare_exchange_strong_explicit(&owner->state, &state, mine,
+
+    uint64_t claimed = pack_owner_state(owner_generation(state) + 1, leader ? leader : index, kind);
+    /* acquire: the record is visible as its last user's recovery left it. seq_cst: the claim comes
+     * before any acquire reads the limits generation, see segment_mark_closed(). */
+    return atomic_compare_exchange_strong_explicit(&owner->state, &state, claimed,
                                                    memory_order_seq_cst, memory_order_relaxed);
 }
 
-/* Attach without a lock: write into a free record which process this is. */
+/* Attach without a lock, by writing into a free record which process this is. */
 static bool claim_owner_record_by_pid(slotshare *handle, uint32_t index) {
     struct segment *segment = &handle->segment;
     struct owner *owner = &segment->owners[index];
-    uint64_t mine = liveness_process_id(segment);
-    uint64_t other = atomic_load_explicit(&owner->process, memory_order_acquire);
+    uint64_t own_id = liveness_process_id(segment);
+    uint64_t previous_id = atomic_load_explicit(&owner->process, memory_order_acquire);
     if (liveness_check_pid(segment, segment_liveness_probe_fd(segment), owner)) {
         return false; /* another process is taking this record */
     }
-    /* First, because this distinguishes the process from an earlier one with the same pid. */
+
+    /* Store the time first, because it distinguishes this process from an earlier one with the same
+     * pid. */
     atomic_store_explicit(&owner->attached, clock_boot(), memory_order_relaxed);
-    if (!atomic_compare_exchange_strong_explicit(&owner->process, &other, mine,
+    if (!atomic_compare_exchange_strong_explicit(&owner->process, &previous_id, own_id,
                                                  memory_order_acq_rel, memory_order_relaxed)) {
         return false;
     }
+
     if (!claim_owner_record(segment, index, 0, handle->kind)) {
-        atomic_compare_exchange_strong_explicit(&owner->process, &mine, 0, memory_order_release,
+        atomic_compare_exchange_strong_explicit(&owner->process, &own_id, 0, memory_order_release,
                                                 memory_order_relaxed);
         return false;
     }
-    atomic_store_explicit(&owner->process, mine, memory_order_release);
+
+    atomic_store_explicit(&owner->process, own_id, memory_order_release);
     return true;
 }
 
-/* Take the lock first, then the record, because a record whose leader has no lock is dead.
- * @return 0; 1: another process has it; -1 and errno. */
+/* Take the lock first, and then the record, because a record whose leader has no lock looks dead.
+ * @param fd  of the lock file; -1: attach by pid instead
+ * @return RECORD_ATTACHED; RECORD_TAKEN: another process has it; -1 and errno */
 static int attach_to_owner_record(slotshare *handle, int fd, uint32_t index) {
     const struct segment *segment = &handle->segment;
     uint64_t state = atomic_load_explicit(&segment->owners[index].state, memory_order_relaxed);
     if (owner_kind(state) != OWNER_FREE) {
-        return 1;
+        return RECORD_TAKEN;
     }
     if (fd < 0) {
-        return claim_owner_record_by_pid(handle, index) ? 0 : 1;
+        return claim_owner_record_by_pid(handle, index) ? RECORD_ATTACHED : RECORD_TAKEN;
     }
-    int taken = lock_try_exclusive(fd, liveness_lock_offset(segment, index));
-    if (taken != 0) {
-        return taken;
+
+    int lock_result = lock_try_exclusive(fd, liveness_lock_offset(segment, index));
+    if (lock_result != 0) {
+        return lock_result;
     }
     if (!claim_owner_record(segment, index, 0, handle->kind)) {
         lock_unlock_byte(fd, liveness_lock_offset(segment, index));
-        return 1;
+        return RECORD_TAKEN;
     }
+
     atomic_store_explicit(&segment->owners[index].process, 0, memory_order_relaxed);
-    return lock_try_shared(fd, liveness_lock_offset(segment, index)); /* for slotshare_keep_fd() */
+
+    /* Make the lock a shared one, for slotshare_keep_fd(). */
+    return lock_try_shared(fd, liveness_lock_offset(segment, index));
 }
 
 /* The first records are only for the bridge. */
@@ -107,15 +123,18 @@ static uint32_t first_usable_owner_record(const slotshare *handle) {
     return handle->kind == OWNER_BRIDGE ? 1 : 1 + OWNERS_BRIDGE;
 }
 
+/* Find a record for the leader of this process. Workers begin their search at a place that depends
+ * on their pid. */
 static int claim_free_owner_record(slotshare *handle, int fd) {
-    uint32_t first = first_usable_owner_record(handle);
-    uint32_t end = owner_count(&handle->segment);
-    uint32_t count = end > first ? end - first : 0; /* 0: damaged */
-    uint32_t start = handle->kind == OWNER_BRIDGE ? 0 : (uint32_t)getpid();
+    const uint32_t first = first_usable_owner_record(handle);
+    const uint32_t end = owner_count(&handle->segment);
+    const uint32_t count = end > first ? end - first : 0; /* 0 only in a damaged segment */
+    const uint32_t start = handle->kind == OWNER_BRIDGE ? 0 : (uint32_t)getpid();
+
     for (uint32_t i = 0; i < count; i++) {
-        uint32_t index = first + (start % count + i) % count;
-        int result = attach_to_owner_record(handle, fd, index);
-        if (result == 0) {
+        const uint32_t index = first + (start % count + i) % count;
+        const int result = attach_to_owner_record(handle, fd, index);
+        if (result == RECORD_ATTACHED) {
             handle->leader = index;
             return SLOTSHARE_OK;
         }
@@ -126,13 +145,15 @@ static int claim_free_owner_record(slotshare *handle, int fd) {
     return SLOTSHARE_EOWNERS;
 }
 
-/* Can this process not open the lock file, although it exists? This happens if it has changed its
- * root directory or user since it opened the segment, or has no descriptor left. */
-static bool cannot_open_lock_file(slotshare *handle) {
+/* Return whether the lock file still exists, and this process can attach by its pid instead of a
+ * lock. That is for a process that cannot open the file, because it has changed its root directory
+ * or user since it opened the segment, or has no descriptor left. */
+static bool can_attach_by_pid(slotshare *handle) {
     struct stat status;
-    int fd = segment_liveness_probe_fd(&handle->segment);
-    return fd >= 0 && fstat(fd, &status) == 0 && status.st_nlink > 0 &&
-           liveness_process_id(&handle->segment) != 0;
+    const int fd = segment_liveness_probe_fd(&handle->segment);
+    const bool file_exists = fd >= 0 && fstat(fd, &status) == 0 && status.st_nlink > 0;
+
+    return file_exists && liveness_process_id(&handle->segment) != 0;
 }
 
 /* Write into the leader's record how others can tell that this process is alive. */
@@ -140,30 +161,36 @@ static void publish_liveness_info(slotshare *handle, bool has_lock) {
     const struct segment *segment = &handle->segment;
     struct owner *owner = &segment->owners[handle->leader];
     record_process_name(segment, owner);
+
     if (!has_lock) {
-        const bool joined =
+        const bool has_family_lock =
             liveness_lock_via_inherited_fd(segment, segment_liveness_probe_fd(&handle->segment),
                                            &handle->liveness_lock) == 0;
-        if (joined) { /* otherwise, other pid namespaces never take it for dead */
+        /* Without that lock, processes in other pid namespaces never take this one for dead. */
+        if (has_family_lock) {
             liveness_record_identity(segment, owner, true);
         }
     } else if (handle->liveness_lock.kept.inode != 0) {
-        /* The program can close what keeps the lock. release: as in claim_owner_record_by_pid() */
+        /* The lock depends on a descriptor, which the program can close, so name the process, too.
+         * release: as in claim_owner_record_by_pid() */
         atomic_store_explicit(&owner->process, liveness_process_id(segment), memory_order_release);
         liveness_record_identity(segment, owner, false);
     }
+
     lock_set_in_use_marker(segment_marker_lock_location(segment), &handle->liveness_lock.marker);
 }
 
-/* Keep what proves that this process is alive. fd: has its lock; -1: it could not get one. */
+/* Keep what proves that this process is alive.
+ * @param fd  has the lock of its record; -1: it could not get one */
 static int hold_liveness_lock(slotshare *handle, int fd) {
     if (fd >= 0 && lock_hold_via_mmap(fd, &handle->liveness_lock) != 0) {
-        const int why = errno;
+        const int saved_errno = errno;
         free_owner_record(&handle->segment.owners[handle->leader]);
         handle->leader = 0;
-        errno = why;
+        errno = saved_errno;
         return SLOTSHARE_ESYSTEM;
     }
+
     publish_liveness_info(handle, fd >= 0);
     return SLOTSHARE_OK;
 }
@@ -174,32 +201,37 @@ static int register_process_as_owner(slotshare *handle) {
     if (handle->leader) {
         return SLOTSHARE_OK;
     }
+
     int fd = segment_lock_open(&handle->segment);
-    int why = errno;
-    if (fd < 0 && !cannot_open_lock_file(handle)) {
-        errno = why;
-        return why == ESTALE ? SLOTSHARE_EGONE : SLOTSHARE_ESYSTEM;
+    int saved_errno = errno;
+    if (fd < 0 && !can_attach_by_pid(handle)) {
+        errno = saved_errno;
+        return saved_errno == ESTALE ? SLOTSHARE_EGONE : SLOTSHARE_ESYSTEM;
     }
+
     int result = claim_free_owner_record(handle, fd);
     if (result == SLOTSHARE_OK) {
         result = hold_liveness_lock(handle, fd);
-        why = errno;
+        saved_errno = errno;
     }
-    close_keeping_errno(fd); /* only now: a used record without a lock would look dead */
+
+    /* Close the descriptor only now, because a record in use without a lock would look dead. */
+    close_keeping_errno(fd);
     if (result == SLOTSHARE_OK) {
         handle->state = atomic_load_explicit(&handle->segment.owners[handle->leader].state,
                                              memory_order_relaxed);
-        (void)segment_liveness_probe_fd(
-            &handle->segment); /* while this process can open the file */
+        /* Open the descriptor for probes while this process can still open the file. */
+        (void)segment_liveness_probe_fd(&handle->segment);
     }
-    errno = why;
+
+    errno = saved_errno;
     return result;
 }
 
 void handle_flush_acquire_statistic(slotshare *handle, struct thread *self) {
     if (self->uncounted) {
-        /* relaxed: a statistic. An atomic add, because a thread that ends no longer has a slot that
-         * keeps others from counting at the same time. */
+        /* relaxed: a statistic. It needs an atomic add, because a thread that ends no longer has a
+         * slot that keeps others from counting at the same time. */
         atomic_fetch_add_explicit(&handle->segment.counters[self->uncounted_counter - 1].takes,
                                   self->uncounted, memory_order_relaxed);
         self->uncounted = 0;
@@ -211,6 +243,7 @@ void handle_detach(slotshare *handle) {
         for (struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
             handle_flush_acquire_statistic(handle, thread);
         }
+
         (void)reclaim_all_of_process(&handle->segment, handle->leader, false);
         handle->leader = 0;
     }
@@ -218,23 +251,28 @@ void handle_detach(slotshare *handle) {
 }
 
 static bool owner_record_is_in_use(const slotshare *handle, uint32_t record) {
-    const struct thread *thread = handle->threads;
-    while (thread != NULL && thread->owner != record) {
-        thread = thread->next;
+    for (const struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
+        if (thread->owner == record) {
+            return true;
+        }
     }
-    return thread != NULL;
+    return false;
 }
 
-/* Get a record for another thread. The first thread uses the leader's, and the next ones use those
- * of a predecessor (handle_adopt_exited_process()). The caller holds the mutex. */
+/* Get an owner record for a thread. The caller holds the mutex. */
 static int assign_owner_record(slotshare *handle, struct thread *thread) {
+    /* The first thread uses the leader's record. */
     uint32_t record = owner_record_is_in_use(handle, handle->leader) ? 0 : handle->leader;
+
+    /* The next ones use those that came from a predecessor (handle_adopt_exited_process()). */
     for (uint32_t i = 1; record == 0 && i < owner_count(&handle->segment); i++) {
         record = owner_belongs_to_process(&handle->segment, i, handle->leader) &&
                          !owner_record_is_in_use(handle, i)
                      ? i
                      : 0;
     }
+
+    /* Otherwise claim a free record. */
     for (uint32_t i = first_usable_owner_record(handle);
          record == 0 && i < owner_count(&handle->segment); i++) {
         if (claim_owner_record(&handle->segment, i, handle->leader, handle->kind)) {
@@ -245,6 +283,7 @@ static int assign_owner_record(slotshare *handle, struct thread *thread) {
     if (record == 0) {
         return SLOTSHARE_EOWNERS;
     }
+
     thread->owner = record;
     thread->state =
         atomic_load_explicit(&handle->segment.owners[record].state, memory_order_relaxed);
@@ -253,28 +292,31 @@ static int assign_owner_record(slotshare *handle, struct thread *thread) {
 
 /* Return the data of a thread that has ended, or new data. */
 static struct thread *reuse_or_create_thread_state(slotshare *handle) {
-    struct thread *thread = handle->threads;
-    while (thread != NULL && thread->busy) {
-        thread = thread->next;
-    }
-    if (thread == NULL) {
-        thread = calloc(1, sizeof *thread);
-        if (thread != NULL) {
-            thread->next = handle->threads;
-            handle->threads = thread;
+    for (struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
+        if (!thread->busy) {
+            return thread;
         }
     }
+
+    struct thread *thread = calloc(1, sizeof *thread);
+    if (thread == NULL) {
+        return NULL;
+    }
+
+    thread->next = handle->threads;
+    handle->threads = thread;
     return thread;
 }
 
 static void reset_thread_state(struct thread *thread) {
     thread->owner = 0;
-    thread->state = UINT64_MAX; /* no record */
+    thread->state = UINT64_MAX; /* matches no record */
     thread->stashed = 0;
     thread->uncounted = 0;
 }
 
-/* *out: the thread's data, or NULL. */
+/* Give the calling thread its data and an owner record. The caller holds the mutex.
+ * @param out  the thread's data if it has any, or NULL; set on success */
 static int register_thread_as_owner(slotshare *handle, struct thread **out) {
     const struct owner *leader = &handle->segment.owners[handle->leader];
     if (handle->leader &&
@@ -284,27 +326,32 @@ static int register_thread_as_owner(slotshare *handle, struct thread **out) {
         handle->leader = 0;
         atomic_store_explicit(&handle->free_slots, 0, memory_order_relaxed);
     }
+
     int result = register_process_as_owner(handle);
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     struct thread *thread = *out != NULL ? *out : reuse_or_create_thread_state(handle);
     if (thread == NULL) {
         errno = ENOMEM;
         return SLOTSHARE_ESYSTEM;
     }
+
     if (!handle_thread_owns_record(handle, thread)) {
         reset_thread_state(thread);
     }
     if (!thread->owner) {
         result = assign_owner_record(handle, thread);
     }
+
     if (result == SLOTSHARE_OK) {
-        int why = pthread_setspecific(handle->key, thread);
-        if (why != 0) {
-            errno = why;
+        int error = pthread_setspecific(handle->key, thread);
+        if (error != 0) {
+            errno = error;
             return SLOTSHARE_ESYSTEM;
         }
+
         thread->busy = true;
         thread->user = pthread_self();
         thread->held = (uint32_t)pack_slot_word(thread->owner, 0, SLOT_HELD);
@@ -315,7 +362,7 @@ static int register_thread_as_owner(slotshare *handle, struct thread **out) {
 
 static int register_thread_under_mutex(slotshare *handle, struct thread **out) {
     pthread_mutex_lock(&handle->mutex);
-    int result = register_thread_as_owner(handle, out);
+    const int result = register_thread_as_owner(handle, out);
     pthread_mutex_unlock(&handle->mutex);
     return result;
 }
@@ -327,14 +374,19 @@ static int register_thread_or_reap_dead(slotshare *handle, struct thread **out) 
     const struct timespec pause = {.tv_nsec = LOCK_PAUSE_MS * 1000000L};
     int result = register_thread_under_mutex(handle, out);
     capacity_errno = 0;
-    for (int waited = 0; result == SLOTSHARE_EOWNERS; waited += LOCK_PAUSE_MS) {
-        const uint32_t count = owner_count(&handle->segment);
-        const bool others = run_reaping_pass(handle).others && waited < LOCK_WAIT_MS;
+
+    for (int waited_ms = 0; result == SLOTSHARE_EOWNERS; waited_ms += LOCK_PAUSE_MS) {
+        const uint32_t table_size = owner_count(&handle->segment);
+        const bool others_are_reaping = run_reaping_pass(handle).others;
+
         result = register_thread_under_mutex(handle, out);
-        if (result == SLOTSHARE_EOWNERS && others) {
+        if (result != SLOTSHARE_EOWNERS) {
+            break;
+        }
+
+        if (others_are_reaping && waited_ms < LOCK_WAIT_MS) {
             (void)nanosleep(&pause, NULL);
-        } else if (result == SLOTSHARE_EOWNERS &&
-                   !capacity_grow_owner_table(&handle->segment, count)) {
+        } else if (!capacity_grow_owner_table(&handle->segment, table_size)) {
             break;
         }
     }
@@ -345,13 +397,15 @@ COLD int handle_get_thread_state_slow(slotshare *handle, struct thread **out) {
     if (handle->segment.read_only) {
         return SLOTSHARE_EREADONLY;
     }
+
     struct thread *self = pthread_getspecific(handle->key);
     if (self == NULL || !handle_thread_owns_record(handle, self)) {
-        int result = register_thread_or_reap_dead(handle, &self);
+        const int result = register_thread_or_reap_dead(handle, &self);
         if (result != SLOTSHARE_OK) {
             return result;
         }
     }
+
     handle_cache = (struct thread_cache){.serial = handle->serial, .thread = self};
     *out = self;
     return SLOTSHARE_OK;
@@ -374,11 +428,14 @@ void handle_reset_after_fork(slotshare *handle) {
     handle->segment.pid_namespace = host_pid_namespace();
     handle->leader = 0;
     atomic_store_explicit(&handle->free_slots, 0, memory_order_relaxed);
+
     for (struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
         thread->busy = false;
         reset_thread_state(thread);
     }
-    /* Also for this thread, because another one can be the first to attach. */
+
+    /* Forget the data of the calling thread, too, because another thread can be the first to
+     * attach, and then gets that data. */
     handle_cache = (struct thread_cache){0};
     (void)pthread_setspecific(handle->key, NULL);
 }
@@ -389,33 +446,40 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
     struct segment *segment = &handle->segment;
     struct owner *owner = &segment->owners[leader];
     struct lock_held liveness_lock = {0};
-    /* acquire: as in owner_belongs_to_process(). The kept lock prevents that the record is freed.
-     */
+
+    /* acquire: as in owner_belongs_to_process(). The kept lock prevents the record from being
+     * freed. */
     const uint64_t state = atomic_load_explicit(&owner->state, memory_order_acquire);
     if (owner_kind(state) != handle->kind || owner_leader(state) != leader) {
         return SLOTSHARE_ESTALE;
     }
-    /* The claim excludes another successor until this one has its lock. A probe through `kept` does
-     * not see the lock of `kept` itself, so it finds a predecessor that still runs. */
+
+    /* The try-lock excludes another successor until this one has its own lock. A probe through
+     * `kept` does not see the lock of `kept` itself, so it finds a predecessor that still runs. */
     if (!liveness_try_lock_singleton_task(segment, segment_liveness_probe_fd(segment),
                                           &owner->reaper, handle->leader)) {
         errno = EBUSY;
         return SLOTSHARE_ESYSTEM;
     }
-    const bool is_busy = liveness_is_alive(segment, kept, leader);
-    const bool has_lock = !is_busy &&
+
+    const bool predecessor_is_alive = liveness_is_alive(segment, kept, leader);
+    const bool has_lock = !predecessor_is_alive &&
                           lock_try_shared(fd, liveness_lock_offset(segment, leader)) == 0 &&
                           lock_hold_via_mmap(fd, &liveness_lock) == 0;
     liveness_unlock_singleton_task(&owner->reaper);
     if (!has_lock) {
-        errno = is_busy ? EBUSY : errno;
+        errno = predecessor_is_alive ? EBUSY : errno;
         return SLOTSHARE_ESYSTEM;
     }
+
+    /* Give up the records that this process has had until now. */
     handle_detach(handle);
     atomic_store_explicit(&handle->free_slots, 0, memory_order_relaxed);
     for (struct thread *thread = handle->threads; thread != NULL; thread = thread->next) {
         reset_thread_state(thread);
     }
+
+    /* Finish what the predecessor's threads were doing, and make their records ours. */
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         if (owner_belongs_to_process(segment, i, leader)) {
             slot_recover(segment, i);
@@ -424,9 +488,11 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
             record_process_name(segment, &segment->owners[i]);
         }
     }
+
     handle->leader = leader;
     handle->state = state;
     handle->liveness_lock = liveness_lock;
+
     /* relaxed: the lock shows that this process lives, so the predecessor's pid is irrelevant */
     atomic_store_explicit(&owner->process, 0, memory_order_relaxed);
     publish_liveness_info(handle, true);
@@ -435,6 +501,10 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
 
 /* ---- slot records: chunks of this process, and a free list over them ------------------------- */
 
+#define NO_RECORD UINT32_MAX
+
+/* The list is a lock-free stack. Its head is {version:32, first record + 1:32}, and each change
+ * raises the version, so that a pop which has read an outdated head fails. */
 COLD void handle_push_shared_free_slot(slotshare *handle, uint32_t slot) {
     uint64_t head = atomic_load_explicit(&handle->free_slots, memory_order_relaxed);
     uint64_t next;
@@ -442,7 +512,7 @@ COLD void handle_push_shared_free_slot(slotshare *handle, uint32_t slot) {
         atomic_store_explicit(&handle->segment.slots[slot].link, (uint32_t)head,
                               memory_order_relaxed);
         next = ((head >> 32) + 1) << 32 | (slot + 1);
-        /* release: a thread that pops it sees its link; the version makes an outdated pop fail */
+        /* release: a thread that pops the record sees its link */
     } while (!atomic_compare_exchange_weak_explicit(&handle->free_slots, &head, next,
                                                     memory_order_release, memory_order_relaxed));
 }
@@ -453,8 +523,9 @@ static uint32_t pop_free_slot_record(slotshare *handle) {
         struct slot *slot =
             (uint32_t)head == NONE ? NULL : slot_at(&handle->segment, (uint32_t)head - 1);
         if (slot == NULL) {
-            return UINT32_MAX; /* empty, or a damaged link: then the rest of the list is lost */
+            return NO_RECORD; /* empty, or a damaged link: then the rest of the list is lost */
         }
+
         uint64_t next =
             ((head >> 32) + 1) << 32 | atomic_load_explicit(&slot->link, memory_order_relaxed);
         uint32_t found = (uint32_t)head - 1;
@@ -465,39 +536,47 @@ static uint32_t pop_free_slot_record(slotshare *handle) {
     }
 }
 
+#define NO_CHUNK UINT32_MAX
+
+/* Claim a chunk that no process has. The caller holds the mutex. */
 static uint32_t claim_slot_chunk(slotshare *handle) {
     const struct segment *segment = &handle->segment;
     const uint32_t count = chunk_count(segment);
     for (uint32_t i = 0; i < count; i++) {
         uint32_t chunk = (handle->chunk_hint + i) % count;
-        uint64_t none = 0;
+        uint64_t no_owner = 0;
         /* acq_rel: the records are visible as the last owner, or its recovery, left them */
         if (atomic_load_explicit(&segment->chunks[chunk], memory_order_relaxed) == 0 &&
-            atomic_compare_exchange_strong_explicit(&segment->chunks[chunk], &none, handle->state,
-                                                    memory_order_acq_rel, memory_order_relaxed)) {
+            atomic_compare_exchange_strong_explicit(&segment->chunks[chunk], &no_owner,
+                                                    handle->state, memory_order_acq_rel,
+                                                    memory_order_relaxed)) {
             handle->chunk_hint = chunk + 1;
             return chunk;
         }
     }
-    return UINT32_MAX;
+    return NO_CHUNK;
 }
 
 COLD uint32_t handle_alloc_slot_record_slow(slotshare *handle, struct thread *self) {
     uint32_t slot = pop_free_slot_record(handle);
-    if (slot != UINT32_MAX) {
+    if (slot != NO_RECORD) {
         return slot;
     }
+
     pthread_mutex_lock(&handle->mutex);
     if (handle->chunk_hint == 0) {
         handle->chunk_hint = handle->leader; /* so that processes start at different places */
     }
     uint32_t chunk = claim_slot_chunk(handle);
     pthread_mutex_unlock(&handle->mutex);
-    if (chunk == UINT32_MAX) {
-        return UINT32_MAX;
+    if (chunk == NO_CHUNK) {
+        return NO_RECORD;
     }
-    (void)reclaim_slots_in_chunk(&handle->segment, self->owner,
-                                 chunk); /* see reap_orphaned_slots() */
+
+    /* A chunk without an owner can still have held slots: see reap_orphaned_slots(). */
+    (void)reclaim_slots_in_chunk(&handle->segment, self->owner, chunk);
+
+    /* Return its first record, and stash the others. */
     uint32_t first = chunk * SLOTS_PER_CHUNK;
     for (uint32_t i = SLOTS_PER_CHUNK; i-- > 1;) {
         self->stash[self->stashed++] = first + i;

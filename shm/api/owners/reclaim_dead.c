@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Find dead processes, and reclaim their slots and owner records. reclaim_dead.h explains why any
+ * process can do that, and can be killed in it. */
 #include "shm/api/owners/reclaim_dead.h"
 
 #include <sys/stat.h>
@@ -16,8 +18,8 @@ void end_wait_of_owner_and_wake_others(const struct segment *segment, struct own
     uint32_t waiting = atomic_load_explicit(&owner->waiting, memory_order_relaxed);
     struct counter *counter = waiting == NONE ? NULL : counter_at(segment, waiting - 1);
     if (counter != NULL) {
-        wait_wake_all_of_counter(
-            segment, counter); /* it may have died between its wake-up and the next one */
+        /* The owner may have died after its wake-up, and before it woke the next waiter. */
+        wait_wake_all_of_counter(segment, counter);
     }
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
 }
@@ -33,6 +35,7 @@ uint32_t reclaim_slot(const struct segment *segment, uint32_t me, uint32_t index
         slot_release(segment, me, index, word, &counter) != SLOTSHARE_OK) {
         return 0;
     }
+
     wait_wake_one(segment, counter);
     return 1;
 }
@@ -57,10 +60,11 @@ void free_owner_record(struct owner *owner) {
 }
 
 uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, bool dead) {
-    uint32_t others = 0; /* records of its other threads */
+    /* End the unfinished operations and the waits of all its threads. */
+    uint32_t other_threads = 0;
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         if (owner_belongs_to_process(segment, i, leader)) {
-            others += i != leader;
+            other_threads += i != leader;
             if (dead) {
                 slot_recover(segment, i);
                 counter_recover_interrupted_insert(segment, i);
@@ -68,6 +72,8 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
             end_wait_of_owner_and_wake_others(segment, &segment->owners[i]);
         }
     }
+
+    /* Release its slots, and give up its chunks. A chunk has the state of its leader's record. */
     uint32_t released = 0;
     uint64_t state = atomic_load_explicit(&segment->owners[leader].state, memory_order_relaxed);
     for (uint32_t chunk = 0; chunk < chunk_count(segment); chunk++) {
@@ -77,79 +83,91 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
             atomic_store_explicit(&segment->chunks[chunk], 0, memory_order_release);
         }
     }
-    for (uint32_t i = 1; others > 0 && i < owner_count(segment); i++) {
+
+    for (uint32_t i = 1; other_threads > 0 && i < owner_count(segment); i++) {
         if (i != leader && owner_belongs_to_process(segment, i, leader)) {
             free_owner_record(&segment->owners[i]);
-            others--;
+            other_threads--;
         }
     }
-    /* last: until now, a successor could start again */
+
+    /* Free the leader's record last. If this process dies before that, the next one starts
+     * again. */
     free_owner_record(&segment->owners[leader]);
     return released;
 }
 
-/* @return true: it was dead */
+/* Reclaim all that a process had, if it is dead. @return true: it was dead */
 static bool reap_if_dead(slotshare *handle, struct reaping_pass *pass, uint32_t index) {
     const struct segment *segment = &handle->segment;
     struct owner *owner = &segment->owners[index];
     if (liveness_is_alive(segment, pass->fd, index)) {
         return false;
     }
+
     if (!liveness_try_lock_singleton_task(segment, pass->fd, &owner->reaper, handle->leader)) {
         pass->others = true;
         return false;
     }
+
     /* Check again: another reaper may have freed the record, and a living process may use it. */
-    bool dead = owner_belongs_to_process(segment, index, index) &&
-                !liveness_is_alive(segment, pass->fd, index);
-    if (dead) {
-        uint32_t held = reclaim_all_of_process(segment, index, true);
+    bool is_dead = owner_belongs_to_process(segment, index, index) &&
+                   !liveness_is_alive(segment, pass->fd, index);
+    if (is_dead) {
+        uint32_t released = reclaim_all_of_process(segment, index, true);
         atomic_fetch_add_explicit(&segment->header->reaps, 1, memory_order_relaxed);
-        atomic_fetch_add_explicit(&segment->header->slots_reaped, held, memory_order_relaxed);
-        pass->released += held;
+        atomic_fetch_add_explicit(&segment->header->slots_reaped, released, memory_order_relaxed);
+        pass->released += released;
     }
+
     liveness_unlock_singleton_task(&owner->reaper);
-    return dead;
+    return is_dead;
 }
 
 enum {
-    VISITS = 256,  /* processes to check in one pass */
-    DEATH = 32,    /* reclaiming one process takes as long as checking this many */
-    ALL_LOCKS = 64 /* in a table up to this size, check all locks in each pass */
+    VISITS_PER_PASS = 256, /* the processes to check in one pass */
+    VISITS_PER_DEATH = 32, /* reclaiming one process takes as long as checking this many */
+    LOCKS_PER_ROUND = 64,  /* in a table up to this size, each round checks all locks */
 };
 
-/* Look for dead processes, from where the last pass ended. To find one lock, the kernel reads all
- * locks of the file, so checking every lock would take quadratic time. Each pass checks the locks
- * of processes whose pid is gone, and of a part of the others: another part in each round.
+/* Look for dead processes, from where the last pass has ended. To find one lock, the kernel reads
+ * all locks of the file, so checking every lock would take quadratic time. So this checks the locks
+ * of processes whose pid is gone, and of a part of the others. That is another part in each round
+ * of the table.
  * @return false: there are more to check */
-static bool reap_dead_processes(slotshare *handle, struct reaping_pass *pass, uint32_t most) {
+static bool reap_dead_processes(slotshare *handle, struct reaping_pass *pass, uint32_t max_visits) {
     const struct segment *segment = &handle->segment;
-    const uint32_t count = owner_count(segment);
-    const uint32_t parts = (count + ALL_LOCKS - 1) / ALL_LOCKS;
+    const uint32_t table_size = owner_count(segment);
+    const uint32_t parts = (table_size + LOCKS_PER_ROUND - 1) / LOCKS_PER_ROUND;
+
     /* relaxed: if two passes overlap, some records are checked later */
-    uint32_t at = atomic_load_explicit(&segment->header->visited, memory_order_relaxed);
+    uint32_t position = atomic_load_explicit(&segment->header->visited, memory_order_relaxed);
     uint32_t visits = 0;
-    uint32_t left = count;
-    for (; left > 0 && visits < most; left--, at++) {
-        const uint32_t index = at % count;
+    uint32_t records_left = table_size;
+
+    for (; records_left > 0 && visits < max_visits; records_left--, position++) {
+        const uint32_t index = position % table_size;
         if (index == 0 || index == handle->leader ||
             !owner_belongs_to_process(segment, index, index)) {
             continue;
         }
+
         const bool check_lock =
-            (at / count + index) % parts == 0 || liveness_seems_dead(segment, index);
-        visits += check_lock && reap_if_dead(handle, pass, index) ? DEATH : 1;
+            (position / table_size + index) % parts == 0 || liveness_seems_dead(segment, index);
+        visits += check_lock && reap_if_dead(handle, pass, index) ? VISITS_PER_DEATH : 1;
     }
-    atomic_store_explicit(&segment->header->visited, at, memory_order_relaxed);
-    return left == 0;
+
+    atomic_store_explicit(&segment->header->visited, position, memory_order_relaxed);
+    return records_left == 0;
 }
 
-/* Reclaim slots in a chunk without an owner. A process acquired them just when another one
- * considered it dead. Look for them once per second, because they are rare and it means reading
- * every slot record. */
+/* Reclaim slots in chunks without an owner. A process has acquired them just when another one
+ * considered it dead. This runs only once per second, because they are rare and it reads every slot
+ * record. */
 static uint32_t reap_orphaned_slots(const struct segment *segment, uint32_t me) {
     const uint32_t count = slot_count(segment);
     uint32_t released = 0;
+
     for (uint32_t i = 0; i < count; i++) {
         /* acquire: before the chunk, which has an owner before a slot of it is acquired */
         uint64_t word = atomic_load_explicit(&segment->slots[i].word, memory_order_acquire);
@@ -166,17 +184,20 @@ static uint32_t reap_orphaned_slots(const struct segment *segment, uint32_t me) 
  * with it. */
 static void close_segment_if_removed(slotshare *handle) {
     struct stat status;
-    int fd = segment_liveness_probe_fd(&handle->segment);
+    const int fd = segment_liveness_probe_fd(&handle->segment);
     if (fd >= 0 && fstat(fd, &status) == 0 && status.st_nlink == 0) {
         segment_mark_closed(&handle->segment);
     }
 }
 
-/* A process without a record, because all are in use, is a guest. There is one guest at a time. */
+/* A process that has no record, because all are in use, reaps as a guest. There is one guest at a
+ * time, and it must close pass.fd. */
 static struct reaping_pass begin_reaping_pass(slotshare *handle) {
     struct reaping_pass pass = {.fd = handle->leader ? segment_liveness_probe_fd(&handle->segment)
                                                      : segment_lock_open(&handle->segment)};
-    if (handle->leader == 0 && pass.fd >= 0 && lock_try_exclusive(pass.fd, LOCK_GUEST) != 0) {
+
+    const bool is_guest = handle->leader == 0;
+    if (is_guest && pass.fd >= 0 && lock_try_exclusive(pass.fd, LOCK_GUEST) != 0) {
         close(pass.fd);
         pass = (struct reaping_pass){.fd = -1, .others = true};
     }
@@ -185,10 +206,11 @@ static struct reaping_pass begin_reaping_pass(slotshare *handle) {
 
 /* The caller has the handle's mutex.
  * @param is_new_second  also do the work that is due once per second */
-static struct reaping_pass reap_with_mutex(slotshare *handle, uint32_t visits, bool is_new_second) {
+static struct reaping_pass reap_with_mutex(slotshare *handle, uint32_t max_visits,
+                                           bool is_new_second) {
     struct reaping_pass pass = begin_reaping_pass(handle);
     if (pass.fd >= 0) {
-        pass.is_unfinished = !reap_dead_processes(handle, &pass, visits);
+        pass.is_unfinished = !reap_dead_processes(handle, &pass, max_visits);
     }
     if (handle->leader == 0) {
         close_keeping_errno(pass.fd);
@@ -208,6 +230,7 @@ static struct reaping_pass reap_with_mutex(slotshare *handle, uint32_t visits, b
     return pass;
 }
 
+/* A "second" is 1,024 ms here. */
 static bool are_in_different_seconds(uint64_t one_ms, uint64_t other_ms) {
     return one_ms / 1024 != other_ms / 1024;
 }
@@ -228,7 +251,9 @@ struct reaping_pass run_reaping_pass(slotshare *handle) {
 COLD uint32_t handle_reap_dead_processes(slotshare *handle, uint64_t min_ms) {
     _Atomic uint64_t *reaped = &handle->segment.header->reaped;
     uint64_t now = clock_coarse();
-    /* relaxed throughout: only avoids duplicate work */
+
+    /* Only the process that stores the time does the pass. relaxed throughout: this only avoids
+     * duplicate work */
     uint64_t last = atomic_load_explicit(reaped, memory_order_relaxed);
     if (last <= now && now < last + min_ms) {
         return 0;
@@ -242,8 +267,10 @@ COLD uint32_t handle_reap_dead_processes(slotshare *handle, uint64_t min_ms) {
     }
 
     const struct reaping_pass pass =
-        reap_with_mutex(handle, VISITS, are_in_different_seconds(now, last));
-    if (pass.is_unfinished) { /* so that the next pass starts sooner */
+        reap_with_mutex(handle, VISITS_PER_PASS, are_in_different_seconds(now, last));
+
+    /* Date an unfinished pass back, so that the next one starts sooner. */
+    if (pass.is_unfinished) {
         atomic_compare_exchange_strong_explicit(reaped, &now, now - min_ms * 3 / 4,
                                                 memory_order_relaxed, memory_order_relaxed);
     }
@@ -254,10 +281,12 @@ COLD uint32_t handle_reap_dead_processes(slotshare *handle, uint64_t min_ms) {
 uint32_t handle_reap_process_if_dead(slotshare *handle, uint32_t leader) {
     pthread_mutex_lock(&handle->mutex);
     struct reaping_pass pass = begin_reaping_pass(handle);
-    if (pass.fd >= 0 && leader > 0 && leader < owner_count(&handle->segment) &&
-        leader != handle->leader) {
+
+    const bool can_check = pass.fd >= 0 && leader > 0 && leader < owner_count(&handle->segment);
+    if (can_check && leader != handle->leader) {
         (void)reap_if_dead(handle, &pass, leader);
     }
+
     if (handle->leader == 0) {
         close_keeping_errno(pass.fd);
     }

@@ -16,10 +16,13 @@
 #include "shm/api/owners/reclaim_dead.h"
 #include "shm/table/slot.h"
 
-static bool is_same_file(int one, int other) {
-    struct stat a, b;
-    return fstat(one, &a) == 0 && fstat(other, &b) == 0 && a.st_dev == b.st_dev &&
-           a.st_ino == b.st_ino;
+static bool is_same_file(int fd, int other_fd) {
+    struct stat status;
+    struct stat other_status;
+    if (fstat(fd, &status) != 0 || fstat(other_fd, &other_status) != 0) {
+        return false;
+    }
+    return status.st_dev == other_status.st_dev && status.st_ino == other_status.st_ino;
 }
 
 static bool process_has_slots(const slotshare *handle) {
@@ -38,11 +41,16 @@ static bool process_has_slots(const slotshare *handle) {
 static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, bool *is_wanted,
                                uint32_t records) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
-    if (slot.record >= records || !handle_owns_slot_record(handle, (uint32_t)slot.record) ||
-        slot_find_all_of_connection(&handle->segment, slot, record) != SLOTSHARE_OK ||
-        is_wanted[record[0]]) {
+    if (slot.record >= records || !handle_owns_slot_record(handle, (uint32_t)slot.record)) {
         return false;
     }
+    if (slot_find_all_of_connection(&handle->segment, slot, record) != SLOTSHARE_OK) {
+        return false;
+    }
+    if (is_wanted[record[0]]) {
+        return false; /* the caller has listed this connection twice */
+    }
+
     for (uint32_t i = 0; i <= slot_linked_count(slot.tag); i++) {
         if (record[i] < records) {
             is_wanted[record[i]] = true;
@@ -58,6 +66,7 @@ static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uin
         if (is_wanted[i] || !handle_owns_slot_record(handle, i)) {
             continue;
         }
+
         /* acquire: as for a reaper, the slot's counter was stored before its word */
         const uint64_t word = atomic_load_explicit(&segment->slots[i].word, memory_order_acquire);
         (void)reclaim_slot(segment, handle->leader, i, word);
@@ -65,20 +74,42 @@ static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uin
     }
 }
 
-/* lock: from lock_copy_fd_kept_in_socket() */
-static int adopt_slots_of_predecessor(slotshare *handle, uint32_t leader, int lock) {
-    if (leader == 0 || leader >= owner_count(&handle->segment) || leader == handle->leader ||
-        process_has_slots(handle)) {
+/* Keep the listed slots, release all others, and clear the entries that are not valid.
+ * @return the number of slots that are kept */
+static int keep_listed_slots(slotshare *handle, slotshare_slot *slots, size_t count,
+                             bool *is_wanted, uint32_t records) {
+    int kept = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (mark_slots_to_keep(handle, slots[i], is_wanted, records)) {
+            kept++;
+        } else {
+            slots[i] = (slotshare_slot){0, 0};
+        }
+    }
+
+    release_unmarked_slots(handle, is_wanted, records);
+    return kept;
+}
+
+/* @param kept_fd  from lock_copy_fd_kept_in_socket() */
+static int adopt_slots_of_predecessor(slotshare *handle, uint32_t leader, int kept_fd) {
+    if (leader == 0 || leader >= owner_count(&handle->segment)) {
         return SLOTSHARE_EINVAL;
     }
-    const int own = segment_lock_open(&handle->segment);
-    if (own < 0) {
+    if (leader == handle->leader || process_has_slots(handle)) {
+        return SLOTSHARE_EINVAL;
+    }
+
+    const int fd = segment_lock_open(&handle->segment);
+    if (fd < 0) {
         return errno == ESTALE ? SLOTSHARE_EGONE : SLOTSHARE_ESYSTEM;
     }
-    const int result = is_same_file(own, lock)
-                           ? handle_adopt_exited_process(handle, leader, lock, own)
-                           : SLOTSHARE_ESTALE;
-    close_keeping_errno(own);
+
+    int result = SLOTSHARE_ESTALE;
+    if (is_same_file(fd, kept_fd)) {
+        result = handle_adopt_exited_process(handle, leader, kept_fd, fd);
+    }
+    close_keeping_errno(fd);
     return result;
 }
 
@@ -87,33 +118,35 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
     if (handle == NULL || fd < 0 || (slots == NULL && count > 0)) {
         return SLOTSHARE_EINVAL;
     }
-    int result = handle_get_thread_state(handle, &self); /* a claim needs an owner record */
+
+    /* The try-lock on the predecessor's record needs an owner record. */
+    int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     const uint32_t records = slot_count(&handle->segment);
     bool *is_wanted = calloc(records + (size_t)1, sizeof *is_wanted);
     if (is_wanted == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
+
     const uint32_t leader = lock_read_value_kept_in_socket(fd);
-    const int lock = lock_copy_fd_kept_in_socket(fd);
+    const int kept_fd = lock_copy_fd_kept_in_socket(fd);
+
     pthread_mutex_lock(&handle->mutex);
-    result = lock >= 0 ? adopt_slots_of_predecessor(handle, leader, lock) : SLOTSHARE_EINVAL;
-    const int why = errno;
+    result = SLOTSHARE_EINVAL;
+    if (kept_fd >= 0) {
+        result = adopt_slots_of_predecessor(handle, leader, kept_fd);
+    }
+    const int saved_errno = errno;
     if (result == SLOTSHARE_OK) {
-        for (size_t i = 0; i < count; i++) {
-            if (mark_slots_to_keep(handle, slots[i], is_wanted, records)) {
-                result++;
-            } else {
-                slots[i] = (slotshare_slot){0, 0};
-            }
-        }
-        release_unmarked_slots(handle, is_wanted, records);
+        result = keep_listed_slots(handle, slots, count, is_wanted, records);
     }
     pthread_mutex_unlock(&handle->mutex);
-    close_keeping_errno(lock);
+
+    close_keeping_errno(kept_fd);
     free(is_wanted);
-    errno = why;
+    errno = saved_errno;
     return result;
 }
