@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* One attempt to acquire the slots of a connection (attempt.h): yield to the callers that come
+ * first, try, and after a refusal find the counter that is to blame. */
 #include "shm/api/slots/attempt.h"
 
 #include "shm/api/pacing.h"
@@ -13,38 +15,44 @@
 #include "shm/wait/priority.h"
 #include "shm/wait/wait.h"
 
+/* ---- callers that come first ---- */
+
 uint32_t find_priority_counters(const slotshare *handle, const slotshare_counters *counters) {
-    uint32_t first = 0;
+    uint32_t positions = 0;
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t index = counters->counter[i].index;
-        first |=
-            (uint32_t)priority_lists_binding(&handle->segment, index, packed_binding_name(counters))
-            << i;
+        const bool is_listed =
+            priority_lists_binding(&handle->segment, index, packed_binding_name(counters));
+        positions |= (uint32_t)is_listed << i;
     }
-    return first;
+    return positions;
 }
 
 bool waiter_has_priority(const slotshare *handle, const slotshare_counters *counters,
-                         struct waiter *waiter, uint32_t at) {
+                         struct waiter *waiter, uint32_t position) {
     if (!waiter->knows_first) {
         waiter->first = find_priority_counters(handle, counters);
         waiter->knows_first = true;
     }
-    return (waiter->first >> at & 1) != 0;
+    return (waiter->first >> position & 1) != 0;
 }
 
-/* Must the caller leave counter number `at` to priority callers, or to the others? If it was
- * woken for a slot, it passes that on. */
+/* Return whether the caller must leave the counter at `position` to priority callers, or to the
+ * others. If it was woken for a slot there, it passes that slot on. */
 static bool must_yield_to_priority(const slotshare *handle, const slotshare_counters *counters,
-                                   struct waiter *waiter, uint32_t at) {
-    struct counter *entry = counter_entry_at(handle, counters, at);
-    if (priority_load_state(entry) == 0 || at < waiter->acquired.count ||
-        !priority_must_yield(priority_whose_turn(entry),
-                             waiter_has_priority(handle, counters, waiter, at))) {
+                                   struct waiter *waiter, uint32_t position) {
+    struct counter *entry = counter_entry_at(handle, counters, position);
+    if (priority_load_state(entry) == 0 || position < waiter->acquired.count) {
         return false;
     }
-    if (waiter->woken && at == waiter->at && at < count_connection_limits(counters) &&
-        wait_free_slot_is_claimed(entry)) {
+    if (!priority_must_yield(priority_whose_turn(entry),
+                             waiter_has_priority(handle, counters, waiter, position))) {
+        return false;
+    }
+
+    const bool was_woken_here =
+        waiter->woken && position == waiter->at && position < count_connection_limits(counters);
+    if (was_woken_here && wait_free_slot_is_claimed(entry)) {
         wait_end_and_wake_next(&handle->segment, entry, waiter->seen,
                                counter_may_admit(handle, entry));
     }
@@ -64,19 +72,22 @@ static void record_caller_served(const slotshare *handle, const slotshare_counte
         if (priority_load_state(entry) == 0) {
             continue;
         }
+
         const enum priority_turn turn = priority_whose_turn(entry);
         const bool listed = waiter_has_priority(handle, counters, waiter, i);
-        priority_note_served(entry, listed,
-                             listed && fairness_count_priority_waiters(
-                                           &handle->segment, counters->counter[i].index) > 0);
+        const bool more_are_waiting =
+            listed &&
+            fairness_count_priority_waiters(&handle->segment, counters->counter[i].index) > 0;
+        priority_note_served(entry, listed, more_are_waiting);
         if (turn != priority_whose_turn(entry) && counter_may_admit(handle, entry)) {
             wait_wake_one(&handle->segment, entry);
         }
     }
 }
 
-/* Is the free slot of this counter claimed for another caller? A limit that is only observed has no
- * waiters, so an old claim does not matter there. */
+/* Return whether the free slot of this counter is claimed for another caller. A limit that is only
+ * observed has no waiters, so an old claim does not matter there. A caller that does not wait may
+ * take a claimed slot once in each round (wait.h). */
 static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thread *self,
                                             const struct waiter *waiter, struct counter *entry) {
     /* relaxed: affects only the order of callers, not how many slots they acquire */
@@ -86,6 +97,27 @@ static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thre
             !wait_may_bypass_waiters(entry, &self->pass));
 }
 
+/* Return whether another caller comes first at the counter at `position`. */
+static bool must_yield_to_other_caller(const slotshare *handle, struct thread *self,
+                                       const slotshare_counters *counters, struct waiter *waiter,
+                                       uint32_t position) {
+    if (must_yield_to_priority(handle, counters, waiter, position)) {
+        return true;
+    }
+    if (position >= count_connection_limits(counters)) {
+        return ms_to_yield_to_large_message(handle, self, counters, waiter, position) > 0;
+    }
+    if (position < waiter->acquired.count) {
+        return false; /* it has this slot already */
+    }
+
+    struct counter *entry = counter_entry_at(handle, counters, position);
+    return free_slot_is_reserved_for_other(handle, self, waiter, entry);
+}
+
+/* ---- trying ---- */
+
+/* Check each limit as an acquire would, but take nothing. */
 static int check_each_limit(const slotshare *handle, const struct thread *self,
                             const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; i < counters->count; i++) {
@@ -105,13 +137,9 @@ static int try_acquire_under_current_limits(slotshare *handle, struct thread *se
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     for (uint32_t i = 0; i < counters->count; i++) {
-        if (must_yield_to_priority(handle, counters, waiter, i) ||
-            (i < count_connection_limits(counters)
-                 ? i >= waiter->acquired.count &&
-                       free_slot_is_reserved_for_other(handle, self, waiter,
-                                                       counter_entry_at(handle, counters, i))
-                 : ms_to_yield_to_large_message(handle, self, counters, waiter, i) > 0)) {
+        if (must_yield_to_other_caller(handle, self, counters, waiter, i)) {
             waiter->refused = i;
             return SLOTSHARE_FULL;
         }
@@ -119,86 +147,116 @@ static int try_acquire_under_current_limits(slotshare *handle, struct thread *se
     if (waiter->only_checks) {
         return check_each_limit(handle, self, counters, waiter);
     }
-    if (!ensure_free_slot_records(handle, self,
-                                  count_connection_limits(counters) - waiter->acquired.count)) {
+
+    const uint32_t slots_needed = count_connection_limits(counters) - waiter->acquired.count;
+    if (!ensure_free_slot_records(handle, self, slots_needed)) {
         return SLOTSHARE_ESLOTS;
     }
+
     result = acquire_slot_of_each_counter(handle, self, counters, waiter, out);
-    return result == SLOTSHARE_FULL && reap_dead_if_due(handle)
-               ? acquire_slot_of_each_counter(handle, self, counters, waiter, out)
-               : result;
+    if (result == SLOTSHARE_FULL && reap_dead_if_due(handle)) {
+        result = acquire_slot_of_each_counter(handle, self, counters, waiter, out);
+    }
+    return result;
 }
 
+/* ---- after a refusal ---- */
+
+/* Return whether the limit must rise before it can admit the caller at all. */
 static bool limit_is_closed(const slotshare *handle, const slotshare_counters *counters,
-                            uint32_t at, uint32_t recipients) {
-    const struct counter *entry = counter_entry_at(handle, counters, at);
+                            uint32_t position, uint32_t recipients) {
+    const struct counter *entry = counter_entry_at(handle, counters, position);
     /* relaxed: only avoids the search in the rule sets */
     const uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
     return counter_enforced_share(entry, cap) <
-               rate_cost_of_message(handle, counters, at, recipients) &&
-           classify_why_counter_is_full(handle, counters, at, recipients) == SHORT_CLOSED;
+               rate_cost_of_message(handle, counters, position, recipients) &&
+           classify_why_counter_is_full(handle, counters, position, recipients) == SHORT_CLOSED;
 }
 
-/* Return how long a rate limit holds the caller back. A share that is free comes at once. */
+/* Return for how many ms a rate limit holds the caller back. If the cluster has capacity, a larger
+ * share comes at once. */
 static uint64_t expected_rate_delay(const slotshare *handle, const struct thread *self,
                                     const slotshare_counters *counters, const struct waiter *waiter,
-                                    uint32_t at) {
-    const uint64_t pause = ms_until_waiter_admitted(handle, self, counters, waiter, at);
-    return pause > REAP_EVERY_MS && segment_is_clustered(&handle->segment) &&
-                   classify_why_counter_is_full(handle, counters, at, waiter->recipients) ==
-                       SHORT_OF_SHARE
-               ? 1
-               : pause;
+                                    uint32_t position) {
+    const uint64_t delay_ms = ms_until_waiter_admitted(handle, self, counters, waiter, position);
+    if (delay_ms <= REAP_EVERY_MS || !segment_is_clustered(&handle->segment)) {
+        return delay_ms;
+    }
+
+    const enum shortage shortage =
+        classify_why_counter_is_full(handle, counters, position, waiter->recipients);
+    return shortage == SHORT_OF_SHARE ? 1 : delay_ms;
 }
 
-/* After a refusal, return the counter that really holds the caller back. That is a closed limit;
- * else the one where it waits, while that has no capacity; else the rate limit that is exhausted
- * for the longest time; else the lowest limit that is full. Only if all have capacity is it the one
- * where other callers come first. */
+/* After a refusal, return the position of the counter that really holds the caller back. The steps
+ * below are in the order of preference. */
 static uint32_t find_blocking_counter(const slotshare *handle, struct thread *self,
                                       const slotshare_counters *counters,
                                       const struct waiter *waiter) {
-    uint32_t found = counters->count;
-    uint64_t longest = 0;
+    uint32_t found = counters->count; /* none yet */
     if (counters->rates > 0) {
         refresh_cached_boot_time(self, clock_tick());
     }
+
+    /* A limit that is closed. */
     for (uint32_t i = waiter->acquired.count; i < counters->count; i++) {
         if (limit_is_closed(handle, counters, i, waiter->recipients)) {
             return i;
         }
     }
+
+    /* The counter where it waits, as long as that has no capacity. */
     if (waiter->slept && waiter->at >= waiter->acquired.count &&
         !counter_admits_now(handle, self, counters, waiter->at, waiter->recipients)) {
         return waiter->at;
     }
+
+    /* The rate limit that is exhausted for the longest time. */
+    uint64_t longest_ms = 0;
     for (uint32_t i = count_connection_limits(counters); i < counters->count; i++) {
-        const uint64_t pause = expected_rate_delay(handle, self, counters, waiter, i);
-        found = pause > longest ? i : found;
-        longest = pause > longest ? pause : longest;
+        const uint64_t delay_ms = expected_rate_delay(handle, self, counters, waiter, i);
+        if (delay_ms > longest_ms) {
+            found = i;
+            longest_ms = delay_ms;
+        }
     }
+
+    /* The lowest limit of connections that is full. */
     for (uint32_t i = waiter->acquired.count;
          found == counters->count && i < count_connection_limits(counters); i++) {
-        found = counter_admits_now(handle, self, counters, i, waiter->recipients) ? found : i;
+        if (!counter_admits_now(handle, self, counters, i, waiter->recipients)) {
+            found = i;
+        }
     }
+
+    /* If all have capacity, it is the one where other callers come first. */
     return found < counters->count ? found : waiter->refused;
+}
+
+/* Return whether a rate limit refuses this message, but would admit one with a single recipient. */
+static bool message_is_too_large_for_now(const slotshare *handle, const struct thread *self,
+                                         const slotshare_counters *counters, uint32_t position,
+                                         uint32_t recipients) {
+    if (position < count_connection_limits(counters) || recipients <= 1) {
+        return false;
+    }
+    return !counter_admits_now(handle, self, counters, position, recipients) &&
+           counter_admits_now(handle, self, counters, position, 1);
 }
 
 /* A message that is too large for now has no priority over those that fit. */
 void waiter_register_priority(const slotshare *handle, const struct thread *self,
-                              const slotshare_counters *counters, uint32_t at, uint32_t recipients,
-                              bool listed) {
-    if (at < count_connection_limits(counters) || recipients <= 1 ||
-        counter_admits_now(handle, self, counters, at, recipients) ||
-        !counter_admits_now(handle, self, counters, at, 1)) {
-        priority_note_refused(counter_entry_at(handle, counters, at), listed);
+                              const slotshare_counters *counters, uint32_t position,
+                              uint32_t recipients, bool listed) {
+    if (message_is_too_large_for_now(handle, self, counters, position, recipients)) {
+        priority_withdraw_waiter(counter_entry_at(handle, counters, position), listed, false);
     } else {
-        priority_withdraw_waiter(counter_entry_at(handle, counters, at), listed, false);
+        priority_note_refused(counter_entry_at(handle, counters, position), listed);
     }
 }
 
-/* A caller that only tries does not come back to withdraw its priority. So it has none while
- * another limit is full at which it has no priority either. */
+/* A caller that does not wait never comes back to withdraw its priority. So it gets none while
+ * another limit is full at which it has no priority. Return whether that is so. */
 static bool is_blocked_by_other_limit(const slotshare *handle, const struct thread *self,
                                       const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; !waiter->patient && i < counters->count; i++) {
@@ -211,7 +269,7 @@ static bool is_blocked_by_other_limit(const slotshare *handle, const struct thre
 }
 
 /* Return a number that changes when a connection of this node is replaced in a limit that has no
- * slot for the caller. 0: there is no such limit. */
+ * slot for the caller. 0: there is no such limit. See rate_claim_on_refusal(). */
 static uint64_t count_acquires_at_full_limits(const slotshare *handle, const struct thread *self,
                                               const slotshare_counters *counters) {
     uint64_t sum = 0;
@@ -226,30 +284,46 @@ static uint64_t count_acquires_at_full_limits(const slotshare *handle, const str
     return sum;
 }
 
-/* Follow a large message that a rate limit has refused. A thread that only tries can do so for
- * many messages in turn, and follows the largest one. */
+/* A thread that does not wait can be refused for many messages in turn, but has only one claim. So
+ * it stays with the message that it tracks, unless this one is as large and at one of its limits.
+ */
+static bool tracks_other_message(const struct thread *self, const struct waiter *waiter,
+                                 const struct rate_claim *claim, const struct counter *entry,
+                                 uint32_t cost) {
+    if (waiter->patient || claim->counter == NULL || self->known >= claim->expires) {
+        return false;
+    }
+    return !rate_claim_covers_counter(claim, entry) || claim->count > cost;
+}
+
+/* Keep track of a large message that a rate limit has refused, so that it can claim capacity
+ * (rate_claim.h). */
 static void track_refused_large_message(const slotshare *handle, const struct thread *self,
                                         const slotshare_counters *counters,
                                         const struct waiter *waiter) {
-    const uint32_t at = waiter->refused;
-    const uint32_t weight = rate_cost_of_message(handle, counters, at, waiter->recipients);
+    const uint32_t position = waiter->refused;
+    const uint32_t cost = rate_cost_of_message(handle, counters, position, waiter->recipients);
     struct rate_claim *claim = waiter->claim;
-    struct counter *entry = counter_entry_at(handle, counters, at);
-    const bool follows_other = !waiter->patient && claim->counter != NULL &&
-                               self->known < claim->expires &&
-                               (!rate_claim_covers_counter(claim, entry) || claim->count > weight);
-    if (weight <= 1 || follows_other || limit_is_closed(handle, counters, at, waiter->recipients)) {
+    struct counter *entry = counter_entry_at(handle, counters, position);
+    if (tracks_other_message(self, waiter, claim, entry, cost) || cost <= 1) {
         return;
     }
-    const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
-    rate_claim_on_refusal(claim, entry, weight, pause,
-                          rate_window_ms(&handle->segment, counters->counter[at].index),
+    if (limit_is_closed(handle, counters, position, waiter->recipients)) {
+        return;
+    }
+
+    const uint64_t wait_ms =
+        ms_until_rate_admits(handle, self, counters, position, waiter->recipients);
+    rate_claim_on_refusal(claim, entry, cost, wait_ms,
+                          rate_window_ms(&handle->segment, counters->counter[position].index),
                           count_acquires_at_full_limits(handle, self, counters));
-    /* Its other rate limits must have capacity at the same moment, which takes up to their window.
-     */
+
+    /* Its other limits of recipients must have capacity at the same moment. That takes up to their
+     * window, so claim each of them once the wait is that short. */
     for (uint32_t i = count_connection_limits(counters); i < counters->count; i++) {
-        if (i != at && rate_cost_of_message(handle, counters, i, weight) > 1 &&
-            pause <= rate_window_ms(&handle->segment, counters->counter[i].index) + RATE_CLAIM_MS) {
+        if (i != position && rate_cost_of_message(handle, counters, i, cost) > 1 &&
+            wait_ms <=
+                rate_window_ms(&handle->segment, counters->counter[i].index) + RATE_CLAIM_MS) {
             rate_claim_on_further_counter(claim, counter_entry_at(handle, counters, i));
         }
     }
@@ -258,26 +332,37 @@ static void track_refused_large_message(const slotshare *handle, const struct th
 /* Choose the counter that has refused the caller, and tell the other callers what it waits for. */
 static void record_blocking_counter(const slotshare *handle, struct thread *self,
                                     const slotshare_counters *counters, struct waiter *waiter) {
+    /* Bring the throttles up to date, because a refused caller takes their steps (throttle.h). */
     for (uint32_t i = 0; i < counters->count; i++) {
-        const uint32_t weight = rate_cost_of_message(handle, counters, i, waiter->recipients);
-        if (weight > 1) {
-            throttle_raise_to_fit_message(&handle->segment, counters->counter[i].index, weight);
+        const uint32_t cost = rate_cost_of_message(handle, counters, i, waiter->recipients);
+        if (cost > 1) {
+            throttle_raise_to_fit_message(&handle->segment, counters->counter[i].index, cost);
         }
         (void)throttle_note_open_connections(&handle->segment, counters->counter[i].index);
         caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }
+
     if (counters->count > 1) {
         waiter->refused = find_blocking_counter(handle, self, counters, waiter);
     }
     track_refused_large_message(handle, self, counters, waiter);
     record_waiting_message_size(handle, counters, waiter);
+
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
-    if (listed ? !is_blocked_by_other_limit(handle, self, counters, waiter)
-               : priority_load_state(counter_entry_at(handle, counters, waiter->refused)) != 0) {
+    bool takes_part_in_priority;
+    if (listed) {
+        takes_part_in_priority = !is_blocked_by_other_limit(handle, self, counters, waiter);
+    } else {
+        const struct counter *entry = counter_entry_at(handle, counters, waiter->refused);
+        takes_part_in_priority = priority_load_state(entry) != 0;
+    }
+    if (takes_part_in_priority) {
         waiter_register_priority(handle, self, counters, waiter->refused, waiter->recipients,
                                  listed);
     }
 }
+
+/* ---- paces ---- */
 
 struct pace_hold find_pace_of_names(const slotshare *handle, struct thread *self,
                                     const struct slotshare_connection *connection, uint64_t key,
@@ -292,13 +377,14 @@ struct pace_hold find_pace_of_names(const slotshare *handle, struct thread *self
 
 /* Find the pace of a connection. A caller can acquire the counters of one connection in several
  * parts, and then the part with the pace's own counter takes the turn.
- * @param at  gets the number of that counter; counters->count: it counts messages only */
+ * @param position  gets the position of that counter; counters->count: it counts only messages */
 COLD static struct pace_hold find_pace(const slotshare *handle, struct thread *self,
-                                       const slotshare_counters *counters, uint32_t *at) {
+                                       const slotshare_counters *counters, uint32_t *position) {
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct ruleset_match match;
     uint32_t index = UINT32_MAX;
     uint32_t generation;
+
     const struct slotshare_connection connection = unpack_connection_names(counters, text);
     const struct pace_hold pace =
         find_pace_of_names(handle, self, &connection, counters->key, &match);
@@ -307,48 +393,63 @@ COLD static struct pace_hold find_pace(const slotshare *handle, struct thread *s
     }
 
     (void)counter_find(&handle->segment, match.counter, match.length, &index, &generation);
-    *at = 0;
-    while (*at < counters->count && counters->counter[*at].index != index) {
-        ++*at;
+    *position = 0;
+    while (*position < counters->count && counters->counter[*position].index != index) {
+        (*position)++;
     }
-    return *at < counters->count || conf_counts_messages(match.option) ? pace
-                                                                       : (struct pace_hold){0};
+
+    if (*position < counters->count || conf_counts_messages(match.option)) {
+        return pace;
+    }
+    return (struct pace_hold){0};
 }
 
 /* The caller claims no priority at the pace's counter, where that would hold up other streams. */
 COLD static int refuse_by_pace(const slotshare_counters *counters, struct waiter *waiter,
-                               struct pace_hold pace, uint32_t at) {
+                               struct pace_hold pace, uint32_t position) {
     waiter->paced_by = pace;
     waiter->woken = false;
-    waiter->refused = at < counters->count ? at : 0;
+    waiter->refused = position < counters->count ? position : 0;
     paces_note_waiter(&pace, waiter->use);
     return SLOTSHARE_FULL;
+}
+
+/* ---- the whole attempt ---- */
+
+/* Try, and try again whenever an override has ended and could be removed. */
+static int try_acquire_after_expired_overrides(slotshare *handle, struct thread *self,
+                                               const slotshare_counters *counters,
+                                               struct waiter *waiter, slotshare_slot *out) {
+    for (;;) {
+        waiter->refused = 0;
+        const int result = try_acquire_under_current_limits(handle, self, counters, waiter, out);
+        if (result != SLOTSHARE_FULL || !segment_has_expired_override(&handle->segment)) {
+            return result;
+        }
+        if (!reload_remove_expired_overrides(handle)) {
+            return SLOTSHARE_FULL;
+        }
+    }
 }
 
 int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                     struct waiter *waiter, slotshare_slot *out) {
     const uint64_t tick = clock_tick();
-    int result;
     if (tick != self->session_tick) {
         refresh_cached_boot_time(self, tick); /* this host may have regained its whole reserve */
     }
 
     struct pace_hold pace = {0};
-    uint32_t paced_at = 0;
+    uint32_t pace_position = 0;
     waiter->paced_by.row = NULL;
     if (waiter->use != PACE_NOTHING && may_be_paced(handle, self, counters)) {
-        pace = find_pace(handle, self, counters, &paced_at);
+        pace = find_pace(handle, self, counters, &pace_position);
     }
     if (pace.row != NULL && paces_wait_ms(&pace, waiter->use) > 0) {
-        return refuse_by_pace(counters, waiter, pace, paced_at);
+        return refuse_by_pace(counters, waiter, pace, pace_position);
     }
 
-    do {
-        waiter->refused = 0;
-        result = try_acquire_under_current_limits(handle, self, counters, waiter, out);
-        /* Remove overrides that have ended. */
-    } while (result == SLOTSHARE_FULL && segment_has_expired_override(&handle->segment) &&
-             reload_remove_expired_overrides(handle));
+    int result = try_acquire_after_expired_overrides(handle, self, counters, waiter, out);
     if (result == SLOTSHARE_FULL) {
         record_blocking_counter(handle, self, counters, waiter);
     } else if (result == SLOTSHARE_OK && !waiter->only_checks) {
@@ -357,14 +458,16 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
         }
         record_caller_served(handle, counters, waiter);
     }
-    /* If limits were replaced during the try, the refusal is not valid. */
+
+    /* If the limits were replaced during the try, neither a refusal nor a success is valid. */
     if (result == SLOTSHARE_FULL && !limits_are_current(handle, counters)) {
         result = result_code_for_stale_counters(handle, counters);
     }
     if (result != SLOTSHARE_OK && result != SLOTSHARE_FULL) {
         release_acquired_slots(handle, self, &waiter->acquired, 0);
     }
-    return result == SLOTSHARE_OK && !limits_are_current(handle, counters)
-               ? undo_stale_acquire(handle, *out)
-               : result;
+    if (result == SLOTSHARE_OK && !limits_are_current(handle, counters)) {
+        return undo_stale_acquire(handle, *out);
+    }
+    return result;
 }

@@ -8,9 +8,9 @@
  */
 #include "shm/api/slots/all_or_nothing.h"
 
-/** Return whether `first` lists the binding of the waiter for counter number `at`. */
+/** Return whether `first` lists the binding of the waiter for the counter at `position`. */
 bool waiter_has_priority(const slotshare *handle, const slotshare_counters *counters,
-                         struct waiter *waiter, uint32_t at);
+                         struct waiter *waiter, uint32_t position);
 
 /** Try to acquire, and try again if something has changed that can admit the caller.
  * @return as slotshare_counters_acquire(); on SLOTSHARE_FULL, waiter->refused is the counter that
@@ -22,10 +22,10 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
  * waiter.first. */
 uint32_t find_priority_counters(const slotshare *handle, const slotshare_counters *counters);
 
-/** Announce that a caller wants the next slot of counter number `at` (priority.h). */
+/** Announce that a caller wants the next slot of the counter at `position` (priority.h). */
 void waiter_register_priority(const slotshare *handle, const struct thread *self,
-                              const slotshare_counters *counters, uint32_t at, uint32_t recipients,
-                              bool listed);
+                              const slotshare_counters *counters, uint32_t position,
+                              uint32_t recipients, bool listed);
 
 /** As pacing_find(), and remember for may_be_paced() if no pace knows the stream.
  * @param key  of the connection's counters */

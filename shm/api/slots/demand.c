@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Record that a caller was refused, and tell the bridge of which counters it needs larger shares.
+ * See demand.h. */
 #include "shm/api/slots/demand.h"
 
 #include "shm/api/readonly_view.h"
@@ -9,50 +11,66 @@
 
 COLD void request_larger_share(const struct segment *segment, uint32_t index) {
     counter_request_larger_share(segment, index);
-    atomic_thread_fence(memory_order_seq_cst); /* see doorbell_sleep() */
+
+    /* This pairs with the fence in doorbell_sleep(). Either the bridge sees the counter's bit, or
+     * this thread sees that it must ring. */
+    atomic_thread_fence(memory_order_seq_cst);
     if (atomic_load_explicit(&segment->header->doorbell, memory_order_relaxed) == 0) {
         doorbell_ring(segment->header);
     }
 }
 
 enum shortage classify_why_counter_is_full(const slotshare *handle,
-                                           const slotshare_counters *counters, uint32_t at,
+                                           const slotshare_counters *counters, uint32_t position,
                                            uint32_t recipients) {
     const struct segment *segment = &handle->segment;
-    const struct counter *entry = counter_entry_at(handle, counters, at);
+    const struct counter *entry = counter_entry_at(handle, counters, position);
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
-    if (counter_name(segment, counters->counter[at].index, name) <= 0 ||
+    if (counter_name(segment, counters->counter[position].index, name) <= 0 ||
         !caps_get_counter_setup(segment, name, &setup)) {
         return SHORT_OF_SHARE;
     }
+
     const uint32_t limit = cap_encode_limit(caps_effective_limit(&setup));
-    const uint32_t weight = rate_cost_of_message(handle, counters, at, recipients);
+    const uint32_t cost = rate_cost_of_message(handle, counters, position, recipients);
     const uint32_t in_use =
         (uint32_t)readonly_cluster_in_use(entry, counter_in_use(segment, entry));
-    return weight > limit ? SHORT_CLOSED : in_use + weight > limit ? SHORT_FULL : SHORT_OF_SHARE;
+
+    if (cost > limit) {
+        return SHORT_CLOSED;
+    }
+    return in_use + cost > limit ? SHORT_FULL : SHORT_OF_SHARE;
 }
 
-/* Does the caller want slots of the counters before the one that has refused it? They stay idle
- * while it waits. So at a full limit of connections it wants them only if it would starve
- * otherwise: it has lost its turn before, or it only tries, and so cannot know that. */
+/* Return whether the caller wants slots of the counters before the one that has refused it. These
+ * slots stay idle while it waits. So at a full limit of connections, it wants them only if it would
+ * starve otherwise. That is so if it has lost its turn before, or if it does not wait and so cannot
+ * know that. */
 static bool caller_needs_earlier_counters_too(const slotshare *handle,
                                               const slotshare_counters *counters,
-                                              const struct waiter *waiter, uint32_t at) {
-    if (at == 0) {
+                                              const struct waiter *waiter, uint32_t position) {
+    if (position == 0) {
         return false;
     }
+
     const enum shortage shortage =
-        classify_why_counter_is_full(handle, counters, at, waiter->recipients);
-    return shortage == SHORT_OF_SHARE ||
-           (shortage == SHORT_FULL && at < count_connection_limits(counters) &&
-            (!waiter->patient || waiter->has_lost));
+        classify_why_counter_is_full(handle, counters, position, waiter->recipients);
+    if (shortage == SHORT_OF_SHARE) {
+        return true;
+    }
+    if (shortage != SHORT_FULL || position >= count_connection_limits(counters)) {
+        return false;
+    }
+    return !waiter->patient || waiter->has_lost;
 }
 
-/* Rule 37. */
+/* Rule 37: a connection acquires its slots in a fixed order. So also request a slot of each counter
+ * before the one that has refused it, unless that slot would only stay idle. */
 void request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
                            const struct waiter *waiter, uint32_t refused) {
     uint32_t now = refused > 0 ? (uint32_t)clock_coarse() : 0;
+
     for (uint32_t i =
              caller_needs_earlier_counters_too(handle, counters, waiter, refused) ? 0 : refused;
          i <= refused; i++) {
@@ -62,8 +80,9 @@ void request_needed_shares(const slotshare *handle, const slotshare_counters *co
         if (cap & CAP_NODE || cap_share(cap) == CAP_UNLIMITED) {
             continue;
         }
+
         if (i < refused) {
-            /* relaxed: request_larger_share() publishes it */
+            /* relaxed: request_larger_share() publishes it. The time is never 0 */
             atomic_store_explicit(&entry->needed, now + (now == 0), memory_order_relaxed);
         }
         request_larger_share(&handle->segment, counters->counter[i].index);
@@ -73,33 +92,37 @@ void request_needed_shares(const slotshare *handle, const slotshare_counters *co
 void record_waiting_message_size(const slotshare *handle, const slotshare_counters *counters,
                                  const struct waiter *waiter) {
     for (uint32_t i = count_connection_limits(counters); i <= waiter->refused; i++) {
-        const uint32_t weight = rate_cost_of_message(handle, counters, i, waiter->recipients);
+        const uint32_t cost = rate_cost_of_message(handle, counters, i, waiter->recipients);
         struct counter *entry = counter_entry_at(handle, counters, i);
-        if ((weight > 1 || rate_waiting_message_size(entry) > 1) &&
+        /* Overwrite the size of an earlier message, too, unless another caller has a claim. */
+        if ((cost > 1 || rate_waiting_message_size(entry) > 1) &&
             rate_capacity_claimed_by_others(entry, waiter->claim) == 0) {
-            rate_set_waiting_message_size(entry, weight);
+            rate_set_waiting_message_size(entry, cost);
         }
     }
 }
 
 void record_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                    const struct waiter *waiter, uint32_t at) {
+                    const struct waiter *waiter, uint32_t position) {
     self->full_pace = waiter->paced_by;
-    increment_statistic(&counter_entry_at(handle, counters, at)->refusals);
+    increment_statistic(&counter_entry_at(handle, counters, position)->refusals);
     if (waiter->paced_by.row != NULL) {
         return;
     }
 
     self->full_recipients = waiter->recipients;
-    self->full = counters->counter[at].index + 1;
-    self->full_generation = counters->counter[at].generation;
+    self->full = counters->counter[position].index + 1;
+    self->full_generation = counters->counter[position].generation;
+
     if (segment_is_clustered(&handle->segment)) {
-        request_needed_shares(handle, counters, waiter, at);
+        request_needed_shares(handle, counters, waiter, position);
     }
-    const uint32_t index = counters->counter[at].index;
-    if (at >= count_connection_limits(counters) &&
+
+    /* Wake the bridge for a quota, too, because it may have to store more events. */
+    const uint32_t index = counters->counter[position].index;
+    if (position >= count_connection_limits(counters) &&
         rate_is_checkpointed(&handle->segment,
                              (uint32_t)rate_packed_window_length(&handle->segment, index))) {
-        doorbell_ring(handle->segment.header); /* the bridge stores more events */
+        doorbell_ring(handle->segment.header);
     }
 }

@@ -11,20 +11,21 @@ enum shortage {
     SHORT_CLOSED,   /* the limit must rise first: it is 0, or too low for the message */
 };
 
-/** Return that for counter number `at`, which has no capacity. recipients: as in struct waiter */
+/** Classify the counter at `position`, which has no capacity.
+ * @param recipients  as in struct waiter */
 enum shortage classify_why_counter_is_full(const slotshare *handle,
-                                           const slotshare_counters *counters, uint32_t at,
+                                           const slotshare_counters *counters, uint32_t position,
                                            uint32_t recipients);
 
 /** Ask the bridge for a larger share of a counter. */
 void request_larger_share(const struct segment *segment, uint32_t index);
 
-/** Record that counter number `at` has refused the caller, and ask the bridge for a larger
+/** Record that the counter at `position` has refused the caller, and ask the bridge for a larger
  * share. */
 void record_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                    const struct waiter *waiter, uint32_t at);
+                    const struct waiter *waiter, uint32_t position);
 
-/** Request from the bridge what a connection needs that counter number `refused` has refused. When
+/** Request from the bridge what a connection needs that the counter at `refused` has refused. When
  * this counter has a free slot, the connection also needs one of each counter before it, so this
  * node must keep or get those. Ignore the counters after it until then, and also those before
  * it if no share would help. Rule 37 of protocol-rules.md. */

@@ -7,6 +7,7 @@
 
 #include <stdlib.h>
 
+#include "base/macros.h"
 #include "shm/api/handle.h"
 #include "shm/api/reload.h"
 #include "shm/api/slots/all_or_nothing.h"
@@ -14,9 +15,12 @@
 #include "shm/limits/recount.h"
 #include "shm/table/counter.h"
 
-/* Has the first slot been held longer than the second? */
+/* Return whether `a` has been held longer than `b`. The index of the record breaks ties. */
 static bool slot_is_older(struct slot_age a, struct slot_age b) {
-    return a.since != b.since ? a.since < b.since : a.slot < b.slot;
+    if (a.since != b.since) {
+        return a.since < b.since;
+    }
+    return a.slot < b.slot;
 }
 
 static struct slot_age age_of_slot(const struct segment *segment, uint32_t slot) {
@@ -26,98 +30,121 @@ static struct slot_age age_of_slot(const struct segment *segment, uint32_t slot)
 }
 
 /* Collect the slots of a counter. Slots that are being released count until they are free, which
- * can hide for a moment that another one is in excess. @return their number, at most `size` */
+ * can hide for a moment that another one is in excess.
+ * @return their number, at most `capacity` */
 static uint32_t collect_slot_ages(const struct segment *segment, uint32_t counter,
-                                  struct slot_age *age, uint32_t size) {
+                                  struct slot_age *ages, uint32_t capacity) {
     const uint32_t count = slot_count(segment);
     uint32_t found = 0;
-    for (uint32_t i = 0; i < count && found < size; i++) {
+
+    for (uint32_t i = 0; i < count && found < capacity; i++) {
         const struct slot *slot = &segment->slots[i];
         if (slot_state(atomic_load_explicit(&slot->word, memory_order_relaxed)) != SLOT_FREE &&
             atomic_load_explicit(&slot->counter, memory_order_relaxed) == counter) {
-            age[found++] = age_of_slot(segment, i);
+            ages[found++] = age_of_slot(segment, i);
         }
     }
     return found;
 }
 
-/* Hoare's FIND: put at age[place] what sorting would put there, and the older ones before it.
- * Sorting 50,000 would take ten times as long. */
-static struct slot_age quickselect_by_age(struct slot_age *age, int64_t count, int64_t place) {
-    for (int64_t low = 0, high = count - 1; low < high;) {
-        const struct slot_age middle = age[place];
-        int64_t i = low;
-        int64_t j = high;
-        while (i <= j) {
-            for (; slot_is_older(age[i], middle); i++) {
+/* Return the slot that sorting by age would put at ages[rank], by Hoare's FIND (quickselect).
+ * Sorting 50,000 slots would take ten times as long. */
+static struct slot_age quickselect_by_age(struct slot_age *ages, int64_t count, int64_t rank) {
+    int64_t low = 0;
+    int64_t high = count - 1;
+
+    while (low < high) {
+        /* Partition: older slots go to the left, and younger ones to the right. */
+        const struct slot_age pivot = ages[rank];
+        int64_t left = low;
+        int64_t right = high;
+        while (left <= right) {
+            while (slot_is_older(ages[left], pivot)) {
+                left++;
             }
-            for (; slot_is_older(middle, age[j]); j--) {
+            while (slot_is_older(pivot, ages[right])) {
+                right--;
             }
-            if (i <= j) {
-                const struct slot_age other = age[i];
-                age[i++] = age[j];
-                age[j--] = other;
+            if (left <= right) {
+                const struct slot_age swapped = ages[left];
+                ages[left] = ages[right];
+                ages[right] = swapped;
+                left++;
+                right--;
             }
         }
-        low = j < place ? i : low;
-        high = place < i ? j : high;
+
+        /* Continue with the part that contains the rank. */
+        if (right < rank) {
+            low = left;
+        }
+        if (rank < left) {
+            high = right;
+        }
     }
-    return age[place];
+    return ages[rank];
 }
 
-/* Find out which slots of this counter are in excess, unless `known` is still valid. excess: their
- * number. */
+/* Find out which slots of this counter are in excess, unless the cached result is still valid.
+ * @param excess  their number */
 static int find_excess_slots(const struct segment *segment, uint32_t index, uint32_t excess,
-                             struct excess_known *known) {
+                             struct excess_known *cache) {
     const struct counter *counter = &segment->counters[index];
-    /* acquire: before the slots. While there is an excess, all acquires fail, so the same word
-     * means the same slots. */
+    /* acquire: read these before the slots. While there is an excess, all acquires fail, so the
+     * same word means the same slots. */
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
-    if (known->counter == index + 1 && known->word == word && known->cap == cap &&
-        known->count == excess) {
+    if (cache->counter == index + 1 && cache->word == word && cache->cap == cap &&
+        cache->count == excess) {
         return SLOTSHARE_OK;
     }
-    uint32_t size = counter_word_count(word) + 1;
-    struct slot_age *age = malloc(size * sizeof *age);
-    if (age == NULL) {
+
+    uint32_t capacity = counter_word_count(word) + 1;
+    struct slot_age *ages = malloc(capacity * sizeof *ages);
+    if (ages == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
-    uint32_t found = collect_slot_ages(segment, index, age, size);
-    /* Again: a slot that was released meanwhile is no longer in excess. */
+
+    uint32_t found = collect_slot_ages(segment, index, ages, capacity);
+
+    /* Count the excess again, because a slot that was released meanwhile has lowered it. */
     excess = excess_slot_count(segment, counter);
     excess = excess < found ? excess : found;
-    *known = (struct excess_known){.counter = index + 1, .count = excess, .word = word, .cap = cap};
+
+    *cache = (struct excess_known){.counter = index + 1, .count = excess, .word = word, .cap = cap};
     if (excess > 0) {
-        known->last = quickselect_by_age(age, found, excess - 1);
+        cache->last = quickselect_by_age(ages, found, excess - 1);
     }
-    free(age);
+    free(ages);
     return SLOTSHARE_OK;
 }
 
 /* Check one slot. @return as slotshare_excess() */
-static int slot_is_excess(const struct segment *segment, uint32_t slot, struct excess_known *known,
+static int slot_is_excess(const struct segment *segment, uint32_t slot, struct excess_known *cache,
                           uint64_t *deadline) {
     uint32_t index = atomic_load_explicit(&segment->slots[slot].counter, memory_order_relaxed);
     const struct counter *counter = counter_at(segment, index);
     if (counter == NULL) {
         return SLOTSHARE_EDAMAGED;
     }
+
     caps_revalidate(segment, index);
     uint32_t excess = excess_slot_count(segment, counter);
     if (excess == 0) {
         return SLOTSHARE_OK;
     }
-    int result = find_excess_slots(segment, index, excess, known);
-    if (result != SLOTSHARE_OK || known->count == 0 ||
-        slot_is_older(known->last, age_of_slot(segment, slot))) {
+
+    int result = find_excess_slots(segment, index, excess, cache);
+    if (result != SLOTSHARE_OK || cache->count == 0 ||
+        slot_is_older(cache->last, age_of_slot(segment, slot))) {
         return result;
     }
+
     *deadline = excess_release_deadline(segment, counter);
     return SLOTSHARE_EXCESS;
 }
 
-/* Check counters that count the connection only since a change of the limits.
+/* Check the counters that count the connection only since a change of the limits (recount.h).
  * @return as slot_is_excess() */
 static int check_excess_after_limit_change(slotshare *handle, const struct slot *record,
                                            uint64_t *deadline) {
@@ -125,12 +152,14 @@ static int check_excess_after_limit_change(slotshare *handle, const struct slot 
     if (!slot_is_marked_as_excess(record, &index)) {
         return SLOTSHARE_OK;
     }
-    /* Connections may have ended since the last pass. */
+
+    /* Connections may have ended since the last pass, so let reaping recount them. */
     (void)handle_reap_dead_processes(handle, REAP_EVERY_MS);
     const struct counter *counter = counter_at(&handle->segment, index);
     if (!slot_is_marked_as_excess(record, &index) || counter == NULL) {
         return SLOTSHARE_OK;
     }
+
     *deadline = excess_release_deadline(&handle->segment, counter);
     return SLOTSHARE_EXCESS;
 }
@@ -139,28 +168,35 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct segment *segment = &handle->segment;
     struct thread *self;
-    struct excess_known unknown = {0};
-    struct excess_known *known =
-        handle_get_cached_thread_state(handle, &self) ? &self->excess : &unknown;
+    struct excess_known empty_cache = {0};
+    struct excess_known *cache =
+        handle_get_cached_thread_state(handle, &self) ? &self->excess : &empty_cache;
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     uint64_t deadline = UINT64_MAX;
-    if (segment_has_expired_override(
-            segment)) { /* otherwise, all that is lent would be in excess */
+
+    /* An override that has expired ends the session, so all that is lent would be in excess. */
+    if (segment_has_expired_override(segment)) {
         (void)reload_remove_expired_overrides(handle);
     }
+
     int result = slot_find_all_of_connection(segment, slot, record);
     if (result == SLOTSHARE_OK) {
         result = check_excess_after_limit_change(handle, &segment->slots[record[0]], &deadline);
     }
-    /* One exceeded counter is enough. Return the earliest deadline. */
+
+    /* One exceeded counter is enough, but check all of them to find the earliest deadline. */
     for (uint32_t i = 0; result >= 0 && i <= slot_linked_count(slot.tag); i++) {
-        uint64_t other = UINT64_MAX;
-        int found = slot_is_excess(segment, record[i], known, &other);
-        result = found == SLOTSHARE_OK ? result : found;
-        deadline = other < deadline ? other : deadline;
+        uint64_t slot_deadline = UINT64_MAX;
+        const int slot_result = slot_is_excess(segment, record[i], cache, &slot_deadline);
+        if (slot_result != SLOTSHARE_OK) {
+            result = slot_result;
+        }
+        deadline = MIN(slot_deadline, deadline);
     }
+
     if (result == SLOTSHARE_EXCESS && deadline_ms != NULL) {
         *deadline_ms = deadline == UINT64_MAX ? deadline : clock_to_boottime_deadline(deadline);
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Scan the open connections, to decide whether a waiter should keep what it has got while it waits
+ * for another limit. See hold_and_wait.h. */
 #include "shm/api/slots/hold_and_wait.h"
 
 #include <string.h>
@@ -9,21 +11,23 @@
 #include "shm/table/slot.h"
 
 enum {
-    KEPT_ONE_IN = 20,
-    RESOLVED_MAX = 16, /* holders whose names are resolved in one scan */
+    KEPT_ONE_IN = 20,  /* waiters may reserve one slot, and one more for so many open connections */
+    RESOLVED_MAX = 16, /* the connections whose names are resolved in one scan */
 };
 
 /* An open connection, and the indexes of the counters of which it has slots. */
-struct holder {
+struct open_connection {
     slotshare_slot slot;
-    uint32_t count, counter[SLOTSHARE_COUNTERS_MAX];
+    uint32_t count;
+    uint32_t counter[SLOTSHARE_COUNTERS_MAX];
 };
 
-/* Find the first open connection from slot record *next on, and advance *next. A kept slot is none,
- * because only the last slot of a connection has a generation of limits. */
+/* Find the first open connection from slot record *next on, and advance *next. A slot that a waiter
+ * only keeps is skipped, because only the last slot of a connection has a generation of limits. */
 static bool next_open_connection(const struct segment *segment, uint32_t *next,
-                                 struct holder *out) {
+                                 struct open_connection *out) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
+
     while (*next < slot_count(segment)) {
         const struct slot *slot = &segment->slots[*next];
         out->slot = (slotshare_slot){
@@ -33,6 +37,7 @@ static bool next_open_connection(const struct segment *segment, uint32_t *next,
             slot_find_all_of_connection(segment, out->slot, record) != SLOTSHARE_OK) {
             continue;
         }
+
         out->count = 1 + slot_linked_count(out->slot.tag);
         for (uint32_t i = 0; i < out->count; i++) {
             out->counter[i] =
@@ -43,9 +48,9 @@ static bool next_open_connection(const struct segment *segment, uint32_t *next,
     return false;
 }
 
-static bool connection_holds_counter(const struct holder *holder, uint32_t index) {
-    for (uint32_t i = 0; i < holder->count; i++) {
-        if (holder->counter[i] == index) {
+static bool connection_holds_counter(const struct open_connection *open, uint32_t index) {
+    for (uint32_t i = 0; i < open->count; i++) {
+        if (open->counter[i] == index) {
             return true;
         }
     }
@@ -53,42 +58,53 @@ static bool connection_holds_counter(const struct holder *holder, uint32_t index
 }
 
 bool should_keep_slot_while_waiting(const struct segment *segment,
-                                    const slotshare_counters *counters, uint32_t at,
+                                    const slotshare_counters *counters, uint32_t position,
                                     uint32_t kept) {
-    uint32_t open[SLOTSHARE_COUNTERS_MAX] = {0};
-    uint32_t outside = 0; /* bit i: a holder of the awaited counter has no slot of number i */
-    bool held = false;
-    struct holder holder;
-    for (uint32_t next = 0; next_open_connection(segment, &next, &holder);) {
-        const bool awaited = connection_holds_counter(&holder, counters->counter[at].index);
-        held = held || awaited;
-        for (uint32_t i = 0; i < at; i++) {
-            const bool has = connection_holds_counter(&holder, counters->counter[i].index);
-            open[i] += has;
-            outside |= (uint32_t)(awaited && !has) << i;
+    uint32_t open_count[SLOTSHARE_COUNTERS_MAX] = {0}; /* the open connections of each counter */
+    /* Bit i: a connection holds the awaited counter, but has no slot of the one at position i. */
+    uint32_t outside = 0;
+    bool is_awaited_held = false;
+    struct open_connection open;
+
+    for (uint32_t next = 0; next_open_connection(segment, &next, &open);) {
+        const bool holds_awaited =
+            connection_holds_counter(&open, counters->counter[position].index);
+        is_awaited_held = is_awaited_held || holds_awaited;
+        for (uint32_t i = 0; i < position; i++) {
+            const bool holds_earlier = connection_holds_counter(&open, counters->counter[i].index);
+            open_count[i] += holds_earlier;
+            outside |= (uint32_t)(holds_awaited && !holds_earlier) << i;
         }
     }
-    for (uint32_t i = 0; i < at; i++) {
+
+    /* Slots that belong to neither an open connection nor the caller are reserved by others. */
+    for (uint32_t i = 0; i < position; i++) {
         const struct counter *counter = &segment->counters[counters->counter[i].index];
-        const uint32_t taken =
+        const uint32_t in_use =
             counter_word_count(atomic_load_explicit(&counter->word, memory_order_relaxed));
-        if (taken > open[i] + (i < kept) + open[i] / KEPT_ONE_IN) {
+        if (in_use > open_count[i] + (i < kept) + open_count[i] / KEPT_ONE_IN) {
             return false;
         }
     }
-    return held && outside == (1u << at) - 1;
+
+    /* Keeping helps only if the awaited limit is nested in none of the earlier ones. */
+    return is_awaited_held && outside == (1u << position) - 1;
 }
 
-/* Does the rate limit with this name count the connection, or its messages? */
+/* Return whether the rate limit with this name counts the connection or its messages; true also if
+ * that cannot be found out. */
 static bool rate_limit_counts_connection(const struct segment *segment,
                                          const struct slotshare_connection *connection,
                                          const char *name) {
     struct ruleset_matches matches;
-    for (int message = 0; message < 2; message++) {
-        if (caps_resolve_connection(segment, connection, message != 0, &matches, NULL) !=
+
+    for (int pass = 0; pass < 2; pass++) {
+        const bool is_message = pass != 0;
+        if (caps_resolve_connection(segment, connection, is_message, &matches, NULL) !=
             SLOTSHARE_OK) {
             return true;
         }
+
         for (uint32_t i = 0; i < matches.count; i++) {
             if (strcmp(matches.match[i].counter, name) == 0) {
                 return true;
@@ -103,16 +119,20 @@ bool should_keep_rate_while_waiting(const struct segment *segment, uint32_t awai
     char name[SLOTSHARE_COUNTER_MAX + 1];
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct slotshare_connection connection;
-    struct holder holder;
-    uint32_t left = counter_name(segment, rate, name) > 0 ? RESOLVED_MAX : 0;
-    for (uint32_t next = 0; left > 0 && next_open_connection(segment, &next, &holder);) {
-        if (connection_holds_counter(&holder, awaited) &&
-            read_connection_names(segment, holder.slot, text, &connection)) {
-            if (!rate_limit_counts_connection(segment, &connection, name)) {
-                return true;
-            }
-            left--;
+    struct open_connection open;
+    const bool has_name = counter_name(segment, rate, name) > 0;
+
+    /* Keeping helps if a connection holds the awaited limit without counting in the rate limit. */
+    uint32_t checks_left = has_name ? RESOLVED_MAX : 0;
+    for (uint32_t next = 0; checks_left > 0 && next_open_connection(segment, &next, &open);) {
+        if (!connection_holds_counter(&open, awaited) ||
+            !read_connection_names(segment, open.slot, text, &connection)) {
+            continue;
         }
+        if (!rate_limit_counts_connection(segment, &connection, name)) {
+            return true;
+        }
+        checks_left--;
     }
     return false;
 }

@@ -15,13 +15,14 @@
 #include "shm/segment/segment.h"
 
 /**
- * Return whether to reserve a slot of each counter before number `at` while waiting for that one.
+ * Return whether to reserve a slot of each counter before `position` while waiting for that one.
  * The answer is also no if other waiters already reserve enough: one slot of a counter, or a
  * twentieth of it.
  * @param kept how many leading counters the caller already has a slot of
  */
 bool should_keep_slot_while_waiting(const struct segment *segment,
-                                    const slotshare_counters *counters, uint32_t at, uint32_t kept);
+                                    const slotshare_counters *counters, uint32_t position,
+                                    uint32_t kept);
 
 /** Return whether to reserve capacity of the rate limit `rate` while waiting for a slot of
  * `awaited`. Both are indexes into the counter table. */

@@ -8,11 +8,12 @@
  * When that counter admits it but another one refuses, it passes the wake-up on and moves to the
  * other counter.
  *
- * Callers that need only one of those counters could starve it in this way. So after IN_VAIN such
- * moves, or at once if it has priority, it *reserves* the slots that it has got while it sleeps at
- * the next counter, for KEEP_MS at first. It does so only where that helps (hold_and_wait.h), and
- * never while it waits for a rate limit. All waiters reserve in the same order of counters, so they
- * cannot deadlock. rate_claim.h protects messages with many recipients in a similar way.
+ * Callers that need only one of those counters could starve it in this way. So after FUTILE_MOVES
+ * such moves, or at once if it has priority, it *reserves* the slots that it has got while it
+ * sleeps at the next counter, for KEEP_MS at first. It does so only where that helps
+ * (hold_and_wait.h), and never while it waits for a rate limit. All waiters reserve in the same
+ * order of counters, so they cannot deadlock. rate_claim.h protects messages with many recipients
+ * in a similar way.
  */
 #include "shm/api/slots/attempt.h"
 
