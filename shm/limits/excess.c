@@ -84,7 +84,7 @@ uint64_t excess_release_deadline(const struct segment *segment, const struct cou
 
     uint64_t drain_ms = atomic_load_explicit(&header->drain, memory_order_relaxed);
     uint64_t over_since = atomic_load_explicit(&counter->over, memory_order_relaxed);
-    uint64_t session_end = atomic_load_explicit(&header->session_end, memory_order_acquire);
+    uint64_t session_end_ms = atomic_load_explicit(&header->session_end, memory_order_acquire);
     const bool in_session = segment_in_session(segment);
 
     /* If the slots are above the share, the time runs since that began. */
@@ -95,5 +95,5 @@ uint64_t excess_release_deadline(const struct segment *segment, const struct cou
     }
 
     /* Otherwise they are only above the reserve, and the time runs since the session ended. */
-    return (in_session ? clock_boot() : session_end) + drain_ms;
+    return (in_session ? clock_boot() : session_end_ms) + drain_ms;
 }
