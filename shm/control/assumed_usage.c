@@ -39,9 +39,13 @@ static void track_longest_assumed_usage(struct most_assumed *longest, struct mos
     }
 }
 
-/* Choose the entry for a new part: an empty one, or else the one with the later part. That part
- * absorbs the new one. The earlier part then still ends in time, so a host that boots each week
- * does not show the sum of a year. This also empties the entries that have expired. */
+/* A new part prefers an empty entry. Otherwise the later part absorbs it. The earlier part then
+ * still ends in time, so a host that boots each week does not show the sum of a year. */
+static bool is_better_entry(const struct assumed_part *entry, const struct assumed_part *other) {
+    return other->count > 0 && (entry->count == 0 || entry->since > other->since);
+}
+
+/* Empty the entries that have expired, and choose the one for a new part. */
 static struct assumed_part *choose_entry_for_part(struct sample *sample, int64_t window_ms,
                                                   int64_t now) {
     struct assumed_part *chosen = NULL;
@@ -51,9 +55,7 @@ static struct assumed_part *choose_entry_for_part(struct sample *sample, int64_t
             entry->count = 0;
         }
 
-        if (chosen == NULL) {
-            chosen = entry;
-        } else if (chosen->count > 0 && (entry->count == 0 || entry->since > chosen->since)) {
+        if (chosen == NULL || is_better_entry(entry, chosen)) {
             chosen = entry;
         }
     }
