@@ -8,7 +8,7 @@
 #include "base/macros.h"
 #include "shm/monitor/health/list.h"
 
-/* The first row that matches decides. */
+/* The first row that matches decides, so the rows for one `about` precede the general one. */
 static const struct {
     const char *kind;
     const char *about; /* NULL: any */

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Report a jump of the clock while it affects limits that depend on the time. */
 #include "shm/monitor/health/clock_jump.h"
 
 #include <inttypes.h>
@@ -22,9 +23,9 @@ static uint32_t minute_of(int64_t seconds) {
 void problem_add_clock_jump(struct problem_list *out, const struct conf *conf, int64_t ahead_s,
                             const struct problem_facts *remedy) {
     const int64_t clock = time(NULL);
-    const int64_t of_limits = clock - ahead_s;
+    const int64_t limits_time = clock - ahead_s;
     const bool warms_up =
-        conf_warm_up_differs_between(conf, day_of(MIN(clock, of_limits)), UINT32_MAX);
+        conf_warm_up_differs_between(conf, day_of(MIN(clock, limits_time)), UINT32_MAX);
     if (!warms_up && !hours_any_limit_has_schedule(conf)) {
         return;
     }
@@ -37,8 +38,8 @@ void problem_add_clock_jump(struct problem_list *out, const struct conf *conf, i
                    ahead_s > 0 ? "behind it" : "ahead of it");
 
     const bool matters =
-        hours_differ_between_minutes(conf, minute_of(clock), minute_of(of_limits)) ||
-        conf_warm_up_differs_between(conf, day_of(clock), day_of(of_limits));
+        hours_differ_between_minutes(conf, minute_of(clock), minute_of(limits_time)) ||
+        conf_warm_up_differs_between(conf, day_of(clock), day_of(limits_time));
     const struct problem_facts facts = {.kind = "clock",
                                         .level = matters ? PROBLEM_WARNING : PROBLEM_NOTE,
                                         .cost = cost,

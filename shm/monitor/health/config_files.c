@@ -7,36 +7,55 @@
 
 #include "shm/monitor/health/host.h"
 
-enum { COMPARE = SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT };
+/* Count the differences between a file and the limits in force, and change nothing. */
+enum { COUNT_DIFFERENCES = SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT };
+
+static bool is_regular_file(const char *path, struct stat *status) {
+    return stat(path, status) == 0 && S_ISREG(status->st_mode);
+}
+
+/* A sandbox hides files outside /etc, so only a file in /etc is known to be missing. */
+static bool may_be_hidden_by_sandbox(const char *path) {
+    if (access(path, R_OK) == 0) {
+        return false;
+    }
+    return errno != ENOENT || strncmp(path, "/etc/", strlen("/etc/")) != 0;
+}
 
 void host_check_files(const struct snapshot *snapshot, bool is_confined, struct problem_list *out) {
-    char path[PATH_MAX] = "", mark[PATH_MAX], ignored[PATH_MAX] = "";
-    char changes[PROBLEM_PART_MAX] = "", command[PROBLEM_PART_MAX];
+    char path[PATH_MAX] = "";
+    char link[PATH_MAX];
+    char ignored[PATH_MAX] = "";
+    char changes[PROBLEM_PART_MAX] = "";
+    char command[PROBLEM_PART_MAX];
     struct problem_facts facts = {.level = PROBLEM_WARNING, .command = command};
+
     (void)slotshare_file(snapshot->handle, path, sizeof path);
     if (snapshot->segment.stat.clustered || path[0] != '/') {
         return;
     }
     problem_write_reload_command(path, command);
 
-    /* A program has named another file than the one in force: shm/api/own_config.h. */
+    /* If a program has named another file than the one in force, a link beside the segment points
+     * to that file (shm/api/own_config.h). */
     struct stat file;
-    path_beside_segment(snapshot->segment.stat.path, "seg.ignored", mark);
-    if (readlink(mark, ignored, sizeof ignored - 1) > 0 && strcmp(ignored, path) != 0 &&
-        stat(ignored, &file) == 0 && S_ISREG(file.st_mode) &&
-        slotshare_reload_with(snapshot->handle, ignored, COMPARE, NULL, 0) > 0) {
+    path_beside_segment(snapshot->segment.stat.path, "seg.ignored", link);
+    const bool names_other_file =
+        readlink(link, ignored, sizeof ignored - 1) > 0 && strcmp(ignored, path) != 0;
+    if (names_other_file && is_regular_file(ignored, &file) &&
+        slotshare_reload_with(snapshot->handle, ignored, COUNT_DIFFERENCES, NULL, 0) > 0) {
         facts.kind = "two-files";
         facts.cost = "a segment has the limits of only one file";
         facts.advice = "name the same file everywhere, then";
         problem_add(out, &facts, "a program names %s, but %s is in force", ignored, path);
     }
 
-    if (is_confined && access(path, R_OK) != 0 &&
-        (errno != ENOENT || strncmp(path, "/etc/", strlen("/etc/")) != 0)) {
+    if (is_confined && may_be_hidden_by_sandbox(path)) {
         return;
     }
+
     const int differences =
-        slotshare_reload_with(snapshot->handle, path, COMPARE, changes, sizeof changes);
+        slotshare_reload_with(snapshot->handle, path, COUNT_DIFFERENCES, changes, sizeof changes);
     if (differences != 0 && problem_list_find(out, "file-refused", NULL, NULL) == NULL) {
         facts.kind = "file-refused";
         facts.about = PROBLEM_EDITED;

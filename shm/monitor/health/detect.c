@@ -8,6 +8,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
@@ -17,7 +18,10 @@
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/text.h"
 
-enum { FULL_PERCENT = 90, DAY_S = 86400 };
+enum {
+    FULL_PERCENT = 90, /* a table counts as nearly full from here on */
+    DAY_S = 86400,
+};
 
 static int64_t wall_time_ms_ago(int64_t ms) {
     return time(NULL) - ms / 1000;
@@ -26,7 +30,9 @@ static int64_t wall_time_ms_ago(int64_t ms) {
 /* ---- limits ---- */
 
 int compare_counters_by_urgency(const void *one, const void *other) {
-    const struct counter_row *a = one, *b = other;
+    const struct counter_row *a = one;
+    const struct counter_row *b = other;
+
     if (a->stat.longest_wait_ms != b->stat.longest_wait_ms) {
         return a->stat.longest_wait_ms > b->stat.longest_wait_ms ? -1 : 1;
     }
@@ -41,24 +47,31 @@ int compare_counters_by_urgency(const void *one, const void *other) {
 
 void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, int reserve,
                                        unsigned seconds, char *out, size_t size) {
-    const char *name = "";
-    int64_t down = 0;
+    const char *first_name = "";
+    int64_t nodes_down = 0;
     size_t i;
     json_t *node;
+
     json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
         if (field_equals(node, "state", "down") && !field_equals(node, "role", "witness")) {
-            name = down++ == 0 ? field_text(node, "name") : name;
+            if (nodes_down == 0) {
+                first_name = field_text(node, "name");
+            }
+            nodes_down++;
         }
     }
-    const int64_t kept = unused < down * reserve ? unused : down * reserve;
-    const char *which = down > 1 ? " and others that are down" : ", which is down";
+
+    const int64_t kept = MIN(unused, nodes_down * reserve);
+    const char *which = nodes_down > 1 ? " and others that are down" : ", which is down";
+    const bool is_rate = seconds != 0;
+
     out[0] = '\0';
-    if (down > 0 && unused > 0 &&
-        seconds != 0) { /* nobody knows what it sent before it went down */
-        (void)snprintf(out, size, "; %s%s, may have used some of the rest", name, which);
+    if (nodes_down > 0 && unused > 0 && is_rate) {
+        /* Nobody knows what a node sent just before it went down. */
+        (void)snprintf(out, size, "; %s%s, may have used some of the rest", first_name, which);
     } else if (kept > 0) {
-        (void)snprintf(out, size, "; %" PRId64 " %s kept for %s%s", kept, kept == 1 ? "is" : "are",
-                       name, which);
+        const char *verb = kept == 1 ? "is" : "are";
+        (void)snprintf(out, size, "; %" PRId64 " %s kept for %s%s", kept, verb, first_name, which);
     }
 }
 
@@ -67,21 +80,62 @@ void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused) {
             unused > 0 ? ", unless another host has some left" : "");
 }
 
-/* Slots that are on their way between hosts are of no interest then. */
+/* Return whether a limit on connections is merely busy. The few slots that are on their way between
+ * hosts are then of no interest to the operator. */
 static bool is_full_only_from_normal_load(const struct snapshot *snapshot,
                                           const struct counter_row *row) {
     const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
-    return row->stat.seconds == 0 && row->stat.limit > 0 &&
-           2 * row->stat.cluster_in_use > row->stat.limit && !row->overridden && !row->closed &&
-           !segment->drained && (!segment->clustered || segment->session) &&
-           status_file_find_problem(snapshot->status_file, "down", NULL) == NULL;
+
+    if (row->stat.seconds != 0 || row->stat.limit <= 0) {
+        return false;
+    }
+
+    const bool is_mostly_in_use = 2 * row->stat.cluster_in_use > row->stat.limit;
+    if (!is_mostly_in_use || row->overridden || row->closed) {
+        return false;
+    }
+    if (segment->drained || (segment->clustered && !segment->session)) {
+        return false;
+    }
+    return status_file_find_problem(snapshot->status_file, "down", NULL) == NULL;
+}
+
+/* Write why this node cannot use what the cluster has left of a limit. */
+static void write_share_of_this_node(FILE *out, const struct slotshare_segment_stat *segment,
+                                     const struct slotshare_counter_stat *stat) {
+    fprintf(out, ", and %s ", segment->node);
+    if (segment->drained) {
+        fputs("is drained", out);
+    } else if (stat->share == 0) {
+        fputs("has no share of it now", out);
+    } else {
+        fprintf(out, "uses %d of its share of %d", stat->in_use, stat->share);
+    }
+}
+
+/* Write where the rest of a limit is, and when a rate limit admits again. */
+static void write_why_mail_waits(FILE *out, const struct snapshot *snapshot,
+                                 const struct counter_row *row) {
+    const struct slotshare_counter_stat *stat = &row->stat;
+    char kept[PROBLEM_PART_MAX];
+
+    problem_write_slots_of_down_nodes(snapshot->status_file, stat->limit - stat->cluster_in_use,
+                                      stat->reserve, stat->seconds, kept, sizeof kept);
+    fputs(kept, out);
+    if (kept[0] == '\0' && snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit) {
+        write_share_of_this_node(out, &snapshot->segment.stat, stat);
+    }
+
+    if (row->retry_ms > 0) {
+        problem_write_when_rate_admits(out, row->retry_ms, stat->limit - stat->cluster_in_use);
+    }
 }
 
 /* Write "5 of 5 in use, override until 07:38". */
 static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
                               const struct counter_row *row) {
     const struct slotshare_counter_stat *stat = &row->stat;
-    char kept[PROBLEM_PART_MAX];
+
     if (stat->cluster_in_use < stat->limit && stat->lowered && !row->overridden) {
         fputs("it is paced, because the receiver has asked for less mail", out);
         return;
@@ -90,6 +144,7 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
         fputs("full", out);
         return;
     }
+
     if (row->closed) {
         fputs(row->cause_text, out);
     } else if (stat->limit == 0) {
@@ -102,27 +157,12 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
     } else {
         fprintf(out, "%d of %d in use", stat->cluster_in_use, stat->limit);
     }
+
     if (row->overridden && !row->closed) {
         fprintf(out, ", %s", row->cause_text);
     }
-    if (row->held_since == 0 || stat->limit <= 0) {
-        return;
-    }
-    problem_write_slots_of_down_nodes(snapshot->status_file, stat->limit - stat->cluster_in_use,
-                                      stat->reserve, stat->seconds, kept, sizeof kept);
-    fputs(kept, out);
-    if (kept[0] == '\0' && snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit) {
-        fprintf(out, ", and %s ", snapshot->segment.stat.node);
-        if (snapshot->segment.stat.drained) {
-            fputs("is drained", out);
-        } else if (stat->share == 0) {
-            fputs("has no share of it now", out);
-        } else {
-            fprintf(out, "uses %d of its share of %d", stat->in_use, stat->share);
-        }
-    }
-    if (row->retry_ms > 0) {
-        problem_write_when_rate_admits(out, row->retry_ms, stat->limit - stat->cluster_in_use);
+    if (row->held_since != 0 && stat->limit > 0) {
+        write_why_mail_waits(out, snapshot, row);
     }
 }
 
@@ -143,22 +183,27 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
     char cost[PROBLEM_PART_MAX] = "";
     char command[2 * PROBLEM_PART_MAX] = ""; /* so that problem_add() sees if it is too long */
     struct problem_facts facts = {.node = "", .about = name, .cost = cost, .command = command};
+
     FILE *text = fmemopen(cost, sizeof cost - 1, "w");
     if (text != NULL) {
         write_limit_usage(text, snapshot, row);
         (void)fclose(text);
     }
+
     if (row->held_since == 0) {
         problem_add_counter_override_note(out, name, cost);
         return;
     }
+
     format_command(command, sizeof command, "slotshare explain", name);
     facts.advice = "why";
     facts.kind = PROBLEM_WAITS;
     facts.since = row->held_since;
     facts.closed = row->closed;
+
     /* A wait for the hours of a limit is no reason for a warning. */
-    facts.wait_ms = row->stat.longest_wait_ms > 0 && !row->closed ? row->stat.longest_wait_ms : 0;
+    const bool wait_counts = row->stat.longest_wait_ms > 0 && !row->closed;
+    facts.wait_ms = wait_counts ? row->stat.longest_wait_ms : 0;
     facts.level = facts.wait_ms > wait_ms ? PROBLEM_WARNING : PROBLEM_NOTE;
     problem_add(out, &facts, "%s: mail waits", name);
 }
@@ -170,20 +215,26 @@ void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]) 
 }
 
 void problem_add_if_certificates_expire(struct problem_list *out, int64_t end) {
-    const int64_t left = end - time(NULL);
+    const int64_t left_s = end - time(NULL);
+    const bool has_expired = left_s <= 0;
     struct problem_facts facts = {.kind = "certificate",
-                                  .level = left <= 0 ? PROBLEM_CRITICAL : PROBLEM_WARNING,
-                                  .since = left <= 0 ? end : end - PROBLEM_RENEW_S,
+                                  .level = has_expired ? PROBLEM_CRITICAL : PROBLEM_WARNING,
+                                  .since = has_expired ? end : end - PROBLEM_RENEW_S,
                                   .cost = "without it, members cannot connect again",
                                   .advice = "make a new one, with slotshare pki or your own CA; "
                                             "after slotshare init or join",
                                   .command = "slotshare enroll --renew"};
-    if (end != 0 && left <= 0) {
+
+    if (end == 0) {
+        return;
+    }
+
+    if (has_expired) {
         problem_add(out, &facts, "its certificate or that of its CA is expired");
-    } else if (end != 0 && left < PROBLEM_RENEW_S) {
+    } else if (left_s < PROBLEM_RENEW_S) {
         facts.since = 0;
         problem_add(out, &facts, "its certificate or that of its CA expires in %" PRId64 " days",
-                    left / DAY_S);
+                    left_s / DAY_S);
     }
 }
 
@@ -205,6 +256,7 @@ void problem_add_if_table_is_full(struct problem_list *out, const struct problem
                                         .about = table->name,
                                         .cost = cost,
                                         .advice = table->advice};
+
     if (max > 0 && (uint64_t)used * 100 >= (uint64_t)max * FULL_PERCENT) {
         (void)snprintf(cost, sizeof cost, "%u of %u in use; when it is full, %s", used, max,
                        table->when_full);
@@ -212,7 +264,7 @@ void problem_add_if_table_is_full(struct problem_list *out, const struct problem
     }
 }
 
-/* Sizes belong to the segment. */
+/* The size of a table is fixed when the segment is created. */
 #define NEXT_BOOT ", which takes effect at the next boot"
 
 static const struct problem_table tables[SNAPSHOT_TABLES] = {
@@ -241,10 +293,12 @@ static const struct problem_table tables[SNAPSHOT_TABLES] = {
 static void add_segment_table_problems(const struct snapshot *snapshot, struct problem_list *out) {
     struct problem_facts facts = {.kind = "segment",
                                   .level = snapshot->apart ? PROBLEM_WARNING : PROBLEM_CRITICAL};
+
     if (snapshot->problem[0] != '\0') {
         facts.cost = snapshot->problem;
         problem_add(out, &facts, "the segment needs an operator");
     }
+
     if (snapshot->damaged) {
         facts = (struct problem_facts){.kind = "segment",
                                        .level = PROBLEM_CRITICAL,
@@ -253,10 +307,12 @@ static void add_segment_table_problems(const struct snapshot *snapshot, struct p
                                        .command = "shmstat verify"};
         problem_add(out, &facts, "the segment is damaged");
     }
+
     for (size_t i = 0; i < SNAPSHOT_TABLES; i++) {
         problem_add_if_table_is_full(out, &tables[i], snapshot->table[i].used,
                                      snapshot->table[i].max);
     }
+
     if (snapshot->blocked_count >= SNAPSHOT_BLOCKED) {
         facts = (struct problem_facts){.kind = PROBLEM_RECORD,
                                        .about = "blocked",
@@ -267,9 +323,15 @@ static void add_segment_table_problems(const struct snapshot *snapshot, struct p
 }
 
 /* A holder that knows what else the receiver accepts raises the alarm itself, as "refused". */
+static enum problem_level level_of_blocking(const struct slotshare_blocked_stat *blocked,
+                                            bool is_judged) {
+    enum { MANY_REPLIES = 20 };
+
+    return !is_judged && blocked->replies >= MANY_REPLIES ? PROBLEM_WARNING : PROBLEM_NOTE;
+}
+
 static void add_blocking_receiver_problems(const struct snapshot *snapshot,
                                            struct problem_list *out) {
-    enum { MANY_REPLIES = 20 };
     bool is_judged = false;
     for (size_t i = 0; i < snapshot->reports.count; i++) {
         is_judged |= snapshot->reports.report[i]->is_judged;
@@ -279,8 +341,7 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
         const struct slotshare_blocked_stat *blocked = &snapshot->blocked[i];
         const struct problem_facts facts = {
             .kind = "blocked",
-            .level =
-                !is_judged && blocked->replies >= MANY_REPLIES ? PROBLEM_WARNING : PROBLEM_NOTE,
+            .level = level_of_blocking(blocked, is_judged),
             .about = blocked->receiver,
             .since = wall_time_ms_ago((int64_t)blocked->age_ms),
             .cost = blocked->reply,
@@ -291,7 +352,8 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
 
 /* The advice names no [limit], because a second section of that name would replace a provider's. */
 static void add_futile_pace_note(const struct slotshare_pace_stat *pace, struct problem_list *out) {
-    const char *kind = "host", *section = pace->host;
+    const char *kind = "host";
+    const char *section = pace->host;
     if (pace->host[0] == '\0') {
         kind = "domain";
         section = pace->domain;
@@ -325,12 +387,32 @@ static void add_pace_notes(const struct snapshot *snapshot, struct problem_list 
         mail_row_name(pace->name, name);
         problem_add(out, &facts, "%s has asked for less mail", name);
     }
+
     if (snapshot->paces > SNAPSHOT_PACES) {
         problem_add(out, &(struct problem_facts){.kind = "paced", .node = ""},
                     "more receivers are slowed: 'slotshare override list' has all");
     }
 }
 
+/* Name the mail server if the first process without a slot belongs to one. This goes by its user,
+ * because the bridge cannot see the programs of other users. */
+static void add_bypassing_program(const json_t *process, struct problem_facts *facts,
+                                  struct problem_list *out) {
+    if (field_equals(process, "user", "postfix")) {
+        facts->advice = "there, run";
+        facts->command = "sudo slotshare postfix on";
+        problem_add(out, facts, "%s ignores the limits, and does not ask for slots", "Postfix");
+    } else if (field_equals(process, "user", "Debian-exim") ||
+               field_equals(process, "user", "exim")) {
+        facts->advice = "there, run";
+        facts->command = "sudo slotshare exim on";
+        problem_add(out, facts, "%s ignores the limits, and does not ask for slots", "Exim");
+    } else {
+        problem_add(out, facts, "a program does not ask for slots");
+    }
+}
+
+/* Add SMTP connections without a slot, from the result of bypass_detect_once(). */
 static void add_bypass_problem(const json_t *found, struct problem_list *out) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
     const char *address = json_string_value(json_array_get(json_object_get(first, "to"), 0));
@@ -339,33 +421,27 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
     char cost[PROBLEM_PART_MAX];
     char command[128];
     struct problem_facts facts = {.kind = "without-slot", .cost = field_text(found, "unknown")};
+
     if (*facts.cost != '\0') {
         problem_add(out, &facts, "connections without a slot are unknown");
-    } else if (count > 0) {
-        bypass_format_processes(found, holders, sizeof holders);
-        (void)snprintf(cost, sizeof cost, "%d connection%s no slot, so limits can be exceeded: %s",
-                       count, count == 1 ? " has" : "s have", holders);
-        (void)snprintf(command, sizeof command, "ignore_connections_to = %s",
-                       address != NULL ? address : "ADDRESS");
-        facts.level = PROBLEM_WARNING;
-        facts.cost = cost;
-        facts.advice =
-            "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
-            "enable slotshare-gate; if that is no receiver, add this to [node] and reload";
-        facts.command = command;
-
-        /* The bridge cannot see the programs of other users. */
-        const bool is_postfix = field_equals(first, "user", "postfix");
-        if (!is_postfix && !field_equals(first, "user", "Debian-exim") &&
-            !field_equals(first, "user", "exim")) {
-            problem_add(out, &facts, "a program does not ask for slots");
-            return;
-        }
-        facts.advice = "there, run";
-        facts.command = is_postfix ? "sudo slotshare postfix on" : "sudo slotshare exim on";
-        problem_add(out, &facts, "%s ignores the limits, and does not ask for slots",
-                    is_postfix ? "Postfix" : "Exim");
+        return;
     }
+    if (count <= 0) {
+        return;
+    }
+
+    bypass_format_processes(found, holders, sizeof holders);
+    (void)snprintf(cost, sizeof cost, "%d connection%s no slot, so limits can be exceeded: %s",
+                   count, count == 1 ? " has" : "s have", holders);
+    (void)snprintf(command, sizeof command, "ignore_connections_to = %s",
+                   address != NULL ? address : "ADDRESS");
+
+    facts.level = PROBLEM_WARNING;
+    facts.cost = cost;
+    facts.advice = "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
+                   "enable slotshare-gate; if that is no receiver, add this to [node] and reload";
+    facts.command = command;
+    add_bypassing_program(first, &facts, out);
 }
 
 /* Add slots without a connection. A mail server that sends through a proxy has these for a while,
@@ -373,16 +449,17 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
 static void add_idle_slots_problem(const json_t *found, struct problem_list *out) {
     const json_t *idle = json_object_get(found, "idle");
     const int64_t count = field_number(idle, "count");
-    const bool waits = problem_list_find(out, PROBLEM_WAITS, NULL, NULL) != NULL;
+    const bool mail_waits = problem_list_find(out, PROBLEM_WAITS, NULL, NULL) != NULL;
     char holders[400];
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {
         .kind = "idle-slots",
-        .level = waits && field_is_true(idle, "stuck") ? PROBLEM_WARNING : PROBLEM_NOTE,
+        .level = mail_waits && field_is_true(idle, "stuck") ? PROBLEM_WARNING : PROBLEM_NOTE,
         .since = field_number(idle, "since"),
         .cost = cost,
         .advice = "restart the program if it hangs; its slots, on that node",
         .command = "shmstat --once"};
+
     if (count > 0) {
         bypass_format_processes(idle, holders, sizeof holders);
         (void)snprintf(cost, sizeof cost, "no other mail can use %" PRId64 " of them: %s", count,
@@ -393,6 +470,7 @@ static void add_idle_slots_problem(const json_t *found, struct problem_list *out
 
 void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms,
                                 struct problem_list *out) {
+
     for (size_t i = 0; snapshot->from == NULL && i < snapshot->counters; i++) {
         if (snapshot->counter[i].held_since != 0 || snapshot->counter[i].overridden) {
             add_limit_problems(snapshot, &snapshot->counter[i], wait_ms, out);
@@ -402,9 +480,12 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
                               "its limit refuses far more than it allows");
         }
     }
-    if (json_object_get(snapshot->status_file, "mail") == NULL) { /* else, the bridge judges it */
+
+    /* If the status file has a table of mail, the bridge has already judged it. */
+    if (json_object_get(snapshot->status_file, "mail") == NULL) {
         problems_detect_in_mail_table(snapshot->mail, out);
     }
+
     problem_add_if_all_mail_is_held(snapshot, out);
     add_blocking_receiver_problems(snapshot, out);
     add_pace_notes(snapshot, out);
@@ -443,19 +524,30 @@ static void add_silent_member_problems(const struct snapshot *snapshot, struct p
     }
 }
 
-/* Add the list of the bridge. The segment knows better whether this node has a session. */
+static bool is_about_unchosen_counter(const struct snapshot *snapshot, const json_t *entry,
+                                      const char *kind) {
+    const bool is_about_counter =
+        strcmp(kind, PROBLEM_WAITS) == 0 || strcmp(kind, PROBLEM_OVERRIDE) == 0;
+
+    return is_about_counter && snapshot->only != NULL &&
+           !field_equals(entry, "about", snapshot->only);
+}
+
+/* Add the problems that the bridge has published. */
 static void add_problems_from_status_file(const struct snapshot *snapshot, int64_t wait_ms,
                                           struct problem_list *out) {
     size_t i;
     json_t *entry;
+
     json_array_foreach(json_object_get(snapshot->status_file, "trouble"), i, entry) {
         const char *kind = field_text(entry, "kind");
-        const bool of_counter =
-            strcmp(kind, PROBLEM_WAITS) == 0 || strcmp(kind, PROBLEM_OVERRIDE) == 0;
-        if ((of_counter && snapshot->only != NULL &&
-             !field_equals(entry, "about", snapshot->only)) ||
-            (snapshot->segment.stat.session && strcmp(kind, "no-session") == 0 &&
-             field_equals(entry, "node", out->node))) {
+        if (is_about_unchosen_counter(snapshot, entry, kind)) {
+            continue;
+        }
+
+        /* The segment knows better than the file whether this node has a session. */
+        if (snapshot->segment.stat.session && strcmp(kind, "no-session") == 0 &&
+            field_equals(entry, "node", out->node)) {
             continue;
         }
         problem_add_json(out, entry, wait_ms);
@@ -471,10 +563,35 @@ static void add_quota_needs_bridge_problem(const char *counter, struct problem_l
         .advice = host_has_systemd() ? "start it" : "run your mail server's 'on' again, such as",
         .command =
             host_has_systemd() ? "systemctl start slotshare-bridge" : "sudo slotshare postfix on"};
+
     (void)snprintf(cost, sizeof cost,
                    "mail under %.300s waits, because only the bridge remembers what was sent",
                    counter);
     problem_add(out, &facts, "the bridge does not run");
+}
+
+static void add_drained_node_notes(const struct snapshot *snapshot, struct problem_list *out) {
+    const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+
+    for (size_t i = 0; i < snapshot->members; i++) {
+        if (snapshot->member[i].stat.drained) {
+            add_drained_node_note(snapshot->member[i].stat.name, out);
+        }
+    }
+    if (!stat->clustered && stat->drained) {
+        add_drained_node_note("", out);
+    }
+}
+
+/* Drained nodes and witnesses get no session. */
+static bool lacks_session(const struct snapshot *snapshot) {
+    const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+    if (stat->session || stat->drained) {
+        return false;
+    }
+
+    const json_t *self = status_file_find_node(snapshot->status_file, stat->node);
+    return !field_equals(self, "role", "witness");
 }
 
 void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out) {
@@ -485,48 +602,44 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
         .advice = "start it",
         .command = "systemctl start slotshare-bridge"};
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+
     problem_list_init(out, stat->clustered ? stat->node : "");
     out->name = snapshot->name;
     out->directory = snapshot->directory;
-    /* This is first, because a command that runs as root knows more about programs than the
-     * bridge. */
+
+    /* These precede the bridge's entries, because the list keeps the first text of a problem, and a
+     * command that runs as root knows more about programs than the bridge. */
     add_bypass_problem(snapshot->without_slot, out);
     add_idle_slots_problem(snapshot->without_slot, out);
+
     add_problems_from_status_file(snapshot, wait_ms, out);
     problems_detect_in_gate(&snapshot->gate, out);
     problems_detect_in_mail_reports(&snapshot->reports, out);
     add_segment_table_problems(snapshot, out);
-    if (snapshot->checks_host && snapshot->status_file == NULL) { /* else, the bridge runs them */
+
+    /* If a bridge runs, it makes these slow checks. */
+    if (snapshot->checks_host && snapshot->status_file == NULL) {
         host_check_mail_servers(stat->path, snapshot, out);
         host_check_files(snapshot, true, out);
     }
 
-    const bool starts = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
-    if (snapshot->status_file == NULL || snapshot->only != NULL || starts) {
+    const bool bridge_waits_to_start = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
+    if (snapshot->status_file == NULL || snapshot->only != NULL || bridge_waits_to_start) {
         problems_detect_in_segment(snapshot, wait_ms, out);
     }
-    for (size_t i = 0; i < snapshot->members; i++) {
-        if (snapshot->member[i].stat.drained) {
-            add_drained_node_note(snapshot->member[i].stat.name, out);
-        }
-    }
-    if (!stat->clustered && stat->drained) {
-        add_drained_node_note("", out);
-    }
-    if (snapshot->unserved_quota[0] != '\0' && !starts) {
+    add_drained_node_notes(snapshot, out);
+    if (snapshot->unserved_quota[0] != '\0' && !bridge_waits_to_start) {
         add_quota_needs_bridge_problem(snapshot->unserved_quota, out);
     }
-    if (!stat->clustered || starts) {
+
+    if (!stat->clustered || bridge_waits_to_start) {
         return;
     }
     if (!stat->bridge_alive) {
         problem_add(out, &dead, "the bridge is dead");
         return; /* so nothing is known about the others */
     }
-    /* Drained nodes and witnesses get no session. */
-    if (!stat->session && !stat->drained &&
-        !field_equals(status_file_find_node(snapshot->status_file, stat->node), "role",
-                      "witness")) {
+    if (lacks_session(snapshot)) {
         problem_add_no_session(out, 0);
     }
     if (snapshot->status_file == NULL) {

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Derive problems from the holders' reports and from the table of mail: mail that is stuck,
+ * receivers that take none, and senders that flood the queue. */
 #include "shm/monitor/health/mail_problems.h"
 
 #include <inttypes.h>
@@ -11,9 +13,11 @@
 #include "shm/monitor/suggested_command.h"
 #include "shm/util/json_fields.h"
 
-enum { STUCK_MAX = 3 /* of one report; one cause can stop the mail of all limits */ };
+/* Report at most so many limits with stuck mail for one holder, because one cause can stop the mail
+ * of all limits. */
+enum { STUCK_MAX = 3 };
 
-/* limit: NULL: the mail was never tried */
+/* @param limit  the name of a row; NULL: the mail was never tried */
 static void add_stuck_mail_problem(const char *limit, int64_t queued, int64_t stuck_s,
                                    struct problem_list *out) {
     char cost[PROBLEM_PART_MAX];
@@ -24,10 +28,12 @@ static void add_stuck_mail_problem(const char *limit, int64_t queued, int64_t st
         .since = time(NULL) - stuck_s,
         .cost = cost,
         .advice = "if no other entry names the cause, look in the mail log of that host"};
-    (void)snprintf(cost, sizeof cost, "%" PRId64 " message%s queued, %s", queued,
-                   queued == 1 ? " is" : "s are",
-                   limit != NULL ? "and mail does not leave although its limits have room"
-                                 : "but the mail server asks for no slot");
+
+    const char *verb = queued == 1 ? " is" : "s are";
+    const char *symptom = limit != NULL ? "and mail does not leave although its limits have room"
+                                        : "but the mail server asks for no slot";
+    (void)snprintf(cost, sizeof cost, "%" PRId64 " message%s queued, %s", queued, verb, symptom);
+
     if (limit != NULL) {
         problem_add(out, &facts, "mail under %s is stuck", limit);
     } else {
@@ -63,6 +69,7 @@ static void add_failing_receiver(const char *server, const struct mail_failing *
     struct problem_facts facts = facts_of_unreachable(receiver->for_s);
     facts.about = receiver->name;
     facts.is_relay = receiver->is_relay;
+
     if (receiver->is_unreachable) {
         facts.cost = "its mail stays in the queue, unless another MX host takes it";
         problem_add(out, &facts, "%s cannot reach %s", server, receiver->name);
@@ -77,10 +84,36 @@ static void add_failing_receiver(const char *server, const struct mail_failing *
         facts.advice = "check that it runs, and the settings for TLS and the login; the mail log "
                        "has the errors";
     }
+
     if (*receiver->name != '\0') {
         problem_add(out, &facts, "%s accepts no mail", receiver->name);
     } else {
         problem_add(out, &facts, "one domain after another rejects mail");
+    }
+}
+
+static void add_stuck_mail_problems(const struct mail_report *report, struct problem_list *out) {
+    /* The row of all senders repeats the mail of the other rows, so it is only a fallback. */
+    const struct mail_row *senders = mail_report_find_row(report, MAIL_ROW_OF_SENDERS);
+    unsigned stuck = 0;
+
+    for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
+        const unsigned stuck_max = mail_row_is_minor(row->rank, row->mail.queued) ? 1 : STUCK_MAX;
+        if (row == senders || row->mail.stuck_s <= 0) {
+            continue;
+        }
+
+        if (stuck < stuck_max) {
+            add_stuck_mail_problem(row->name, row->mail.queued, row->mail.stuck_s, out);
+        }
+        stuck++;
+    }
+
+    if (stuck == 0 && senders != NULL && senders->mail.stuck_s > 0) {
+        add_stuck_mail_problem(senders->name, senders->mail.queued, senders->mail.stuck_s, out);
+    }
+    if (report->untried_stuck_s > 0) {
+        add_stuck_mail_problem(NULL, report->untried, report->untried_stuck_s, out);
     }
 }
 
@@ -93,21 +126,7 @@ static void add_report_problems(const struct mail_report *report, struct problem
         problem_add(out, &facts, "%s needs attention", report->server);
     }
 
-    /* The row of all senders repeats the mail of the others, also that which limits hold. */
-    const struct mail_row *senders = mail_report_find_row(report, MAIL_ROW_OF_SENDERS);
-    unsigned stuck = 0;
-    for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
-        const unsigned most = mail_row_is_minor(row->rank, row->mail.queued) ? 1 : STUCK_MAX;
-        if (row != senders && row->mail.stuck_s > 0 && stuck++ < most) {
-            add_stuck_mail_problem(row->name, row->mail.queued, row->mail.stuck_s, out);
-        }
-    }
-    if (stuck == 0 && senders != NULL && senders->mail.stuck_s > 0) {
-        add_stuck_mail_problem(senders->name, senders->mail.queued, senders->mail.stuck_s, out);
-    }
-    if (report->untried_stuck_s > 0) {
-        add_stuck_mail_problem(NULL, report->untried, report->untried_stuck_s, out);
-    }
+    add_stuck_mail_problems(report, out);
 
     if (report->unreachable_s > 0) {
         const struct problem_facts facts = facts_of_unreachable(report->unreachable_s);
@@ -116,6 +135,7 @@ static void add_report_problems(const struct mail_report *report, struct problem
     for (size_t i = 0; i < report->failings; i++) {
         add_failing_receiver(report->server, &report->failing[i], out);
     }
+
     if (report->failings == MAIL_REPORT_FAILING) {
         const struct problem_facts facts = {.kind = PROBLEM_RECORD,
                                             .about = "refused",
@@ -140,14 +160,16 @@ void problem_add_flood(struct problem_list *out, const char *counter, const char
     char name[SLOTSHARE_COUNTER_MAX + 1];
     char sender[SLOTSHARE_SENDER_MAX + 1];
     char command[2 * PROBLEM_PART_MAX];
+
     mail_row_name(counter, name);
-    const char *part = mail_row_sender(name);
-    if (part == NULL) {
+    const char *sender_part = mail_row_sender(name);
+    if (sender_part == NULL) {
         return;
     }
 
-    (void)snprintf(sender, sizeof sender, "%.*s", (int)strcspn(part, ","), part);
+    (void)snprintf(sender, sizeof sender, "%.*s", (int)strcspn(sender_part, ","), sender_part);
     format_command(command, sizeof command, "slotshare override set 0 --for 1d --sender", sender);
+
     const struct problem_facts facts = {.kind = PROBLEM_FLOOD,
                                         .level = PROBLEM_WARNING,
                                         .node = "",
@@ -167,13 +189,15 @@ static void add_outlives_queue_problem(const json_t *row, struct problem_list *o
         .about = field_text(row, "name"),
         .cost = cost,
         .advice = "raise the limit or maximal_queue_lifetime, or delete mail"};
+
     (void)snprintf(cost, sizeof cost,
                    "its backlog of %" PRId64 " needs longer than Postfix keeps mail",
                    field_number(row, "queued"));
     problem_add(out, &facts, "mail under %s will bounce before its turn", facts.about);
 }
 
-/* Hours and overrides end by themselves, and a file can open single receivers. */
+/* Limits that are closed by their hours or by an override open again by themselves, so they do not
+ * count. Nor is all mail held if some leaves, because the file can open single receivers. */
 void problem_add_if_all_mail_is_held(const struct snapshot *snapshot, struct problem_list *out) {
     const struct problem_facts facts = {.kind = "all-held",
                                         .level = PROBLEM_CRITICAL,
@@ -181,15 +205,17 @@ void problem_add_if_all_mail_is_held(const struct snapshot *snapshot, struct pro
                                         .cost = "a limit for all receivers is 0",
                                         .advice = "raise that limit in the file, then",
                                         .command = "slotshare reload"};
-    bool is_held = false, leaves = false;
+
+    bool is_held = false;
+    bool some_mail_leaves = false;
     size_t i;
     json_t *row;
     json_array_foreach(json_object_get(snapshot->mail, "limits"), i, row) {
         is_held |= field_equals(row, "state", MAIL_CLOSED) && field_number(row, "opens_at") == 0;
-        leaves |= field_number(row, "sent_per_minute") > 0;
+        some_mail_leaves |= field_number(row, "sent_per_minute") > 0;
     }
 
-    if (snapshot->closes_all && is_held && !leaves) {
+    if (snapshot->closes_all && is_held && !some_mail_leaves) {
         problem_add(out, &facts, "all mail is held");
     }
 }

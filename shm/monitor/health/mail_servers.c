@@ -19,10 +19,11 @@ static bool exists(const char *path) {
     return access(path, F_OK) == 0;
 }
 
-/* Comments and indentation are left out. */
+/* Count the lines of a file that match a pattern, ignoring comments, indentation and case. */
 static int count_lines(const char *path, const char *pattern) {
     char line[1024];
     int count = 0;
+
     FILE *file = fopen(path, "re");
     if (file == NULL) {
         return 0;
@@ -30,7 +31,9 @@ static int count_lines(const char *path, const char *pattern) {
 
     while (fgets(line, sizeof line, file) != NULL) {
         const char *text = line + strspn(line, " \t");
-        count += *text != '#' && fnmatch(pattern, text, FNM_CASEFOLD) == 0;
+        if (*text != '#' && fnmatch(pattern, text, FNM_CASEFOLD) == 0) {
+            count++;
+        }
     }
     (void)fclose(file);
     return count;
@@ -39,38 +42,47 @@ static int count_lines(const char *path, const char *pattern) {
 static bool process_matches(pid_t pid, const char *name, const char *argument) {
     char words[512] = "";
     char comm[32];
+
     (void)read_proc_pid_file(pid, "comm", comm, sizeof comm);
     comm[strcspn(comm, "\n")] = '\0';
     if (fnmatch(name, comm, 0) != 0) {
         return false;
     }
 
-    /* A zombie has no words. Monitors run queries such as `exim -bpc`; daemons have -bd or -bw. */
+    /* A zombie has no arguments, so it never matches. */
     bool has_argument = false;
     (void)read_proc_pid_file(pid, "cmdline", words, sizeof words - 1);
     for (const char *word = words; *word != '\0'; word += strlen(word) + 1) {
         has_argument |= fnmatch(argument, word, 0) == 0;
     }
+
+    /* Monitors run queries such as `exim -bpc`. Only -bd and -bw start a daemon. */
     return has_argument && fnmatch("-b[!dw]*", words + strlen(words) + 1, 0) != 0;
 }
 
 bool host_lacks_process(const char *name, const char *argument) {
     char comm[32];
-    bool runs = false;
-    DIR *all = read_proc_pid_file(1, "comm", comm, sizeof comm) ? opendir("/proc") : NULL;
-    if (all == NULL) {
-        return false; /* with hidepid, the processes of other users are unknown */
+
+    /* With hidepid, the processes of other users are unknown. */
+    if (!read_proc_pid_file(1, "comm", comm, sizeof comm)) {
+        return false;
+    }
+    DIR *processes = opendir("/proc");
+    if (processes == NULL) {
+        return false;
     }
 
-    for (const struct dirent *entry; !runs && (entry = readdir(all)) != NULL;) {
+    bool runs = false;
+    const struct dirent *entry;
+    while (!runs && (entry = readdir(processes)) != NULL) {
         const pid_t pid = (pid_t)strtol(entry->d_name, NULL, 10);
         runs = pid > 0 && process_matches(pid, name, argument);
     }
-    (void)closedir(all);
+    (void)closedir(processes);
     return !runs;
 }
 
-/* start: the arguments that start its program without systemd */
+/* @param start  the arguments that start the program on a host without systemd */
 static void add_stopped_server(const struct snapshot *snapshot, const char *name,
                                const char *program, const char *start, struct problem_list *out) {
     char command[64];
@@ -81,6 +93,7 @@ static void add_stopped_server(const struct snapshot *snapshot, const char *name
                                         .cost = "its queued mail does not leave",
                                         .advice = "start it",
                                         .command = command};
+
     if (host_has_systemd()) {
         (void)snprintf(command, sizeof command, "systemctl restart %s", program);
     } else {
@@ -98,6 +111,7 @@ static bool should_use_limits_but_does_not(const struct snapshot *snapshot) {
     if (!stat->bridge_alive || field_equals(self, "role", "witness")) {
         return false;
     }
+
     return stat->owners_used <= 1 && !snapshot->has_taken_slots;
 }
 
@@ -112,14 +126,20 @@ static void add_forgotten_server(const char *name, const char *kind, const char 
     problem_add(out, &facts, "slotshare is not turned on for %s", name);
 }
 
-/* The watcher's directory outlasts a new main.cf. */
+/* The watcher's directory shows that slotshare was turned on, even if main.cf was replaced
+ * since. */
 static bool postfix_is_on(void) {
-    return count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0 ||
-           (exists("/var/spool/postfix/slotshare") && !exists("/var/spool/postfix/slotshare/off") &&
-            errno == ENOENT);
+    if (count_lines("/etc/postfix/main.cf", "slotshare_environment*") > 0) {
+        return true;
+    }
+    if (!exists("/var/spool/postfix/slotshare")) {
+        return false;
+    }
+    return !exists("/var/spool/postfix/slotshare/off") && errno == ENOENT;
 }
 
-/* The shim runs the starter. Without one, master.cf can still run a watcher, which then warns. */
+/* The shim runs the starter, so the starter's process shows that Postfix has the shim. Without it,
+ * master.cf can still run a watcher, which then warns if the shim is missing. */
 static void check_postfix(const struct snapshot *snapshot, struct problem_list *out) {
     const struct problem_facts facts = {.kind = "postfix",
                                         .level = PROBLEM_CRITICAL,
@@ -137,15 +157,21 @@ static void check_postfix(const struct snapshot *snapshot, struct problem_list *
     }
 }
 
-/* An SMTP client stays for max_idle after its last delivery. `postfix off` leaves the directory. */
+/* Warn if Postfix sends mail although slotshare was never turned on for it. */
 static void check_postfix_that_is_off(const struct snapshot *snapshot, struct problem_list *out) {
-    if (should_use_limits_but_does_not(snapshot) && !exists("/var/spool/postfix/slotshare") &&
-        exists("/proc/1/comm") && !host_lacks_process("smtp", "unix")) {
+    /* `postfix off` leaves this directory behind. */
+    if (!should_use_limits_but_does_not(snapshot) || exists("/var/spool/postfix/slotshare")) {
+        return;
+    }
+
+    /* An SMTP client stays for max_idle after its last delivery. */
+    if (exists("/proc/1/comm") && !host_lacks_process("smtp", "unix")) {
         add_forgotten_server("Postfix", "postfix", "slotshare postfix on", out);
     }
 }
 
-/* It can run in another PID namespace, or with another socket. */
+/* The service can run in another PID namespace, or with another socket. So it counts as stopped
+ * only if neither its process nor its usual socket is there. */
 static bool socket_service_is_stopped(void) {
     const struct sockaddr_un address = {AF_UNIX, USUAL_DIRECTORY "socket"};
     if (!host_lacks_process("slotshare-sock*", "*")) {
@@ -159,7 +185,8 @@ static bool socket_service_is_stopped(void) {
     return is_stopped;
 }
 
-/* Debian installs an Exim for local mail on most hosts. */
+/* Debian installs an Exim for local mail on most hosts, so warn only of one that is configured to
+ * send, on a member of a cluster. */
 static void check_exim_that_is_off(const struct snapshot *snapshot, const char *config,
                                    struct problem_list *out) {
     if (!snapshot->segment.stat.clustered || !should_use_limits_but_does_not(snapshot)) {
@@ -168,10 +195,25 @@ static void check_exim_that_is_off(const struct snapshot *snapshot, const char *
 
     const bool sends = count_lines(config, "DCconfig_internet=*") > 0 ||
                        count_lines(config, "DCconfig_smarthost=*") > 0;
-    if (sends && count_lines(config, "*slotshare*") == 0 && exists("/proc/1/comm") &&
-        !host_lacks_process("exim*", "*")) {
+    if (!sends || count_lines(config, "*slotshare*") != 0) {
+        return;
+    }
+
+    if (exists("/proc/1/comm") && !host_lacks_process("exim*", "*")) {
         add_forgotten_server("Exim", "exim", "slotshare exim on", out);
     }
+}
+
+/* Only `exim on` includes our own files, so only then can the transports be counted. A setup by
+ * hand may leave transports out. */
+static int count_limited_transports(const char *config, int transports) {
+    const bool mentions_slotshare = count_lines(config, "*slotshare*") > 0;
+
+    if (count_lines(config, ".include*/slotshare/exim/slotshare.retry*") > 0) {
+        return count_lines(config, ".include*/slotshare.transport*") +
+               count_lines(config, "event_action*slotshare*");
+    }
+    return mentions_slotshare ? transports : 0;
 }
 
 static void check_exim(const struct snapshot *snapshot, const char *program, const char *config,
@@ -179,6 +221,7 @@ static void check_exim(const struct snapshot *snapshot, const char *program, con
     char drop_in[64];
     (void)snprintf(drop_in, sizeof drop_in, "/etc/systemd/system/%s.service.d/slotshare.conf",
                    program);
+
     /* `exim on` leaves one of these files. */
     if (!exists(drop_in) && !exists("/var/lib/slotshare-exim-group")) {
         check_exim_that_is_off(snapshot, config, out);
@@ -196,13 +239,7 @@ static void check_exim(const struct snapshot *snapshot, const char *program, con
                                count_lines(config, "Slotshare_each_mail*") > 0;
     const int transports =
         count_lines(config, "driver*=*smtp*") - count_lines(config, "protocol*=*lmtp*");
-
-    /* Only `exim on` includes our own files. A setup by hand may leave transports out. */
-    int limited = count_lines(config, "*slotshare*") > 0 ? transports : 0;
-    if (count_lines(config, ".include*/slotshare/exim/slotshare.retry*") > 0) {
-        limited = count_lines(config, ".include*/slotshare.transport*") +
-                  count_lines(config, "event_action*slotshare*");
-    }
+    const int limited = count_limited_transports(config, transports);
 
     if (transports > 0 && limited == 0) {
         facts.cost = "mail leaves without limits";
@@ -219,7 +256,8 @@ static void check_exim(const struct snapshot *snapshot, const char *program, con
 
 void host_check_mail_servers(const char *segment_path, const struct snapshot *snapshot,
                              struct problem_list *out) {
-    static const char by_hand[] = "/etc/exim4/exim4.conf";
+    static const char manual_config[] = "/etc/exim4/exim4.conf";
+
     if (strncmp(segment_path, USUAL_DIRECTORY, strlen(USUAL_DIRECTORY)) != 0) {
         return;
     }
@@ -229,9 +267,11 @@ void host_check_mail_servers(const char *segment_path, const struct snapshot *sn
     } else if (exists("/usr/sbin/postfix")) {
         check_postfix_that_is_off(snapshot, out);
     }
+
     if (exists("/usr/sbin/exim4")) {
-        check_exim(snapshot, "exim4",
-                   exists(by_hand) ? by_hand : "/var/lib/exim4/config.autogenerated", out);
+        const char *config =
+            exists(manual_config) ? manual_config : "/var/lib/exim4/config.autogenerated";
+        check_exim(snapshot, "exim4", config, out);
     } else if (exists("/usr/sbin/exim")) {
         check_exim(snapshot, "exim", "/etc/exim/exim.conf", out);
     }

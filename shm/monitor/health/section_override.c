@@ -15,13 +15,16 @@ void problem_add_section_override_note(struct problem_list *out,
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     char number[16] = "lifted";
     char cost[PROBLEM_PART_MAX];
+
     counter_name_of_section(override->scope, override->binding, override->name, override->option,
                             counter);
     if (override->limit >= 0) {
         (void)snprintf(number, sizeof number, "%d", override->limit);
     }
-    (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", number,
-                   text_day_and_time((int64_t) override->until).text,
-                   override->note.reason[0] != '\0' ? ": " : "", override->note.reason);
+
+    const struct short_text until = text_day_and_time((int64_t) override->until);
+    const char *before_reason = override->note.reason[0] != '\0' ? ": " : "";
+    (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", number, until.text,
+                   before_reason, override->note.reason);
     problem_add_counter_override_note(out, counter, cost);
 }
