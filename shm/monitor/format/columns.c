@@ -7,6 +7,8 @@
 
 #include <string.h>
 
+#include "base/macros.h"
+
 #define IN_COUNTER(member) offsetof(struct counter_row, member)
 static const struct view_column counter_columns[] = {
     {"name", "COUNTER", VIEW_CHARS, VIEW_PLAIN, VIEW_SEARCHED, IN_COUNTER(stat.name),
@@ -124,7 +126,8 @@ static const struct view_column member_columns[] = {
      "1 for the coordinator"},
 };
 
-/* In the answers of the bridge. */
+/* The rows of the next two tables are JSON objects from the bridge's answers, so their columns have
+ * no offset. */
 static const struct view_column node_columns[] = {
     {"name", "NODE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_SEARCHED, 0, "name of the member"},
     {"in_use", "IN USE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,
@@ -204,33 +207,36 @@ static const struct view_column blocked_columns[] = {
      "number of such replies"},
 };
 
-#define VIEW(name, columns, row, help)                                                             \
-    (name), (help), (columns), sizeof(columns) / sizeof *(columns), sizeof(row)
-#define ROWS(rows, count) offsetof(struct snapshot, rows), offsetof(struct snapshot, count)
+/* The fields of a struct view up to `row_size`, and then `rows` and `count`. */
+#define VIEW(view_name, table, row_type, help_text)                                                \
+    .name = (view_name), .help = (help_text), .column = (table), .columns = ARRAY_SIZE(table),     \
+    .row_size = sizeof(row_type)
+#define ROWS(array, length)                                                                        \
+    .rows = offsetof(struct snapshot, array), .count = offsetof(struct snapshot, length)
+
 static const struct view views[] = {
     [VIEW_COUNTERS] = {VIEW("counters", counter_columns, struct counter_row,
                             "an array, one object for each counter"),
-                       ROWS(counter, counters), 1},
+                       ROWS(counter, counters), .sort = 1 /* IN USE */},
     [VIEW_OWNERS] = {VIEW("owners", owner_columns, struct owner_row,
                           "an array, one object for each process"),
-                     ROWS(owner, owners), 2},
+                     ROWS(owner, owners), .sort = 2 /* HELD */},
     [VIEW_SLOTS] = {VIEW("slots", slot_columns, struct slot_row,
                          "an array, one object for each slot in use"),
-                    ROWS(slot, slots), 3},
+                    ROWS(slot, slots), .sort = 3 /* HELD FOR */},
     [VIEW_MEMBERS] = {VIEW("members", member_columns, struct member_row,
                            "an array, one object for each member of the cluster"),
-                      ROWS(member, members), 0},
+                      ROWS(member, members), .sort = 0 /* MEMBER */},
     [VIEW_NODES] = {VIEW("nodes", node_columns, json_t *,
                          "an array, what each member holds, of all counters or of --counter"),
-                    ROWS(node, nodes), 0},
+                    ROWS(node, nodes), .sort = 0 /* NODE */},
     [VIEW_EVENTS] = {VIEW("events", event_columns, json_t *,
                           "an array, recent events in the log of the bridge, the oldest first"),
-                     ROWS(event, events), 4},
+                     ROWS(event, events), .sort = 4 /* its number */},
     [VIEW_BLOCKED] = {VIEW("blocked", blocked_columns, struct slotshare_blocked_stat,
                            "an array, receivers that refuse all mail of this host, whatever the "
-                           "limits are"),
-                      0, 0, 0},
-    [VIEW_SEGMENT] = {VIEW("segment", segment_columns, struct segment_row, "an object"), 0, 0, 0},
+                           "limits are")},
+    [VIEW_SEGMENT] = {VIEW("segment", segment_columns, struct segment_row, "an object")},
 };
 
 const struct view *view_table_definition(enum view_name name) {
@@ -251,10 +257,16 @@ const void *view_rows(const struct snapshot *snapshot, enum view_name name, size
     const char *const start = (const char *)snapshot;
     const void *rows;
 
-    if (name == VIEW_SEGMENT || name == VIEW_BLOCKED) {
-        *count = name == VIEW_SEGMENT ? 1 : snapshot->blocked_count;
-        return name == VIEW_SEGMENT ? (const void *)&snapshot->segment : snapshot->blocked;
+    /* These two are embedded in the snapshot. It has a pointer to the rows of each other view. */
+    if (name == VIEW_SEGMENT) {
+        *count = 1;
+        return &snapshot->segment;
     }
+    if (name == VIEW_BLOCKED) {
+        *count = snapshot->blocked_count;
+        return snapshot->blocked;
+    }
+
     memcpy(&rows, start + views[name].rows, sizeof rows);
     memcpy(count, start + views[name].count, sizeof *count);
     return rows;

@@ -13,12 +13,15 @@ static json_t *cell_json(const struct view_column *column, const void *row) {
     if (view_column_is_text(column)) {
         return text_to_json_string(view_cell_text(column, row));
     }
-    int64_t number = view_cell_number(column, row);
+
+    const int64_t number = view_cell_number(column, row);
     if (column->type == VIEW_UINT64 && number == INT64_MAX) {
         return json_null(); /* unknown */
     }
-    return column->type == VIEW_BOOL || column->type == VIEW_MEMBER_BOOL ? json_boolean(number != 0)
-                                                                         : json_integer(number);
+    if (column->type == VIEW_BOOL || column->type == VIEW_MEMBER_BOOL) {
+        return json_boolean(number != 0);
+    }
+    return json_integer(number);
 }
 
 static json_t *row_json(const struct view *view, const void *row) {
@@ -26,9 +29,11 @@ static json_t *row_json(const struct view *view, const void *row) {
 
     for (size_t i = 0; i < view->columns; i++) {
         const struct view_column *column = &view->column[i];
+        if ((column->where & VIEW_JSON) == 0) {
+            continue;
+        }
 
-        if ((column->where & VIEW_JSON) != 0 &&
-            json_object_set_new(out, column->field, cell_json(column, row)) != 0) {
+        if (json_object_set_new(out, column->field, cell_json(column, row)) != 0) {
             json_decref(out);
             return NULL;
         }
@@ -55,16 +60,24 @@ json_t *snapshot_json(const struct snapshot *snapshot) {
     struct problem_list problems;
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-    json_t *root = json_pack("{s:i, s:I, s:b, s:b, s:I, s:o, s:o, s:o}", "format", JSON_FORMAT,
-                             "time_ms", (json_int_t)clock_read_ms(CLOCK_REALTIME), "damaged",
-                             (int)snapshot->damaged, "answered", (int)snapshot->answered, "idle",
-                             (json_int_t)snapshot->idle, "trouble", problems_json(&problems),
-                             "blocked", snapshot_rows_json(snapshot, VIEW_BLOCKED), "segment",
-                             row_json(view_table_definition(VIEW_SEGMENT), &snapshot->segment));
+    /* clang-format off */
+    json_t *root = json_pack("{s:i, s:I, s:b, s:b, s:I, s:o, s:o, s:o}",
+                             "format", JSON_FORMAT,
+                             "time_ms", (json_int_t)clock_read_ms(CLOCK_REALTIME),
+                             "damaged", (int)snapshot->damaged,
+                             "answered", (int)snapshot->answered,
+                             "idle", (json_int_t)snapshot->idle,
+                             "trouble", problems_json(&problems),
+                             "blocked", snapshot_rows_json(snapshot, VIEW_BLOCKED),
+                             "segment", row_json(view_table_definition(VIEW_SEGMENT),
+                                                 &snapshot->segment));
+    /* clang-format on */
+
     json_t *cluster = json_object_get(snapshot->status_file, "cluster");
     (void)json_object_set_new(root, "cluster",
                               cluster != NULL ? json_incref(cluster) : json_array());
     (void)json_object_set(root, "mail", snapshot->mail);
+
     for (enum view_name name = 0; name < VIEWS && root != NULL; name++) {
         if (json_object_set_new(root, view_table_definition(name)->name,
                                 snapshot_rows_json(snapshot, name)) != 0) {
@@ -77,10 +90,11 @@ json_t *snapshot_json(const struct snapshot *snapshot) {
 
 bool snapshot_print_json(FILE *out, const struct snapshot *snapshot) {
     json_t *root = snapshot_json(snapshot);
-    const bool good =
+    const bool is_written =
         root != NULL && json_dumpf(root, out, JSON_COMPACT) == 0 && fputc('\n', out) != EOF;
+
     json_decref(root);
-    return good;
+    return is_written;
 }
 
 static void print_view_help(FILE *out, enum view_name name) {
@@ -106,6 +120,7 @@ void snapshot_json_help(FILE *out) {
     fprintf(out, "  %-18s %s\n", "answered",
             "whether the bridge has answered; if not, nodes and events are empty");
     fprintf(out, "  %-18s %s\n", "idle", "number of idle counters omitted (see --idle)");
+
     fputs("  trouble: an array of what is wrong in the whole cluster, the worst first\n"
           "    level            note, warning or critical\n"
           "    text             the entry as one line\n"
@@ -128,6 +143,7 @@ void snapshot_json_help(FILE *out) {
           "    wants            these, and those that are requested\n"
           "    unheard          an array of the members that it does not hear\n",
           out);
+
     mail_table_describe_json(out);
     print_view_help(out, VIEW_BLOCKED);
     print_view_help(out, VIEW_SEGMENT);

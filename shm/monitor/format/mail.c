@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Write the table of waiting mail, as a table for people and as metrics for Prometheus. */
 #include "shm/monitor/format/mail.h"
 
 #include <inttypes.h>
@@ -13,8 +14,14 @@
 
 /* ---- for people ---- */
 
+/* The columns after that of the names. */
 enum { CONNECTIONS, QUEUED, SENT, REFUSED, OLDEST, EMPTY_IN, COLUMNS };
-enum { CELL_BYTES = 96, GAP = 3, LINE_COLUMNS = 100 };
+
+enum {
+    CELL_BYTES = 96,
+    GAP = 3,            /* spaces between columns */
+    LINE_COLUMNS = 100, /* the width of wrapped text, if the output is no terminal */
+};
 
 struct line {
     char name[SLOTSHARE_COUNTER_MAX + 1];
@@ -30,11 +37,13 @@ static struct short_text format_with_thousands_commas(int64_t number) {
     struct short_text out = {""};
     char digits[24];
     const int length = snprintf(digits, sizeof digits, "%" PRId64, number);
-    for (int i = 0, at = 0; i < length; i++) {
+
+    int used = 0;
+    for (int i = 0; i < length; i++) {
         if (i > 0 && (length - i) % 3 == 0) {
-            out.text[at++] = ',';
+            out.text[used++] = ',';
         }
-        out.text[at++] = digits[i];
+        out.text[used++] = digits[i];
     }
     return out;
 }
@@ -42,22 +51,27 @@ static struct short_text format_with_thousands_commas(int64_t number) {
 /* Write a time with one unit, because the estimate is not more exact. */
 static struct short_text format_rounded_duration(int64_t ms) {
     static const struct {
-        int64_t from_s, seconds;
+        int64_t from_s; /* each unit is used from two of them on */
+        int64_t seconds;
         const char *name;
     } units[] = {{172800, 86400, "days"}, {7200, 3600, "h"}, {120, 60, "min"}, {0, 1, "s"}};
     struct short_text out;
+    const int64_t seconds = ms / 1000;
+
     size_t i = 0;
-    while (ms / 1000 < units[i].from_s) {
+    while (seconds < units[i].from_s) {
         i++;
     }
-    (void)snprintf(out.text, sizeof out.text, "%" PRId64 " %s",
-                   (ms / 1000 + units[i].seconds / 2) / units[i].seconds, units[i].name);
+
+    const int64_t rounded = (seconds + units[i].seconds / 2) / units[i].seconds;
+    (void)snprintf(out.text, sizeof out.text, "%" PRId64 " %s", rounded, units[i].name);
     return out;
 }
 
 static void set_cell(char cell[CELL_BYTES], const json_t *row, const char *key,
                      struct short_text (*format)(int64_t number)) {
     const char *absent = field_equals(row, "state", MAIL_EMPTY) ? "-" : "unknown";
+
     (void)snprintf(cell, CELL_BYTES, "%s",
                    has_number(row, key) ? format(field_number(row, key)).text : absent);
 }
@@ -77,8 +91,9 @@ static void format_drain_time_cell(char cell[CELL_BYTES], const json_t *row) {
     }
 }
 
-static void mark_as_least(char cell[CELL_BYTES]) {
+static void mark_as_lower_bound(char cell[CELL_BYTES]) {
     const size_t length = strlen(cell);
+
     if (cell[0] >= '0' && cell[0] <= '9') {
         (void)snprintf(cell + length, CELL_BYTES - length, " or more");
     }
@@ -92,15 +107,26 @@ static int64_t refused_percent(const json_t *row) {
     return MIN(100, percent(row, "deferred_percent") + percent(row, "rejected_percent"));
 }
 
-static struct line format_table_line(const json_t *row, bool tried_only) {
+/* Write the name of a row without "limit:", or "sender NAME". */
+static void set_line_name(struct line *line, const json_t *row) {
     static const char prefix[] = "limit:";
-    struct line line = {.cell = {[CONNECTIONS] = "-", [REFUSED] = "-"}};
+
     const char *name = field_text(row, "name");
-    name += strncmp(name, prefix, strlen(prefix)) == 0 ? strlen(prefix) : 0;
+    if (strncmp(name, prefix, strlen(prefix)) == 0) {
+        name += strlen(prefix);
+    }
+
     const char *sender = mail_row_sender(name);
-    (void)snprintf(line.name, sizeof line.name, "%s%s", sender != NULL ? "sender " : "",
+    (void)snprintf(line->name, sizeof line->name, "%s%s", sender != NULL ? "sender " : "",
                    sender != NULL ? sender : name);
-    (void)text_make_printable(line.name);
+    (void)text_make_printable(line->name);
+}
+
+/* @param tried_only  mail that was not tried yet is missing from the row */
+static struct line format_table_line(const json_t *row, bool tried_only) {
+    struct line line = {.cell = {[CONNECTIONS] = "-", [REFUSED] = "-"}};
+
+    set_line_name(&line, row);
     if (has_number(row, "connections") && has_number(row, "connection_limit")) {
         (void)snprintf(line.cell[CONNECTIONS], CELL_BYTES, "%s of %s",
                        format_with_thousands_commas(field_number(row, "connections")).text,
@@ -113,18 +139,19 @@ static struct line format_table_line(const json_t *row, bool tried_only) {
     }
     set_cell(line.cell[OLDEST], row, "oldest_ms", format_rounded_duration);
     format_drain_time_cell(line.cell[EMPTY_IN], row);
+
     if (tried_only) {
-        mark_as_least(line.cell[QUEUED]);
-        mark_as_least(line.cell[EMPTY_IN]);
+        mark_as_lower_bound(line.cell[QUEUED]);
+        mark_as_lower_bound(line.cell[EMPTY_IN]);
     }
     return line;
 }
 
-/* width: of the names, and then of each column */
+/* @param width  first that of the names, and then that of each column */
 static void widen_columns(const struct line *line, int width[COLUMNS + 1]) {
     for (size_t i = 0; i <= COLUMNS; i++) {
         const int needed = text_width(i == 0 ? line->name : line->cell[i - 1]);
-        width[i] = needed > width[i] ? needed : width[i];
+        width[i] = MAX(needed, width[i]);
     }
 }
 
@@ -142,11 +169,13 @@ static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
     int width[COLUMNS + 1] = {0};
     size_t i;
     json_t *row;
+
     widen_columns(&titles, width);
     json_array_foreach(rows, i, row) {
         const struct line line = format_table_line(row, tried_only);
         widen_columns(&line, width);
     }
+
     print_aligned(out, &titles, width);
     json_array_foreach(rows, i, row) {
         const struct line line = format_table_line(row, tried_only);
@@ -162,6 +191,7 @@ static void print_sentence(FILE *out, char *text) {
 static void print_failures(FILE *out, const json_t *row) {
     char text[1024];
     const struct line line = format_table_line(row, false);
+
     if (refused_percent(row) > 0 && *field_text(row, "last_reply") != '\0') {
         (void)snprintf(text, sizeof text,
                        "%.300s: %" PRId64 "%% deferred, %" PRId64 "%% rejected, last with: %.300s",
@@ -169,6 +199,7 @@ static void print_failures(FILE *out, const json_t *row) {
                        percent(row, "rejected_percent"), field_text(row, "last_reply"));
         print_sentence(out, text);
     }
+
     if (percent(row, "unreachable_percent") > 0) {
         (void)snprintf(text, sizeof text, "%.300s: %" PRId64 "%% of the attempts got no connection",
                        line.name, percent(row, "unreachable_percent"));
@@ -183,6 +214,7 @@ static json_t *select_rows(const json_t *table) {
     size_t senders = 0;
     size_t i;
     json_t *row;
+
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         if (counter_is_of_sender(field_text(row, "name"))) {
             (void)json_array_insert(rows, senders++, row);
@@ -197,10 +229,15 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
     char text[1024] = "";
     size_t i;
     json_t *host;
-    FILE *sentence = json_array_size(hosts) > 0 ? fmemopen(text, sizeof text - 1, "w") : NULL;
+
+    if (json_array_size(hosts) == 0) {
+        return;
+    }
+    FILE *sentence = fmemopen(text, sizeof text - 1, "w");
     if (sentence == NULL) {
         return;
     }
+
     fputs("Queued mail is not counted on", sentence);
     json_array_foreach(hosts, i, host) {
         const char *name = json_string_length(host) > 0 ? json_string_value(host) : "this host";
@@ -208,6 +245,7 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
     }
     fputs(": no mail server there reports its queue.", sentence);
     (void)fclose(sentence);
+
     const int columns = terminal_width(out);
     text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, 0, 0);
 }
@@ -221,11 +259,13 @@ void mail_table_print(FILE *out, const json_t *table) {
     const json_t *uncounted = json_object_get(table, "uncounted_on");
     const int64_t untried = field_number(table, "untried");
     const bool tried_only = field_is_true(table, "tried_only");
+
     if (json_array_size(rows) > 0) {
         print_rows(out, rows, tried_only);
     } else if (json_array_size(uncounted) == 0 && untried == 0 && !tried_only) {
         fputs("No mail waits for a limit.\n", out);
     }
+
     for (size_t i = 0; i < json_array_size(rows); i++) {
         print_failures(out, json_array_get(rows, i));
     }
@@ -248,7 +288,7 @@ void mail_table_print(FILE *out, const json_t *table) {
 
 static const struct mail_metric {
     const char *name, *field, *help;
-    int divisor;
+    int divisor; /* converts the field to the metric's unit */
 } metrics[] = {
     {"mail_queued", "queued", "Messages that wait under a limit, in the whole cluster", 1},
     {"mail_sent_per_minute", "sent_per_minute",
@@ -265,7 +305,7 @@ static const struct mail_metric {
     {"mail_unreachable_ratio", "unreachable_percent",
      "Share of the attempts of the last 15 minutes that got no connection", 100},
 };
-enum { METRICS = sizeof metrics / sizeof *metrics };
+enum { METRICS = ARRAY_SIZE(metrics) };
 
 #define UNCOUNTED_NAME "mail_uncounted_hosts"
 #define UNCOUNTED_HELP "Hosts whose queues the other metrics of mail do not include"
@@ -273,43 +313,59 @@ enum { METRICS = sizeof metrics / sizeof *metrics };
 #define REPLY_HELP                                                                                 \
     "Age of the last deferral or rejection under a limit, with the codes of its reply"
 
-/* The text of a reply can name people, and would make a new series each time. */
+/* Label the sample only with the codes of the reply. Its text can name people, and would make a new
+ * series each time. */
 static void write_last_reply(FILE *out, const json_t *row) {
-    char code[4] = "", status[10] = "";
-    const int64_t at = field_number(row, "last_reply_at");
-    if (at <= 0 ||
-        sscanf(field_text(row, "last_reply"), "%3[0-9]%*1[ -]%9[0-9.]", code, status) < 1) {
+    char code[4] = "";
+    char status[10] = "";
+
+    const int64_t replied_at = field_number(row, "last_reply_at");
+    if (replied_at <= 0) {
+        return;
+    }
+    if (sscanf(field_text(row, "last_reply"), "%3[0-9]%*1[ -]%9[0-9.]", code, status) < 1) {
         return;
     }
 
     fputs("slotshare_" REPLY_NAME "{limit=", out);
     metrics_write_quoted_label_value(out, field_text(row, "name"));
     fprintf(out, ",reply=\"%s%s%s\"} %" PRId64 "\n", code, status[0] != '\0' ? " " : "", status,
-            MAX(0, (int64_t)time(NULL) - at));
+            MAX(0, (int64_t)time(NULL) - replied_at));
+}
+
+static void write_sample(FILE *out, const struct mail_metric *metric, const json_t *row,
+                         bool anonymous) {
+    if (!has_number(row, metric->field)) {
+        return;
+    }
+    if (anonymous && counter_is_of_sender(field_text(row, "name"))) {
+        return;
+    }
+
+    fprintf(out, "slotshare_%s{limit=", metric->name);
+    metrics_write_quoted_label_value(out, field_text(row, "name"));
+    fprintf(out, "} %.15g\n", (double)field_number(row, metric->field) / metric->divisor);
 }
 
 void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_t *table,
                               bool anonymous) {
     size_t i;
     json_t *row;
+
     for (const struct mail_metric *metric = metrics; metric < metrics + METRICS; metric++) {
         metrics_write_head(out, format, metric->name, metric->help);
         json_array_foreach(json_object_get(table, "limits"), i, row) {
-            if (has_number(row, metric->field) &&
-                !(anonymous && counter_is_of_sender(field_text(row, "name")))) {
-                fprintf(out, "slotshare_%s{limit=", metric->name);
-                metrics_write_quoted_label_value(out, field_text(row, "name"));
-                fprintf(out, "} %.15g\n",
-                        (double)field_number(row, metric->field) / metric->divisor);
-            }
+            write_sample(out, metric, row, anonymous);
         }
     }
+
     metrics_write_head(out, format, REPLY_NAME, REPLY_HELP);
     json_array_foreach(json_object_get(table, "limits"), i, row) {
         if (!counter_is_of_sender(field_text(row, "name"))) {
             write_last_reply(out, row);
         }
     }
+
     metrics_write_head(out, format, UNCOUNTED_NAME, UNCOUNTED_HELP);
     fprintf(out, "slotshare_" UNCOUNTED_NAME " %zu\n",
             json_array_size(json_object_get(table, "uncounted_on")));

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Convert overrides and throttles to JSON. */
 #include "shm/monitor/format/override_json.h"
 
 #include "conf/base/name.h"
@@ -7,29 +8,41 @@
 /* Say why a receiver's reply has set an override. @return NULL: an operator has set it */
 static json_t *throttle_cause_json(const struct conf_override *override) {
     const struct conf_back_off_state *lowered = &override->lowered;
-    return !conf_override_is_back_off(override)
-               ? NULL
-               : json_pack("{s:o, s:I, s:o, s:i, s:b}", "node", text_to_json_string(lowered->node),
-                           "at", (json_int_t)lowered->at, "reply",
-                           text_to_json_string(lowered->reply), "from", (int)lowered->goal,
-                           "climbs", lowered->times == 0);
+    if (!conf_override_is_back_off(override)) {
+        return NULL;
+    }
+
+    /* clang-format off */
+    return json_pack("{s:o, s:I, s:o, s:i, s:b}",
+                     "node", text_to_json_string(lowered->node),
+                     "at", (json_int_t)lowered->at,
+                     "reply", text_to_json_string(lowered->reply),
+                     "from", (int)lowered->goal,
+                     "climbs", lowered->times == 0);
+    /* clang-format on */
 }
 
 json_t *override_json(const struct conf_override *override) {
     char section[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
+
     memcpy(counter, override->counter, sizeof counter);
     if (counter[0] == '\0' && conf_override_is_back_off(override)) {
         counter_name_of_section(override->scope, override->binding, override->name,
                                 override->option, counter);
     }
-    return json_pack("{s:o, s:s, s:i, s:I, s:o*, s:o*, s:o*, s:o*}", "of",
-                     text_to_json_string(conf_override_format_target(override, section)), "scope",
-                     slotshare_scope_name(override->scope), "limit", (int) override->limit, "until",
-                     (json_int_t) override->until, "user",
-                     text_json_if_nonempty(override->note.user), "reason",
-                     text_json_if_nonempty(override->note.reason), "lowered",
-                     throttle_cause_json(override), "counter", text_json_if_nonempty(counter));
+
+    /* clang-format off */
+    return json_pack("{s:o, s:s, s:i, s:I, s:o*, s:o*, s:o*, s:o*}",
+                     "of", text_to_json_string(conf_override_format_target(override, section)),
+                     "scope", slotshare_scope_name(override->scope),
+                     "limit", (int)override->limit,
+                     "until", (json_int_t)override->until,
+                     "user", text_json_if_nonempty(override->note.user),
+                     "reason", text_json_if_nonempty(override->note.reason),
+                     "lowered", throttle_cause_json(override),
+                     "counter", text_json_if_nonempty(counter));
+    /* clang-format on */
 }
 
 json_t *override_user_and_reason_json(const struct conf_note *note) {

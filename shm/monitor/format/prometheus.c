@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Write a snapshot and its list of problems as Prometheus metrics. */
 #include "shm/monitor/format/prometheus.h"
 
 #include <ctype.h>
@@ -6,15 +7,15 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/view.h"
 #include "shm/monitor/health/list.h"
 #include "shm/util/text.h"
 
-/* Metrics are columns of views. After "slotshare_", totals end in "_total", and times in
- * "_seconds".
- */
+/* Each metric is a column of a view (view.h). Its name gets the prefix "slotshare_". The names of
+ * totals end in "_total", and those of times in "_seconds". */
 static const struct metric {
     const char *name;
     enum view_name view;
@@ -54,36 +55,42 @@ static const struct metric {
     {"member_silent_seconds", VIEW_MEMBERS, "silent_ms"},
     {"blocked_seconds", VIEW_BLOCKED, "age_ms"},
 };
-enum { METRICS = sizeof metrics / sizeof *metrics };
+enum { METRICS = ARRAY_SIZE(metrics), HELP_BYTES = 128 };
 
 #define PROBLEM_HELP "Age of each entry in the list of what is wrong in the whole cluster"
 
 /* Write the help of a column as a sentence, without what is said about its special values. */
-static const char *write_metric_help(const struct metric *metric, char out[128]) {
+static const char *write_metric_help(const struct metric *metric, char out[HELP_BYTES]) {
     const char *help = view_column(metric->view, metric->field)->help;
-    (void)snprintf(out, 128, "%c%.*s", toupper(*help), (int)strcspn(help + 1, ";"), help + 1);
+
+    (void)snprintf(out, HELP_BYTES, "%c%.*s", toupper(*help), (int)strcspn(help + 1, ";"),
+                   help + 1);
     return out;
 }
 
 void metrics_write_quoted_label_value(FILE *out, const char *text) {
     char clean[TEXT_ESCAPED(1024)];
     text_escape(clean, sizeof clean, text);
+
     fputc('"', out);
-    for (const char *at = clean; *at != '\0'; at++) {
-        const unsigned char c = (unsigned char)*at;
+    for (const char *next = clean; *next != '\0'; next++) {
+        const unsigned char c = (unsigned char)*next;
         if (c == '"' || c == '\\') {
             fputc('\\', out);
         }
-        fputc(c < 0x20 || c == 0x7f ? '?' : c, out);
+        const bool is_control = c < 0x20 || c == 0x7f;
+        fputc(is_control ? '?' : c, out);
     }
     fputc('"', out);
 }
 
 void metrics_write_head(FILE *out, enum metrics_format format, const char *name, const char *help) {
     const char *total = strstr(name, "_total");
-    /* The classic format names a total as its samples. */
-    const int length =
-        (int)(total != NULL && format == METRICS_OPEN ? (size_t)(total - name) : strlen(name));
+
+    /* OpenMetrics names a total without its suffix. The classic format names it as its samples. */
+    const bool drops_suffix = total != NULL && format == METRICS_OPEN;
+    const int length = (int)(drops_suffix ? (size_t)(total - name) : strlen(name));
+
     fprintf(out, "# TYPE slotshare_%.*s %s\n", length, name, total != NULL ? "counter" : "gauge");
     if (strstr(name, "_seconds") != NULL) {
         fprintf(out, "# UNIT slotshare_%s seconds\n", name);
@@ -91,7 +98,6 @@ void metrics_write_head(FILE *out, enum metrics_format format, const char *name,
     fprintf(out, "# HELP slotshare_%.*s %s.\n", length, name, help);
 }
 
-/* A limit below 0 is none. A time below 0 is unknown in a column of ages, and past in others. */
 static void write_metric_sample(FILE *out, const struct metric *metric,
                                 const struct view_column *column, const void *row) {
     static const char *const labels[] = {[VIEW_COUNTERS] = "counter",
@@ -99,11 +105,14 @@ static void write_metric_sample(FILE *out, const struct metric *metric,
                                          [VIEW_BLOCKED] = "receiver",
                                          [VIEW_SEGMENT] = NULL};
     const int64_t number = view_cell_number(column, row);
-    const int64_t size = number < 0 ? -number : number;
+    const int64_t magnitude = number < 0 ? -number : number;
     const bool is_time = strstr(column->field, "_ms") != NULL;
+
+    /* A time below 0 is unknown in a column of ages. In other columns, it lies in the past. */
     if (is_time && number < 0 && column->format == VIEW_AGE) {
         return;
     }
+
     fprintf(out, "slotshare_%s", metric->name);
     if (labels[metric->view] != NULL) {
         fprintf(out, "{%s=", labels[metric->view]);
@@ -114,10 +123,11 @@ static void write_metric_sample(FILE *out, const struct metric *metric,
         }
         fputc('}', out);
     }
+
     if (is_time) {
-        fprintf(out, " %s%" PRId64 ".%03" PRId64 "\n", number < 0 ? "-" : "", size / 1000,
-                size % 1000);
-    } else if (number < 0) {
+        fprintf(out, " %s%" PRId64 ".%03" PRId64 "\n", number < 0 ? "-" : "", magnitude / 1000,
+                magnitude % 1000);
+    } else if (number < 0) { /* no limit */
         fputs(" +Inf\n", out);
     } else {
         fprintf(out, " %" PRId64 "\n", number);
@@ -131,6 +141,7 @@ static void write_segment_info_metric(FILE *out, enum metrics_format format,
                                  : "# TYPE slotshare_segment_info gauge\n"
                                    "# HELP slotshare_segment_info ",
           out);
+
     fputs("The segment, and this host.\nslotshare_segment_info{name=", out);
     metrics_write_quoted_label_value(out, segment->name);
     fputs(",node=", out);
@@ -142,7 +153,9 @@ static void write_segment_info_metric(FILE *out, enum metrics_format format,
 
 /* Replace the alarms about single senders by one of each kind that names nobody. */
 static void hide_senders(struct problem_list *problems) {
-    for (size_t i = 0; i < problems->count;) {
+    size_t i = 0;
+
+    while (i < problems->count) {
         const struct problem row = problems->row[i];
         if (!counter_is_of_sender(row.about)) {
             i++;
@@ -158,46 +171,57 @@ static void hide_senders(struct problem_list *problems) {
     }
 }
 
+/* An alert begins again when a label changes, so leave out the address of the moment. */
+static const char *command_for_label(const struct problem *row) {
+    if (strcmp(row->kind, "without-slot") == 0 && row->command[0] != '\0') {
+        return "ignore_connections_to = ADDRESS";
+    }
+    return row->command;
+}
+
 static void write_all_problem_metrics(FILE *out, enum metrics_format format,
                                       const struct snapshot *snapshot) {
     struct problem_list problems;
+
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     if (snapshot->anonymous) {
         hide_senders(&problems);
     }
+
     metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
     for (const struct problem *row = problems.row; row < problems.row + problems.count; row++) {
-        /* An alert begins again when a label changes, so leave out the address of the moment. */
-        const char *command = strcmp(row->kind, "without-slot") == 0 && row->command[0] != '\0'
-                                  ? "ignore_connections_to = ADDRESS"
-                                  : row->command;
+        const char *command = command_for_label(row);
         const char *const label[][2] = {
             {"kind", row->kind},   {"level", problem_level_name(row->level)},
             {"member", row->node}, {"about", row->about},
             {"what", row->what},   {"advice", row->advice},
             {"command", command}};
         const int64_t age = row->since != 0 ? time(NULL) - row->since : 0;
-        for (size_t i = 0; i < sizeof label / sizeof *label; i++) {
+
+        for (size_t i = 0; i < ARRAY_SIZE(label); i++) {
             fprintf(out, "%s%s=", i == 0 ? "slotshare_trouble_seconds{" : ",", label[i][0]);
             metrics_write_quoted_label_value(out, label[i][1]);
         }
-        fprintf(out, "} %" PRId64 "\n", age > 0 ? age : 0);
+        fprintf(out, "} %" PRId64 "\n", MAX(age, 0));
     }
 }
 
 void metrics_write(FILE *out, enum metrics_format format, const struct snapshot *snapshot) {
-    char help[128];
+    char help[HELP_BYTES];
+
     write_segment_info_metric(out, format, &snapshot->segment.stat);
     for (const struct metric *metric = metrics; metric < metrics + METRICS; metric++) {
         const struct view_column *column = view_column(metric->view, metric->field);
         size_t count;
         const char *rows = view_rows(snapshot, metric->view, &count);
+
         metrics_write_head(out, format, metric->name, write_metric_help(metric, help));
         for (size_t i = 0; i < count; i++) {
             write_metric_sample(out, metric, column,
                                 rows + i * view_table_definition(metric->view)->row_size);
         }
     }
+
     mail_table_write_metrics(out, format, snapshot->mail, snapshot->anonymous);
     write_all_problem_metrics(out, format, snapshot);
     metrics_write_head(out, format, "counters_left_out", "Counters that are not shown here");
@@ -210,13 +234,21 @@ const char *metrics_content_type(enum metrics_format format) {
 }
 
 enum metrics_format metrics_format_from_accept_header(const char *accept) {
-    const char *open = accept != NULL ? strcasestr(accept, "application/openmetrics-text") : NULL;
-    const char *text = accept != NULL ? strcasestr(accept, "text/plain") : NULL;
-    return open != NULL && (text == NULL || open < text) ? METRICS_OPEN : METRICS_TEXT;
+    if (accept == NULL) {
+        return METRICS_TEXT;
+    }
+
+    const char *open_metrics = strcasestr(accept, "application/openmetrics-text");
+    const char *plain_text = strcasestr(accept, "text/plain");
+    if (open_metrics != NULL && (plain_text == NULL || open_metrics < plain_text)) {
+        return METRICS_OPEN;
+    }
+    return METRICS_TEXT;
 }
 
 void metrics_print_descriptions(FILE *out) {
-    char help[128];
+    char help[HELP_BYTES];
+
     for (size_t i = 0; i < METRICS; i++) {
         fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name,
                 write_metric_help(&metrics[i], help));

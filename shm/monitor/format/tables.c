@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Print a snapshot as plain text: its problems, a summary, and the tables of view.h. */
 #include "shm/monitor/format/tables.h"
 
 #include <limits.h>
@@ -10,24 +11,29 @@
 enum { CELL_MAX = 512 };
 
 static void print_table(FILE *out, const struct view *view, const void **list, size_t count,
-                        int room) {
+                        int max_width) {
     struct view_layout layout;
     char cell[CELL_MAX];
 
-    view_lay_out_columns(view, VIEW_TEXT, list, count, room, 0, &layout);
+    view_lay_out_columns(view, VIEW_TEXT, list, count, max_width, 0, &layout);
+
+    /* Line 0 has the titles. */
     for (size_t line = 0; line <= count; line++) {
         for (size_t i = 0; i < layout.count; i++) {
-            const bool last = i + 1 == layout.count;
-            view_print_padded(layout.column[i], line > 0 ? list[line - 1] : NULL,
-                              last && view_column_is_text(layout.column[i]) ? 0 : layout.width[i],
-                              cell, sizeof cell);
-            fprintf(out, "%s%s", cell, last ? "\n" : "  ");
+            const struct view_column *column = layout.column[i];
+            const bool is_last = i + 1 == layout.count;
+            const void *row = line > 0 ? list[line - 1] : NULL;
+            const bool ends_with_text = is_last && view_column_is_text(column);
+            const int width = ends_with_text ? 0 : layout.width[i]; /* no trailing spaces */
+
+            view_print_padded(column, row, width, cell, sizeof cell);
+            fprintf(out, "%s%s", cell, is_last ? "\n" : "  ");
         }
     }
 }
 
 static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum view_name name,
-                                int room) {
+                                int max_width) {
     const struct view *view = view_table_definition(name);
     size_t count = 0;
     const void **list = view_list_rows(snapshot, name, &count);
@@ -35,9 +41,10 @@ static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum
     if (list == NULL) {
         return false;
     }
+
     view_sort(view, list, count, view->sort, name == VIEW_EVENTS); /* the newest event last */
     fputc('\n', out);
-    print_table(out, view, list, count, room);
+    print_table(out, view, list, count, max_width);
     free(list);
     return true;
 }
@@ -55,17 +62,19 @@ static void print_cluster_wait_reasons(FILE *out, const struct snapshot *snapsho
 static void print_word_wrapped(FILE *out, const char *label, const struct problem *problem,
                                int columns) {
     enum { INDENT = 2 };
-    struct problem words = *problem;
+    struct problem copy = *problem;
     char line[PROBLEM_TEXT_MAX];
     char text[PROBLEM_TEXT_MAX + 16];
-    words.command[0] = '\0';
-    problem_format(&words, line);
+
+    copy.command[0] = '\0';
+    problem_format(&copy, line);
     (void)snprintf(text, sizeof text, "%s: %s%s", label, line,
                    problem->command[0] != '\0' ? ":" : "");
     text_wrap(out, text, columns, 0, INDENT);
+
     if (problem->command[0] != '\0') {
-        memcpy(words.command, problem->command, sizeof words.command);
-        fprintf(out, "%*s%s\n", 2 * INDENT, "", text_make_printable(words.command));
+        memcpy(copy.command, problem->command, sizeof copy.command);
+        fprintf(out, "%*s%s\n", 2 * INDENT, "", text_make_printable(copy.command));
     }
 }
 
@@ -89,28 +98,39 @@ bool tables_show_nodes(FILE *out, const struct snapshot *snapshot) {
     return print_view_as_table(out, snapshot, VIEW_NODES, columns > 0 ? columns : INT_MAX);
 }
 
+/* Print a table, and the remarks that belong below it. @return false: out of memory */
+static bool show_view(FILE *out, const struct snapshot *snapshot, enum view_name name,
+                      const char *problem) {
+    bool ok = true;
+
+    if (name != VIEW_NODES || snapshot->answered) {
+        ok = print_view_as_table(out, snapshot, name, INT_MAX);
+    } else if (problem[0] != '\0' && snapshot->segment.stat.clustered) {
+        fprintf(out, "\nhosts are not known: %s\n", problem);
+    }
+
+    if (name == VIEW_COUNTERS && snapshot->idle > 0) {
+        fprintf(out, "(%zu idle; --idle shows %s)\n", snapshot->idle,
+                snapshot->idle == 1 ? "it" : "them");
+    }
+    if (name == VIEW_NODES) {
+        print_cluster_wait_reasons(out, snapshot);
+    }
+    return ok;
+}
+
 static bool show_views(FILE *out, const struct snapshot *snapshot, unsigned views,
                        const char *problem) {
-    bool good = true;
+    bool ok = true;
 
-    for (int name = 0; name < VIEWS && good; name++) {
-        const bool is_unknown = name == VIEW_NODES && !snapshot->answered;
-        if ((views & 1U << name) == 0 || (name == VIEW_MEMBERS && snapshot->members == 0)) {
+    for (int name = 0; name < VIEWS && ok; name++) {
+        const bool is_wanted = (views & 1U << name) != 0;
+        if (!is_wanted || (name == VIEW_MEMBERS && snapshot->members == 0)) {
             continue;
         }
-        good = is_unknown || print_view_as_table(out, snapshot, (enum view_name)name, INT_MAX);
-        if (is_unknown && problem[0] != '\0' && snapshot->segment.stat.clustered) {
-            fprintf(out, "\nhosts are not known: %s\n", problem);
-        }
-        if (name == VIEW_COUNTERS && snapshot->idle > 0) {
-            fprintf(out, "(%zu idle; --idle shows %s)\n", snapshot->idle,
-                    snapshot->idle == 1 ? "it" : "them");
-        }
-        if (name == VIEW_NODES) {
-            print_cluster_wait_reasons(out, snapshot);
-        }
+        ok = show_view(out, snapshot, (enum view_name)name, problem);
     }
-    return good;
+    return ok;
 }
 
 bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, const char *problem) {
@@ -119,6 +139,7 @@ bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, con
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     tables_print_problem_list(out, &problems);
+
     view_summary_fields(snapshot, &facts);
     for (size_t i = 0; i < facts.count; i++) {
         fprintf(out, "%-12s %s\n", facts.fact[i].label, facts.fact[i].text);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Read, format, lay out and sort the cells of shmstat's tables, whose columns are in columns.c.
+ * Also write the summary above the tables. */
 #include "shm/monitor/format/view.h"
 
 #include <inttypes.h>
@@ -8,6 +10,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/util/text.h"
 
@@ -17,6 +20,8 @@ enum {
     CUT_MIN = 10,  /* minimum width to show a cut text */
 };
 
+/* ---- cells ---- */
+
 bool view_column_is_text(const struct view_column *column) {
     return column->type == VIEW_CHARS || column->type == VIEW_STRING ||
            column->type == VIEW_MEMBER_TEXT;
@@ -24,9 +29,14 @@ bool view_column_is_text(const struct view_column *column) {
 
 const char *view_cell_text(const struct view_column *column, const void *row) {
     const void *place = (const char *)row + column->offset;
-    return column->type == VIEW_MEMBER_TEXT ? field_text(*(json_t *const *)row, column->field)
-           : column->type == VIEW_STRING    ? *(const char *const *)place
-                                            : place;
+
+    if (column->type == VIEW_MEMBER_TEXT) {
+        return field_text(*(json_t *const *)row, column->field);
+    }
+    if (column->type == VIEW_STRING) {
+        return *(const char *const *)place;
+    }
+    return place;
 }
 
 int64_t view_cell_number(const struct view_column *column, const void *row) {
@@ -62,8 +72,10 @@ static void print_cell(const struct view_column *column, const void *row, char *
         (void)text_truncate_to_width(out, size, text[0] != '\0' ? text : "-", (int)size, NULL);
         return;
     }
-    int64_t number = view_cell_number(column, row);
-    if ((number < 0 || number == INT64_MAX) && column->format != VIEW_PLAIN) {
+
+    const int64_t number = view_cell_number(column, row);
+    const bool is_none = number < 0 || number == INT64_MAX;
+    if (is_none && column->format != VIEW_PLAIN) {
         snprintf(out, size, "-");
     } else if (column->format == VIEW_TIME) {
         snprintf(out, size, "%s", text_local_time(number / 1000, "%m-%d %H:%M:%S").text);
@@ -77,56 +89,77 @@ static void print_cell(const struct view_column *column, const void *row, char *
 void view_print_padded(const struct view_column *column, const void *row, int width, char *out,
                        size_t size) {
     char cell[CELL_MAX];
+
     print_cell(column, row, cell, sizeof cell);
-    const int more = width - text_width(cell);
-    const int spaces = more > 0 ? more : 0;
-    (void)snprintf(out, size, "%*s%s%*s", view_column_is_text(column) ? 0 : spaces, "", cell,
-                   view_column_is_text(column) ? spaces : 0, "");
+
+    const int missing = width - text_width(cell);
+    const int spaces = MAX(missing, 0);
+    const int before = view_column_is_text(column) ? 0 : spaces;
+    const int after = view_column_is_text(column) ? spaces : 0;
+    (void)snprintf(out, size, "%*s%s%*s", before, "", cell, after, "");
 }
+
+/* ---- layout ---- */
 
 static int column_width(const struct view_column *column, const void **list, size_t count) {
     int width = text_width(column->title);
     char cell[CELL_MAX];
+
     for (size_t i = 0; i < count; i++) {
         print_cell(column, list[i], cell, sizeof cell);
-        width = text_width(cell) > width ? text_width(cell) : width;
+        if (text_width(cell) > width) {
+            width = text_width(cell);
+        }
     }
     return width;
 }
 
 void view_lay_out_columns(const struct view *view, unsigned where, const void **list, size_t count,
                           int room, size_t skip, struct view_layout *out) {
-    const int name = column_width(&view->column[0], list, count);
-    const int kept = name < room / NAME_PART ? name : room / NAME_PART;
+    const int name_width = column_width(&view->column[0], list, count);
+    const int reserved = MIN(name_width, room / NAME_PART);
+    int free_width = room - reserved;
 
-    room -= kept;
     out->count = 1;
     out->column[0] = &view->column[0];
-    for (size_t i = 1; i < view->columns && out->count < sizeof out->width / sizeof(int); i++) {
+    for (size_t i = 1; i < view->columns && out->count < ARRAY_SIZE(out->width); i++) {
         const struct view_column *column = &view->column[i];
-
-        if ((column->where & where) == 0 || (skip > 0 && skip--)) {
+        if ((column->where & where) == 0) {
             continue;
         }
+        if (skip > 0) {
+            skip--;
+            continue;
+        }
+
+        /* Each column needs a space before it. A text can be cut, but a number cannot. */
         int width = column_width(column, list, count);
-        if (width + 1 > room) {
-            if (!view_column_is_text(column) || room - 1 < CUT_MIN) {
+        if (width + 1 > free_width) {
+            if (!view_column_is_text(column) || free_width - 1 < CUT_MIN) {
                 break;
             }
-            width = room - 1;
+            width = free_width - 1;
         }
-        room -= width + 1;
+
+        free_width -= width + 1;
         out->column[out->count] = column;
         out->width[out->count++] = width;
     }
-    out->width[0] = name < room + kept ? name : room + kept;
+
+    /* The first column also gets what the others have left. */
+    out->width[0] = MIN(name_width, free_width + reserved);
 }
+
+/* ---- sorting and filtering ---- */
 
 const void **view_list_rows(const struct snapshot *snapshot, enum view_name name, size_t *count) {
     const char *rows = view_rows(snapshot, name, count);
     const void **list = calloc(*count + 1, sizeof *list);
+    if (list == NULL) {
+        return NULL;
+    }
 
-    for (size_t i = 0; list != NULL && i < *count; i++) {
+    for (size_t i = 0; i < *count; i++) {
         list[i] = rows + i * view_table_definition(name)->row_size;
     }
     return list;
@@ -134,7 +167,8 @@ const void **view_list_rows(const struct snapshot *snapshot, enum view_name name
 
 /* The argument of the comparison for qsort_r(). */
 struct sorting {
-    const struct view_column *column, *then;
+    const struct view_column *column;
+    const struct view_column *tie_breaker;
     bool reverse;
     bool held_first; /* counters that delay mail come first */
 };
@@ -143,8 +177,9 @@ int view_compare(const struct view_column *column, const void *a, const void *b)
     if (view_column_is_text(column)) {
         return strcmp(view_cell_text(column, a), view_cell_text(column, b));
     }
-    int64_t left = view_cell_number(column, a);
-    int64_t right = view_cell_number(column, b);
+
+    const int64_t left = view_cell_number(column, a);
+    const int64_t right = view_cell_number(column, b);
     return (left < right) - (left > right);
 }
 
@@ -155,21 +190,34 @@ static int compare_rows(const void *a, const void *b, void *arg) {
     int result = view_compare(sorting->column, left, right);
 
     if (sorting->held_first) {
-        const bool one = ((const struct counter_row *)(const void *)left)->held_since != 0;
-        const bool other = ((const struct counter_row *)(const void *)right)->held_since != 0;
-        result = one != other ? other - one : result;
+        const bool left_delays = ((const struct counter_row *)(const void *)left)->held_since != 0;
+        const bool right_delays =
+            ((const struct counter_row *)(const void *)right)->held_since != 0;
+        if (left_delays != right_delays) {
+            result = right_delays - left_delays;
+        }
     }
     if (result != 0) {
         return sorting->reverse ? -result : result;
     }
-    result = view_compare(sorting->then, left, right);
-    return result != 0 ? result : (left > right) - (left < right);
+
+    result = view_compare(sorting->tie_breaker, left, right);
+    if (result != 0) {
+        return result;
+    }
+
+    /* The rows are in one array, so their addresses keep the original order. */
+    return (left > right) - (left < right);
 }
 
 void view_sort(const struct view *view, const void **list, size_t count, size_t column,
                bool reverse) {
-    struct sorting sorting = {&view->column[column], &view->column[0], reverse,
-                              view == view_table_definition(VIEW_COUNTERS) && column == view->sort};
+    struct sorting sorting = {
+        .column = &view->column[column],
+        .tie_breaker = &view->column[0],
+        .reverse = reverse,
+        .held_first = view == view_table_definition(VIEW_COUNTERS) && column == view->sort,
+    };
 
     qsort_r(list, count, sizeof *list, compare_rows, &sorting);
 }
@@ -178,15 +226,19 @@ bool view_row_matches_filter(const struct view *view, const void *row, const cha
     char cell[SLOTSHARE_COUNTER_MAX + 1];
 
     for (size_t i = 0; i < view->columns; i++) {
-        if (view->column[i].where == VIEW_SEARCHED) {
-            print_cell(&view->column[i], row, cell, sizeof cell);
-            if (strcasestr(cell, text) != NULL) {
-                return true;
-            }
+        if (view->column[i].where != VIEW_SEARCHED) {
+            continue;
+        }
+
+        print_cell(&view->column[i], row, cell, sizeof cell);
+        if (strcasestr(cell, text) != NULL) {
+            return true;
         }
     }
     return false;
 }
+
+/* ---- the summary ---- */
 
 __attribute__((format(printf, 4, 5))) static void
 add_summary_field(struct view_facts *facts, bool bad, const char *label, const char *format, ...) {
@@ -197,13 +249,14 @@ add_summary_field(struct view_facts *facts, bool bad, const char *label, const c
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(fact->text, sizeof fact->text, format, arguments);
     va_end(arguments);
+
     fact->label = label;
     fact->bad = bad;
     text_make_printable(fact->text);
 }
 
-/* "mta2 0.4s, mta3 silent 12s, mta4 no contact", as far as it fits. Small terminals show only the
- * head, and programs read it. */
+/* Add "mta2 0.4s, mta3 silent 12s, mta4 no contact", as far as it fits. This repeats the table of
+ * members, because small terminals show only the summary, and programs read it. */
 static void add_peer_summary(struct view_facts *facts, const struct snapshot *snapshot) {
     char text[sizeof facts->fact->text];
     int length = 0;
@@ -211,18 +264,29 @@ static void add_peer_summary(struct view_facts *facts, const struct snapshot *sn
     for (size_t i = 0; i < snapshot->members && length < (int)sizeof text; i++) {
         const struct member_row *row = &snapshot->member[i];
         const int64_t silent_ms = row->stat.silent_ms;
-
-        if (!row->stat.self) {
-            length +=
-                snprintf(text + length, sizeof text - (size_t)length, "%s%s%s%s%s%s",
-                         length > 0 ? ", " : "", row->stat.name, row->stat.connected ? "" : " ",
-                         row->stat.connected ? "" : row->state, silent_ms >= 0 ? " " : "",
-                         silent_ms >= 0 ? text_duration_ms(silent_ms).text : "");
+        if (row->stat.self) {
+            continue;
         }
+
+        const char *before_name = length > 0 ? ", " : "";
+        const char *before_state = row->stat.connected ? "" : " ";
+        const char *state = row->stat.connected ? "" : row->state;
+        const char *before_age = silent_ms >= 0 ? " " : "";
+        length += snprintf(text + length, sizeof text - (size_t)length, "%s%s%s%s%s%s", before_name,
+                           row->stat.name, before_state, state, before_age,
+                           silent_ms >= 0 ? text_duration_ms(silent_ms).text : "");
     }
+
     if (length > 0) {
         add_summary_field(facts, false, "peers", "%s", text);
     }
+}
+
+static const char *coordinator_text(const struct slotshare_segment_stat *stat, const char *single) {
+    if (stat->coordinator[0] != '\0') {
+        return stat->coordinator;
+    }
+    return stat->clustered ? "none known" : single;
 }
 
 void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out) {
@@ -236,11 +300,13 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
     add_summary_field(out, false, "layout", "%u, rule set %" PRIu64 ", up %s since %s",
                       stat->layout, stat->rules, text_duration_ms((int64_t)stat->age_ms).text,
                       text_local_time(since, "%Y-%m-%d %H:%M").text);
+
     add_summary_field(out, stat->drained, "node", "%s%s", stat->node[0] != '\0' ? stat->node : "-",
                       stat->drained ? " (DRAINED: takes no new slots)" : "");
     if (snapshot->from != NULL) {
         add_summary_field(out, false, "from", "%s, by its latest report", snapshot->from);
     }
+
     add_summary_field(out, stat->clustered && !stat->bridge_alive, "bridge", "%s",
                       stat->clustered ? segment->bridge : single);
     if (stat->clustered && stat->session) {
@@ -250,11 +316,9 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
         add_summary_field(out, stat->clustered, "session", "%s",
                           stat->clustered ? "none: only the reserve may be used" : single);
     }
-    add_summary_field(out, false, "coordinator", "%s",
-                      stat->coordinator[0] != '\0' ? stat->coordinator
-                      : stat->clustered            ? "none known"
-                                                   : single);
+    add_summary_field(out, false, "coordinator", "%s", coordinator_text(stat, single));
     add_peer_summary(out, snapshot);
+
     add_summary_field(out, false, "owners",
                       segment->reaping > 0 ? "%u of %u, %u being reaped" : "%u of %u",
                       stat->owners_used, stat->owners_max, segment->reaping);
@@ -266,6 +330,7 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
 
 void view_format_wait_reason(const json_t *wait, char *out, size_t size) {
     const int64_t until_ms = field_number(wait, "until_ms");
+
     snprintf(out, size, "%s%s",
              until_ms > 0 ? text_local_time(until_ms / 1000, "until %H:%M:%S: ").text : "",
              field_text(wait, "what"));
