@@ -1,11 +1,20 @@
 /* SPDX-License-Identifier: MIT */
+/* Decide whether this host is cut off from all receivers, by the failures since the last reply. */
 #include "shm/monitor/mail/cut_off.h"
 
 #include "base/macros.h"
 #include "shm/monitor/mail/limits.h"
 #include "shm/util/cache.h"
 
-enum { SILENCE_S = 20 };
+enum {
+    SILENCE_S = 20, /* the failures must have been enough for so long */
+    LOST_DOMAINS_NEEDED = 2,
+    RELAY_FAILURES_NEEDED = 3,
+    DOMAINS_NEEDED = 5,          /* lost and unknown ones together */
+    DOMAINS_NEEDED_AT_START = 3, /* the same, if no receiver has ever replied */
+    FIRST_ATTEMPT_S =
+        290, /* younger mail is no retry: servers retry after five minutes, or later */
+};
 
 static struct domain {
     struct cached cached;
@@ -15,26 +24,40 @@ static struct domain {
 /* The failures since the last reply of any receiver. */
 static struct silence {
     int64_t replied_at; /* 0: there was none yet */
-    int64_t first_at, last_at;
-    int64_t lost;     /* domains that had replied before */
-    int64_t unknown;  /* other domains, of new mail */
-    int64_t at_relay; /* attempts */
+    int64_t first_at;   /* the failure with which there were enough of them */
+    int64_t last_at;
+    int64_t lost;     /* failed domains that had replied before */
+    int64_t unknown;  /* other failed domains, counted only for new mail */
+    int64_t at_relay; /* failed attempts at the relay */
 } silence;
 
 static bool has_enough_failures(void) {
-    const int64_t needed = silence.replied_at != 0 ? 5 : 3;
-    return silence.lost >= 2 || silence.lost + silence.unknown >= needed || silence.at_relay >= 3;
+    const int64_t needed = silence.replied_at != 0 ? DOMAINS_NEEDED : DOMAINS_NEEDED_AT_START;
+
+    if (silence.lost >= LOST_DOMAINS_NEEDED) {
+        return true;
+    }
+    if (silence.lost + silence.unknown >= needed) {
+        return true;
+    }
+    return silence.at_relay >= RELAY_FAILURES_NEEDED;
 }
 
-void cut_off_note(const char *domain_name, const struct delivery_result *result, int64_t now_s) {
-    enum { FIRST_ATTEMPT_S = 290 }; /* mail servers retry after five minutes, or later */
-    const uint64_t key = limits_hash_name(domain_name);
+static struct domain *find_or_add_domain(const char *name, int64_t now_s) {
+    const uint64_t key = limits_hash_name(name);
     struct domain *domain = CACHE_PLACE(domains, key);
+
     if (domain->cached.key != key) {
         *domain = (struct domain){.cached.key = key};
     }
     domain->cached.used_at = now_s;
+    return domain;
+}
 
+void cut_off_note(const char *domain_name, const struct delivery_result *result, int64_t now_s) {
+    struct domain *domain = find_or_add_domain(domain_name, now_s);
+
+    /* Any reply, even a refusal, shows that the network works. */
     if (result->outcome == MAIL_ACCEPTED || *result->reply != '\0') {
         silence = (struct silence){.replied_at = now_s};
         domain->state = DOMAIN_REPLIED;
@@ -50,8 +73,11 @@ void cut_off_note(const char *domain_name, const struct delivery_result *result,
         silence.first_at = now_s;
     }
     silence.last_at = now_s;
-    silence.at_relay += result->is_relay;
+    if (result->is_relay) {
+        silence.at_relay++;
+    }
 
+    /* A domain counts once, and not at all for the retries of mail that has never got through. */
     const bool is_new_mail = result->age_s < MIN(FIRST_ATTEMPT_S, now_s - silence.replied_at);
     if (domain->state == DOMAIN_REPLIED) {
         silence.lost++;
@@ -68,9 +94,10 @@ void cut_off_forget_relay(void) {
 
 int64_t cut_off_seconds(int64_t now_s) {
     const int64_t silent_s = now_s - silence.first_at;
-    if (!has_enough_failures() || silent_s < SILENCE_S ||
-        now_s - silence.last_at > FAILURE_LIFETIME_S) {
+    if (!has_enough_failures() || silent_s < SILENCE_S) {
         return 0;
     }
-    return silent_s;
+
+    const bool is_forgotten = now_s - silence.last_at > FAILURE_LIFETIME_S;
+    return is_forgotten ? 0 : silent_s;
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Turn the explanation of a connection into a compact view of its limits, and answer the questions
+ * that holders of slots ask of it. */
 #include "shm/monitor/mail/limits.h"
 
 #include <string.h>
@@ -8,6 +10,7 @@
 
 #include <slotshare/stat.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 
 /* ---- explanations ---- */
@@ -15,7 +18,8 @@
 bool omit_invalid_name(slotshare *handle, struct slotshare_connection *connection) {
     const char **const names[] = {&connection->host, &connection->domain};
     struct slotshare_step step[SLOTSHARE_STEPS];
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+
+    for (size_t i = 0; i < ARRAY_SIZE(names); i++) {
         const struct slotshare_connection to = {.host = *names[i]};
         if (slotshare_explain_steps(handle, &to, step) == SLOTSHARE_ENAME) {
             *names[i] = NULL;
@@ -28,6 +32,7 @@ bool omit_invalid_name(slotshare *handle, struct slotshare_connection *connectio
 struct slotshare_detail get_limit_details(slotshare *handle, const struct slotshare_limit *limit,
                                           const char *binding) {
     struct slotshare_detail detail = {0};
+
     (void)slotshare_explain_detail(handle, limit->counter, binding, &detail, sizeof detail);
     return detail;
 }
@@ -49,23 +54,33 @@ uint64_t limits_hash_name(const char *name) {
 
 static bool is_closed(slotshare *handle, const struct slotshare_limit *limit) {
     struct slotshare_segment_stat stat;
+
     if (limit->would_admit) {
         return false;
     }
     if (limit->limit == 0 || limit->limit == SLOTSHARE_UNLIMITED) {
         return true;
     }
-    return limit->share == 0 && slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK &&
-           stat.drained;
+
+    /* A drained host has no share, and will not get one. */
+    if (limit->share != 0) {
+        return false;
+    }
+    return slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK && stat.drained;
 }
 
 /* A long rate limit refuses for a moment whenever the bridge must store more of it on the disk. */
 static bool rate_admits_soon(slotshare *handle, const struct slotshare_limit *rate) {
     enum { SOON_MS = 100 };
     struct slotshare_segment_stat stat;
-    return rate->would_admit ||
-           (rate->retry_ms <= SOON_MS && rate->in_use < rate->share &&
-            slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK && stat.bridge_alive);
+
+    if (rate->would_admit) {
+        return true;
+    }
+    if (rate->retry_ms > SOON_MS || rate->in_use >= rate->share) {
+        return false;
+    }
+    return slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK && stat.bridge_alive;
 }
 
 static size_t name_length(const char *name) {
@@ -74,19 +89,42 @@ static size_t name_length(const char *name) {
 
 /* slotshare_message_for() needs the names, and a slot stores only short ones. */
 static bool slot_can_store_names(const struct slotshare_connection *to) {
-    return name_length(to->binding) + name_length(to->domain) + name_length(to->host) + 3 <=
-           SLOTSHARE_NAMES_MAX;
+    enum { TERMINATORS = 3 };
+    const size_t length =
+        name_length(to->binding) + name_length(to->domain) + name_length(to->host);
+
+    return length + TERMINATORS <= SLOTSHARE_NAMES_MAX;
+}
+
+/* Enter a limit into the fields that describe the view as a whole. */
+static void add_to_key_and_units(struct limits_view *view, const struct bound *bound,
+                                 bool is_limited) {
+    if (bound_is_pace(bound)) {
+        view->units |= 1U << SLOTSHARE_UNIT_MESSAGES; /* a pace must see each message */
+        return;
+    }
+    if (!is_limited) {
+        return;
+    }
+
+    if (!bound_is_by_sender(bound)) {
+        view->key += bound->id;
+    }
+    view->units |= 1U << bound->unit;
+    view->has_quota |= bound_counts_accepted(bound);
 }
 
 void limits_from_explanation(slotshare *handle, const struct slotshare_connection *to,
                              const struct slotshare_explanation *why, struct limits_view *out) {
     *out = (struct limits_view){.can_count_later = slot_can_store_names(to)};
+
     for (uint32_t i = 0; i < why->count; i++) {
         const struct slotshare_limit *limit = &why->counter[i];
         const bool is_limited = limit->limit != SLOTSHARE_UNLIMITED;
         if (!is_limited && limit->would_admit) {
             continue;
         }
+
         const struct slotshare_detail detail = get_limit_details(handle, limit, to->binding);
         const struct bound bound = {
             .id = limits_hash_name(limit->counter),
@@ -102,18 +140,14 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
             .waiting = limit->waiting,
             .window_ms = INT64_C(1000) * limit->seconds,
             .retry_ms = limit->retry_ms <= INT64_MAX ? (int64_t)limit->retry_ms : -1};
-        if (bound_is_pace(&bound)) {
-            out->units |= 1U << SLOTSHARE_UNIT_MESSAGES; /* it must see each message */
-        } else if (is_limited) {
-            out->key += bound_is_by_sender(&bound) ? 0 : bound.id;
-            out->units |= 1U << bound.unit;
-            out->has_quota |= bound_counts_accepted(&bound);
-        }
+
+        add_to_key_and_units(out, &bound, is_limited);
         if (!limit->observed || !limit->would_admit) {
             out->bound[out->count++] = bound;
         }
+
         if (is_limited && !limit->observed && bound_counts_messages(&bound)) {
-            /* Never 0, and the same in any order of the limits. */
+            /* The key is never 0, and is the same in any order of the limits. */
             out->message_key = (out->message_key + (bound.id & ~UINT64_C(1))) | 1;
             out->can_count_later &= limit->waiting == 0 && rate_admits_soon(handle, limit);
         }
@@ -122,10 +156,12 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
 
 int limits_read(slotshare *handle, struct slotshare_connection *to, unsigned recipients,
                 struct slotshare_explanation *why, struct limits_view *out) {
+    /* Leave out invalid names, one at a time. */
     int result;
     do {
         result = slotshare_explain_for(handle, to, recipients, why);
     } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, to));
+
     if (result == SLOTSHARE_OK) {
         limits_from_explanation(handle, to, why, out);
     } else {
@@ -157,8 +193,11 @@ bool limits_any_enforced_with_unit(const struct limits_view *limits, enum slotsh
 /* In a cluster, this host can get a larger share, unless the hosts have used the whole limit. */
 static bool is_exhausted_rate(const struct bound *bound, int64_t wait_ms) {
     const bool share_can_grow = bound->share < bound->limit && bound->cluster_in_use < bound->limit;
-    return bound->window_ms != 0 && !bound->admits && !share_can_grow && wait_ms >= 0 &&
-           bound->retry_ms > wait_ms;
+
+    if (bound->window_ms == 0 || bound->admits || share_can_grow) {
+        return false;
+    }
+    return wait_ms >= 0 && bound->retry_ms > wait_ms;
 }
 
 bool bound_is_futile_to_wait_for(const struct bound *bound, int64_t wait_ms) {
@@ -183,6 +222,8 @@ const struct bound *limits_find_futile(const struct limits_view *limits, int64_t
     return limits_find_exhausted_rate(limits, wait_ms);
 }
 
+/* ---- sections ---- */
+
 bool limits_have_section(const struct slotshare_explanation *why, const char *section) {
     for (uint32_t i = 0; i < why->count; i++) {
         if (strcmp(why->counter[i].section, section) == 0) {
@@ -194,6 +235,8 @@ bool limits_have_section(const struct slotshare_explanation *why, const char *se
 
 bool limit_names_receiver(const struct slotshare_limit *limit,
                           const struct slotshare_explanation *common) {
-    return limit->scope != SLOTSHARE_SCOPE_NONE && *limit->section != '\0' &&
-           !counter_is_of_sender(limit->counter) && !limits_have_section(common, limit->section);
+    if (limit->scope == SLOTSHARE_SCOPE_NONE || *limit->section == '\0') {
+        return false;
+    }
+    return !counter_is_of_sender(limit->counter) && !limits_have_section(common, limit->section);
 }

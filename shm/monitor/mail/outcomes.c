@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Add up the outcomes of delivery attempts, and recognise replies that concern only one
+ * mailbox. */
 #include "shm/monitor/mail/outcomes.h"
 
 #include <fnmatch.h>
@@ -15,6 +17,7 @@ int64_t mail_outcomes_attempts(const int64_t counts[MAIL_OUTCOMES]) {
 }
 
 bool mail_reply_refuses_mailbox(const char *reply) {
+    /* "????" is the reply code and its separator, which precede the enhanced status code. */
     static const char *const patterns[] = {"????[45].2.[1-4] *",
                                            "????[45].1.[1236] *",
                                            "????5.1.10 *",
@@ -28,6 +31,8 @@ bool mail_reply_refuses_mailbox(const char *reply) {
                                            "*no such user*",
                                            "*recipient address rejected: need fully-qualified*",
                                            "*recipient address must contain a domain*"};
+
+    /* The same codes and words can be about the sender, and that concerns all mail. */
     if (strcasestr(reply, "sender address") != NULL) {
         return false;
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Follow the run of failures at each receiver, and report those that accept no mail. The header
+ * has the rule. */
 #include "shm/monitor/mail/receiver_health.h"
 
 #include <stdio.h>
@@ -11,18 +13,20 @@
 
 enum {
     FAILURES = 4, /* after so many failed sessions, Postfix defers further mail untried */
-    FAILURES_OF_DOMAIN = 100,
-    PATIENCE_S = 120,
-    GREYLISTING_S = 900,
+    FAILURES_OF_DOMAIN = 100, /* the same, for a single domain that no limit names */
+    PATIENCE_S = 120,         /* a receiver is not failing for so long after it has accepted mail */
+    GREYLISTING_S = 900,      /* replies 4xx count only once they have lasted so long */
 };
 
 /* The failures since a receiver has last accepted mail. All 0: there is none. */
 struct run {
     int64_t began_at, last_at;
     uint32_t failed[FAILURES_OF_DOMAIN]; /* hashes of the first messages */
-    size_t count, needed;
-    size_t firm; /* attempts that had no 4xx reply */
-    struct mail_failing shown;
+    size_t count;                        /* different messages that have failed, up to `needed` */
+    size_t needed;                       /* so many make the receiver failing */
+    size_t firm;                         /* attempts that had no 4xx reply */
+    struct mail_failing shown;           /* its entry in the report */
+
     /* The names of the last attempt. */
     char binding[SLOTSHARE_BINDING_MAX + 1];
     char domain[SLOTSHARE_DOMAIN_MAX + 1], host[SLOTSHARE_DOMAIN_MAX + 1];
@@ -34,8 +38,13 @@ struct receiver {
     struct run run;
 };
 
+static struct receiver relay;
+static struct receiver filter;
+static struct receiver other_domains; /* all that no limit names, as one receiver */
+
 /* Domains have their own table, so that a campaign's many small ones displace no limit. */
-static struct receiver relay, filter, named_limits[256], other_domains, domains[512];
+static struct receiver named_limits[256];
+static struct receiver domains[512];
 
 static const char *text_or(const char *text, const char *other) {
     return text != NULL && *text != '\0' ? text : other;
@@ -43,8 +52,10 @@ static const char *text_or(const char *text, const char *other) {
 
 /* ---- the rule ---- */
 
+/* Count a message that has failed, unless it is a retry. One without a name always counts. */
 static void count_once(struct run *run, const char *message) {
     const uint32_t hash = (uint32_t)limits_hash_name(message);
+
     for (size_t i = 0; i < run->count && *message != '\0'; i++) {
         if (run->failed[i] == hash) {
             return;
@@ -56,8 +67,25 @@ static void count_once(struct run *run, const char *message) {
     }
 }
 
-static void note_at(struct receiver *receiver, const char *name, size_t needed,
-                    const struct delivery_result *result, int64_t now_s) {
+/* Keep what the report says about the last failure, and the names for is_paused(). */
+static void remember_failure(struct receiver *receiver, const char *name,
+                             const struct delivery_result *result) {
+    struct run *run = &receiver->run;
+
+    run->shown.is_relay = receiver == &relay;
+    run->shown.is_unreachable = result->outcome == MAIL_UNREACHABLE;
+    (void)snprintf(run->shown.name, sizeof run->shown.name, "%s", name);
+    (void)snprintf(run->shown.reply, sizeof run->shown.reply, "%.*s",
+                   (int)strcspn(result->reply, "\r\n"), result->reply);
+
+    (void)snprintf(run->binding, sizeof run->binding, "%s", text_or(result->to.binding, ""));
+    (void)snprintf(run->domain, sizeof run->domain, "%s", text_or(result->to.domain, ""));
+    (void)snprintf(run->host, sizeof run->host, "%s", text_or(result->to.host, ""));
+}
+
+/* End or extend the run of one receiver. @param needed  as in struct run */
+static void note_attempt(struct receiver *receiver, const char *name, size_t needed,
+                         const struct delivery_result *result, int64_t now_s) {
     struct run *run = &receiver->run;
     if (result->outcome == MAIL_ACCEPTED) {
         receiver->patient_until = now_s + PATIENCE_S;
@@ -69,17 +97,11 @@ static void note_at(struct receiver *receiver, const char *name, size_t needed,
         *run = (struct run){.began_at = now_s, .needed = needed};
     }
     run->last_at = now_s;
-    run->firm += *result->reply != '4';
+    if (*result->reply != '4') {
+        run->firm++;
+    }
     count_once(run, result->message);
-
-    run->shown.is_relay = receiver == &relay;
-    run->shown.is_unreachable = result->outcome == MAIL_UNREACHABLE;
-    (void)snprintf(run->shown.name, sizeof run->shown.name, "%s", name);
-    (void)snprintf(run->shown.reply, sizeof run->shown.reply, "%.*s",
-                   (int)strcspn(result->reply, "\r\n"), result->reply);
-    (void)snprintf(run->binding, sizeof run->binding, "%s", text_or(result->to.binding, ""));
-    (void)snprintf(run->domain, sizeof run->domain, "%s", text_or(result->to.domain, ""));
-    (void)snprintf(run->host, sizeof run->host, "%s", text_or(result->to.host, ""));
+    remember_failure(receiver, name, result);
 }
 
 static bool is_failing(const struct receiver *receiver, int64_t now_s) {
@@ -98,6 +120,7 @@ static struct receiver *find_or_add(struct receiver *table, size_t count, const 
                                     int64_t now_s) {
     const uint64_t key = limits_hash_name(name);
     struct receiver *receiver = cache_place(table, count, sizeof *table, key);
+
     if (receiver->cached.key != key) {
         *receiver = (struct receiver){.cached.key = key};
     }
@@ -105,28 +128,31 @@ static struct receiver *find_or_add(struct receiver *table, size_t count, const 
     return receiver;
 }
 
-/* @return a limit names the receiver */
+/* Note the attempt at each limit that names its receiver. @return false: there is none */
 static bool note_at_named_limits(slotshare *handle, const struct delivery_result *result,
                                  int64_t now_s) {
     const struct slotshare_connection anywhere = {result->to.binding, "any.invalid", "any.invalid"};
-    struct slotshare_explanation own, common;
-    if (handle == NULL || slotshare_explain(handle, &result->to, &own) != SLOTSHARE_OK ||
+    struct slotshare_explanation limits;
+    struct slotshare_explanation common;
+
+    if (handle == NULL || slotshare_explain(handle, &result->to, &limits) != SLOTSHARE_OK ||
         slotshare_explain(handle, &anywhere, &common) != SLOTSHARE_OK) {
         return false;
     }
 
+    /* A section can have several limits. Take them off the end, and use only the first of each. */
     bool is_named = false;
-    while (own.count > 0) {
-        const struct slotshare_limit *limit = &own.counter[--own.count];
-        const bool comes_again = limits_have_section(&own, limit->section);
+    while (limits.count > 0) {
+        const struct slotshare_limit *limit = &limits.counter[--limits.count];
+        const bool comes_again = limits_have_section(&limits, limit->section);
         if (comes_again || !limit_names_receiver(limit, &common)) {
             continue;
         }
 
         char name[SLOTSHARE_COUNTER_MAX + 1];
         mail_row_name(limit->counter, name);
-        note_at(find_or_add(named_limits, ARRAY_SIZE(named_limits), name, now_s), name, FAILURES,
-                result, now_s);
+        note_attempt(find_or_add(named_limits, ARRAY_SIZE(named_limits), name, now_s), name,
+                     FAILURES, result, now_s);
         is_named = true;
     }
     return is_named;
@@ -137,6 +163,12 @@ static bool is_this_host(const char *host) {
            strcmp(host, "localhost") == 0;
 }
 
+/* Mail for this host goes to a parked domain, or to a program that replies whatever becomes of the
+ * mail. Neither says anything about receivers. */
+static bool stays_on_this_host(const char *host, const struct delivery_result *attempt) {
+    return is_this_host(host) && !attempt->is_relay && !attempt->is_of_worker;
+}
+
 void receiver_health_note(slotshare *handle, const struct delivery_result *result, int64_t now_s) {
     const char *host = text_or(result->to.host, text_or(result->to.domain, ""));
     const char *name = text_or(result->to.domain, host);
@@ -144,16 +176,16 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
     attempt.reply = text_or(result->reply, "");
     attempt.message = text_or(result->message, "");
     const bool is_accepted = attempt.outcome == MAIL_ACCEPTED;
+
     if (attempt.is_filter) {
-        note_at(&filter, MAIL_CONTENT_FILTER, FAILURES, &attempt, now_s);
+        note_attempt(&filter, MAIL_CONTENT_FILTER, FAILURES, &attempt, now_s);
         return;
     }
     if (is_accepted && handle != NULL) {
         (void)slotshare_report_for(handle, NULL, &attempt.to, SLOTSHARE_REPORT_ACCEPTED, "");
     }
 
-    /* That is a parked domain, or a program that replies whatever becomes of the mail. */
-    if (*name == '\0' || (is_this_host(host) && !attempt.is_relay && !attempt.is_of_worker)) {
+    if (*name == '\0' || stays_on_this_host(host, &attempt)) {
         return;
     }
 
@@ -163,18 +195,18 @@ void receiver_health_note(slotshare *handle, const struct delivery_result *resul
     }
 
     if (attempt.is_relay) {
-        note_at(&relay, host, FAILURES, &attempt, now_s);
+        note_attempt(&relay, host, FAILURES, &attempt, now_s);
         return;
     }
 
     const bool is_named = note_at_named_limits(handle, &attempt, now_s);
     if (is_accepted || (!is_named && *attempt.reply != '\0')) {
-        note_at(find_or_add(domains, ARRAY_SIZE(domains), name, now_s), name, FAILURES_OF_DOMAIN,
-                &attempt, now_s);
+        note_attempt(find_or_add(domains, ARRAY_SIZE(domains), name, now_s), name,
+                     FAILURES_OF_DOMAIN, &attempt, now_s);
     }
     if (!is_named && (is_accepted || *attempt.reply == '5')) {
-        attempt.message = name;
-        note_at(&other_domains, "", FAILURES, &attempt, now_s);
+        attempt.message = name; /* so that each domain counts once */
+        note_attempt(&other_domains, "", FAILURES, &attempt, now_s);
     }
 }
 
@@ -189,12 +221,14 @@ void receiver_health_forget_filter(void) {
 
 /* ---- the report ---- */
 
-/* A pace closes by itself, and a stopped sender leaves the receiver open. */
+/* Return whether the receiver's limit is closed. A pace does not count, because it closes by
+ * itself. Nor does a stopped sender, which leaves the receiver open. */
 static bool is_paused(slotshare *handle, const struct run *run) {
     struct slotshare_connection to = {text_or(run->binding, NULL), text_or(run->domain, NULL),
                                       text_or(run->host, NULL)};
     struct slotshare_explanation why;
     struct limits_view limits;
+
     if (handle == NULL || limits_read(handle, &to, 1, &why, &limits) != SLOTSHARE_OK) {
         return false;
     }
@@ -215,10 +249,11 @@ static void add_failing(slotshare *handle, struct mail_report *report, struct re
             continue;
         }
 
-        const bool is_told = run->shown.is_unreachable && report->unreachable_s > 0;
+        /* If the whole host is cut off, the report says that instead. */
+        const bool is_covered = run->shown.is_unreachable && report->unreachable_s > 0;
         if (is_paused(handle, run)) {
             *run = (struct run){0};
-        } else if (!is_told && report->failings < MAIL_REPORT_FAILING) {
+        } else if (!is_covered && report->failings < MAIL_REPORT_FAILING) {
             run->shown.for_s = now_s - run->began_at;
             report->failing[report->failings++] = run->shown;
         }
@@ -228,6 +263,7 @@ static void add_failing(slotshare *handle, struct mail_report *report, struct re
 void receiver_health_report(slotshare *handle, struct mail_report *report, int64_t now_s) {
     report->unreachable_s = cut_off_seconds(now_s);
     report->is_judged = true;
+
     add_failing(handle, report, &relay, 1, now_s);
     add_failing(handle, report, &filter, 1, now_s);
     add_failing(handle, report, &other_domains, 1, now_s);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Copy a holder's report, and convert it to and from JSON. Tables of fields drive both directions,
+ * so that each key is named once. */
 #include "shm/monitor/mail/report.h"
 
 #include <stddef.h>
@@ -32,12 +34,16 @@ int64_t mail_figures_weight(const struct mail_figures *mail) {
     const int64_t waiting = mail->queued + mail->retrying;
     const int64_t sent =
         mail->sent * MAIL_RECENT_MINUTES + mail_outcomes_attempts(mail->outcomes.recent);
-    return (int64_t)(mail->stuck_s > 0) << 62 | MIN(waiting, INT32_MAX) << 31 |
-           MIN(sent, INT32_MAX);
+    const int64_t is_stuck = mail->stuck_s > 0;
+
+    /* Pack the three criteria into one number, the most important one into the highest bit. */
+    return is_stuck << 62 | MIN(waiting, INT32_MAX) << 31 | MIN(sent, INT32_MAX);
 }
 
 void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
     (void)snprintf(out, SLOTSHARE_COUNTER_MAX + 1, "%s", counter);
+
+    /* Remove a last part such as ",messages". Parts that name something have a colon. */
     char *last = strrchr(out, ',');
     if (last != NULL && strchr(last, ':') == NULL) {
         *last = '\0';
@@ -55,11 +61,13 @@ struct mail_rate *mail_row_add_rate(struct mail_row *row) {
 }
 
 void mail_report_add_warning(struct mail_report *report, const char *about, const char *text) {
-    if (report->warnings < MAIL_REPORT_WARNINGS) {
-        struct mail_warning *warning = &report->warning[report->warnings++];
-        (void)snprintf(warning->about, sizeof warning->about, "%s", about);
-        (void)snprintf(warning->text, sizeof warning->text, "%s", text);
+    if (report->warnings >= MAIL_REPORT_WARNINGS) {
+        return;
     }
+
+    struct mail_warning *warning = &report->warning[report->warnings++];
+    (void)snprintf(warning->about, sizeof warning->about, "%s", about);
+    (void)snprintf(warning->text, sizeof warning->text, "%s", text);
 }
 
 const struct mail_row *mail_report_find_row(const struct mail_report *report, const char *name) {
@@ -77,7 +85,10 @@ struct mail_report *mail_report_copy(const struct mail_report *report) {
         struct mail_row *row = &copy->row[i];
         row->rate = NULL;
         row->rates = 0;
-        for (size_t k = 0; k < report->row[i].rates && mail_row_add_rate(row) != NULL; k++) {
+        for (size_t k = 0; k < report->row[i].rates; k++) {
+            if (mail_row_add_rate(row) == NULL) {
+                break;
+            }
             row->rate[k] = report->row[i].rate[k];
         }
     }
@@ -210,9 +221,12 @@ static json_t *encode_member(const struct field *field, const void *member) {
         }
         return array;
     }
-    return *number != 0 || field->type == COUNT ? json_integer(*number) : NULL;
+
+    const bool is_left_out = *number == 0 && field->type != COUNT;
+    return is_left_out ? NULL : json_integer(*number);
 }
 
+/* A value of NULL sets nothing. */
 static void set(json_t *object, const char *key, json_t *value) {
     (void)json_object_set_new_nocheck(object, key, value);
 }
@@ -272,15 +286,17 @@ json_t *mail_report_encode(const struct mail_report *report) {
 
 /* ---- decoding ---- */
 
-static int64_t number_up_to(const json_t *value, int64_t most) {
+/* Return 0 for a value that is missing, or out of range. */
+static int64_t number_up_to(const json_t *value, int64_t max) {
     const int64_t number = json_integer_value(value);
-    return number > 0 && number <= most ? number : 0;
+    return number > 0 && number <= max ? number : 0;
 }
 
 static void decode(const struct field *fields, const json_t *object, void *structure) {
     for (const struct field *field = fields; field->key != NULL; field++) {
         const json_t *value = json_object_get(object, field->key);
         void *member = (char *)structure + field->offset;
+
         switch (field->type) {
         case TEXT:
             (void)snprintf(member, field->size, "%s", field_text(object, field->key));
@@ -305,9 +321,9 @@ static void decode(const struct field *fields, const json_t *object, void *struc
 }
 
 /* @return the number of elements */
-static size_t decode_array(const struct field *fields, const json_t *array, void *first,
-                           size_t most, size_t size) {
-    const size_t count = MIN(json_array_size(array), most);
+static size_t decode_array(const struct field *fields, const json_t *array, void *first, size_t max,
+                           size_t size) {
+    const size_t count = MIN(json_array_size(array), max);
     for (size_t i = 0; i < count; i++) {
         decode(fields, json_array_get(array, i), (char *)first + i * size);
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Publish this process's report in a file beside the segment, and read those of all holders of the
+ * host. */
 #include "shm/monitor/mail/reports.h"
 
 #include <dirent.h>
@@ -19,7 +21,7 @@
 
 enum {
     BYTES_MAX = 128 * 1024,
-    TRIES = 3,
+    READ_TRIES = 3,
     ALIVE_S = 20, /* the step of a report's time, and so the longest pause between two texts */
     STALE_S = 60, /* a holder whose time is so old hangs */
 };
@@ -29,11 +31,11 @@ enum {
 /* Use the first name that is free, because holders can share a segment. @return -1: none is */
 static int open_report(slotshare *handle, enum report_lock lock) {
     struct slotshare_segment_stat stat;
-    int fd = -1;
     if (slotshare_stat_segment(handle, &stat) != SLOTSHARE_OK) {
         return -1;
     }
 
+    int fd = -1;
     for (int i = 0; i < MAIL_REPORTS_MAX && fd < 0; i++) {
         char ending[64];
         char path[PATH_MAX];
@@ -47,6 +49,7 @@ static int open_report(slotshare *handle, enum report_lock lock) {
 void mail_report_publish(slotshare *handle, struct mail_report *report) {
     static int file = -1;
     char *text = NULL;
+
     if (report != NULL) {
         report->time = time(NULL) / ALIVE_S * ALIVE_S;
         json_t *object = mail_report_encode(report);
@@ -55,14 +58,18 @@ void mail_report_publish(slotshare *handle, struct mail_report *report) {
     }
 
     if (file < 0 && text != NULL && handle != NULL) {
-        /* Only the bridge has no queue, and only it reads its own report. */
-        file = open_report(handle,
-                           report->is_sent_only ? REPORT_LOCK_OF_FILE : REPORT_LOCK_OF_PROCESS);
+        /* Only the bridge reports no queue. It also reads its own report, which a lock of the
+         * process would not survive. */
+        const enum report_lock lock =
+            report->is_sent_only ? REPORT_LOCK_OF_FILE : REPORT_LOCK_OF_PROCESS;
+        file = open_report(handle, lock);
     }
+
     if (file >= 0 && (text == NULL || !report_write(file, text, strlen(text)))) {
         (void)close(file); /* an old text would say that the holder hangs */
         file = -1;
     }
+
     free(text);
     mail_report_free(report);
 }
@@ -87,7 +94,19 @@ static bool parse_if_changed(const char *text, struct mail_report **report) {
     return *report != NULL;
 }
 
-/* The holder writes in place, so a reading can meet half a text. */
+/* The holder writes in place, so a reading can meet half a text, and is then repeated. */
+static bool read_report(int fd, char text[BYTES_MAX], struct mail_report **report) {
+    for (int i = 0; i < READ_TRIES; i++) {
+        const ssize_t size = pread(fd, text, BYTES_MAX - 1, 0);
+        text[size > 0 ? size : 0] = '\0';
+        if (parse_if_changed(text, report)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A file without a lock is that of a holder that has ended. */
 static bool read_if_locked(DIR *directory, const char *name, struct mail_report **report) {
     const int fd = openat(dirfd(directory), name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0) {
@@ -97,12 +116,8 @@ static bool read_if_locked(DIR *directory, const char *name, struct mail_report 
     struct flock lock = {.l_type = F_RDLCK};
     const bool is_locked = fcntl(fd, F_GETLK, &lock) == 0 && lock.l_type != F_UNLCK;
     char *text = malloc(BYTES_MAX);
-    bool is_read = false;
-    for (int i = 0; i < TRIES && is_locked && text != NULL && !is_read; i++) {
-        const ssize_t size = pread(fd, text, BYTES_MAX - 1, 0);
-        text[size > 0 ? size : 0] = '\0';
-        is_read = parse_if_changed(text, report);
-    }
+    const bool is_read = is_locked && text != NULL && read_report(fd, text, report);
+
     free(text);
     (void)close(fd);
     return is_read;
@@ -111,22 +126,29 @@ static bool read_if_locked(DIR *directory, const char *name, struct mail_report 
 /* @return the number of reports */
 static size_t read_files(const char *segment, struct mail_report *report[MAIL_REPORTS_MAX]) {
     char path[PATH_MAX];
+
     path_beside_segment(segment, ENDING, path);
+
+    /* Split the path into the directory and the beginning of the files' names. */
     char *prefix = strrchr(path, '/');
     if (prefix == NULL) {
         return 0;
     }
     *prefix++ = '\0';
+
     DIR *directory = opendir(path);
     if (directory == NULL) {
         return 0;
     }
 
     size_t count = 0;
-    for (const struct dirent *entry;
-         count < MAIL_REPORTS_MAX && (entry = readdir(directory)) != NULL;) {
-        if (strncmp(entry->d_name, prefix, strlen(prefix)) == 0) {
-            count += read_if_locked(directory, entry->d_name, &report[count]);
+    const struct dirent *entry;
+    while (count < MAIL_REPORTS_MAX && (entry = readdir(directory)) != NULL) {
+        if (strncmp(entry->d_name, prefix, strlen(prefix)) != 0) {
+            continue;
+        }
+        if (read_if_locked(directory, entry->d_name, &report[count])) {
+            count++;
         }
     }
     (void)closedir(directory);
@@ -134,7 +156,8 @@ static size_t read_files(const char *segment, struct mail_report *report[MAIL_RE
 }
 
 bool mail_reports_refresh(struct mail_reports *reports, const char *segment) {
-    const uint32_t before = reports->digest;
+    const uint32_t old_digest = reports->digest;
+
     reports->count = read_files(segment, reports->report);
 
     reports->digest = 0;
@@ -143,17 +166,20 @@ bool mail_reports_refresh(struct mail_reports *reports, const char *segment) {
         report->is_silent = report->time < time(NULL) - STALE_S;
         reports->digest += (uint32_t)report->text_hash + report->is_silent;
     }
-    return reports->digest != before;
+    return reports->digest != old_digest;
 }
 
 bool mail_reports_show_no_backlog(const struct mail_reports *reports, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(counter, name); /* a full sender with mail has a row of its own */
+
     for (size_t i = 0; i < reports->count; i++) {
         const struct mail_report *report = reports->report[i];
         const struct mail_row *row = mail_report_find_row(report, name);
-        if (!report->is_listed || report->is_silent || report->left_out ||
-            (row != NULL && row->mail.queued > 0)) {
+        if (!report->is_listed || report->is_silent || report->left_out) {
+            return false;
+        }
+        if (row != NULL && row->mail.queued > 0) {
             return false;
         }
     }

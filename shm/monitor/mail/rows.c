@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Add up a holder's classes of mail in rows, one for each limit, and judge whether their mail is
+ * stuck. */
 #include "shm/monitor/mail/rows.h"
 
 #include <search.h>
@@ -12,22 +14,26 @@
 
 enum {
     MINUTE_MS = 60000,
-    STUCK_S = 45, /* with the pause until mail is seen again, this is about a minute */
-    IN_VAIN_S = 300,
-    MINOR_MAX = 5 /* rows, for the estimate of mail that shares their rate limits */
+    STUCK_S = 45,    /* with the pause until mail is seen again, this is about a minute */
+    IN_VAIN_S = 300, /* slotshare is at fault if it holds a class so long without a reason */
+    MINOR_MAX =
+        5 /* minor rows in a report, for the estimate of mail that shares their rate limits */
 };
 
 struct mail_rows {
     void *by_name; /* a tree of tsearch(), which owns the rows */
     struct mail_row **row;
-    size_t count, room;
+    size_t count, capacity;
 };
 
+/* ---- whether mail is held, or stuck ---- */
+
 bool limits_would_hold_mail(const struct limits_view *limits) {
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
         const bool is_unasked =
-            at->share == 0 && at->waiting == 0 && at->cluster_in_use < at->limit;
-        if (at->is_closed || (!at->admits && !is_unasked)) {
+            bound->share == 0 && bound->waiting == 0 && bound->cluster_in_use < bound->limit;
+        if (bound->is_closed || (!bound->admits && !is_unasked)) {
             return true;
         }
     }
@@ -36,7 +42,10 @@ bool limits_would_hold_mail(const struct limits_view *limits) {
 
 int64_t mail_stuck_s(int64_t due_since, int64_t delivery_at, int64_t seen_at, int64_t now_ms) {
     const int64_t since = MAX(due_since, delivery_at);
-    return (seen_at - since) / 1000 >= STUCK_S ? (now_ms - since) / 1000 : 0;
+    if ((seen_at - since) / 1000 < STUCK_S) {
+        return 0;
+    }
+    return (now_ms - since) / 1000;
 }
 
 /* A quota with room also refuses, until the bridge has stored more of it. */
@@ -53,16 +62,20 @@ static int slots_in_use_of_limit(const struct bound *bound) {
     return is_local ? bound->in_use : bound->cluster_in_use;
 }
 
-/* The cluster's sum lags, and the last slots are often on their way between hosts. */
+/* Nine tenths count as all, because the cluster's sum lags, and the last slots are often on their
+ * way between hosts. */
 static bool is_nearly_used(const struct bound *bound) {
     return INT64_C(10) * slots_in_use_of_limit(bound) >= INT64_C(9) * bound->limit;
 }
 
 static bool is_used_up(const struct bound *bound, unsigned recipients) {
-    const int64_t room = (int64_t)bound->limit - slots_in_use_of_limit(bound) - bound->reserved;
-    return bound->limit >= 0 &&
-           (is_nearly_used(bound) || room < bound_cost_of_message(bound, recipients) ||
-            bound_is_claimed(bound, recipients));
+    const int64_t left = (int64_t)bound->limit - slots_in_use_of_limit(bound) - bound->reserved;
+    if (bound->limit < 0) {
+        return false;
+    }
+
+    return is_nearly_used(bound) || left < bound_cost_of_message(bound, recipients) ||
+           bound_is_claimed(bound, recipients);
 }
 
 int64_t mail_held_in_vain_s(const struct mail_class_view *class, int64_t *room_since,
@@ -76,10 +89,22 @@ int64_t mail_held_in_vain_s(const struct mail_class_view *class, int64_t *room_s
         return 0;
     }
 
-    *room_since = *room_since != 0 ? MAX(*room_since, tried_at) : now_ms;
-    return (held_at - *room_since) / 1000 >= IN_VAIN_S ? (now_ms - *room_since) / 1000 : 0;
+    /* The time counts from when all limits had room, and begins again with each attempt. */
+    if (*room_since == 0) {
+        *room_since = now_ms;
+    } else {
+        *room_since = MAX(*room_since, tried_at);
+    }
+
+    if ((held_at - *room_since) / 1000 < IN_VAIN_S) {
+        return 0;
+    }
+    return (now_ms - *room_since) / 1000;
 }
 
+/* ---- the limits of a row ---- */
+
+/* A limit of the whole cluster replaces one for each node, but not the other way round. */
 static void set_connection_usage_in_row(struct mail_row *row, const struct bound *bound) {
     if (!is_per_node(bound) || !row->connections.are_limited) {
         row->connections = (struct mail_connections){.are_limited = true,
@@ -93,12 +118,15 @@ static const char *counter_of(const struct mail_class_view *class, const struct 
     return class->why.counter[bound->index].counter;
 }
 
-/* Of several classes, one that the limit holds decides. @return false: the row has no room */
+/* @return false: the row has no room for another rate */
 static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_view *class,
                                   const struct bound *bound) {
     const char *counter = counter_of(class, bound);
-    struct mail_rate *rate =
-        row->rates > 0 ? array_find(row->rate, row->rates, sizeof *rate, counter) : NULL;
+    struct mail_rate *rate = NULL;
+
+    if (row->rates > 0) {
+        rate = array_find(row->rate, row->rates, sizeof *rate, counter);
+    }
     if (rate == NULL) {
         rate = mail_row_add_rate(row);
     }
@@ -113,6 +141,8 @@ static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_
     rate->used = slots_in_use_of_limit(bound);
     rate->limit = bound->limit;
     rate->window_s = bound->window_ms / 1000;
+
+    /* Of several classes, the one that this limit holds for the longest time decides. */
     if (!bound->admits && bound->retry_ms >= 1000 * rate->retry_s) {
         rate->retry_s = bound->retry_ms / 1000 + 1;
         rate->needs = bound_cost_of_message(bound, class->recipients);
@@ -122,33 +152,41 @@ static bool add_rate_limit_to_row(struct mail_row *row, const struct mail_class_
 }
 
 /* Add what one limit of a class means for a row of that class.
- * @return it closes that row. A stopped sender does not close the row of a receiver */
+ * @return the limit closes that row. A stopped sender does not close the row of a receiver */
 static bool add_limit_state_to_row(struct mail_row *row, const struct mail_class_view *class,
                                    const struct bound *bound) {
     const struct slotshare_limit *limit = &class->why.counter[bound->index];
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(limit->counter, name);
-    const bool is_own = strcmp(row->name, name) == 0;
-    if (bound->is_closed && (is_own || !bound_is_by_sender(bound))) {
+
+    const bool is_limit_of_row = strcmp(row->name, name) == 0;
+    if (bound->is_closed && (is_limit_of_row || !bound_is_by_sender(bound))) {
         const int64_t until = get_limit_details(class->handle, limit, class->binding).until;
         row->opens_at = MAX(row->opens_at, until);
         return true;
     }
-    bool is_open_ended = bound->is_closed || (bound->unit == SLOTSHARE_UNIT_CONNECTIONS &&
-                                              bound->window_ms > MINUTE_MS);
+
+    const bool is_long_connection_rate =
+        bound->unit == SLOTSHARE_UNIT_CONNECTIONS && bound->window_ms > MINUTE_MS;
+    bool is_open_ended = bound->is_closed || is_long_connection_rate;
+
     /* Only a full sender has a row, which says how much of the mail is its own. */
     const bool is_of_sender = counter_is_of_sender(limit->counter);
     if (!is_open_ended && bound_counts_messages(bound) && (!is_of_sender || is_full(bound))) {
-        is_open_ended = !add_rate_limit_to_row(row, class, bound) && is_of_sender;
+        const bool is_added = add_rate_limit_to_row(row, class, bound);
+        is_open_ended = !is_added && is_of_sender;
     }
     row->is_open_ended |= is_open_ended;
     return false;
 }
 
+/* ---- the row of a class ---- */
+
 /* @return NULL: no memory */
 static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(counter, name);
+
     if (*rows == NULL) {
         *rows = calloc(1, sizeof **rows);
     }
@@ -156,6 +194,7 @@ static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *cou
     if (all == NULL) {
         return NULL;
     }
+
     struct mail_row **place = tfind(name, &all->by_name, array_compare_names);
     if (place != NULL) {
         return *place;
@@ -167,25 +206,28 @@ static struct mail_row *find_or_add_row(struct mail_rows **rows, const char *cou
     }
     memcpy(row->name, name, strlen(name) + 1);
     row->rank = MAIL_RANK_NONE;
+
     if (tsearch(row, &all->by_name, array_compare_names) == NULL) {
         free(row);
         return NULL;
     }
 
-    place = array_add(&all->row, &all->count, &all->room, sizeof(struct mail_row *));
+    place = array_add(&all->row, &all->count, &all->capacity, sizeof(struct mail_row *));
     if (place != NULL) {
         *place = row;
     }
     return row;
 }
 
-/* The lowest is the tightest. A limit that is nearly used counts as full, and a host's share of
- * connections does not matter, so that rows stay from one report to the next. */
+/* Rank a limit by its state, and then by its number: the lowest is the tightest. A limit that is
+ * nearly used counts as full, and a host's share of connections does not matter, so that mail stays
+ * in the same row from one report to the next. */
 static int64_t looseness(const struct bound *bound) {
     enum { CLOSED, REFUSES, USED_UP, ALL_IN_USE, CONNECTIONS, OTHER, PACE };
     const int64_t limit = bound->limit;
     const bool is_used = is_nearly_used(bound);
     int64_t kind = is_used ? USED_UP : OTHER;
+
     if (bound->is_closed) {
         kind = CLOSED;
     } else if (bound_is_pace(bound)) {
@@ -202,8 +244,10 @@ static const struct bound *find_tightest(const struct limits_view *limits, bool 
     const struct bound *tightest = NULL;
     for (unsigned i = 0; i < limits->count; i++) {
         const struct bound *bound = &limits->bound[i];
-        if (bound->limit >= 0 && bound_is_by_sender(bound) == by_sender &&
-            (tightest == NULL || looseness(bound) < looseness(tightest))) {
+        if (bound->limit < 0 || bound_is_by_sender(bound) != by_sender) {
+            continue;
+        }
+        if (tightest == NULL || looseness(bound) < looseness(tightest)) {
             tightest = bound;
         }
     }
@@ -239,7 +283,8 @@ static struct mail_row *row_of(struct mail_rows **rows, const struct mail_class_
 
 /* Only the row of a single sender has the mail that receivers have deferred. */
 static void add_without_retries(struct mail_row *row, struct mail_figures mail) {
-    mail.retrying = mail.retrying_recipients = 0;
+    mail.retrying_recipients = 0;
+    mail.retrying = 0;
     mail_figures_add(&row->mail, &mail);
 }
 
@@ -249,38 +294,51 @@ static void promote_row(struct mail_row *row, bool holds_mail) {
     }
 }
 
+/* Add a class to the row of the limit that holds its mail. */
 static void add_held_mail(struct mail_row *row, const struct mail_class_view *class) {
     const struct mail_figures *mail = &class->mail;
     bool is_closed = false;
+
     for (unsigned i = 0; i < class->limits.count && mail->queued > 0; i++) {
         const struct bound *bound = &class->limits.bound[i];
-        is_closed |=
-            bound->limit >= 0 ? add_limit_state_to_row(row, class, bound) : bound->is_closed;
+        if (bound->limit >= 0) {
+            is_closed |= add_limit_state_to_row(row, class, bound);
+        } else {
+            is_closed |= bound->is_closed;
+        }
     }
 
     add_without_retries(row, *mail);
-    row->mail.closed += is_closed ? MAX(0, mail->queued - mail->repeated) : 0;
+    if (is_closed) {
+        row->mail.closed += MAX(0, mail->queued - mail->repeated);
+    }
     promote_row(row, mail->queued > 0);
 }
 
-/* Mail that its sender's limit holds is in nobody's way. Other mail still needs this limit. */
+/* Add a class to the row of another of its limits. Mail that its sender's limit holds is in
+ * nobody's way, but other mail still needs this limit. */
 static void add_mail_held_elsewhere(struct mail_row *row, const struct mail_class_view *class,
                                     bool is_of_receiver) {
     const struct bound *holding = find_holding(&class->limits);
     struct mail_figures mail = class->mail;
+
     if (bound_is_by_sender(holding)) {
         mail.queued = counter_is_of_sender(counter_of(class, holding)) ? mail.guessed : 0;
         mail.recipients = mail.queued;
     }
     mail.repeated = is_of_receiver ? 0 : mail.queued;
     mail.oldest_s = 0;
-    mail.stuck_s = mail.queued > 0 ? mail.stuck_s : 0;
+    if (mail.queued <= 0) {
+        mail.stuck_s = 0;
+    }
 
     add_without_retries(row, mail);
-    if (is_of_receiver) {
-        promote_row(row, mail.queued > 0);
+    if (!is_of_receiver) {
+        return;
     }
-    if (is_of_receiver && class->mail.queued > mail.queued) {
+
+    promote_row(row, mail.queued > 0);
+    if (class->mail.queued > mail.queued) {
         row->mail.held_by_senders += class->mail.queued - mail.queued;
     }
 }
@@ -289,33 +347,35 @@ void mail_rows_add_mail_class(struct mail_rows **rows, const struct mail_class_v
     const struct limits_view *limits = &class->limits;
     const struct mail_row *holding = row_of(rows, class, find_holding(limits));
     const struct mail_row *of_receiver = row_of(rows, class, find_tightest(limits, false));
-    struct mail_row *own[SLOTSHARE_LIMITS_MAX];
+    struct mail_row *row_of_bound[SLOTSHARE_LIMITS_MAX];
 
     for (unsigned i = 0; i < limits->count; i++) {
         const struct bound *bound = &limits->bound[i];
         const bool is_of_senders = counter_is_of_sender(counter_of(class, bound));
-        own[i] = row_of(rows, class, bound);
-        if (own[i] == NULL) {
+        row_of_bound[i] = row_of(rows, class, bound);
+        if (row_of_bound[i] == NULL) {
             continue;
         }
         if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && !is_of_senders) {
-            set_connection_usage_in_row(own[i], bound);
+            set_connection_usage_in_row(row_of_bound[i], bound);
         }
 
+        /* Several limits can have the same row, to which the class adds only once. */
         unsigned first = 0;
-        while (own[first] != own[i]) {
+        while (row_of_bound[first] != row_of_bound[i]) {
             first++;
         }
         if (first < i) {
             continue;
         }
-        if (own[i] == holding || is_of_senders) {
-            add_held_mail(own[i], class);
+
+        if (row_of_bound[i] == holding || is_of_senders) {
+            add_held_mail(row_of_bound[i], class);
         } else {
-            add_mail_held_elsewhere(own[i], class, own[i] == of_receiver);
+            add_mail_held_elsewhere(row_of_bound[i], class, row_of_bound[i] == of_receiver);
         }
         if (bound_is_by_sender(bound)) {
-            promote_row(own[i], false);
+            promote_row(row_of_bound[i], false);
         }
     }
 }
@@ -324,11 +384,15 @@ void mail_rows_add_sender(struct mail_rows **rows, const struct mail_class_view 
                           const struct mail_figures *own) {
     const struct bound *bound = find_tightest(&class->limits, true);
     struct mail_figures mail = *own;
+
     if (bound == NULL || !is_full(bound) || bound != find_holding(&class->limits)) {
-        mail.queued = mail.recipients = 0;
+        mail.recipients = 0;
+        mail.queued = 0;
     }
-    if (bound == NULL || !counter_is_of_sender(counter_of(class, bound)) ||
-        mail.queued + mail.retrying == 0) {
+    if (bound == NULL || !counter_is_of_sender(counter_of(class, bound))) {
+        return;
+    }
+    if (mail.queued + mail.retrying == 0) {
         return;
     }
 
@@ -351,12 +415,13 @@ bool mail_figures_matter(const struct mail_figures *mail) {
 }
 
 struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms) {
-    enum { LEAST_MS = 5000 };
+    enum { MIN_SPAN_MS = 5000 }; /* a few seconds of sending are too few for a forecast */
     const int64_t span_ms = now_ms - meter->sending_since;
     struct mail_figures mail = {.outcomes = sent_meter_read(meter, now_ms)};
+
     mail.idle_s = meter->sent_at != 0 ? (now_ms - meter->sent_at) / 1000 + 1 : 0;
     mail.sent = mail.outcomes.minute[MAIL_ACCEPTED];
-    if (span_ms >= LEAST_MS) { /* a few seconds of sending are too few for a forecast */
+    if (span_ms >= MIN_SPAN_MS) {
         mail.pace = span_ms < MINUTE_MS ? mail.sent * MINUTE_MS / span_ms : mail.sent;
     }
     return mail;
@@ -374,8 +439,9 @@ struct mail_report *mail_report_create(const char *server) {
 }
 
 static int compare_by_weight(const void *one, const void *other) {
-    const struct mail_row *a = *(struct mail_row *const *)one,
-                          *b = *(struct mail_row *const *)other;
+    const struct mail_row *a = *(struct mail_row *const *)one;
+    const struct mail_row *b = *(struct mail_row *const *)other;
+
     const int64_t lead = mail_figures_weight(&a->mail) - mail_figures_weight(&b->mail);
     if (lead != 0) {
         return lead > 0 ? -1 : 1;
@@ -383,9 +449,11 @@ static int compare_by_weight(const void *one, const void *other) {
     return strcmp(a->name, b->name);
 }
 
+/* Move the first minor rows, or the first other ones, into the report. */
 static void move_first_rows(struct mail_report *report, struct mail_rows *rows, bool are_minor,
-                            size_t most) {
-    const size_t end = MIN(report->rows + most, ARRAY_SIZE(report->row));
+                            size_t max_rows) {
+    const size_t end = MIN(report->rows + max_rows, ARRAY_SIZE(report->row));
+
     for (size_t i = 0; i < rows->count; i++) {
         struct mail_row *row = rows->row[i];
         if (mail_row_is_minor(row->rank, row->mail.queued) != are_minor) {
@@ -394,7 +462,7 @@ static void move_first_rows(struct mail_report *report, struct mail_rows *rows, 
 
         if (report->rows < end) {
             report->row[report->rows++] = *row;
-            row->rate = NULL;
+            row->rate = NULL; /* the report owns it now */
         } else if (!are_minor && row->mail.queued > 0) {
             report->left_out = true;
         }

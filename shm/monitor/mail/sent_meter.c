@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Count the outcomes of delivery attempts in two rings: by second for the last minute, and by
+ * minute for the last quarter of an hour. */
 #include "shm/monitor/mail/sent_meter.h"
 
 #include <string.h>
@@ -10,26 +12,29 @@ enum { SECOND_MS = 1000, MINUTE_MS = 60000 };
 
 static struct sent_meter all_mail; /* on CLOCK_MONOTONIC */
 
-/* `last` and `now` are in the ring's unit of time. */
+/* Count an outcome in a ring, after clearing the buckets that have passed since the last one.
+ * `last` and `now` are in the ring's unit of time. */
 static void ring_count(uint32_t ring[][MAIL_OUTCOMES], int64_t size, int64_t last, int64_t now,
                        enum mail_outcome outcome) {
-    for (int64_t at = now; at > last && at > now - size; at--) {
-        memset(ring[at % size], 0, sizeof *ring);
+    for (int64_t tick = now; tick > last && tick > now - size; tick--) {
+        memset(ring[tick % size], 0, sizeof *ring);
     }
     ring[now % size][outcome]++;
 }
 
+/* Add up the buckets that are still within the ring's span. */
 static void ring_sum(const uint32_t ring[][MAIL_OUTCOMES], int64_t size, int64_t last, int64_t now,
                      int64_t sum[MAIL_OUTCOMES]) {
-    for (int64_t at = last; at >= 0 && at > now - size; at--) {
+    for (int64_t tick = last; tick >= 0 && tick > now - size; tick--) {
         for (size_t i = 0; i < MAIL_OUTCOMES; i++) {
-            sum[i] += ring[at % size][i];
+            sum[i] += ring[tick % size][i];
         }
     }
 }
 
-static void count(struct sent_meter *meter, enum mail_outcome outcome, int64_t now_ms) {
+static void count_in_rings(struct sent_meter *meter, enum mail_outcome outcome, int64_t now_ms) {
     const int64_t last = meter->recorded_at;
+
     ring_count(meter->seconds, METER_S, last / SECOND_MS, now_ms / SECOND_MS, outcome);
     ring_count(meter->minutes, MAIL_RECENT_MINUTES, last / MINUTE_MS, now_ms / MINUTE_MS, outcome);
     meter->recorded_at = now_ms;
@@ -46,7 +51,8 @@ static void count(struct sent_meter *meter, enum mail_outcome outcome, int64_t n
 static void record(struct sent_meter *meter, enum mail_outcome outcome, const char *reply,
                    int64_t now_ms) {
     struct mail_outcomes *lasting = &meter->lasting;
-    count(meter, outcome, now_ms);
+
+    count_in_rings(meter, outcome, now_ms);
     lasting->total[outcome]++;
 
     if (outcome == MAIL_ACCEPTED) {
@@ -56,7 +62,9 @@ static void record(struct sent_meter *meter, enum mail_outcome outcome, const ch
         return;
     }
 
-    if (lasting->failures++ == 0) {
+    const bool is_first_failure = lasting->failures == 0;
+    lasting->failures++;
+    if (is_first_failure) {
         lasting->failing_since = time(NULL);
     }
     if (reply != NULL && *reply != '\0') {
@@ -73,12 +81,13 @@ void sent_meter_record(struct sent_meter *meter, enum mail_outcome outcome, cons
 }
 
 void sent_meter_count(struct sent_meter *meter, int64_t now_ms) {
-    count(meter, MAIL_ACCEPTED, now_ms);
+    count_in_rings(meter, MAIL_ACCEPTED, now_ms);
 }
 
 struct mail_outcomes sent_meter_read(const struct sent_meter *meter, int64_t now_ms) {
     const int64_t last = meter->recorded_at;
     struct mail_outcomes out = meter->lasting;
+
     ring_sum(meter->seconds, METER_S, last / SECOND_MS, now_ms / SECOND_MS, out.minute);
     ring_sum(meter->minutes, MAIL_RECENT_MINUTES, last / MINUTE_MS, now_ms / MINUTE_MS, out.recent);
     return out;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Merge the reports of all hosts into the table of mail: add up their rows, estimate when each
+ * backlog will be gone, and choose the rows to show. */
 #include "shm/monitor/mail/table.h"
 
 #include <math.h>
@@ -13,6 +15,7 @@
 
 enum { ROWS_MAX = 512, MINUTE_S = 60 };
 
+/* The sum of the hosts' rows of one name. */
 struct row {
     const char *name;
     struct mail_figures mail;
@@ -87,6 +90,7 @@ static void merge_row(struct rows *rows, const struct mail_host *host, const str
 
 /* ---- the estimate ---- */
 
+/* It refuses now, and nine tenths of it are used or needed. */
 static bool rate_limit_is_exhausted(const struct mail_rate *rate) {
     return rate->retry_s > 0 && 10 * (rate->used + rate->reserved + rate->needs) >= 9 * rate->limit;
 }
@@ -97,47 +101,55 @@ static bool rate_limit_is_exhausted(const struct mail_rate *rate) {
 static double seconds_until_backlog_admitted(const struct mail_rate *rate,
                                              const struct mail_figures *mail, int64_t idle_s) {
     const int64_t demand = rate->counts_recipients ? mail->recipients : mail->queued;
-    const int64_t average = demand / MAX(1, mail->queued);
-    const int64_t each = MAX(1, MIN(rate->needs, average));
-    const int64_t limit = rate->limit / each * each;
+    const int64_t average_cost = demand / MAX(1, mail->queued);
+    const int64_t cost = MAX(1, MIN(rate->needs, average_cost));
+    const int64_t per_window = rate->limit / cost * cost;
     const double window = (double)rate->window_s;
-    const int64_t rest = demand - MAX(0, rate->limit - rate->used - rate->reserved) / each * each;
-    if (limit == 0 || rest <= 0) {
+
+    const int64_t fits_now = MAX(0, rate->limit - rate->used - rate->reserved) / cost * cost;
+    const int64_t rest = demand - fits_now;
+    if (per_window == 0 || rest <= 0) {
         return 0;
     }
-    const int64_t whole_windows = (rest - 1) / limit;
+
+    const int64_t whole_windows = (rest - 1) / per_window;
     if (!rate_limit_is_exhausted(rate)) {
         return (double)(whole_windows + 1) * window;
     }
-    const double first = (double)rate->retry_s;
-    const double spread = fmax(0, window - first - (double)idle_s);
-    return first + (double)whole_windows * window +
-           spread * (double)(rest - whole_windows * limit) / (double)limit;
+
+    const double first_free_s = (double)rate->retry_s;
+    const double spread_s = fmax(0, window - first_free_s - (double)idle_s);
+    const int64_t in_last_window = rest - whole_windows * per_window;
+    return first_free_s + (double)whole_windows * window +
+           spread_s * (double)in_last_window / (double)per_window;
 }
 
 /* Mail leaves in the order of arrival, so it waits for the whole queue of each of its limits. */
 static void estimate_drain_time_by_rate(struct rows *rows, struct row *row,
                                         const struct mail_report *report,
                                         const struct mail_rate *rate) {
-    const struct row *of = find_row(rows, rate->of);
-    if (of == NULL) {
+    const struct row *rate_row = find_row(rows, rate->of);
+    if (rate_row == NULL) {
         return;
     }
-    const struct mail_figures *mail = &of->mail;
+
+    /* A limit for each node sees only the mail of this report's host. */
+    const struct mail_figures *mail = &rate_row->mail;
     if (rate->is_per_node) {
-        const struct mail_row *own = mail_report_find_row(report, of->name);
-        if (own == NULL) {
+        const struct mail_row *host_row = mail_report_find_row(report, rate_row->name);
+        if (host_row == NULL) {
             return;
         }
-        mail = &own->mail;
+        mail = &host_row->mail;
     }
 
-    const double seconds = seconds_until_backlog_admitted(rate, mail, of->mail.idle_s);
+    const double seconds = seconds_until_backlog_admitted(rate, mail, rate_row->mail.idle_s);
     row->needs_s = fmax(row->needs_s, seconds);
-    const bool is_small_part =
-        row->mail.pace > 0 && 2 * of->mail.queued < row->mail.queued; /* as one sender's */
-    row->is_paused |= seconds > 0 && rate_limit_is_exhausted(rate) && !is_small_part &&
-                      rate->window_s >= MINUTE_S;
+
+    /* A limit that holds less than half of the row's mail, as one sender's, does not pause it. */
+    const bool is_small_part = row->mail.pace > 0 && 2 * rate_row->mail.queued < row->mail.queued;
+    const bool must_wait = seconds > 0 && rate_limit_is_exhausted(rate);
+    row->is_paused |= must_wait && !is_small_part && rate->window_s >= MINUTE_S;
 }
 
 /* A sender floods if its mail needs more than a further window, and more than a minute. */
@@ -148,6 +160,7 @@ static bool sender_floods(const struct row *row, const struct mail_rate *rate) {
     const int64_t waiting = rate->counts_recipients
                                 ? row->mail.recipients + row->mail.retrying_recipients
                                 : row->mail.queued + row->mail.retrying;
+
     return counter_is_of_sender(row->name) && limit > 0 &&
            (waiting - left) * window_s > limit * MINUTE_S;
 }
@@ -155,10 +168,10 @@ static bool sender_floods(const struct row *row, const struct mail_rate *rate) {
 static void estimate_drain_time_of_row(struct rows *rows, const struct mail_report *report,
                                        const struct mail_row *entry) {
     struct row *row = find_row(rows, entry->name);
-
     if (row == NULL) {
         return;
     }
+
     row->floods |= entry->rates > 0 && sender_floods(row, &entry->rate[0]);
     if (entry->mail.queued == 0) {
         return;
@@ -168,6 +181,7 @@ static void estimate_drain_time_of_row(struct rows *rows, const struct mail_repo
     if (lifetime_s > 0 && (row->lifetime_s == 0 || lifetime_s < row->lifetime_s)) {
         row->lifetime_s = lifetime_s;
     }
+
     const int64_t bounces_at = report->time - entry->mail.oldest_s + lifetime_s;
     row->outlives_queue |= lifetime_s > 0 && entry->opens_at > bounces_at;
 
@@ -176,12 +190,14 @@ static void estimate_drain_time_of_row(struct rows *rows, const struct mail_repo
     }
 }
 
+/* Refine the estimate by the pace at which the row's mail leaves. */
 static void apply_pace(struct row *row) {
     if (row->mail.queued == 0) {
         return;
     }
-    if (row->mail.stuck_s > 0 || row->is_open_ended || row->mail.closed > 0 ||
-        (row->mail.pace == 0 && !row->is_paused)) {
+
+    const bool is_blocked = row->mail.stuck_s > 0 || row->is_open_ended || row->mail.closed > 0;
+    if (is_blocked || (row->mail.pace == 0 && !row->is_paused)) {
         row->needs_s = INFINITY;
     } else if (!row->is_paused) {
         row->needs_s =
@@ -190,24 +206,31 @@ static void apply_pace(struct row *row) {
 }
 
 static bool needs_more_than_lifetime(const struct row *row) {
-    return row->mail.queued > 0 && row->lifetime_s > 0 && !isinf(row->needs_s) &&
-           row->needs_s > (double)row->lifetime_s;
+    if (row->mail.queued <= 0 || row->lifetime_s <= 0) {
+        return false;
+    }
+    return !isinf(row->needs_s) && row->needs_s > (double)row->lifetime_s;
 }
 
-/* What rate limits allow is certain, but the pace of a young backlog says little. */
 static void finish_estimate(struct row *row) {
     enum { SETTLED_S = 3600 };
+
     row->mail.queued = MAX(0, row->mail.queued - row->mail.repeated);
+
+    /* What rate limits allow is certain, but the pace of a young backlog says little. */
     row->outlives_queue |= needs_more_than_lifetime(row);
     apply_pace(row);
-    row->outlives_queue |=
-        row->mail.oldest_s >= MIN(SETTLED_S, row->lifetime_s / 4) && needs_more_than_lifetime(row);
+    const bool is_settled = row->mail.oldest_s >= MIN(SETTLED_S, row->lifetime_s / 4);
+    row->outlives_queue |= is_settled && needs_more_than_lifetime(row);
 }
 
 static json_t *empty_in_ms_json(const struct row *row) {
-    enum { MOST_S = 1000000000 };
-    return isinf(row->needs_s) ? json_null()
-                               : json_integer(1000 * (json_int_t)ceil(fmin(row->needs_s, MOST_S)));
+    enum { ESTIMATE_MAX_S = 1000000000 };
+
+    if (isinf(row->needs_s)) {
+        return json_null();
+    }
+    return json_integer(1000 * (json_int_t)ceil(fmin(row->needs_s, ESTIMATE_MAX_S)));
 }
 
 /* ---- one row for each receiver ---- */
@@ -218,14 +241,20 @@ static void remove_address(char name[SLOTSHARE_COUNTER_MAX + 1]) {
     if (part != NULL) {
         const char *rest = strchrnul(part + 1, ',');
         memmove(part, rest, strlen(rest) + 1);
-    } else if (strncmp(name, ADDRESS_PREFIX, strlen(ADDRESS_PREFIX)) == 0 &&
-               (part = strchr(name, ',')) != NULL) {
-        memmove(name, part + 1, strlen(part));
+        return;
+    }
+
+    if (strncmp(name, ADDRESS_PREFIX, strlen(ADDRESS_PREFIX)) == 0) {
+        const char *comma = strchr(name, ',');
+        if (comma != NULL) {
+            memmove(name, comma + 1, strlen(comma));
+        }
     }
 }
 
 bool mail_table_joins(const char *counter, const char *other) {
     char name[2][SLOTSHARE_COUNTER_MAX + 1];
+
     mail_row_name(counter, name[0]);
     mail_row_name(other, name[1]);
     remove_address(name[0]);
@@ -242,11 +271,14 @@ static struct row *find_shown_row(struct rows *rows, const char *name) {
     return NULL;
 }
 
+/* Set `shown_as` of the rows that the table shows. A minor row is shown only if its mail is stuck,
+ * and no other row shows stuck mail. */
 static void name_rows_that_matter(struct rows *rows) {
     bool shows_stuck = false;
     for (const struct row *row = rows->row; row < rows->row + rows->count; row++) {
         shows_stuck |= row->mail.stuck_s > 0 && !mail_row_is_minor(row->rank, row->mail.queued);
     }
+
     for (struct row *row = rows->row; row < rows->row + rows->count; row++) {
         if (counter_is_of_sender(row->name) && row->mail.queued == 0 && !row->floods) {
             continue;
@@ -277,7 +309,8 @@ static void add_address(struct row *sum, const struct row *row) {
     sum->needs_s = fmax(sum->needs_s, row->needs_s);
 }
 
-/* A row that a limit for all addresses has of its own includes their mail already. */
+/* Join the rows of one receiver's source addresses. If a limit for all addresses has a row, that
+ * includes their mail already, so they stay apart. */
 static void add_up_addresses(struct rows *rows) {
     for (struct row *row = rows->row; row < rows->row + rows->count; row++) {
         char receiver[sizeof row->shown_as];
@@ -286,6 +319,7 @@ static void add_up_addresses(struct rows *rows) {
         if (strcmp(receiver, row->shown_as) == 0) {
             continue;
         }
+
         struct row *sum = find_shown_row(rows, receiver);
         if (sum == NULL) {
             memcpy(row->shown_as, receiver, sizeof receiver);
@@ -337,6 +371,7 @@ static json_t *row_json(const struct row *row, bool is_reported) {
     const struct mail_figures *mail = &row->mail;
     const bool is_closed = mail->queued > 0 && mail->closed >= mail->queued;
     json_t *out = json_object();
+
     set(out, "name", text_to_json_string(row->shown_as));
     set(out, "state", json_string(row->is_listed ? queue_state_name(row) : MAIL_UNKNOWN));
     set(out, "connections", number_if(row->connections.are_limited, row->connections.used));
@@ -352,11 +387,15 @@ static json_t *row_json(const struct row *row, bool is_reported) {
     return out;
 }
 
+/* The rows of senders come last. */
 static int compare_by_backlog(const void *one, const void *other) {
-    const struct row *a = one, *b = other;
+    const struct row *a = one;
+    const struct row *b = other;
+
     if (counter_is_of_sender(a->name) != counter_is_of_sender(b->name)) {
         return counter_is_of_sender(a->name) ? 1 : -1;
     }
+
     const int64_t lead = mail_figures_weight(&a->mail) - mail_figures_weight(&b->mail);
     if (lead != 0) {
         return lead > 0 ? -1 : 1;
@@ -367,6 +406,7 @@ static int compare_by_backlog(const void *one, const void *other) {
 /* @return false: the host has no report, or one that lacks the queue */
 static bool merge_reports_of_host(struct rows *rows, const struct mail_host *host) {
     bool is_complete = host->reports->count > 0;
+
     for (size_t i = 0; i < host->reports->count; i++) {
         const struct mail_report *report = host->reports->report[i];
         is_complete &= has_queue(report);
@@ -416,19 +456,24 @@ json_t *mail_table_merge(const struct mail_host *host, size_t hosts) {
     add_up_addresses(rows);
     qsort(rows->row, rows->count, sizeof *rows->row, compare_by_backlog);
 
+    /* List the first rows of receivers, and as many of senders. */
     json_t *limits = json_array();
-    size_t shown = 0, senders_shown = 0;
+    size_t receivers = 0;
+    size_t senders = 0;
     for (size_t i = 0; i < rows->count; i++) {
-        size_t *of_kind = counter_is_of_sender(rows->row[i].name) ? &senders_shown : &shown;
+        size_t *of_kind = counter_is_of_sender(rows->row[i].name) ? &senders : &receivers;
         if (rows->row[i].shown_as[0] == '\0') {
             continue;
         }
-        if (++*of_kind <= MAIL_REPORT_LIMITS) {
+
+        const size_t place = ++*of_kind;
+        if (place <= MAIL_REPORT_LIMITS) {
             (void)json_array_append_new(limits, row_json(&rows->row[i], true));
         } else {
             rows->left_out |= rows->row[i].mail.queued > 0;
         }
     }
+
     json_t *table = json_pack("{s:o, s:I, s:o, s:b, s:b}", "limits", limits, "untried",
                               (json_int_t)rows->untried, "uncounted_on", uncounted, "left_out",
                               rows->left_out, "tried_only", rows->tried_only);
@@ -446,6 +491,7 @@ const json_t *mail_table_find_row(const json_t *table, const char *counter) {
     const json_t *limits = json_object_get(table, "limits");
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(counter, name);
+
     const json_t *row =
         find_entry_by_name(limits, counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : name);
     remove_address(name);
@@ -457,15 +503,20 @@ void mail_table_add_row_if_missing(json_t *table, slotshare *handle, const char 
     struct slotshare_explanation why;
     struct row row = {.name = name};
     json_t *limits = json_object_get(table, "limits");
+
     mail_row_name(counter, name);
     memcpy(row.shown_as, name, sizeof name);
+
     /* If all hosts report and mail waits, this one is probably in the row of a tighter limit. */
     const bool is_complete = json_array_size(json_object_get(table, "uncounted_on")) == 0 &&
                              field_number(json_array_get(limits, 0), "queued") > 0;
-    if (is_complete || json_array_size(limits) >= MAIL_REPORT_LIMITS ||
-        mail_table_find_row(table, counter) != NULL) {
+    if (is_complete || json_array_size(limits) >= MAIL_REPORT_LIMITS) {
         return;
     }
+    if (mail_table_find_row(table, counter) != NULL) {
+        return;
+    }
+
     if (slotshare_explain_counter(handle, name, &why) == SLOTSHARE_OK &&
         why.counter[0].limit >= 0) {
         row.connections.are_limited = true;
