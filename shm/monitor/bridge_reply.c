@@ -1,52 +1,70 @@
 /* SPDX-License-Identifier: MIT */
+/* Add the nodes, waits and events of a bridge's answer to a snapshot. */
 #include "shm/monitor/bridge_reply.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-/* Make a table of the rows in an array of the answer. */
+/* Replace *rows by a table of the elements of an array in the answer. @return false: no memory */
 static bool index_json_rows(const json_t *answer, const char *key, json_t ***rows, size_t *count) {
     const json_t *array = json_object_get(answer, key);
-    json_t **row = calloc(json_array_size(array) + 1, sizeof(json_t *));
+    json_t **table = calloc(json_array_size(array) + 1, sizeof(json_t *));
 
     free(*rows);
-    *rows = row;
-    for (*count = 0; row != NULL && *count < json_array_size(array); ++*count) {
-        row[*count] = json_array_get(array, *count);
+    *rows = table;
+    *count = 0;
+    if (table == NULL) {
+        return false;
     }
-    return row != NULL;
+
+    while (*count < json_array_size(array)) {
+        table[*count] = json_array_get(array, *count);
+        ++*count;
+    }
+    return true;
 }
 
 static int compare_by_name(const void *a, const void *b) {
     return strcmp(field_text(*(json_t *const *)a, "name"), field_text(*(json_t *const *)b, "name"));
 }
 
-bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool debug) {
+/* In a snapshot, the age -1 means that no slot is held. */
+static void mark_nodes_without_slots(struct snapshot *snapshot) {
+    for (size_t i = 0; i < snapshot->nodes; i++) {
+        if (field_number(snapshot->node[i], "oldest_ms") <= 0) {
+            (void)json_object_set_new(snapshot->node[i], "oldest_ms", json_integer(-1));
+        }
+    }
+}
+
+static void filter_events(struct snapshot *snapshot, bool keeps_debug) {
     size_t kept = 0;
 
+    for (size_t i = 0; i < snapshot->events; i++) {
+        if (keeps_debug || !field_equals(snapshot->event[i], "level", "debug")) {
+            snapshot->event[kept++] = snapshot->event[i];
+        }
+    }
+    snapshot->events = kept;
+}
+
+bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool debug) {
     if (snapshot->answer == NULL) {
         snapshot->answer = answer;
     } else {
         (void)json_object_update_new(snapshot->answer, answer);
     }
+
     snapshot->answered =
         answer != NULL &&
         index_json_rows(snapshot->answer, "nodes", &snapshot->node, &snapshot->nodes) &&
         index_json_rows(snapshot->answer, "waits", &snapshot->wait, &snapshot->waits) &&
         index_json_rows(snapshot->answer, "events", &snapshot->event, &snapshot->events);
-    for (size_t i = 0; i < snapshot->nodes; i++) {
-        if (field_number(snapshot->node[i], "oldest_ms") <= 0) { /* it holds none */
-            (void)json_object_set_new(snapshot->node[i], "oldest_ms", json_integer(-1));
-        }
-    }
+
+    mark_nodes_without_slots(snapshot);
     if (snapshot->answered) {
         qsort(snapshot->node, snapshot->nodes, sizeof(json_t *), compare_by_name);
     }
-    for (size_t i = 0; i < snapshot->events; i++) {
-        if (debug || !field_equals(snapshot->event[i], "level", "debug")) {
-            snapshot->event[kept++] = snapshot->event[i];
-        }
-    }
-    snapshot->events = kept;
+    filter_events(snapshot, debug);
     return snapshot->answered;
 }

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Describe as JSON the limits that apply to a receiver, or that a problem is about. */
 #include "shm/monitor/receiver_limits.h"
 
 #include <string.h>
@@ -15,53 +16,77 @@ static json_t *name_json(const char *name) {
 
 static json_t *names_json(const char *limit, struct slotshare_connection names) {
     const struct identity from = identity_split(names.binding);
-    return json_pack("{s:o*, s:o*, s:o*, s:o*, s:o*, s:o*}", "limit", name_json(limit), "binding",
-                     name_json(from.binding), "sender", name_json(from.sender), "address",
-                     name_json(from.address), "domain", name_json(names.domain), "host",
-                     name_json(names.host));
+
+    /* clang-format off */
+    return json_pack("{s:o*, s:o*, s:o*, s:o*, s:o*, s:o*}",
+                     "limit", name_json(limit),
+                     "binding", name_json(from.binding),
+                     "sender", name_json(from.sender),
+                     "address", name_json(from.address),
+                     "domain", name_json(names.domain),
+                     "host", name_json(names.host));
+    /* clang-format on */
 }
 
 /* The facts behind the texts `section`, `option` and `source`. */
 static json_t *limit_detail_json(slotshare *handle, const struct slotshare_limit *limit) {
     const struct name_option *option = &name_option[find_limit_option_by_name(limit->option)];
     struct slotshare_detail detail = {0};
-    char of[CONF_SECTION_TEXT + 64];
+    char title[CONF_SECTION_TEXT + 64];
     char cause[DESCRIBE_CAUSE_TEXT];
+
     (void)slotshare_explain_detail(handle, limit->counter, NULL, &detail, sizeof detail);
-    (void)snprintf(of, sizeof of, "%s%s", limit->section, option->text);
+    (void)snprintf(title, sizeof title, "%s%s", limit->section, option->text);
     describe_why_limit_differs(&detail, NULL, cause);
     const struct slotshare_connection names = {detail.section.binding, detail.section.domain,
                                                detail.section.host};
-    return json_pack("{s:o, s:o, s:s, s:b, s:s, s:o, s:I, s:o, s:o, s:i}", "section_names",
-                     names_json(detail.section.limit, names), "of", text_to_json_string(of), "unit",
-                     option->unit, "per_node", (detail.flags & SLOTSHARE_DETAIL_PER_NODE) != 0,
-                     "cause", describe_cause_name(detail.cause), "cause_text",
-                     text_to_json_string(cause), "until", (json_int_t)detail.until, "reply",
-                     text_to_json_string(detail.reply), "file", text_to_json_string(detail.file),
+
+    /* clang-format off */
+    return json_pack("{s:o, s:o, s:s, s:b, s:s, s:o, s:I, s:o, s:o, s:i}",
+                     "section_names", names_json(detail.section.limit, names),
+                     "of", text_to_json_string(title),
+                     "unit", option->unit,
+                     "per_node", (detail.flags & SLOTSHARE_DETAIL_PER_NODE) != 0,
+                     "cause", describe_cause_name(detail.cause),
+                     "cause_text", text_to_json_string(cause),
+                     "until", (json_int_t)detail.until,
+                     "reply", text_to_json_string(detail.reply),
+                     "file", text_to_json_string(detail.file),
                      "line", (int)detail.line);
+    /* clang-format on */
 }
 
 static void add_limit_json(json_t *list, slotshare *handle, const struct slotshare_limit *limit) {
     struct name_parts parts;
     (void)name_split_counter(limit->counter, &parts);
-    json_t *need = json_pack("{s:o, s:o, s:o, s:s, s:o, s:i, s:i, s:i, s:i, s:b}", "counter",
-                             text_to_json_string(limit->counter), "names",
-                             names_json(parts.limit, parts.connection), "section",
-                             text_to_json_string(limit->section), "option", limit->option, "source",
-                             text_to_json_string(limit->source), "limit", limit->limit, "reserve",
-                             limit->reserve, "seconds", (int)limit->seconds, "in_use",
-                             limit->cluster_in_use, "observed", limit->observed);
-    (void)json_object_update_new(need, limit_detail_json(handle, limit));
-    (void)json_array_append_new(list, need);
+
+    /* clang-format off */
+    json_t *entry = json_pack("{s:o, s:o, s:o, s:s, s:o, s:i, s:i, s:i, s:i, s:b}",
+                              "counter", text_to_json_string(limit->counter),
+                              "names", names_json(parts.limit, parts.connection),
+                              "section", text_to_json_string(limit->section),
+                              "option", limit->option,
+                              "source", text_to_json_string(limit->source),
+                              "limit", limit->limit,
+                              "reserve", limit->reserve,
+                              "seconds", (int)limit->seconds,
+                              "in_use", limit->cluster_in_use,
+                              "observed", limit->observed);
+    /* clang-format on */
+    (void)json_object_update_new(entry, limit_detail_json(handle, limit));
+    (void)json_array_append_new(list, entry);
 }
 
-/* Choose the first limit of this receiver alone; else the one that decides. */
+/* Choose the first limit whose counter names a domain or a host, or else the one that decides. */
 static const struct slotshare_limit *
 choose_most_relevant_limit(const struct slotshare_explanation *all) {
     struct name_parts parts;
+
     for (uint32_t i = 0; i < all->count; i++) {
-        if (all->counter[i].limit >= 0 && name_split_counter(all->counter[i].counter, &parts) &&
-            (parts.connection.domain != NULL || parts.connection.host != NULL)) {
+        if (all->counter[i].limit < 0 || !name_split_counter(all->counter[i].counter, &parts)) {
+            continue;
+        }
+        if (parts.connection.domain != NULL || parts.connection.host != NULL) {
             return &all->counter[i];
         }
     }
@@ -69,24 +94,28 @@ choose_most_relevant_limit(const struct slotshare_explanation *all) {
 }
 
 json_t *receiver_limits_json(slotshare *handle, const char *name) {
-    struct slotshare_explanation own;
+    struct slotshare_explanation of_counter;
     struct slotshare_explanation all;
     struct name_parts parts;
     json_t *list = json_array();
+
     if (!name_split_counter(name, &parts)) {
         parts.connection = (struct slotshare_connection){.domain = name, .host = name};
     }
-    const bool named = slotshare_explain_counter(handle, name, &own) == SLOTSHARE_OK;
+
+    const bool is_counter = slotshare_explain_counter(handle, name, &of_counter) == SLOTSHARE_OK;
     if (slotshare_explain(handle, &parts.connection, &all) != SLOTSHARE_OK ||
-        (!named && parts.limit != NULL)) {
+        (!is_counter && parts.limit != NULL)) {
         all.count = 0;
     }
-    if (!named && all.count == 0) {
+    if (!is_counter && all.count == 0) {
         return list;
     }
+
     const struct slotshare_limit *first =
-        named ? &own.counter[0] : choose_most_relevant_limit(&all);
+        is_counter ? &of_counter.counter[0] : choose_most_relevant_limit(&all);
     add_limit_json(list, handle, first);
+
     for (uint32_t i = 0; i < all.count; i++) {
         const char *counter = all.counter[i].counter;
         /* Only a connection without a domain counts as "global". */
@@ -103,6 +132,7 @@ json_t *problem_limits_json(slotshare *handle, const json_t *problem) {
     json_t *list = json_array();
     size_t i;
     json_t *entry;
+
     json_array_foreach(problem, i, entry) {
         if (slotshare_explain_counter(handle, field_text(entry, "about"), &found) == SLOTSHARE_OK) {
             add_limit_json(list, handle, &found.counter[0]);
@@ -112,12 +142,13 @@ json_t *problem_limits_json(slotshare *handle, const json_t *problem) {
 }
 
 const char *counter_of_mail_row(const struct snapshot *snapshot, const char *name) {
-    static const char part[] = "," ADDRESS_PREFIX;
+    static const char address_part[] = "," ADDRESS_PREFIX;
     const size_t length = strlen(name);
+
     for (size_t i = 0; i < snapshot->counters; i++) {
         const char *counter = snapshot->counter[i].stat.name;
         if (strncmp(counter, name, length) == 0 &&
-            strncmp(counter + length, part, strlen(part)) == 0) {
+            strncmp(counter + length, address_part, strlen(address_part)) == 0) {
             return counter;
         }
     }

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Publish and read the bridge's status file. */
 #include "shm/monitor/status_file.h"
 
 #include <fcntl.h>
@@ -15,29 +16,42 @@
 #include "shm/monitor/mail/limits.h"
 #include "shm/util/text.h"
 
-enum { BYTES_MAX = 1024 * 1024 };
+enum { BYTES_MAX = 1024 * 1024, READ_TRIES = 3 };
+
+/* The lock comes first, because readers ignore a file without one. */
+static bool lock_and_write(int fd, const char *text) {
+    if (flock(fd, LOCK_EX | LOCK_NB) != 0 || fchmod(fd, 0644) != 0) {
+        return false;
+    }
+    return write(fd, text, strlen(text)) == (ssize_t)strlen(text);
+}
 
 int status_file_publish(const char *segment, const json_t *status_file, int *fd) {
     char path[PATH_MAX];
-    char next[PATH_MAX];
+    char new_path[PATH_MAX];
     char *text = json_dumps(status_file, JSON_COMPACT);
+
     path_beside_segment(segment, "bulletin", path);
-    path_beside_segment(segment, "bulletin.new", next);
-    (void)unlink(next);
-    const int new = text != NULL ? open(next, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600) : -1;
-    const bool good = new >= 0 && flock(new, LOCK_EX | LOCK_NB) == 0 && fchmod(new, 0644) == 0 &&
-                      write(new, text, strlen(text)) == (ssize_t)strlen(text) &&
-                      rename(next, path) == 0;
+    path_beside_segment(segment, "bulletin.new", new_path);
+    (void)unlink(new_path);
+
+    int new_fd = -1;
+    if (text != NULL) {
+        new_fd = open(new_path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    }
+    const bool is_published =
+        new_fd >= 0 && lock_and_write(new_fd, text) && rename(new_path, path) == 0;
     free(text);
-    if (!good) {
-        (void)unlink(next);
+    if (!is_published) {
+        (void)unlink(new_path);
         (void)unlink(path);
     }
+
     if (*fd >= 0) {
         close(*fd);
     }
-    *fd = new;
-    return good || status_file == NULL ? 0 : -1;
+    *fd = new_fd;
+    return is_published || status_file == NULL ? 0 : -1;
 }
 
 /* @return a new string; NULL: no bridge runs */
@@ -45,15 +59,19 @@ static char *read_text(const char *segment) {
     char path[PATH_MAX];
     char *text = NULL;
     struct stat file = {0};
+
     path_beside_segment(segment, "bulletin", path);
-    /* A file without a name was replaced just now, and has lost its lock for that reason. */
-    for (int tries = 0; tries < 3 && text == NULL && file.st_nlink == 0; tries++) {
+
+    /* A file without a link was replaced just now, and has lost its lock for that reason. Try its
+     * successor. */
+    for (int tries = 0; tries < READ_TRIES && text == NULL && file.st_nlink == 0; tries++) {
         const int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
         if (fd < 0) {
             break;
         }
-        const bool locked = flock(fd, LOCK_SH | LOCK_NB) != 0;
-        if (fstat(fd, &file) == 0 && locked && file.st_size <= BYTES_MAX) {
+
+        const bool bridge_holds_lock = flock(fd, LOCK_SH | LOCK_NB) != 0;
+        if (fstat(fd, &file) == 0 && bridge_holds_lock && file.st_size <= BYTES_MAX) {
             text = malloc((size_t)file.st_size + 1);
         }
         if (text != NULL) {
@@ -67,9 +85,10 @@ static char *read_text(const char *segment) {
 
 void status_file_refresh(const char *segment, json_t **status_file, uint64_t *hash) {
     char *text = read_text(segment);
-    const uint64_t before = *hash;
+    const uint64_t old_hash = *hash;
+
     *hash = text != NULL ? limits_hash_name(text) : 0;
-    if (*hash != before) {
+    if (*hash != old_hash) {
         json_decref(*status_file);
         *status_file = text != NULL ? json_loads(text, 0, NULL) : NULL;
     }
@@ -78,7 +97,9 @@ void status_file_refresh(const char *segment, json_t **status_file, uint64_t *ha
 
 json_t *status_file_read(const char *segment) {
     json_t *status_file = NULL;
-    status_file_refresh(segment, &status_file, &(uint64_t){0});
+    uint64_t hash = 0;
+
+    status_file_refresh(segment, &status_file, &hash);
     return status_file;
 }
 
@@ -90,6 +111,7 @@ const json_t *status_file_find_problem(const json_t *status_file, const char *ki
                                        const char *about) {
     size_t i;
     json_t *entry;
+
     json_array_foreach(json_object_get(status_file, "trouble"), i, entry) {
         if (field_equals(entry, "kind", kind) &&
             (about == NULL || field_equals(entry, "about", about))) {

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Build the command lines that status output suggests, quoted for a shell. */
 #include "shm/monitor/suggested_command.h"
 
 #include <stdlib.h>
@@ -17,6 +18,7 @@ void write_shell_quoted_option(FILE *out, const char *option, const char *value)
 
 void write_section_options(FILE *out, const struct slotshare_section *names) {
     const struct identity from = identity_split(names->binding);
+
     write_shell_quoted_option(out, "limit", names->limit);
     write_shell_quoted_option(out, "binding", from.binding);
     write_shell_quoted_option(out, "sender", from.sender);
@@ -30,6 +32,8 @@ void write_segment_options(FILE *out, const char *name, const char *directory) {
     if (name != NULL && strcmp(name, "slotshare") != 0) {
         write_shell_quoted_option(out, "name", name);
     }
+
+    /* SLOTSHARE_DIR replaces the default, so then even the usual directory must be named. */
     if (directory != NULL &&
         (strcmp(directory, "/run/slotshare") != 0 || getenv("SLOTSHARE_DIR") != NULL)) {
         write_shell_quoted_option(out, "directory", directory);
@@ -43,9 +47,11 @@ static bool begins_with_words(const char *command, const char *words) {
 }
 
 bool command_takes_segment_options(const char *command) {
-    return begins_with_words(command, "shmstat") ||
-           (begins_with_words(command, "slotshare") &&
-            !begins_with_words(command, "slotshare enroll"));
+    if (begins_with_words(command, "shmstat")) {
+        return true;
+    }
+    return begins_with_words(command, "slotshare") &&
+           !begins_with_words(command, "slotshare enroll");
 }
 
 bool host_has_systemd(void) {
@@ -54,6 +60,7 @@ bool host_has_systemd(void) {
 
 void format_command(char *out, size_t size, const char *words, const char *operand) {
     memset(out, 0, size);
+
     FILE *text = fmemopen(out, size - 1, "w");
     if (text != NULL) {
         fprintf(text, "%s ", words);
