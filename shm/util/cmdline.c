@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Parse options by a command's table, print its --help, and turn errors into messages and exit
+ * statuses. */
 #include "shm/util/cmdline.h"
 
 #include <errno.h>
@@ -12,7 +14,11 @@
 
 #include <slotshare/slotshare.h>
 
-enum { OPTIONS_MAX = 24, LONG_ONLY = 256, HELP_COLUMN = 26 };
+enum {
+    OPTIONS_MAX = 24,
+    LONG_ONLY = 256,  /* getopt_long() returns this plus the row's index for a long option */
+    HELP_COLUMN = 26, /* where --help begins the description of an option */
+};
 
 /* ---- parsing ---- */
 
@@ -21,6 +27,7 @@ static void print_valid_range(FILE *out, const struct option_row *row) {
         fprintf(out, "a whole number from %" PRId64 " to %" PRId64, row->low, row->high);
         return;
     }
+
     fprintf(out, "seconds from %.10g to %.10g", (double)(row->low < 0 ? 0 : row->low) / 1000,
             (double)row->high / 1000);
     if (row->kind == OPTION_FOREVER) {
@@ -29,19 +36,26 @@ static void print_valid_range(FILE *out, const struct option_row *row) {
 }
 
 static bool parse_value(const struct option_row *row, const char *text, int64_t *out) {
-    const bool number = row->kind == OPTION_NUMBER;
-    const double low = number || row->low > 0 ? (double)row->low : 0;
+    const bool is_number = row->kind == OPTION_NUMBER;
+    const double low = is_number || row->low > 0 ? (double)row->low : 0;
     char *end = NULL;
+
     if (row->kind == OPTION_FOREVER && strcmp(text, "forever") == 0) {
         *out = -1;
         return true;
     }
-    const double value = strtod(text, &end) * (number ? 1 : 1000);
-    if (end == text || *end != '\0' || !(value >= low && value <= (double)row->high)) {
+
+    /* Seconds are stored as milliseconds. The test of the range also refuses NaN. */
+    const double value = strtod(text, &end) * (is_number ? 1 : 1000);
+    if (end == text || *end != '\0') {
         return false;
     }
+    if (!(value >= low && value <= (double)row->high)) {
+        return false;
+    }
+
     *out = llround(value);
-    return !number || (double)*out == value;
+    return !is_number || (double)*out == value; /* a number must be whole */
 }
 
 static bool store_option_value(const char *program, const struct option_row *row, const char *text,
@@ -66,12 +80,12 @@ static bool store_option_value(const char *program, const struct option_row *row
 }
 
 /* Options as getopt_long() needs them, made from the table. */
-struct spelled {
+struct getopt_tables {
     struct option longs[OPTIONS_MAX + 1];
     char shorts[2 * OPTIONS_MAX + 3];
 };
 
-static void build_getopt_tables(const struct command *self, struct spelled *out) {
+static void build_getopt_tables(const struct command *self, struct getopt_tables *out) {
     char *next = out->shorts;
     const struct option_row *row = self->options;
 
@@ -80,14 +94,15 @@ static void build_getopt_tables(const struct command *self, struct spelled *out)
         *next++ = '+';
     }
     *next++ = ':';
+
     for (int i = 0; i < OPTIONS_MAX && row[i].name != NULL; i++) {
-        const bool value = row[i].argument != NULL;
-        out->longs[i] = (struct option){row[i].name, value ? required_argument : no_argument, NULL,
-                                        LONG_ONLY + i};
+        const bool takes_value = row[i].argument != NULL;
+        const int has_arg = takes_value ? required_argument : no_argument;
+        out->longs[i] = (struct option){row[i].name, has_arg, NULL, LONG_ONLY + i};
         if (row[i].letter != 0) {
             *next++ = (char)row[i].letter;
         }
-        if (row[i].letter != 0 && value) {
+        if (row[i].letter != 0 && takes_value) {
             *next++ = ':';
         }
     }
@@ -113,23 +128,24 @@ static int print_option_error(const char *program, int code, const char *word) {
 }
 
 int command_parse(const struct command *self, int argc, char **argv, void *settings, int *first) {
-    struct spelled spelled;
+    struct getopt_tables tables;
     int code;
 
-    build_getopt_tables(self, &spelled);
+    build_getopt_tables(self, &tables);
     opterr = 0;
     optind = 0; /* GNU: reset getopt_long(), because each command has its own command line */
-    while ((code = getopt_long(argc, argv, spelled.shorts, spelled.longs, NULL)) != -1) {
+    while ((code = getopt_long(argc, argv, tables.shorts, tables.longs, NULL)) != -1) {
         const struct option_row *row = find_option_row(self->options, code);
 
         if (row == NULL) {
+            /* Name an unknown letter alone, because its word can have several. */
             char letter[3] = {'-', (char)optopt, '\0'};
-            bool is_letter =
+            const bool is_letter =
                 optopt > 0 && optopt < LONG_ONLY && find_option_row(self->options, optopt) == NULL;
-
-            return print_option_error(self->program, code,
-                                      is_letter && code == '?' ? letter
-                                                               : argv[optind > 1 ? optind - 1 : 1]);
+            if (is_letter && code == '?') {
+                return print_option_error(self->program, code, letter);
+            }
+            return print_option_error(self->program, code, argv[optind > 1 ? optind - 1 : 1]);
         }
         if (row->kind == OPTION_HELP) {
             return command_help(self);
@@ -138,6 +154,7 @@ int command_parse(const struct command *self, int argc, char **argv, void *setti
             return EX_USAGE;
         }
     }
+
     if (first != NULL) {
         *first = optind;
     } else if (optind < argc) {
@@ -173,11 +190,16 @@ static void print_indented(const char *text, int indent) {
 static void print_options(const struct option_row *row) {
     puts("\nOptions:");
     for (; row->name != NULL; row++) {
-        int width = row->letter != 0 ? printf("  -%c, --%s", row->letter, row->name)
-                                     : printf("      --%s", row->name);
+        int width;
+        if (row->letter != 0) {
+            width = printf("  -%c, --%s", row->letter, row->name);
+        } else {
+            width = printf("      --%s", row->name);
+        }
         if (row->argument != NULL) {
             width += printf(" %s", row->argument);
         }
+
         if (width > HELP_COLUMN - 2) {
             printf("\n%*s", HELP_COLUMN, "");
         } else {
@@ -189,8 +211,9 @@ static void print_options(const struct option_row *row) {
 
 int command_help(const struct command *self) {
     printf("Usage: %s ", self->program);
-    print_indented(self->synopsis, 7);
+    print_indented(self->synopsis, sizeof "Usage: " - 1);
     printf("\n%c%s.\n", self->summary[0] - 'a' + 'A', self->summary + 1);
+
     if (self->examples != NULL) {
         fputs("\nFor example,\n  ", stdout);
         print_indented(self->examples, 2);
@@ -198,6 +221,7 @@ int command_help(const struct command *self) {
     if (self->details != NULL) {
         printf("\n%s\n", self->details);
     }
+
     print_options(self->options);
     if (self->more_help != NULL) {
         self->more_help();

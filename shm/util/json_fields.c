@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Read the fields of JSON objects that may be missing, or have the wrong type. */
 #include "shm/util/json_fields.h"
 
 #include <string.h>

@@ -14,7 +14,7 @@ struct periodic_task {
 };
 
 /** Start the thread. The first call of the task is at once.
- * @param periodic_task    must exist from then on
+ * @param repeat    must exist from then on
  * @param pause_ms  shortest pause between two calls
  * @return false: no thread */
 bool periodic_start(struct periodic_task *repeat, void (*task)(void *arg), void *arg,

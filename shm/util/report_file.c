@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Open, lock and write a holder's report, in a directory to which other users can write. */
 #include "shm/util/report_file.h"
 
 #include <errno.h>
@@ -13,24 +14,38 @@ static int close_after_error(int fd) {
     return -1;
 }
 
+/* Return whether this is a regular file of this user, with this mode and no other link. */
+static bool is_own_file(const struct stat *file, mode_t mode) {
+    return file->st_uid == geteuid() && file->st_nlink == 1 && file->st_mode == (S_IFREG | mode);
+}
+
 int open_or_recreate_owned_file(const char *path, mode_t mode) {
     enum { FLAGS = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC };
     struct stat file;
+
     int fd = open(path, FLAGS);
-    if (fd < 0 || fstat(fd, &file) != 0 || file.st_uid != geteuid() || file.st_nlink != 1 ||
-        file.st_mode != (S_IFREG | mode)) {
+    if (fd < 0 || fstat(fd, &file) != 0 || !is_own_file(&file, mode)) {
         (void)close(fd);
         (void)unlink(path);
         fd = open(path, FLAGS | O_CREAT | O_EXCL, mode);
     }
-    return fd < 0 || fchmod(fd, mode) == 0 ? fd : close_after_error(fd);
+
+    /* The umask may have removed bits from the mode of a new file. */
+    if (fd >= 0 && fchmod(fd, mode) != 0) {
+        return close_after_error(fd);
+    }
+    return fd;
 }
 
 int report_open(const char *path, enum report_lock kind) {
     const int command = kind == REPORT_LOCK_OF_FILE ? F_OFD_SETLK : F_SETLK;
     const struct flock lock = {.l_type = F_WRLCK};
+
     const int fd = open_or_recreate_owned_file(path, S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
-    return fd < 0 || fcntl(fd, command, &lock) == 0 ? fd : close_after_error(fd);
+    if (fd >= 0 && fcntl(fd, command, &lock) != 0) {
+        return close_after_error(fd);
+    }
+    return fd;
 }
 
 bool report_write(int report, const char *text, size_t size) {

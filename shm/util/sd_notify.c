@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Send a datagram to the service manager's socket, as sd_notify(3) does. */
 #include "shm/util/sd_notify.h"
 
 #include <stddef.h>
@@ -13,13 +14,19 @@
 static void send_to_service_manager(const char *state, int fd, int flags) {
     const char *path = getenv("NOTIFY_SOCKET");
     struct sockaddr_un address = {.sun_family = AF_UNIX};
-    if (path == NULL || (*path != '/' && *path != '@') || strlen(path) >= sizeof address.sun_path) {
+
+    if (path == NULL || (*path != '/' && *path != '@')) {
         return;
     }
+    if (strlen(path) >= sizeof address.sun_path) {
+        return;
+    }
+
     memcpy(address.sun_path, path, strlen(path));
     if (path[0] == '@') {
         address.sun_path[0] = '\0'; /* an abstract name */
     }
+
     union fd_passing_buffer rights;
     struct iovec part = {(void *)state, strlen(state)};
     struct msghdr message = {.msg_name = &address,
@@ -30,6 +37,7 @@ static void send_to_service_manager(const char *state, int fd, int flags) {
     if (fd >= 0) {
         fd_passing_attach(&message, &rights, fd);
     }
+
     const int manager = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     (void)sendmsg(manager, &message, MSG_NOSIGNAL | flags);
     (void)close(manager);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Format text for terminals, shells and JSON, write times and durations, and build the paths of a
+ * few files. */
 #include "shm/util/text.h"
 
 #include <fcntl.h>
@@ -15,8 +17,13 @@
 #include <wchar.h>
 #include <wctype.h>
 
+#include "base/macros.h"
+
+enum { MINUTE_S = 60, HOUR_S = 3600, DAY_S = 86400 };
+
 int text_format_error(char *out, size_t size, const char *format, ...) {
     va_list arguments;
+
     va_start(arguments, format);
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(out, size, format, arguments);
@@ -24,8 +31,10 @@ int text_format_error(char *out, size_t size, const char *format, ...) {
     return -1;
 }
 
-/* Return the size of the next character of `in` in bytes (1 if it is invalid), and its columns (0:
- * unprintable). */
+/* ---- the columns of a terminal ---- */
+
+/* Return the size of the next character of `in` in bytes; 1 if it is invalid.
+ * @param columns  gets its width; 0: it is not printable */
 static size_t decode_next_character(const char *in, mbstate_t *state, int *columns) {
     wchar_t wide = 0;
     size_t length = mbrtowc(&wide, in, strlen(in), state);
@@ -36,8 +45,8 @@ static size_t decode_next_character(const char *in, mbstate_t *state, int *colum
         return 1;
     }
     if (iswprint((wint_t)wide)) {
-        int width = wcwidth(wide);
-        *columns = width > 0 ? width : 0;
+        const int width = wcwidth(wide);
+        *columns = MAX(width, 0);
     }
     return length;
 }
@@ -49,37 +58,41 @@ int text_width(const char *in) {
     while (*in != '\0') {
         int columns = 0;
         in += decode_next_character(in, &state, &columns);
-        total += columns > 0 ? columns : 1;
+        total += columns > 0 ? columns : 1; /* an unprintable one becomes '?' */
     }
     return total;
 }
 
 int text_truncate_to_width(char *out, size_t size, const char *in, int columns, const char *more) {
     mbstate_t state = {0};
-    const bool cut = more != NULL && text_width(in) > columns;
-    const char *end = cut ? more : "";
-    int used = cut ? 1 : 0;
-    size_t at = 0;
+    const bool is_cut = more != NULL && text_width(in) > columns;
+    const char *ending = is_cut ? more : "";
+    int used = is_cut ? 1 : 0;
+    size_t written = 0;
 
-    if (size <= strlen(end) || columns <= 0) {
-        end = "";
+    if (size <= strlen(ending) || columns <= 0) {
+        ending = "";
         columns = 0;
     }
+
     while (*in != '\0') {
         int width = 0;
-        size_t length = decode_next_character(in, &state, &width);
-        size_t bytes = width > 0 ? length : 1;
-        int wide = width > 0 ? width : 1;
+        const size_t length = decode_next_character(in, &state, &width);
 
-        if (used + wide > columns || at + bytes + strlen(end) >= size) {
+        /* An unprintable character becomes '?'. */
+        const size_t bytes = width > 0 ? length : 1;
+        const int shown_width = width > 0 ? width : 1;
+        if (used + shown_width > columns || written + bytes + strlen(ending) >= size) {
             break;
         }
-        memmove(out + at, width > 0 ? in : "?", bytes);
-        at += bytes;
-        used += wide;
+
+        memmove(out + written, width > 0 ? in : "?", bytes);
+        written += bytes;
+        used += shown_width;
         in += length;
     }
-    (void)snprintf(out + at, size - at, "%s", end);
+
+    (void)snprintf(out + written, size - written, "%s", ending);
     return columns > 0 ? used : 0;
 }
 
@@ -88,22 +101,95 @@ char *text_make_printable(char *text) {
     return text;
 }
 
+int terminal_width(FILE *out) {
+    enum { USUAL_COLUMNS = 80, MIN_COLUMNS = 40 };
+    struct winsize size = {0};
+
+    if (ioctl(fileno(out), TIOCGWINSZ, &size) != 0) {
+        return 0;
+    }
+    if (size.ws_col == 0) {
+        return USUAL_COLUMNS;
+    }
+    return size.ws_col < MIN_COLUMNS ? MIN_COLUMNS : size.ws_col;
+}
+
+size_t text_wrap_position(const char *text, int columns) {
+    /* Count bytes, since no character needs more columns than bytes. */
+    const size_t max_length = columns > 1 ? (size_t)columns : 1;
+    if (strnlen(text, max_length + 1) <= max_length) {
+        return strlen(text);
+    }
+
+    const char *space = memrchr(text + 1, ' ', max_length);
+    if (space != NULL) {
+        return (size_t)(space - text);
+    }
+    return 1 + strcspn(text + 1, " "); /* a word that is too long stays whole */
+}
+
+void text_wrap(FILE *out, const char *text, int columns, int first, int rest) {
+    int indent = first;
+
+    while (*text != '\0') {
+        const size_t length = text_wrap_position(text, columns - indent);
+        fprintf(out, "%*s%.*s\n", indent, "", (int)length, text);
+        text += length + strspn(text + length, " ");
+        indent = rest;
+    }
+}
+
+/* ---- numbers, durations and times ---- */
+
+struct short_text text_format_limit(int64_t limit) {
+    struct short_text out = {"unlimited"};
+    if (limit >= 0) {
+        (void)snprintf(out.text, sizeof out.text, "%" PRId64, limit);
+    }
+    return out;
+}
+
+struct short_text text_hex(uint64_t number) {
+    struct short_text out;
+    (void)snprintf(out.text, sizeof out.text, "%016" PRIx64, number);
+    return out;
+}
+
 struct short_text text_duration_ms(int64_t ms) {
     struct short_text out;
     const int64_t s = ms > 0 ? ms / 1000 : 0;
 
     if (s < 10) {
-        snprintf(out.text, sizeof out.text, "%" PRId64 ".%" PRId64 "s", s,
-                 ms > 0 ? ms % 1000 / 100 : 0);
-    } else if (s < 60) {
+        const int64_t tenths = ms > 0 ? ms % 1000 / 100 : 0;
+        snprintf(out.text, sizeof out.text, "%" PRId64 ".%" PRId64 "s", s, tenths);
+    } else if (s < MINUTE_S) {
         snprintf(out.text, sizeof out.text, "%" PRId64 "s", s);
-    } else if (s < 3600) {
-        snprintf(out.text, sizeof out.text, "%" PRId64 "m %" PRId64 "s", s / 60, s % 60);
-    } else if (s < 86400) {
-        snprintf(out.text, sizeof out.text, "%" PRId64 "h %" PRId64 "m", s / 3600, s % 3600 / 60);
+    } else if (s < HOUR_S) {
+        snprintf(out.text, sizeof out.text, "%" PRId64 "m %" PRId64 "s", s / MINUTE_S,
+                 s % MINUTE_S);
+    } else if (s < DAY_S) {
+        snprintf(out.text, sizeof out.text, "%" PRId64 "h %" PRId64 "m", s / HOUR_S,
+                 s % HOUR_S / MINUTE_S);
     } else {
-        snprintf(out.text, sizeof out.text, "%" PRId64 "d %" PRId64 "h", s / 86400,
-                 s % 86400 / 3600);
+        snprintf(out.text, sizeof out.text, "%" PRId64 "d %" PRId64 "h", s / DAY_S,
+                 s % DAY_S / HOUR_S);
+    }
+    return out;
+}
+
+struct short_text text_duration_seconds(int64_t seconds) {
+    struct short_text out = text_duration_ms(seconds * 1000);
+    char *space = strchr(out.text, ' ');
+
+    if (seconds < MINUTE_S) {
+        snprintf(out.text, sizeof out.text, "%" PRId64 "s", MAX(seconds, 0));
+        return out;
+    }
+
+    /* Drop the second unit if it is 0, and the seconds after ten minutes or more. */
+    const bool has_many_minutes = seconds >= INT64_C(10) * MINUTE_S && seconds < HOUR_S;
+    if (space != NULL && (space[1] == '0' || has_many_minutes)) {
+        *space = '\0';
     }
     return out;
 }
@@ -126,50 +212,120 @@ struct short_text text_utc_time(int64_t seconds) {
     return format_time(gmtime_r(&(time_t){seconds}, &utc), "%Y-%m-%dT%H:%M:%SZ");
 }
 
+/* Return the number of a day in the local time zone. */
+static int64_t local_day_number(time_t seconds) {
+    struct tm local;
+    if (localtime_r(&seconds, &local) == NULL) {
+        return 0;
+    }
+    return (seconds + local.tm_gmtoff) / DAY_S;
+}
+
+struct short_text text_day_and_time(int64_t seconds) {
+    const int64_t days = local_day_number(seconds) - local_day_number(time(NULL));
+
+    const char *format = "%Y-%m-%d %H:%M";
+    if (days == 0) {
+        format = "%H:%M";
+    } else if (days == 1) {
+        format = "tomorrow %H:%M";
+    } else if (days == -1) {
+        format = "yesterday %H:%M";
+    }
+    return text_local_time(seconds, format);
+}
+
+struct short_text text_time_from_now(int64_t ms) {
+    /* Round up to a second and then to a minute, so that the time shown is never too early. */
+    const int64_t seconds = (ms + 999) / 1000;
+    const int64_t then = time(NULL) + seconds + (MINUTE_S - 1);
+    const int64_t days = local_day_number(then) - local_day_number(time(NULL));
+    struct short_text out;
+
+    if (seconds < INT64_C(10) * MINUTE_S) {
+        snprintf(out.text, sizeof out.text, "in %.20s", text_duration_seconds(seconds).text);
+        return out;
+    }
+
+    const char *format = "on %Y-%m-%d, about %H:%M";
+    if (days == 0) {
+        format = "at about %H:%M";
+    } else if (days == 1) {
+        format = "tomorrow, about %H:%M";
+    }
+    return text_local_time(then, format);
+}
+
+/* ---- UTF-8 and JSON ---- */
+
+static size_t length_by_first_byte(unsigned char first) {
+    if (first < 0x80) {
+        return 1;
+    }
+    if (first < 0xe0) {
+        return 2;
+    }
+    return first < 0xf0 ? 3 : 4;
+}
+
 /* Return the bytes of the UTF-8 character at `in`; 0: there is none. */
 static size_t utf8_length(const char *in) {
-    const unsigned char first = (unsigned char)*in;
-    const size_t length = first < 0x80 ? 1 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4;
-    json_t *valid = length > 1 ? json_stringn(in, strnlen(in, length)) : NULL;
-    const bool good = length == 1 || valid != NULL;
-    json_decref(valid);
-    return good ? length : 0;
+    const size_t length = length_by_first_byte((unsigned char)*in);
+
+    /* Jansson makes a string only of valid UTF-8. */
+    json_t *string = NULL;
+    if (length > 1) {
+        string = json_stringn(in, strnlen(in, length));
+    }
+    const bool is_valid = length == 1 || string != NULL;
+    json_decref(string);
+
+    return is_valid ? length : 0;
 }
 
 void text_make_utf8(char *text) {
-    for (size_t length; *text != '\0'; text += length > 0 ? length : 1) {
-        length = utf8_length(text);
+    while (*text != '\0') {
+        const size_t length = utf8_length(text);
         if (length == 0) {
             *text = '?';
         }
+        text += length > 0 ? length : 1;
     }
 }
 
 void text_escape(char *out, size_t size, const char *in) {
-    size_t at = 0;
-    while (*in != '\0' && at + sizeof "\\xFF" <= size) {
+    size_t written = 0;
+
+    while (*in != '\0' && written + sizeof "\\xFF" <= size) {
         const size_t length = utf8_length(in);
         if (length > 0) {
-            memcpy(out + at, in, length);
-            at += length;
+            memcpy(out + written, in, length);
+            written += length;
             in += length;
         } else {
-            at += (size_t)snprintf(out + at, size - at, "\\x%02X", (unsigned char)*in++);
+            written +=
+                (size_t)snprintf(out + written, size - written, "\\x%02X", (unsigned char)*in++);
         }
     }
-    out[at] = '\0';
+    out[written] = '\0';
 }
 
 json_t *text_to_json_string(const char *in) {
     json_t *text = json_string(in);
-    const size_t size = text == NULL ? TEXT_ESCAPED(strlen(in)) : 0;
-    char *copy = size > 0 ? malloc(size) : NULL;
-
-    if (copy != NULL) {
-        text_escape(copy, size, in);
-        text = json_string(copy);
-        free(copy);
+    if (text != NULL) {
+        return text;
     }
+
+    /* The text is not valid UTF-8, or there is no memory. */
+    const size_t size = TEXT_ESCAPED(strlen(in));
+    char *copy = size > 0 ? malloc(size) : NULL;
+    if (copy == NULL) {
+        return NULL;
+    }
+
+    text_escape(copy, size, in);
+    text = json_string(copy);
+    free(copy);
     return text;
 }
 
@@ -177,22 +333,28 @@ json_t *text_json_if_nonempty(const char *in) {
     return *in != '\0' ? text_to_json_string(in) : NULL;
 }
 
+/* ---- paths, and files in /proc ---- */
+
 const char *text_full_path(const char *path) {
     static char text[PATH_MAX];
     if (path == NULL || path[0] == '/' || getcwd(text, sizeof text) == NULL) {
         return path;
     }
+
     const size_t used = strlen(text);
     const int length = snprintf(text + used, sizeof text - used, "/%s", path);
-    return length > 0 && (size_t)length < sizeof text - used ? text : path;
+    const bool fits = length > 0 && (size_t)length < sizeof text - used;
+    return fits ? text : path;
 }
 
 bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size) {
     char path[64];
     (void)snprintf(path, sizeof path, "/proc/%d/%s", (int)pid, name);
+
     const int fd = open(path, O_RDONLY | O_CLOEXEC);
     const ssize_t length = read(fd, out, size - 1);
     (void)close(fd);
+
     out[length > 0 ? length : 0] = '\0';
     return length > 0;
 }
@@ -200,60 +362,27 @@ bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size) {
 uint32_t read_socket_inode_link(int directory, const char *path) {
     static const char start[] = "socket:[";
     char link[64] = "";
-    return readlinkat(directory, path, link, sizeof link - 1) > 0 &&
-                   strncmp(link, start, strlen(start)) == 0
-               ? (uint32_t)strtoul(link + strlen(start), NULL, 10)
-               : 0;
+
+    if (readlinkat(directory, path, link, sizeof link - 1) <= 0 ||
+        strncmp(link, start, strlen(start)) != 0) {
+        return 0;
+    }
+    return (uint32_t)strtoul(link + strlen(start), NULL, 10);
 }
 
 void path_beside_segment(const char *segment, const char *ending, char out[PATH_MAX]) {
     const char *dot = strrchr(segment, '.');
-    (void)snprintf(out, PATH_MAX, "%.*s.%s", dot != NULL ? (int)(dot - segment) : 0, segment,
-                   ending);
+    const int stem_length = dot != NULL ? (int)(dot - segment) : 0;
+
+    (void)snprintf(out, PATH_MAX, "%.*s.%s", stem_length, segment, ending);
 }
 
-struct short_text text_duration_seconds(int64_t seconds) {
-    struct short_text out = text_duration_ms(seconds * 1000);
-    char *second = strchr(out.text, ' ');
-    if (seconds < 60) {
-        snprintf(out.text, sizeof out.text, "%" PRId64 "s", seconds > 0 ? seconds : 0);
-    } else if (second != NULL && (second[1] == '0' || (seconds >= 600 && seconds < 3600))) {
-        *second = '\0';
-    }
-    return out;
-}
-
-/* Return the number of a day in the local time zone. */
-static int64_t local_day_number(time_t seconds) {
-    struct tm local;
-    return localtime_r(&seconds, &local) != NULL ? (seconds + local.tm_gmtoff) / 86400 : 0;
-}
-
-struct short_text text_day_and_time(int64_t seconds) {
-    const int64_t days = local_day_number(seconds) - local_day_number(time(NULL));
-    return text_local_time(seconds, days == 0    ? "%H:%M"
-                                    : days == 1  ? "tomorrow %H:%M"
-                                    : days == -1 ? "yesterday %H:%M"
-                                                 : "%Y-%m-%d %H:%M");
-}
-
-struct short_text text_time_from_now(int64_t ms) {
-    const int64_t seconds = (ms + 999) / 1000;
-    const int64_t then = time(NULL) + seconds + 59; /* the minute is not too early */
-    const int64_t days = local_day_number(then) - local_day_number(time(NULL));
-    struct short_text out;
-    if (seconds >= 600) {
-        return text_local_time(then, days == 0   ? "at about %H:%M"
-                                     : days == 1 ? "tomorrow, about %H:%M"
-                                                 : "on %Y-%m-%d, about %H:%M");
-    }
-    snprintf(out.text, sizeof out.text, "in %.20s", text_duration_seconds(seconds).text);
-    return out;
-}
+/* ---- quoting for a shell ---- */
 
 static bool is_printable(const char *text) {
     mbstate_t state = {0};
     int columns = 1;
+
     while (*text != '\0' && columns > 0) {
         text += decode_next_character(text, &state, &columns);
     }
@@ -265,8 +394,8 @@ static void shell_quote_bytes(FILE *out, const char *word) {
     fputs("$'", out);
     for (; *word != '\0'; word++) {
         const unsigned char byte = (unsigned char)*word;
-        fprintf(out, byte < ' ' || byte > '~' || byte == '\'' || byte == '\\' ? "\\%03o" : "%c",
-                byte);
+        const bool needs_escape = byte < ' ' || byte > '~' || byte == '\'' || byte == '\\';
+        fprintf(out, needs_escape ? "\\%03o" : "%c", byte);
     }
     fputc('\'', out);
 }
@@ -278,51 +407,12 @@ void text_shell_quote(FILE *out, const char *word) {
         shell_quote_bytes(out, word);
         return;
     }
+
     const char *quote = word[strspn(word, plain)] != '\0' ? "'" : "";
     fputs(quote, out);
     for (; *word != '\0'; word++) {
+        /* A quote within quotes ends them, is escaped, and opens them again. */
         fprintf(out, *word == '\'' ? "'\\''" : "%c", *word);
     }
     fputs(quote, out);
-}
-
-int terminal_width(FILE *out) {
-    enum { USUAL = 80, LEAST = 40 };
-    struct winsize size = {0};
-    if (ioctl(fileno(out), TIOCGWINSZ, &size) != 0) {
-        return 0;
-    }
-    return size.ws_col == 0 ? USUAL : size.ws_col < LEAST ? LEAST : size.ws_col;
-}
-
-size_t text_wrap_position(const char *text, int columns) {
-    /* Count bytes, since no character needs more columns than bytes. */
-    const size_t room = columns > 1 ? (size_t)columns : 1;
-    if (strnlen(text, room + 1) <= room) {
-        return strlen(text);
-    }
-    const char *space = memrchr(text + 1, ' ', room);
-    return space != NULL ? (size_t)(space - text) : 1 + strcspn(text + 1, " ");
-}
-
-void text_wrap(FILE *out, const char *text, int columns, int first, int rest) {
-    for (int indent = first; *text != '\0'; indent = rest) {
-        const size_t length = text_wrap_position(text, columns - indent);
-        fprintf(out, "%*s%.*s\n", indent, "", (int)length, text);
-        text += length + strspn(text + length, " ");
-    }
-}
-
-struct short_text text_format_limit(int64_t limit) {
-    struct short_text out = {"unlimited"};
-    if (limit >= 0) {
-        (void)snprintf(out.text, sizeof out.text, "%" PRId64, limit);
-    }
-    return out;
-}
-
-struct short_text text_hex(uint64_t number) {
-    struct short_text out;
-    (void)snprintf(out.text, sizeof out.text, "%016" PRIx64, number);
-    return out;
 }

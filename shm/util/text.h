@@ -85,7 +85,7 @@ struct short_text text_time_from_now(int64_t ms);
 /** Print a word, in quotes if a shell needs them. */
 void text_shell_quote(FILE *out, const char *word);
 
-/** If the text is not valid UTF-8, replace all bytes that are not ASCII by '?'. */
+/** Replace each byte that is not part of a valid UTF-8 character by '?'. */
 void text_make_utf8(char *text);
 
 /** Copy a text with \xFC for each byte that is not UTF-8, so that different names stay different.
@@ -93,7 +93,7 @@ void text_make_utf8(char *text);
 void text_escape(char *out, size_t size, const char *in);
 #define TEXT_ESCAPED(length) (4 * (length) + 5)
 
-/** Return a JSON string from any bytes: those that are not UTF-8 become '?'.
+/** Return a JSON string from any bytes: those that are not UTF-8 are escaped as by text_escape().
  * @return NULL: out of memory. */
 json_t *text_to_json_string(const char *in);
 
