@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Open, pin, retire and reopen the handle that a process's SMTP clients share. The header has the
+ * rules. */
 #include "shm/api/smtp/attachment.h"
 
 #include <errno.h>
@@ -207,7 +209,8 @@ static void reset_in_child(void) {
     unlock();
 }
 
-/* Later than those of handle.c, so that fork() takes this mutex before theirs, as opening does. */
+/* These are registered later than the handlers of handle.c, so that fork() takes this mutex before
+ * theirs, as opening a handle does. */
 static void register_fork_handlers(void) {
     (void)pthread_atfork(lock, unlock, reset_in_child);
 }

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Create and free an SMTP client, and count its messages under the rate limits. */
 #include "shm/api/smtp/client.h"
 
 #include <stdlib.h>

@@ -146,9 +146,9 @@ int slotshare_smtp_connect(slotshare_smtp *smtp, const struct slotshare_mail *fi
     }
 
     if (smtp->session.deadline == 0) { /* a step that waits keeps its message */
-        const char *wrong = envelope_read(&smtp->mail, first);
-        if (wrong != NULL) {
-            return smtp_step_misused(smtp, wrong);
+        const char *problem = envelope_read(&smtp->mail, first);
+        if (problem != NULL) {
+            return smtp_step_misused(smtp, problem);
         }
     }
 

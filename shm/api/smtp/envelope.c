@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Check and copy the names of a caller's message, and compare the limits of two messages. */
 #include "shm/api/smtp/envelope.h"
 
 #include "base/macros.h"
@@ -18,8 +19,8 @@ static bool is_given(const char *text) {
 
 /* A program that was compiled with a later version has further fields, which must be 0. */
 static const char *check_size(const struct slotshare_mail *mail) {
-    enum { SIZE_MOST = 4096 };
-    if (mail == NULL || mail->size < sizeof *mail || mail->size > SIZE_MOST) {
+    enum { MAIL_SIZE_MAX = 4096 };
+    if (mail == NULL || mail->size < sizeof *mail || mail->size > MAIL_SIZE_MAX) {
         return "initialize struct slotshare_mail with SLOTSHARE_MAIL_INIT";
     }
 
@@ -59,16 +60,16 @@ static void read_domain(char out[SLOTSHARE_DOMAIN_MAX + 1], const char *name) {
 }
 
 const char *envelope_read(struct envelope *out, const struct slotshare_mail *mail) {
-    const char *wrong = check_size(mail);
-    if (wrong != NULL) {
-        return wrong;
+    const char *problem = check_size(mail);
+    if (problem != NULL) {
+        return problem;
     }
     if (mail->recipients != 0 && !rate_count_is_valid(mail->recipients)) {
         return "slotshare_mail.recipients is above 1,000,000";
     }
-    wrong = read_identity(out->identity, mail);
-    if (wrong != NULL) {
-        return wrong;
+    problem = read_identity(out->identity, mail);
+    if (problem != NULL) {
+        return problem;
     }
 
     read_domain(out->domain, mail->domain);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Parse the lines that a receiver sends to an SMTP client, and act on each whole reply. */
 #include "shm/api/smtp/reply.h"
 
 #include <string.h>
@@ -21,7 +22,8 @@ static void report_refusal(const slotshare_smtp *smtp, const char *reply) {
     }
 }
 
-/* Such a refusal is only reported if no content follows, or a pace would hold accepted mail. */
+/* A refusal during the envelope may concern only some recipients. It is reported only if no content
+ * follows, because otherwise a pace would hold mail that the receiver accepts. */
 static bool may_refuse_only_some(const slotshare_smtp *smtp) {
     return smtp->session.stage == SMTP_ENVELOPE && smtp->mail.recipients > 1;
 }

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Repeat a step of an SMTP client until its deadline, and describe why its mail is held. */
 #include "shm/api/smtp/step.h"
 
 #include <limits.h>

@@ -184,9 +184,9 @@ int slotshare_smtp_mail(slotshare_smtp *smtp, const struct slotshare_mail *mail)
 
     end_previous_attempt(smtp);
 
-    const char *wrong = envelope_read(&smtp->mail, mail);
-    if (wrong != NULL) {
-        return smtp_step_misused(smtp, wrong);
+    const char *problem = envelope_read(&smtp->mail, mail);
+    if (problem != NULL) {
+        return smtp_step_misused(smtp, problem);
     }
     if (smtp->mail.recipients == 0) {
         return smtp_step_misused(smtp, "set slotshare_mail.recipients before MAIL FROM");
