@@ -10,6 +10,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "conf/ruleset/describe.h"
 #include "include/private/detail.h"
@@ -24,8 +25,11 @@
 #include "shm/table/rate_window.h"
 #include "shm/wait/priority.h"
 
-/* Longer than the interval of a bridge or a waiter, so an explanation costs no more beside them. */
+/* An explanation reclaims the slots of dead processes at most once in this time. That is longer
+ * than the interval of a bridge or a waiter, so it costs nothing while one of them runs. */
 enum { RECLAIM_MS = 1000 };
+
+/* ---- full tables ---- */
 
 /* Can this process acquire a slot of this chunk? If the table is full, chunks of dead processes are
  * reclaimed. */
@@ -35,9 +39,10 @@ static bool slot_chunk_is_available(const struct segment *segment, uint32_t chun
     if (state == 0 || leader >= owner_count(segment)) {
         return state == 0;
     }
+
     bool found = liveness_seems_dead(segment, leader);
-    const bool own = (pid_t)READ(segment->owners[leader].pid) == getpid();
-    for (uint32_t i = 0; own && !found && i < SLOTS_PER_CHUNK; i++) {
+    const bool is_this_process = (pid_t)READ(segment->owners[leader].pid) == getpid();
+    for (uint32_t i = 0; is_this_process && !found && i < SLOTS_PER_CHUNK; i++) {
         found = slot_state(READ(segment->slots[chunk * SLOTS_PER_CHUNK + i].word)) == SLOT_FREE;
     }
     return found;
@@ -50,27 +55,36 @@ static bool counter_entry_is_available(const struct segment *segment, uint32_t i
                                          READ(counter->pinned) == 0 && !counter_has_grant(counter));
 }
 
-/* Is there a slot record for a connection, and an entry for this counter? Reads a table only if it
- * cannot grow. @return NULL: yes; the option of [node] whose table is full */
-static const char *find_full_table(const struct segment *segment, bool counted) {
-    const bool grows = readonly_table_growth_errno(segment) == 0;
-    bool slot = grows && chunk_count(segment) < segment->chunk_max;
-    bool entry = counted || (grows && counter_count(segment) < segment->counter_max) ||
-                 readonly_counters_used(segment) < counter_count(segment);
-    for (uint32_t i = 0; !slot && i < chunk_count(segment); i++) {
-        slot = slot_chunk_is_available(segment, i);
+/* Check that there is a slot record for a connection, and an entry for its counter. A table is read
+ * only if it cannot grow.
+ * @param has_counter  the counter exists already
+ * @return NULL: there are; otherwise the option of [node] whose table is full */
+static const char *find_full_table(const struct segment *segment, bool has_counter) {
+    const bool can_grow = readonly_table_growth_errno(segment) == 0;
+    bool has_slot = can_grow && chunk_count(segment) < segment->chunk_max;
+    bool has_entry = has_counter || (can_grow && counter_count(segment) < segment->counter_max) ||
+                     readonly_counters_used(segment) < counter_count(segment);
+
+    for (uint32_t i = 0; !has_slot && i < chunk_count(segment); i++) {
+        has_slot = slot_chunk_is_available(segment, i);
     }
-    for (uint32_t i = 0; !entry && i < counter_count(segment); i++) {
-        entry = counter_entry_is_available(segment, i);
+    for (uint32_t i = 0; !has_entry && i < counter_count(segment); i++) {
+        has_entry = counter_entry_is_available(segment, i);
     }
-    return !slot ? "slots" : !entry ? "counters_max" : NULL;
+
+    if (!has_slot) {
+        return "slots";
+    }
+    return has_entry ? NULL : "counters_max";
 }
 
-/* Why a counter decides. */
+/* ---- one limit ---- */
+
+/* The facts from which the reason for a limit's decision is written. */
 struct decisive {
-    bool room;               /* its cap leaves a free slot, whether it is enforced or not */
+    bool has_room;           /* its cap leaves a free slot, whether it is enforced or not */
     bool of_node;            /* the limit applies to this node alone */
-    const char *full;        /* the table that is full, from find_full_table() */
+    const char *full_table;  /* from find_full_table() */
     uint32_t count;          /* events that the message needs of a rate limit */
     bool too_small;          /* the limit never admits so many */
     char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
@@ -94,8 +108,8 @@ static bool yields_to_priority(const struct segment *segment, const struct rules
            !priority_lists_binding(segment, index, binding);
 }
 
-/* Return how long a message must leave the capacity of a rate limit to another one: rate_claim.h.
- */
+/* Return how long a message must leave the capacity of a rate limit to a larger one that has
+ * claimed it (rate_claim.h). */
 static uint64_t delay_behind_large_message_ms(const struct segment *segment, uint32_t index,
                                               uint32_t count) {
     const uint32_t claimed = rate_claimed_capacity(&segment->counters[index]);
@@ -103,9 +117,14 @@ static uint64_t delay_behind_large_message_ms(const struct segment *segment, uin
     if (claimed == 0 || claimed == count) {
         return 0;
     }
-    const uint64_t theirs = rate_peek_wait_ms(segment, index, claimed, clock_boot(), &in_use);
-    const uint64_t both = rate_peek_wait_ms(segment, index, claimed + count, clock_boot(), &in_use);
-    return theirs == UINT64_MAX ? 0 : both < theirs + RATE_CLAIM_MS ? both : theirs + RATE_CLAIM_MS;
+
+    const uint64_t claimant_ms = rate_peek_wait_ms(segment, index, claimed, clock_boot(), &in_use);
+    const uint64_t both_ms =
+        rate_peek_wait_ms(segment, index, claimed + count, clock_boot(), &in_use);
+    if (claimant_ms == UINT64_MAX) {
+        return 0;
+    }
+    return MIN(both_ms, claimant_ms + RATE_CLAIM_MS);
 }
 
 /* Describe a limit, its counter, and whether it has a free slot. */
@@ -118,30 +137,37 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     struct slotshare_detail detail;
     uint32_t index;
     uint32_t generation;
+
     int result = caps_get_setup_from_match(segment, match, question->rules, &setup);
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
+    /* What the configuration says. */
     *out = (struct slotshare_limit){.option = conf_option_name(match->option),
                                     .scope = match->scope,
                                     .seconds = match->seconds,
                                     .limit = caps_effective_limit(&setup)};
     memcpy(out->counter, match->counter, (size_t)match->length + 1);
-    const struct ruleset set = segment_rules_of_generation(segment, question->rules);
-    ruleset_format_section_header(&set, match, out->section);
+    const struct ruleset rules = segment_rules_of_generation(segment, question->rules);
+    ruleset_format_section_header(&rules, match, out->section);
     readonly_get_limit_details(segment, match, &setup, &detail);
     describe_limit_source(&detail, out->source, sizeof out->source);
+
+    /* What refuses apart from the count: full tables, a message that is too large, and hours. */
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_compute_base_cap(&setup);
-    decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
+    decisive->full_table = find_full_table(segment, result == SLOTSHARE_OK);
     if (result != SLOTSHARE_OK && counter_is_of_sender(match->counter) &&
         capacity_room_for_senders(segment) == 0) {
-        decisive->full = "counters_max";
+        decisive->full_table = "counters_max";
     }
     decisive->of_node = conf_is_per_node(match->option);
     decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
     decisive->too_small = recipients_can_never_fit_limit(segment, match, recipients);
     describe_closed_until(setup.opens_at, setup.utc_offset_min, time(NULL), decisive->closed);
+
+    /* What the counter says. SLOTSHARE_FULL means that it does not exist yet. */
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];
         cap = readonly_counter_cap(view, counter, match->counter, &setup);
@@ -154,12 +180,14 @@ static int explain_limit(struct question *question, const struct ruleset_match *
                 rate_waiting_message_size(counter) < decisive->count) {
                 out->retry_ms = 0; /* the bridge stores so many only when a message asks for them */
             }
+
             const uint64_t claim_ms =
                 delay_behind_large_message_ms(segment, index, decisive->count);
-            out->retry_ms = claim_ms > out->retry_ms ? claim_ms : out->retry_ms;
+            out->retry_ms = MAX(claim_ms, out->retry_ms);
         } else {
             out->in_use = counter_in_use(segment, counter);
         }
+
         question->yields |= yields_to_priority(segment, match, index, question->binding);
         out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
         for (uint32_t i = 1; i < owner_count(segment); i++) {
@@ -170,10 +198,14 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     } else if (match->seconds != 0) {
         out->retry_ms = rate_wait_ms_of_new_counter(segment, match->seconds, clock_boot());
     }
+
+    /* A limit that its hours have closed admits again when they open. */
     if (setup.opens_at != 0) {
         const int64_t left_s = 60 * (int64_t)setup.opens_at - time(NULL);
-        out->retry_ms = 1000 * (uint64_t)(left_s > 1 ? left_s : 1);
+        out->retry_ms = 1000 * (uint64_t)MAX(left_s, 1);
     }
+
+    /* The verdict. No time is known for a message that is larger than this host's share. */
     out->share = readonly_share(view, cap, &setup);
     out->reserve = cap_decode_limit(cap_reserve(cap));
     out->observed = (cap & CAP_OBSERVE) != 0;
@@ -181,11 +213,13 @@ static int explain_limit(struct question *question, const struct ruleset_match *
         (int)decisive->count > out->share && (out->retry_ms == 0 || decisive->too_small)) {
         out->retry_ms = UINT64_MAX;
     }
-    decisive->room = out->share == SLOTSHARE_UNLIMITED ||
-                     (out->in_use + (int)decisive->count <= out->share && out->retry_ms == 0);
-    out->would_admit = (decisive->room || out->observed) && decisive->full == NULL;
+    decisive->has_room = out->share == SLOTSHARE_UNLIMITED ||
+                         (out->in_use + (int)decisive->count <= out->share && out->retry_ms == 0);
+    out->would_admit = (decisive->has_room || out->observed) && decisive->full_table == NULL;
     return SLOTSHARE_OK;
 }
+
+/* ---- the reason, in words ---- */
 
 /* Does this counter count one MX host, and not several? */
 static bool counter_is_for_one_mx_host(const struct ruleset_match *match) {
@@ -196,20 +230,20 @@ static bool counter_is_for_one_mx_host(const struct ruleset_match *match) {
 static void describe_rate_limit(const struct segment *segment, const struct slotshare_limit *limit,
                                 const struct decisive *decisive, char *text, size_t size) {
     const int count = (int)decisive->count;
-    const bool room = decisive->room;
+    const bool has_room = decisive->has_room;
     char what[48];
     char next[96] = "";
-    (void)snprintf(what, sizeof what,
-                   count > 1 ? "a message with %d recipients"
-                   : room    ? "one more"
-                             : "the next",
+
+    const char *one_event = has_room ? "one more" : "the next";
+    (void)snprintf(what, sizeof what, count > 1 ? "a message with %d recipients" : one_event,
                    count);
-    if (room) {
+    if (has_room) {
         (void)snprintf(next, sizeof next, ": %s can begin", what);
     } else if (limit->retry_ms != UINT64_MAX) {
         (void)snprintf(next, sizeof next, ": %s can begin in %" PRIu64 " s", what,
                        (limit->retry_ms + 999) / 1000);
     }
+
     if (decisive->too_small) {
         (void)snprintf(text, size,
                        "the message has %d recipients, but the limit allows only %d within %u s: "
@@ -221,7 +255,7 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
                        "%s needs more than this host's share of %d (%d of %d used in the "
                        "cluster within %u s)",
                        what, limit->share, limit->cluster_in_use, limit->limit, limit->seconds);
-    } else if (room || (limit->in_use > 0 && limit->in_use + count > limit->share)) {
+    } else if (has_room || (limit->in_use > 0 && limit->in_use + count > limit->share)) {
         (void)snprintf(text, size, "%d of %d used on this host within %u s%s", limit->in_use,
                        limit->share, limit->seconds, next);
     } else if (limit->retry_ms == RATE_STORING_MS) {
@@ -246,51 +280,15 @@ static void describe_rate_limit(const struct segment *segment, const struct slot
     }
 }
 
-/* Explain why this limit admits or refuses a connection. */
-static void format_decision_reason(const struct segment *segment,
-                                   const struct slotshare_limit *limit,
-                                   const struct decisive *decisive,
-                                   struct slotshare_explanation *out) {
-    const bool is_shared = out->clustered && !decisive->of_node;
-    const bool room = decisive->room;
-    char *text = out->reason;
-    size_t size = sizeof out->reason;
-    if (limit->observed && !room) {
-        int used = snprintf(text, size, "only observed (enforce = no), so nothing is refused: ");
-        text += used;
-        size -= (size_t)used;
-    }
-    if (!limit->would_admit && caps_node_is_drained(segment)) {
-        (void)snprintf(text, size,
-                       "this host is drained: it gets no new slots until 'slotshare resume'; %d "
-                       "in use here",
-                       limit->in_use);
-    } else if (limit->limit == SLOTSHARE_UNLIMITED) {
-        (void)snprintf(text, size, "%s, so nothing is refused; %d in use on this host",
-                       limit->scope == SLOTSHARE_SCOPE_NONE ? "no section sets a limit"
-                                                            : "the limit is -1 (unlimited)",
-                       limit->in_use);
-    } else if (decisive->closed[0] != '\0') {
-        (void)snprintf(text, size, "outside its hours: %s", decisive->closed);
-    } else if (limit->limit == 0) {
-        (void)snprintf(text, size, "the limit is 0: closed");
-    } else if (limit->seconds != 0) {
-        describe_rate_limit(segment, limit, decisive, text, size);
-    } else if (room) {
-        (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
-                       limit->in_use, limit->share,
-                       limit->observed ? "; the limit is only observed (enforce = no)" : "");
-    } else if (!is_shared && limit->limit == 1) {
-        (void)snprintf(text, size, "the only slot of the limit is in use on this host");
-    } else if (!is_shared) {
-        (void)snprintf(text, size, "all %d slots of the limit are in use on this host",
-                       limit->limit);
-    } else if (!out->session && limit->share < limit->reserve) {
+/* Explain why a limit on open connections that the cluster shares has no slot for this host. */
+static void describe_used_share(const struct slotshare_limit *limit,
+                                const struct slotshare_explanation *why, char *text, size_t size) {
+    if (!why->session && limit->share < limit->reserve) {
         (void)snprintf(text, size,
                        "this host has no session with the cluster: others may still have %d slots "
                        "of its reserve of %d, and %d are in use",
                        limit->reserve - limit->share, limit->reserve, limit->in_use);
-    } else if (!out->session) {
+    } else if (!why->session) {
         (void)snprintf(text, size,
                        "this host has no session with the cluster, so only its reserve of %d "
                        "applies, and %d are in use",
@@ -307,6 +305,54 @@ static void format_decision_reason(const struct segment *segment,
     }
 }
 
+/* Explain why this limit admits or refuses a connection. */
+static void format_decision_reason(const struct segment *segment,
+                                   const struct slotshare_limit *limit,
+                                   const struct decisive *decisive,
+                                   struct slotshare_explanation *out) {
+    const bool is_shared = out->clustered && !decisive->of_node;
+    const bool has_room = decisive->has_room;
+    char *text = out->reason;
+    size_t size = sizeof out->reason;
+
+    if (limit->observed && !has_room) {
+        int used = snprintf(text, size, "only observed (enforce = no), so nothing is refused: ");
+        text += used;
+        size -= (size_t)used;
+    }
+
+    if (!limit->would_admit && caps_node_is_drained(segment)) {
+        (void)snprintf(text, size,
+                       "this host is drained: it gets no new slots until 'slotshare resume'; %d "
+                       "in use here",
+                       limit->in_use);
+    } else if (limit->limit == SLOTSHARE_UNLIMITED) {
+        (void)snprintf(text, size, "%s, so nothing is refused; %d in use on this host",
+                       limit->scope == SLOTSHARE_SCOPE_NONE ? "no section sets a limit"
+                                                            : "the limit is -1 (unlimited)",
+                       limit->in_use);
+    } else if (decisive->closed[0] != '\0') {
+        (void)snprintf(text, size, "outside its hours: %s", decisive->closed);
+    } else if (limit->limit == 0) {
+        (void)snprintf(text, size, "the limit is 0: closed");
+    } else if (limit->seconds != 0) {
+        describe_rate_limit(segment, limit, decisive, text, size);
+    } else if (has_room) {
+        (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
+                       limit->in_use, limit->share,
+                       limit->observed ? "; the limit is only observed (enforce = no)" : "");
+    } else if (!is_shared && limit->limit == 1) {
+        (void)snprintf(text, size, "the only slot of the limit is in use on this host");
+    } else if (!is_shared) {
+        (void)snprintf(text, size, "all %d slots of the limit are in use on this host",
+                       limit->limit);
+    } else {
+        describe_used_share(limit, out, text, size);
+    }
+}
+
+/* ---- whole explanations ---- */
+
 static void begin_explanation(const struct readonly_view *view, struct slotshare_explanation *out) {
     memset(out, 0, sizeof *out);
     out->clustered = segment_is_clustered(&view->segment);
@@ -315,7 +361,20 @@ static void begin_explanation(const struct readonly_view *view, struct slotshare
     out->another_host = 1;
 }
 
-/* Add a limit to the explanation. */
+/* Return whether a limit replaces the decisive one so far. Prefer a limit that is too small, then
+ * one that refuses, then one that would refuse if it were enforced. */
+static bool is_more_decisive(const struct slotshare_limit *limit, const struct decisive *found,
+                             const struct slotshare_explanation *so_far,
+                             const struct decisive *decisive) {
+    if (found->too_small && !decisive->too_small) {
+        return true;
+    }
+    if (so_far->would_admit && !limit->would_admit) {
+        return true;
+    }
+    return decisive->has_room && !found->has_room;
+}
+
 static int add_limit_to_explanation(struct question *question, const struct ruleset_match *match,
                                     struct slotshare_explanation *out) {
     struct decisive *decisive = &question->decisive;
@@ -325,13 +384,12 @@ static int add_limit_to_explanation(struct question *question, const struct rule
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    /* Prefer a limit that is too small, then one that refuses, then one that would refuse if it
-     * were enforced. */
-    if (out->count == 0 || (found.too_small && !decisive->too_small) ||
-        (out->would_admit && !limit->would_admit) || (decisive->room && !found.room)) {
+
+    if (out->count == 0 || is_more_decisive(limit, &found, out, decisive)) {
         out->decisive = out->count;
         *decisive = found;
     }
+
     out->would_admit = out->would_admit && limit->would_admit;
     out->another_host =
         out->another_host && (limit->would_admit || counter_is_for_one_mx_host(match));
@@ -343,14 +401,17 @@ static void finish_explanation(const struct readonly_view *view, const struct de
                                struct slotshare_explanation *out) {
     out->another_host = out->another_host && !out->would_admit;
     format_decision_reason(&view->segment, &out->counter[out->decisive], decisive, out);
-    if (decisive->full == NULL || !decisive->room) {
+
+    /* A full table is the reason only if the limit itself has room. */
+    if (decisive->full_table == NULL || !decisive->has_room) {
         return;
     }
+
     if (readonly_table_growth_errno(&view->segment) == 0) {
         (void)snprintf(out->reason, sizeof out->reason,
                        "the tables of the segment are full: raise %s in [node], which "
                        "takes effect at the next boot",
-                       decisive->full);
+                       decisive->full_table);
     } else {
         (void)snprintf(out->reason, sizeof out->reason,
                        "the tables of the segment are full, and they cannot grow, because "
@@ -367,11 +428,12 @@ static void add_priority_note(const struct question *question, struct slotshare_
     if (out->would_admit) {
         return;
     }
-    const bool goes = limit->limit > 0 && *question->binding != '\0' &&
-                      ruleset_binding_has_priority(&rules, limit->counter, question->binding);
+
+    const bool goes_first = limit->limit > 0 && *question->binding != '\0' &&
+                            ruleset_binding_has_priority(&rules, limit->counter, question->binding);
     (void)snprintf(out->reason + used, sizeof out->reason - used, "%s%s",
                    question->yields ? "; a binding that goes first is waiting" : "",
-                   goes ? "; this binding goes first" : "");
+                   goes_first ? "; this binding goes first" : "");
 }
 
 int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *connection,
@@ -382,15 +444,22 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
     if (handle == NULL || connection == NULL || out == NULL || !rate_count_is_valid(recipients)) {
         return SLOTSHARE_EINVAL;
     }
+
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
+
     question.binding = connection->binding != NULL ? connection->binding : "";
-    if (!handle->segment.read_only) { /* a caller that is told "full" may never try to acquire */
+
+    /* Reclaim here, because a caller that is told "full" may never try to acquire. */
+    if (!handle->segment.read_only) {
         (void)handle_reap_dead_processes(handle, RECLAIM_MS);
     }
+
     readonly_open(handle, &question.view);
     begin_explanation(&question.view, out);
+
+    /* First the limits of the connection, and then those of its message. */
     for (int message = 0; result == SLOTSHARE_OK && message <= 1; message++) {
         result = caps_resolve_connection(&question.view.segment, connection, message != 0, &matches,
                                          &question.rules);
@@ -398,6 +467,7 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
             result = add_limit_to_explanation(&question, &matches.match[i], out);
         }
     }
+
     if (result == SLOTSHARE_OK) {
         finish_explanation(&question.view, &question.decisive, out);
         add_priority_note(&question, out);
@@ -406,6 +476,7 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
         const struct segment *segment = &question.view.segment;
         (void)explain_add_pace(segment, pacing_find(segment, connection, matches.match), out);
     }
+
     readonly_close(&question.view);
     return result;
 }
@@ -418,6 +489,7 @@ int slotshare_explain(slotshare *handle, const struct slotshare_connection *conn
 static bool explain_pace_alone(slotshare *handle, struct pace_hold pace,
                                struct slotshare_explanation *out) {
     struct readonly_view view;
+
     readonly_open(handle, &view);
     begin_explanation(&view, out);
     out->another_host = 0;
@@ -430,12 +502,14 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
                            struct slotshare_explanation *out) {
     struct ruleset_match match;
     struct question question = {.recipients = recipients, .binding = ""};
+
     if (handle == NULL || counter == NULL || out == NULL) {
         return SLOTSHARE_EINVAL;
     }
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
+
     const struct pace_hold pace = {.row = pacing_find_by_name(&handle->segment, counter)};
     if (pace.row != NULL) {
         return explain_pace_alone(handle, pace, out) ? SLOTSHARE_OK : SLOTSHARE_ENAME;
@@ -458,36 +532,42 @@ int slotshare_explain_counter(slotshare *handle, const char *counter,
     return explain_counter(handle, counter, 1, out);
 }
 
+/* ---- details, refusals and steps ---- */
+
 static int look_up_limit_details(const struct segment *segment, const char *counter,
                                  const char *binding, struct slotshare_detail *out) {
     struct ruleset_match match;
     struct counter_setup setup;
-    uint64_t rules;
+    uint64_t rules_generation;
     uint32_t index;
     uint32_t generation;
     uint32_t in_use;
+
     struct pace_row *pace = pacing_find_by_name(segment, counter);
     if (pace != NULL) {
         return explain_get_pace_details(segment, pace, out);
     }
 
-    int result = caps_resolve_counter(segment, counter, &match, &rules);
+    int result = caps_resolve_counter(segment, counter, &match, &rules_generation);
     if (result == SLOTSHARE_OK) {
-        result = caps_get_setup_from_match(segment, &match, rules, &setup);
+        result = caps_get_setup_from_match(segment, &match, rules_generation, &setup);
     }
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    const struct ruleset set = segment_rules_of_generation(segment, rules);
+
+    const struct ruleset rules = segment_rules_of_generation(segment, rules_generation);
     readonly_get_limit_details(segment, &match, &setup, out);
-    if (*binding != '\0' && ruleset_binding_has_priority(&set, counter, binding)) {
+    if (*binding != '\0' && ruleset_binding_has_priority(&rules, counter, binding)) {
         out->flags |= SLOTSHARE_DETAIL_GOES_FIRST;
     }
+
     const bool exists =
         counter_find(segment, match.counter, match.length, &index, &generation) == SLOTSHARE_OK;
     if (exists && yields_to_priority(segment, &match, index, binding)) {
         out->flags |= SLOTSHARE_DETAIL_YIELDS;
     }
+
     if (match.seconds == 0) {
         return SLOTSHARE_OK;
     }
@@ -509,19 +589,22 @@ int slotshare_explain_detail(slotshare *handle, const char *counter, const char 
                              struct slotshare_detail *out, size_t size) {
     struct slotshare_detail detail;
     struct readonly_view view;
+
     if (handle == NULL || counter == NULL || out == NULL || size == 0) {
         return SLOTSHARE_EINVAL;
     }
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
+
     readonly_open(handle, &view);
     const int result =
         look_up_limit_details(&view.segment, counter, binding != NULL ? binding : "", &detail);
     readonly_close(&view);
+
     memset(out, 0, size);
     if (result == SLOTSHARE_OK) {
-        memcpy(out, &detail, size < sizeof detail ? size : sizeof detail);
+        memcpy(out, &detail, MIN(size, sizeof detail));
     }
     return result;
 }
@@ -529,21 +612,26 @@ int slotshare_explain_detail(slotshare *handle, const char *counter, const char 
 int slotshare_refused(slotshare *handle, struct slotshare_explanation *out) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct thread *self;
+
     if (handle == NULL || out == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     if (self->full_pace.row != NULL) {
         return explain_pace_alone(handle, self->full_pace, out) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
     }
+
     /* Read the generation after the name: if it is unchanged, this is the entry that refused. */
     if (self->full == NONE || counter_name(&handle->segment, self->full - 1, name) < 0 ||
         READ(handle->segment.counters[self->full - 1].generation) != self->full_generation) {
         return SLOTSHARE_ESTALE;
     }
+
     result = explain_counter(handle, name, self->full_recipients, out);
     return result == SLOTSHARE_ENAME ? SLOTSHARE_ESTALE : result;
 }
@@ -551,16 +639,19 @@ int slotshare_refused(slotshare *handle, struct slotshare_explanation *out) {
 int slotshare_explain_steps(slotshare *handle, const struct slotshare_connection *connection,
                             struct slotshare_step step[SLOTSHARE_STEPS]) {
     struct ruleset_step found[SLOTSHARE_STEPS];
+
     if (handle == NULL || connection == NULL || step == NULL) {
         return SLOTSHARE_EINVAL;
     }
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
+
     struct readonly_view view;
     readonly_open(handle, &view);
     const struct ruleset rules = segment_rules(&view.segment, NULL);
     int result = ruleset_trace_scope_lookup(&rules, connection, found);
+
     for (int i = 0; result == SLOTSHARE_OK && i < SLOTSHARE_STEPS; i++) {
         struct slotshare_detail detail = {.cause = found[i].until != 0 ? SLOTSHARE_CAUSE_OVERRIDE
                                                                        : SLOTSHARE_CAUSE_FILE,

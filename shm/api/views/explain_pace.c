@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Describe a pace in the terms of a rate limit on connections, for explanations and their
+ * details. */
 #include "shm/api/views/explain_pace.h"
 
 #include <stdio.h>
@@ -14,24 +16,31 @@ struct found_pace {
     bool is_paused;
 };
 
+/* @return false: the pace, or the limit that it belongs to, no longer exists */
 static bool read_pace(const struct segment *segment, struct pace_hold hold,
                       struct found_pace *out) {
     struct pace_entry *entry = &out->entry;
-    if (hold.row == NULL || !paces_read(segment, (uint32_t)(hold.row - segment->paces), entry) ||
-        !pacing_find_limit(segment, entry, &out->match)) {
+    if (hold.row == NULL) {
         return false;
     }
 
+    const uint32_t index = (uint32_t)(hold.row - segment->paces);
+    if (!paces_read(segment, index, entry) || !pacing_find_limit(segment, entry, &out->match)) {
+        return false;
+    }
+
+    /* A stream has a pause of its own. Without one, the entry has the longest of all streams. */
     if (hold.stream != NULL) {
-        const struct stream_state own = stream_read(hold.stream);
-        out->is_paused = own.policy.is_paused;
-        entry->pause_ms = own.pause_ms;
+        const struct stream_state stream = stream_read(hold.stream);
+        out->is_paused = stream.policy.is_paused;
+        entry->pause_ms = stream.pause_ms;
         entry->wait_ms = paces_wait_ms(&hold, PACE_CONNECTION);
         entry->delays_mail = pace_has_gap(&entry->pace) || out->is_paused;
     } else {
         out->is_paused = entry->pause_ms > 0;
         entry->wait_ms = MAX(entry->wait_ms, entry->pause_ms);
     }
+
     pacing_get_stat(entry, &out->stat);
     return true;
 }
@@ -39,11 +48,14 @@ static bool read_pace(const struct segment *segment, struct pace_hold hold,
 bool explain_add_pace(const struct segment *segment, struct pace_hold hold,
                       struct slotshare_explanation *out) {
     struct found_pace found;
-    if (out->count == SLOTSHARE_LIMITS_MAX || !read_pace(segment, hold, &found) ||
-        !found.entry.delays_mail) {
+    if (out->count == SLOTSHARE_LIMITS_MAX) {
+        return false;
+    }
+    if (!read_pace(segment, hold, &found) || !found.entry.delays_mail) {
         return false;
     }
 
+    /* The pace appears as a limit for each minute, which is either unused or used up. */
     const struct ruleset rules = segment_rules(segment, NULL);
     const int rate = (int)found.stat.per_minute;
     const bool admits = found.entry.wait_ms == 0;
@@ -63,11 +75,13 @@ bool explain_add_pace(const struct segment *segment, struct pace_hold hold,
     describe_pace(found.stat.per_minute, found.stat.paused_until, NULL, found.stat.reply,
                   limit->source);
 
-    const bool outlasts = found.stat.paused_until != 0 && out->counter[out->decisive].limit != 0;
-    if (out->count == 0 || (!admits && (out->would_admit || outlasts))) {
+    const bool pause_decides =
+        found.stat.paused_until != 0 && out->counter[out->decisive].limit != 0;
+    if (out->count == 0 || (!admits && (out->would_admit || pause_decides))) {
         out->decisive = out->count;
         memcpy(out->reason, limit->source, sizeof out->reason);
     }
+
     out->would_admit = out->would_admit && admits;
     out->another_host = out->another_host && admits;
     out->count++;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Read the statistics of a segment. Nothing is written, and each index from the segment is checked.
- */
+/* The functions of <slotshare/stat.h>, which read the statistics of a segment. They write nothing,
+ * and check each index that they read from the segment. */
 #include <slotshare/stat.h>
 
 #include <errno.h>
@@ -8,6 +8,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "conf/ruleset/describe.h"
 #include "shm/api/handle.h"
 #include "shm/api/pacing.h"
@@ -19,6 +20,8 @@
 #include "shm/segment/lock.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
+
+enum { PEAK_MASK = 0xfffff }; /* a count has 20 bits */
 
 static uint64_t elapsed_ms(uint64_t now, uint64_t then) {
     return then != 0 && now > then ? now - then : 0;
@@ -32,22 +35,22 @@ static int64_t owner_wait_time_ms(const struct owner *owner) {
 }
 
 /* The owners that wait for a slot of a counter. */
-struct sleepers {
+struct waiters {
     int count;
     int64_t longest_ms; /* how long the first of them has waited */
 };
 
 /* @return an array for all counters; free it with free(). NULL: out of memory */
-static struct sleepers *count_waiters_per_counter(const struct segment *segment,
-                                                  uint32_t counters) {
-    struct sleepers *all = calloc(counters + 1, sizeof *all);
+static struct waiters *count_waiters_per_counter(const struct segment *segment, uint32_t counters) {
+    struct waiters *all = calloc(counters + 1, sizeof *all);
+
     for (uint32_t i = 1; all != NULL && i < owner_count(segment); i++) {
         const uint32_t waiting = READ(segment->owners[i].waiting);
         if (waiting != NONE && waiting <= counters) {
-            struct sleepers *of = &all[waiting - 1];
-            const int64_t waits = owner_wait_time_ms(&segment->owners[i]);
-            of->longest_ms = waits > of->longest_ms ? waits : of->longest_ms;
-            of->count++;
+            struct waiters *of_counter = &all[waiting - 1];
+            const int64_t waited_ms = owner_wait_time_ms(&segment->owners[i]);
+            of_counter->longest_ms = MAX(waited_ms, of_counter->longest_ms);
+            of_counter->count++;
         }
     }
     return all;
@@ -60,15 +63,18 @@ static void copy_text(char *to, size_t size, const char *from) {
     *stpncpy(to, from, size - 1) = '\0';
 }
 
-/* Count the connections with slots, of all processes or of one leader. A connection with several
- * counters has a slot of each. */
+/* Count the connections with slots. A connection with several counters has a slot record for each,
+ * so subtract the records that are linked to another.
+ * @param leader_state  count only those of this leader's process; 0: of all processes */
 static uint32_t count_held_connections(const struct segment *segment, uint64_t leader_state) {
     int64_t held = 0; /* below 0 in a damaged segment */
+
     for (uint32_t chunk = 0; chunk < chunk_count(segment); chunk++) {
         uint64_t state = READ(segment->chunks[chunk]);
         if (state == 0 || (leader_state && state != leader_state)) {
             continue;
         }
+
         for (uint32_t i = 0; i < SLOTS_PER_CHUNK; i++) {
             uint64_t word = READ(segment->slots[chunk * SLOTS_PER_CHUNK + i].word);
             if (slot_state(word) != SLOT_FREE) {
@@ -83,13 +89,17 @@ static void fill_cluster_stat(const struct segment *segment, const struct rulese
                               struct slotshare_segment_stat *out) {
     copy_text(out->node, sizeof out->node, ruleset_summary(rules).node);
     out->bridge_alive = readonly_bridge_is_running(segment);
+
     uint64_t end = READ(segment->header->session_end);
     out->session = !out->clustered || segment_in_session(segment);
     if (out->clustered && end != UINT64_MAX && end != 0) {
         out->session_left_ms = (int64_t)(end - clock_boot());
     }
+
     out->drained = caps_node_is_drained(segment);
-    struct ruleset_member coordinator; /* -1: there is none */
+
+    /* Without a coordinator, the index is -1, which is no member. */
+    struct ruleset_member coordinator;
     if (ruleset_member_at(rules, (uint32_t)READ(segment->header->coordinator), &coordinator)) {
         copy_text(out->coordinator, sizeof out->coordinator, coordinator.name);
     }
@@ -99,6 +109,7 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
     if (handle == NULL || out == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct segment *segment = &handle->segment;
     const struct header *header = segment->header;
     *out = (struct slotshare_segment_stat){.layout = LAYOUT_VERSION,
@@ -116,8 +127,10 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
                                            .clustered = segment_is_clustered(segment)};
     memcpy(out->name, segment->name, sizeof out->name);
     memcpy(out->path, segment->path, sizeof out->path);
+
     struct ruleset rules = segment_rules(segment, &out->rules);
     fill_cluster_stat(segment, &rules, out);
+
     return READ(header->closed) || !segment_file_is_current(segment) ? SLOTSHARE_EGONE
                                                                      : SLOTSHARE_OK;
 }
@@ -126,6 +139,7 @@ int slotshare_file(slotshare *handle, char *path, size_t size) {
     if (handle == NULL || path == NULL || size == 0) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct ruleset rules = segment_rules(&handle->segment, NULL);
     copy_text(path, size, ruleset_summary(&rules).file);
     return SLOTSHARE_OK;
@@ -139,6 +153,7 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     if (!counter_is_live(counter) || counter_name(segment, index, out->name) < 0) {
         return false;
     }
+
     struct counter_setup setup;
     struct ruleset_match match;
     (void)caps_get_setup_and_rule(segment, out->name, &match, &setup);
@@ -147,12 +162,14 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     out->lowered = setup.reply[0] != '\0' || pacing_slows_counter(segment, out->name);
     readonly_get_limit_details(segment, &match, &setup, detail);
     describe_limit_source(detail, out->source, sizeof out->source);
+
     out->limit = caps_effective_limit(&setup);
     out->share = readonly_share(view, cap, &setup);
     out->reserve = cap_decode_limit(cap_reserve(cap));
+
     out->in_use = counter_in_use(segment, counter);
     out->earlier = (int)counter_carried_over_connections(counter);
-    out->peak = counter_is_rate(segment, counter) ? 0 : (int)(READ(counter->peak) & 0xfffff);
+    out->peak = counter_is_rate(segment, counter) ? 0 : (int)(READ(counter->peak) & PEAK_MASK);
     out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
     out->contended = READ(counter->contended) != 0;
     out->takes = READ(counter->takes);
@@ -160,6 +177,7 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     out->observed = (cap & CAP_OBSERVE) != 0;
     out->would_refuse = READ(counter->would_refuse);
     out->seconds = (uint32_t)rate_packed_window_length(segment, index);
+
     out->excess = (int)excess_count_above_cap(cap, readonly_ceiling(&setup),
                                               readonly_share_before_ceiling(view, cap),
                                               (uint32_t)out->in_use);
@@ -178,7 +196,8 @@ static uint32_t count_entries_to_scan(const struct segment *segment) {
         return count;
     }
 
-    uint32_t found = 0; /* too few: the cursor has overflowed */
+    /* If entries in use are missing before the cursor, its number has overflowed. */
+    uint32_t found = 0;
     for (uint32_t i = 0; i < cursor; i++) {
         found += entry_state_kind(READ(segment->counters[i].use)) != ENTRY_FREE;
     }
@@ -189,13 +208,15 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
     if (handle == NULL || visit == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct segment *segment = &handle->segment;
     const uint32_t count = count_entries_to_scan(segment);
     struct readonly_view view;
-    struct sleepers *sleepers = count_waiters_per_counter(segment, count);
-    if (sleepers == NULL) {
+    struct waiters *waiters = count_waiters_per_counter(segment, count);
+    if (waiters == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
+
     readonly_open(handle, &view);
     for (uint32_t i = 0; i < count; i++) {
         struct slotshare_counter_stat counter;
@@ -205,14 +226,16 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
             !fill_counter_stat(&view, i, &counter, &detail)) {
             continue;
         }
-        counter.waiting = sleepers[i].count;
-        counter.longest_wait_ms = sleepers[i].count > 0 ? sleepers[i].longest_ms : -1;
+
+        counter.waiting = waiters[i].count;
+        counter.longest_wait_ms = waiters[i].count > 0 ? waiters[i].longest_ms : -1;
         if (visit(&counter, &detail, arg)) {
             break;
         }
     }
+
     readonly_close(&view);
-    free(sleepers);
+    free(waiters);
     return SLOTSHARE_OK;
 }
 
@@ -230,9 +253,11 @@ static int call_visitor_without_limit_details(const struct slotshare_counter_sta
 
 int slotshare_stat_counters(slotshare *handle, slotshare_counter_visitor visit, void *arg) {
     struct plain_visitor plain = {visit, arg};
-    return visit != NULL
-               ? slotshare_stat_details(handle, call_visitor_without_limit_details, &plain)
-               : SLOTSHARE_EINVAL;
+
+    if (visit == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    return slotshare_stat_details(handle, call_visitor_without_limit_details, &plain);
 }
 
 static void fill_owner_stat(const struct segment *segment, uint32_t index, uint64_t state, int fd,
@@ -246,10 +271,12 @@ static void fill_owner_stat(const struct segment *segment, uint32_t index, uint6
                                          .bridge = owner_kind(state) == OWNER_BRIDGE,
                                          .age_ms = elapsed_ms(clock_boot(), READ(owner->attached))};
     out->held = leader == index ? count_held_connections(segment, state) : 0;
+
     uint32_t waiting = READ(owner->waiting);
     out->waiting = waiting != NONE;
     out->waiting_on = waiting != NONE ? waiting - 1 : 0;
     out->waiting_ms = waiting != NONE ? owner_wait_time_ms(owner) : -1;
+
     atomic_copy_load(out->command, owner->command, sizeof out->command);
     out->command[sizeof out->command - 1] = '\0';
 }
@@ -258,6 +285,7 @@ int slotshare_stat_owners(slotshare *handle, slotshare_owner_visitor visit, void
     if (handle == NULL || visit == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct segment *segment = &handle->segment;
     int fd = readonly_open_lock_file(segment);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
@@ -265,12 +293,14 @@ int slotshare_stat_owners(slotshare *handle, slotshare_owner_visitor visit, void
         if (owner_kind(state) == OWNER_FREE) {
             continue;
         }
+
         struct slotshare_owner_stat owner;
         fill_owner_stat(segment, i, state, fd, &owner);
         if (visit(&owner, arg)) {
             break;
         }
     }
+
     close_keeping_errno(fd);
     return SLOTSHARE_OK;
 }
@@ -279,15 +309,18 @@ int slotshare_stat_slots(slotshare *handle, slotshare_slot_visitor visit, void *
     if (handle == NULL || visit == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct segment *segment = &handle->segment;
     uint64_t now = clock_coarse();
     int result = SLOTSHARE_OK;
+
     for (uint32_t i = 0; i < slot_count(segment); i++) {
         const struct slot *slot = &segment->slots[i];
         uint64_t word = READ(slot->word);
         if (slot_state(word) == SLOT_FREE) {
             continue;
         }
+
         uint32_t owner = slot_owner(word);
         uint32_t counter = READ(slot->counter);
         /* Read once, so that the checked value is the used one. */
@@ -297,6 +330,7 @@ int slotshare_stat_slots(slotshare *handle, slotshare_slot_visitor visit, void *
             result = SLOTSHARE_EDAMAGED;
             continue;
         }
+
         struct slotshare_slot_stat stat = {.counter = counter,
                                            .owner = leader,
                                            .pid = (int32_t)READ(segment->owners[leader].pid),
@@ -311,22 +345,27 @@ int slotshare_stat_slots(slotshare *handle, slotshare_slot_visitor visit, void *
 
 int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, void *arg) {
     enum { CONNECTED_MS = 2000 };
+
     if (handle == NULL || visit == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct segment *segment = &handle->segment;
     struct ruleset rules = segment_rules(segment, NULL);
     struct ruleset_member found;
     uint64_t now = clock_boot();
+
     for (uint32_t i = 0; ruleset_member_at(&rules, i, &found); i++) {
         struct slotshare_member_stat member = {.drained = found.drained};
         copy_text(member.name, sizeof member.name, found.name);
         copy_text(member.url, sizeof member.url, found.url);
-        uint64_t contact = READ(segment->header->member_contact[i]);
+
+        uint64_t last_contact = READ(segment->header->member_contact[i]);
         member.self = strcmp(member.name, ruleset_summary(&rules).node) == 0;
         member.coordinator = READ(segment->header->coordinator) == (int)i;
-        member.silent_ms = contact ? (int64_t)elapsed_ms(now, contact) : -1;
-        member.connected = member.self || (contact && elapsed_ms(now, contact) < CONNECTED_MS);
+        member.silent_ms = last_contact ? (int64_t)elapsed_ms(now, last_contact) : -1;
+        member.connected =
+            member.self || (last_contact && elapsed_ms(now, last_contact) < CONNECTED_MS);
         if (visit(&member, arg)) {
             break;
         }
@@ -336,23 +375,30 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
 
 /* ---- problems of the segment ----------------------------------------------------------------- */
 
-/* Do processes use a segment at the same path of another file system? Then the containers of this
- * machine do not share theirs. The nodes of a cluster need not. Nor need containers that boot a
- * system, which are hosts of their own. Only for monitors. */
+/* Return whether processes use a segment at the same path of another file system, which means that
+ * the containers of this machine do not share theirs. The nodes of a cluster need not share one,
+ * nor need containers that boot a system, which are hosts of their own. Only monitors check this.
+ */
 static bool is_split_across_containers(const struct segment *segment) {
-    return segment->read_only && !segment_is_clustered(segment) &&
-           access("/run/systemd/container", F_OK) != 0 &&
-           lock_has_in_use_marker(segment_marker_lock_location(segment), true);
+    if (!segment->read_only || segment_is_clustered(segment)) {
+        return false;
+    }
+    if (access("/run/systemd/container", F_OK) == 0) {
+        return false;
+    }
+    return lock_has_in_use_marker(segment_marker_lock_location(segment), true);
 }
 
 int slotshare_trouble(slotshare *handle, char *text, size_t size) {
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct segment *segment = &handle->segment;
     const struct error_text out = {.text = text, .size = size};
     const int why = segment_awaits_replacement(segment) ? SLOTSHARE_EBUSY
                                                         : readonly_table_growth_errno(segment);
+
     error_set(&out, "%s", "");
     if (why == SLOTSHARE_EBUSY) {
         error_set(
@@ -370,13 +416,13 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
                   "%s: its tables cannot grow (%s): free memory, or new connections are refused",
                   segment->path, strerror(why));
     } else if (is_split_across_containers(segment)) {
-        const int directory = (int)(strrchr(segment->path, '/') - segment->path);
+        const int directory_length = (int)(strrchr(segment->path, '/') - segment->path);
         error_set(&out,
                   "containers on this machine count their connections separately, because each has "
                   "its own %s, so limits can be exceeded. Start all of them with one volume: "
                   "-v slotshare:%.*s. If you want separate limits, give each container another "
                   "'segment' in [node]",
-                  segment->path, directory, segment->path);
+                  segment->path, directory_length, segment->path);
         return EXDEV;
     }
     return why;

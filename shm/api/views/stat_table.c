@@ -8,6 +8,7 @@
 
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/ruleset/format.h"
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
@@ -17,6 +18,7 @@
 /* A process keeps its chunks until it exits, so their free entries are of no use to others. */
 static uint32_t count_allocated_slot_records(const struct segment *segment) {
     uint32_t chunks = 0;
+
     for (uint32_t i = 0; i < chunk_count(segment); i++) {
         chunks += READ(segment->chunks[i]) != 0;
     }
@@ -30,6 +32,7 @@ static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
     if (!compiled_rule_set_open(&rules, &compiled)) {
         return 0;
     }
+
     for (uint32_t i = 0; i < compiled.rules; i++) {
         const struct compiled_rule *rule = &compiled.rule[i];
         used += (load32(&rule->flags) & COMPILED_OVERRIDDEN) != 0 && load64(&rule->until) > now;
@@ -41,15 +44,18 @@ static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
 static uint32_t count_overrides(const struct segment *segment) {
     const uint32_t active = count_overrides_in_rule_set(segment_rules(segment, NULL));
     const uint32_t pending = count_overrides_in_rule_set(caps_pending_rules(segment));
-    return active > pending ? active : pending;
+    return MAX(active, pending);
 }
 
 /* Tombstones are left out, because a new throttle replaces them. */
 static uint32_t count_throttles(const struct segment *segment) {
     struct throttle_entry found;
     uint32_t used = 0;
+
     for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
-        used += !found.override.over;
+        if (!found.override.over) {
+            used++;
+        }
     }
     return used;
 }
@@ -65,6 +71,7 @@ int slotshare_stat_table(slotshare *handle, enum slotshare_table table, uint32_t
     if (handle == NULL || used == NULL || max == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const struct segment *segment = &handle->segment;
     switch (table) {
     case SLOTSHARE_TABLE_COUNTERS:
