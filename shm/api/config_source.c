@@ -21,16 +21,20 @@
 /* Write all errors of a file, one per line. */
 static int fail_with_conf_errors(const char *path, const struct conf_errors *errors,
                                  const struct error_text *error) {
-    size_t used = 0;
     if (errors->count == 0) { /* out of memory even for the error */
         error_set(error, "%s: no memory to read it", path);
         errno = ENOMEM;
         return SLOTSHARE_ESYSTEM;
     }
+
+    size_t used = 0;
     for (size_t i = 0; i < errors->count && error->text != NULL && used + 1 < error->size; i++) {
-        int length = snprintf(error->text + used, error->size - used, "%s%s", i ? "\n" : "",
-                              errors->line[i]);
-        used += length > 0 ? (size_t)length : 0;
+        const char *separator = i > 0 ? "\n" : "";
+        const int length =
+            snprintf(error->text + used, error->size - used, "%s%s", separator, errors->line[i]);
+        if (length > 0) {
+            used += (size_t)length;
+        }
     }
     return SLOTSHARE_ECONFIG;
 }
@@ -39,6 +43,7 @@ int config_source_load_single_host(const char *path, struct conf **conf,
                                    const struct error_text *error) {
     struct conf_errors errors = {0};
     int result = SLOTSHARE_OK;
+
     if (conf_load(path, conf, &errors) != 0) {
         result = fail_with_conf_errors(path, &errors, error);
     } else if ((*conf)->clustered) {
@@ -48,6 +53,7 @@ int config_source_load_single_host(const char *path, struct conf **conf,
                   path);
         result = SLOTSHARE_ECONFIG;
     }
+
     conf_errors_free(&errors);
     return result;
 }
@@ -61,56 +67,63 @@ static int load_config_unless_truncated(const char *path, struct conf **conf,
     if (result != SLOTSHARE_OK || !conf_is_empty(*conf, path)) {
         return result;
     }
+
     error_set(error, "%s: " INCOMPLETE, path);
     return SLOTSHARE_ECONFIG;
 }
 
-/* ---- only the segment's
- * location -------------------------------------------------------------------------- */
+/* ---- only the segment's location ------------------------------------------------------------- */
 
 int config_source_locate(const char *path, struct conf **place, bool *whole,
                          const struct error_text *error) {
     struct conf_errors errors = {0};
     struct stat status;
+
     *whole = stat(path, &status) == 0 && !S_ISREG(status.st_mode);
     if (*whole) {
         return config_source_load_single_host(path, place, error);
     }
-    const int result = conf_load_location(path, place, &errors) == 0
-                           ? SLOTSHARE_OK
-                           : fail_with_conf_errors(path, &errors, error);
+
+    int result = SLOTSHARE_OK;
+    if (conf_load_location(path, place, &errors) != 0) {
+        result = fail_with_conf_errors(path, &errors, error);
+    }
     conf_errors_free(&errors);
     return result;
 }
 
 /* ---- no segment ------------------------------------------------------------------------------ */
 
-/* Does this host have limits? out: what to do about the missing segment */
-static bool host_has_limits(const char *path, char *out, size_t size) {
-    static const struct conf none;
+/* Return whether this file gives the host limits, or may do so.
+ * @param advice  if so, gets what to do about the missing segment */
+static bool host_has_limits(const char *path, char *advice, size_t size) {
+    static const struct conf no_limits;
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
-    bool limits = true;
+    bool has_limits = true;
+
     if (access(path, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR)) {
         return false;
     }
+
     if (conf_load(path, &conf, &errors) != 0) {
-        (void)snprintf(out, size, "This host has a configuration, but it cannot be used: %s",
+        (void)snprintf(advice, size, "This host has a configuration, but it cannot be used: %s",
                        errors.count > 0 ? errors.line[0] : path);
     } else if (conf->clustered) {
-        (void)snprintf(out, size, "%s is the configuration of a cluster: start slotshare-bridge",
+        (void)snprintf(advice, size, "%s is the configuration of a cluster: start slotshare-bridge",
                        path);
-    } else if (conf_would_lose_all_limits(conf, &none)) {
-        (void)snprintf(out, size, "%s has limits: name it as the config file to create the segment",
-                       path);
+    } else if (conf_would_lose_all_limits(conf, &no_limits)) {
+        (void)snprintf(advice, size,
+                       "%s has limits: name it as the config file to create the segment", path);
     } else if (conf_is_empty(conf, path)) {
-        (void)snprintf(out, size, "%s " INCOMPLETE, path);
+        (void)snprintf(advice, size, "%s " INCOMPLETE, path);
     } else {
-        limits = false;
+        has_limits = false;
     }
+
     conf_free(conf);
     conf_errors_free(&errors);
-    return limits;
+    return has_limits;
 }
 
 /* Return the result if there is no segment, and it cannot be created. It is SLOTSHARE_ENOSEGMENT
@@ -119,56 +132,83 @@ static bool host_has_limits(const char *path, char *out, size_t size) {
  * @param stale   there is one from before a reboot, so there were limits */
 static int fail_no_segment(const struct segment *segment, const char *config, bool stale,
                            const struct error_text *error) {
-    char what[1024] = "In a cluster, start slotshare-bridge; on a single host, name the config "
-                      "file to create it from";
-    char waits[256];
-    if (segment_read_wait_reason(segment, waits, sizeof waits)) {
+    char advice[1024] = "In a cluster, start slotshare-bridge; on a single host, name the config "
+                        "file to create it from";
+    char awaited[256];
+
+    if (segment_read_wait_reason(segment, awaited, sizeof awaited)) {
         error_set(error,
                   "%s: there is no such segment yet: slotshare-bridge waits until all members of "
                   "the cluster have started with the same file; now for %s",
-                  segment->path, waits);
+                  segment->path, awaited);
         return SLOTSHARE_EGONE;
     }
-    bool limits = config != NULL && host_has_limits(config, what, sizeof what);
-    for (size_t i = 0; !limits && i < CONF_USUAL_FILES; i++) {
+
+    bool has_limits = config != NULL && host_has_limits(config, advice, sizeof advice);
+    for (size_t i = 0; !has_limits && i < CONF_USUAL_FILES; i++) {
         const char *usual = conf_usual_file[i];
-        /* A process that has changed its root directory can reach the host's only by relative
-         * paths. */
-        limits = host_has_limits(usual, what, sizeof what) ||
-                 (segment->path[0] != '/' && host_has_limits(usual + 1, what, sizeof what));
+
+        /* A process that has changed its root directory can reach the host's files only by relative
+         * paths, so also try the path without its first slash. */
+        has_limits = host_has_limits(usual, advice, sizeof advice) ||
+                     (segment->path[0] != '/' && host_has_limits(usual + 1, advice, sizeof advice));
     }
+
     error_set(error, "%s: %s. %s", segment->path,
               stale ? "is from before the last boot of this host" : "there is no such segment",
-              what);
-    return limits || stale ? SLOTSHARE_EGONE : SLOTSHARE_ENOSEGMENT;
+              advice);
+    return has_limits || stale ? SLOTSHARE_EGONE : SLOTSHARE_ENOSEGMENT;
 }
 
 /* ---- creating -------------------------------------------------------------------------------- */
 
-/* What a new segment replaces. */
-enum state { USABLE, MISSING, STALE, OTHER_LAYOUT, OTHER_CONF };
+/* What was found at the segment's path, and so what a new segment replaces. */
+enum state {
+    USABLE, /* or failed in a way that a new segment cannot mend */
+    MISSING,
+    STALE,        /* from before the last boot */
+    OTHER_LAYOUT, /* of another version of slotshare */
+    OTHER_CONF,   /* the caller wants another configuration */
+};
 
-/* Is the configuration in force, or pending? Not in a segment that a bridge was about to replace.
- */
+/* Return whether a configuration is in force, or pending. A segment that a bridge was about to
+ * replace has none. */
 static bool segment_has_config(const struct segment *segment, const struct conf *conf) {
     const uint64_t digest = conf_digest(conf);
     const struct ruleset rules = segment_rules(segment, NULL);
     const struct ruleset pending = caps_pending_rules(segment);
+
     return !segment_is_closed(segment) &&
            (ruleset_summary(&rules).digest == digest || ruleset_summary(&pending).digest == digest);
 }
 
+static enum state classify_segment(const struct segment *segment,
+                                   const struct config_source *source, int map_result) {
+    if (map_result == SLOTSHARE_ENOSEGMENT) {
+        return MISSING;
+    }
+    if (map_result == SLOTSHARE_ELAYOUT && segment->header != NULL) {
+        return OTHER_LAYOUT;
+    }
+    if (map_result != SLOTSHARE_OK) {
+        return USABLE;
+    }
+    if (segment_from_other_boot(segment)) {
+        return STALE;
+    }
+    if (source->replaces && !segment_has_config(segment, source->conf)) {
+        return OTHER_CONF;
+    }
+    return USABLE;
+}
+
 /* Map what is there, and find out whether a new segment must replace it.
- * @return as segment_map(); with USABLE, it cannot be replaced */
+ * @return as segment_map(); with USABLE, that is final */
 static int map_existing_segment(struct segment *segment, const struct config_source *source,
                                 bool read_only, enum state *state, const struct error_text *error) {
     const int result = segment_map(segment, read_only, error);
-    *state = result == SLOTSHARE_ENOSEGMENT                                   ? MISSING
-             : result == SLOTSHARE_ELAYOUT && segment->header != NULL         ? OTHER_LAYOUT
-             : result != SLOTSHARE_OK                                         ? USABLE
-             : segment_from_other_boot(segment)                               ? STALE
-             : source->replaces && !segment_has_config(segment, source->conf) ? OTHER_CONF
-                                                                              : USABLE;
+
+    *state = classify_segment(segment, source, result);
     return result;
 }
 
@@ -178,19 +218,25 @@ static int map_existing_segment(struct segment *segment, const struct config_sou
 static int find_config_for_new_segment(const struct segment *segment, const struct segment *old,
                                        enum state state, const char *config, struct conf **out,
                                        const struct error_text *error) {
-    char waits[256];
+    char awaited[256];
+
     if (state == OTHER_LAYOUT && incompatible_segment_read_config(old, true, out)) {
         return SLOTSHARE_OK;
     }
+
     if (config != NULL) {
         const int result = load_config_unless_truncated(config, out, error);
-        return result == SLOTSHARE_ECONFIG && segment_read_wait_reason(segment, waits, sizeof waits)
-                   ? fail_no_segment(segment, NULL, false, error) /* the bridge will create it */
-                   : result;
+        if (result == SLOTSHARE_ECONFIG &&
+            segment_read_wait_reason(segment, awaited, sizeof awaited)) {
+            return fail_no_segment(segment, NULL, false, error); /* the bridge will create it */
+        }
+        return result;
     }
+
     if (state == STALE && incompatible_segment_read_config(old, false, out)) {
         return SLOTSHARE_OK;
     }
+
     if (state == OTHER_LAYOUT) {
         error_set(error,
                   "%s: is of another version of slotshare, and no process uses it any more. Start "
@@ -201,10 +247,11 @@ static int find_config_for_new_segment(const struct segment *segment, const stru
     return fail_no_segment(segment, config, state == STALE, error);
 }
 
-/* Processes use what must be replaced. */
+/* Report that processes still use the segment that must be replaced. */
 static int fail_segment_in_use(const struct segment *old, enum state state, const struct conf *conf,
                                uint32_t users, const struct error_text *error) {
     enum { UNWANTED_MS = 10000 };
+
     if (state == OTHER_CONF) {
         error_set(error,
                   "%s: was created from another configuration than %s, and processes use it. End "
@@ -212,11 +259,13 @@ static int fail_segment_in_use(const struct segment *old, enum state state, cons
                   old->path, conf->file);
         return SLOTSHARE_EBUSY;
     }
+
     if (old->owner_max > 0) {
         /* relaxed: a hint. A process that waits for the end of the segment repeats it. */
         atomic_store_explicit(&old->header->unwanted, clock_boot() + UNWANTED_MS,
                               memory_order_relaxed);
     }
+
     error_set(error,
               "%s: processes of %s version of slotshare still use it: %u. Mail waits until they "
               "have ended; or restart them (grep -l %s.seg /proc/[0-9]*/maps lists them)",
@@ -226,7 +275,7 @@ static int fail_segment_in_use(const struct segment *old, enum state state, cons
 }
 
 /* Create the segment, unless another process has done so meanwhile. The caller holds LOCK_CREATE.
- * *conf: the configuration, or NULL if it is not loaded yet */
+ * @param conf  points to the configuration, or to NULL if it is not loaded yet */
 static int create_if_missing(struct segment *segment, const struct config_source *source,
                              struct conf **conf, int lock, const struct error_text *error) {
     enum state state;
@@ -234,19 +283,29 @@ static int create_if_missing(struct segment *segment, const struct config_source
     if (state == USABLE) {
         return result;
     }
+
+    /* Keep the old mapping until the end, because its configuration may be needed. */
     struct segment old = *segment;
     segment->header = NULL;
     segment->ask = (struct lock_descriptor){0};
-    const uint32_t users = state == MISSING ? 0 : incompatible_segment_close_if_unused(&old, lock);
-    result =
-        users > 0 ? fail_segment_in_use(&old, state, source->conf, users, error) : SLOTSHARE_OK;
+
+    uint32_t users = 0;
+    if (state != MISSING) {
+        users = incompatible_segment_close_if_unused(&old, lock);
+    }
+
+    result = SLOTSHARE_OK;
+    if (users > 0) {
+        result = fail_segment_in_use(&old, state, source->conf, users, error);
+    }
     if (result == SLOTSHARE_OK && source->conf == NULL && *conf == NULL) {
         result = find_config_for_new_segment(segment, &old, state, source->config, conf, error);
     }
     if (result == SLOTSHARE_OK) {
-        result = segment_create(segment, *conf != NULL ? *conf : source->conf, source->pending,
-                                lock, error);
+        const struct conf *new_conf = *conf != NULL ? *conf : source->conf;
+        result = segment_create(segment, new_conf, source->pending, lock, error);
     }
+
     segment_unmap(&old);
     return result;
 }
@@ -255,6 +314,7 @@ static int lock_and_create(struct segment *segment, const struct config_source *
                            struct conf **conf, const struct error_text *error) {
     const int fd = lock_file_open(segment->lock_path, true);
     int result;
+
     if (fd < 0) {
         result = segment_describe_errno(segment->lock_path, "open the lock file", error);
     } else if (lock_range_is_held(fd, LOCK_CREATE, 1) < 0) {
@@ -265,6 +325,7 @@ static int lock_and_create(struct segment *segment, const struct config_source *
     } else {
         result = create_if_missing(segment, source, conf, fd, error);
     }
+
     close_keeping_errno(fd);
     return result;
 }
@@ -273,21 +334,26 @@ int config_source_open_segment(struct segment *segment, const struct config_sour
                                bool read_only, const struct error_text *error) {
     struct conf *conf = NULL;
     enum state state;
+
     int result = map_existing_segment(segment, source, read_only, &state, error);
     if (state == USABLE || (read_only && state == OTHER_LAYOUT)) {
         return result;
     }
+
     segment_unmap(segment);
     if (read_only) {
         return fail_no_segment(segment, source->config, state == STALE, error);
     }
+
+    /* Find the configuration first, so that not even a lock file is created without one. */
     result = SLOTSHARE_OK;
-    if (state == MISSING && source->conf == NULL) { /* before anything is created */
+    if (state == MISSING && source->conf == NULL) {
         result = find_config_for_new_segment(segment, NULL, MISSING, source->config, &conf, error);
     }
     if (result == SLOTSHARE_OK) {
         result = lock_and_create(segment, source, &conf, error);
     }
+
     conf_free(conf);
     return result;
 }

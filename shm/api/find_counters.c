@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: MIT */
+/* Find or create the counters of a connection or a message. Each thread caches what it has found,
+ * and a full table evicts idle counters or grows. */
 #include "shm/api/find_counters.h"
 
 #include <string.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "shm/api/handle.h"
 #include "shm/api/slots/all_or_nothing.h"
@@ -12,9 +15,10 @@
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 
-/* ---- what a thread has found before ---------------------------------------------------------- */
+/* ---- the thread's cache ---------------------------------------------------------------------- */
 
-/* Are these names the same, under the same limits, and are all counters still in the table? */
+/* Return whether a cache entry has the wanted names, is from the same limits, and has only counters
+ * that are still in the table. */
 static bool cache_entry_is_valid(const struct segment *segment, const slotshare_counters *known,
                                  const slotshare_counters *wanted) {
     if (known->rules != wanted->rules || known->key != wanted->key ||
@@ -22,9 +26,10 @@ static bool cache_entry_is_valid(const struct segment *segment, const slotshare_
         memcmp(known->names, wanted->names, known->length) != 0) {
         return false;
     }
+
     for (uint32_t i = 0; i < known->count; i++) {
         const struct counter *counter = &segment->counters[known->counter[i].index];
-        /* relaxed: an acquire checks both again */
+        /* relaxed: taking a slot checks the generation and the count again */
         if (atomic_load_explicit(&counter->generation, memory_order_relaxed) !=
                 known->counter[i].generation ||
             counter_word_count(atomic_load_explicit(&counter->word, memory_order_relaxed)) ==
@@ -38,10 +43,10 @@ static bool cache_entry_is_valid(const struct segment *segment, const slotshare_
 /* ---- finding and creating counters ----------------------------------------------------------- */
 
 enum {
-    SWEEP_EVERY = 16,    /* after this many insertions of a thread, evict idle counters: */
-    SWEEP_VISITS = 1024, /* check this many entries when the table is filling up */
-    SWEEP_FULL = 8192,   /* and this many when it is full */
-    SWEEP_YIELD = 16,    /* grow the table unless that frees more than one in so many */
+    SWEEP_EVERY = 16,    /* a thread evicts idle counters at one of so many insertions */
+    SWEEP_VISITS = 1024, /* entries that such a sweep checks, when the table is filling up */
+    SWEEP_FULL = 8192,   /* entries that a sweep checks when the table is full */
+    SWEEP_YIELD = 16,    /* grow the table unless a sweep frees more than one in so many */
     MAKE_ROOM_TRIES = 16,
 };
 
@@ -50,23 +55,32 @@ enum {
  * counters are of rate limits, which stay in use for their whole window. */
 static bool evict_or_grow_counters(slotshare *handle, const struct thread *self, uint32_t count) {
     const uint32_t freed = capacity_evict_idle_counters(handle, self->owner, SWEEP_FULL);
-    const uint32_t visited = count < SWEEP_FULL ? count : SWEEP_FULL;
-    const bool grown =
-        freed <= visited / SWEEP_YIELD && capacity_grow_counter_table(&handle->segment, count);
-    return freed > 0 || grown || handle_reap_dead_processes(handle, REAP_EVERY_MS) > 0;
+    const uint32_t visited = MIN(count, SWEEP_FULL);
+
+    bool has_grown = false;
+    if (freed <= visited / SWEEP_YIELD) {
+        has_grown = capacity_grow_counter_table(&handle->segment, count);
+    }
+    if (freed > 0 || has_grown) {
+        return true;
+    }
+    return handle_reap_dead_processes(handle, REAP_EVERY_MS) > 0;
 }
 
 /* Insert a new name. If the table is full, make room by evicting counters. */
 static int insert_counter(slotshare *handle, struct thread *self, const struct ruleset_match *match,
                           uint32_t *index, uint32_t *generation) {
     const struct segment *segment = &handle->segment;
-    int result = SLOTSHARE_ECOUNTERS;
-    /* Often enough to visit the whole table before its last eighth is filled. */
-    if (self->inserted++ % SWEEP_EVERY == 0 && capacity_is_nearly_exhausted(segment)) {
+
+    /* Sweep often enough to visit the whole table before its last eighth is filled. */
+    const uint32_t insertion = self->inserted++;
+    if (insertion % SWEEP_EVERY == 0 && capacity_is_nearly_exhausted(segment)) {
         (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS);
     }
     capacity_errno = 0;
-    /* The same before the part for senders is filled, but each sender that is refused sweeps. */
+
+    /* Do the same before the part of the table for senders is filled. These sweeps are smaller,
+     * because each new sender makes one, even if it is then refused. */
     if (counter_is_of_sender(match->counter) &&
         capacity_room_for_senders(segment) <= segment->counter_max / 8) {
         (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS / SWEEP_EVERY);
@@ -74,11 +88,13 @@ static int insert_counter(slotshare *handle, struct thread *self, const struct r
             return SLOTSHARE_ECOUNTERS;
         }
     }
+
+    /* Other processes can use the new room at once, so try more than once. */
+    int result = SLOTSHARE_ECOUNTERS;
     for (int tries = 0; tries < MAKE_ROOM_TRIES; tries++) {
         const uint32_t count = counter_count(segment);
         result = counter_insert(segment, self->owner, match->counter, match->length,
                                 match->seconds != 0, index, generation);
-        /* Other processes can use the new room at once, so try more than once. */
         if (result != SLOTSHARE_ECOUNTERS || !evict_or_grow_counters(handle, self, count)) {
             break;
         }
@@ -91,6 +107,7 @@ int find_or_create_counter(slotshare *handle, struct thread *self,
                            uint32_t *generation) {
     const struct segment *segment = &handle->segment;
     int result = counter_find(segment, match->counter, match->length, index, generation);
+
     if (result == SLOTSHARE_FULL) {
         result = insert_counter(handle, self, match, index, generation);
     }
@@ -100,8 +117,8 @@ int find_or_create_counter(slotshare *handle, struct thread *self,
     return result;
 }
 
-/* Find the counters of a connection, or of a message in it. hot: in the same pages as
- * slotshare_acquire() */
+/* Find the counters of a connection, or of a message in it. The attribute puts this function into
+ * the same pages as slotshare_acquire(). */
 __attribute__((hot)) static int find_counters(slotshare *handle,
                                               const struct slotshare_connection *connection,
                                               bool message, slotshare_counters *counters) {
@@ -110,25 +127,30 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     self->counted.quotas = 0;
 
     struct ruleset_matches matches;
-    /* acquire: before the rule sets. If they change meanwhile, the limits generation makes the
-     * acquire fail. */
+    /* acquire: read the generation before the rule sets. If they change meanwhile, the old
+     * generation keeps the caller from taking a slot. */
     counters->rules =
         atomic_load_explicit(&handle->segment.header->limits_gen, memory_order_acquire);
     if (counters->rules == LIMITS_GEN_NONE) {
         return SLOTSHARE_EGONE;
     }
+
+    /* Try the cache, unless the names are too long to store. A message has another key than its
+     * connection. */
     const bool whole = pack_connection_names(connection, counters);
     counters->key = message ? ~counters->key : counters->key;
-    slotshare_counters *known = &self->found[counters->key % FOUND];
-    if (whole && cache_entry_is_valid(&handle->segment, known, counters)) {
-        counters->count = known->count;
-        counters->rates = known->rates;
-        memcpy(counters->counter, known->counter, sizeof known->counter);
+    slotshare_counters *cached = &self->found[counters->key % FOUND];
+    if (whole && cache_entry_is_valid(&handle->segment, cached, counters)) {
+        counters->count = cached->count;
+        counters->rates = cached->rates;
+        memcpy(counters->counter, cached->counter, sizeof cached->counter);
         return SLOTSHARE_OK;
     }
+
     result = caps_resolve_connection(&handle->segment, connection, message, &matches, NULL);
     counters->count = result == SLOTSHARE_OK ? matches.count : 0;
     counters->rates = 0;
@@ -139,10 +161,11 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
         counters->rates =
             (uint16_t)(counters->rates + (conf_is_rate_limit(matches.match[i].option) ? 1 : 0));
     }
-    /* With the mutex, so that a fork() copies it whole. If another thread has it, a later call can
-     * store them. */
+
+    /* Fill the cache under the mutex, so that a fork() never copies half an entry. If another
+     * thread has the mutex, a later call can do it. */
     if (result == SLOTSHARE_OK && whole && pthread_mutex_trylock(&handle->mutex) == 0) {
-        *known = *counters;
+        *cached = *counters;
         pthread_mutex_unlock(&handle->mutex);
     }
     return result;
@@ -151,9 +174,16 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
 bool recipients_can_never_fit_limit(const struct segment *segment,
                                     const struct ruleset_match *match, uint32_t recipients) {
     struct counter_setup setup;
-    return recipients_exceed_whole_limit(match, recipients) &&
-           !(caps_get_counter_setup(segment, match->counter, &setup) &&
-             setup.now.limit > match->limit && recipients <= (uint32_t)setup.now.limit);
+    if (!recipients_exceed_whole_limit(match, recipients)) {
+        return false;
+    }
+    if (!caps_get_counter_setup(segment, match->counter, &setup)) {
+        return true;
+    }
+
+    const bool fits_higher_limit =
+        setup.now.limit > match->limit && recipients <= (uint32_t)setup.now.limit;
+    return !fits_higher_limit;
 }
 
 /* Look for a limit that never admits so many recipients, and note it as a refusal. */
@@ -162,19 +192,29 @@ static int check_recipients_fit_limits(slotshare *handle,
                                        uint32_t recipients) {
     struct ruleset_matches matches;
     struct thread *self;
+
     int result = caps_resolve_connection(&handle->segment, connection, true, &matches, NULL);
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
         uint32_t index;
-        if (recipients_can_never_fit_limit(&handle->segment, &matches.match[i], recipients) &&
-            (result = handle_get_thread_state(handle, &self)) == SLOTSHARE_OK &&
-            (result = find_or_create_counter(handle, self, &matches.match[i], &index,
-                                             &self->full_generation)) == SLOTSHARE_OK) {
-            self->full = index + 1;
-            self->full_pace.row = NULL;
-            self->full_recipients = recipients;
-            increment_statistic(&handle->segment.counters[index].refusals);
-            result = SLOTSHARE_ERECIPIENTS;
+        if (!recipients_can_never_fit_limit(&handle->segment, &matches.match[i], recipients)) {
+            continue;
         }
+
+        result = handle_get_thread_state(handle, &self);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+        result =
+            find_or_create_counter(handle, self, &matches.match[i], &index, &self->full_generation);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+
+        self->full = index + 1;
+        self->full_pace.row = NULL;
+        self->full_recipients = recipients;
+        increment_statistic(&handle->segment.counters[index].refusals);
+        return SLOTSHARE_ERECIPIENTS;
     }
     return result;
 }
@@ -182,21 +222,26 @@ static int check_recipients_fit_limits(slotshare *handle,
 int find_message_counters(slotshare *handle, const struct slotshare_connection *connection,
                           uint32_t recipients, slotshare_counters *counters) {
     const int result = find_counters(handle, connection, true, counters);
-    return result == SLOTSHARE_OK && recipients > 1 && counters->count > 0
-               ? check_recipients_fit_limits(handle, connection, recipients)
-               : result;
+
+    if (result == SLOTSHARE_OK && recipients > 1 && counters->count > 0) {
+        return check_recipients_fit_limits(handle, connection, recipients);
+    }
+    return result;
 }
 
 void keep_only_limits_of_stages(const slotshare *handle, unsigned stages,
                                 slotshare_counters *counters) {
     uint32_t kept = 0;
+
     for (uint32_t i = 0; i < counters->count; i++) {
         const bool is_short = rate_window_ms(&handle->segment, counters->counter[i].index) <=
                               conf_padded_window_ms(CONF_SECONDS_STORED);
-        if ((stages & (is_short ? SLOTSHARE_COUNT_ATTEMPT : SLOTSHARE_COUNT_ACCEPTED)) != 0) {
+        const unsigned stage = is_short ? SLOTSHARE_COUNT_ATTEMPT : SLOTSHARE_COUNT_ACCEPTED;
+        if ((stages & stage) != 0) {
             counters->counter[kept++] = counters->counter[i];
         }
     }
+
     counters->count = kept;
     counters->rates = (uint16_t)kept;
 }
@@ -209,21 +254,26 @@ __attribute__((hot)) int find_counters_of_connection(slotshare *handle,
     if (handle == NULL || connection == NULL || counters == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     int result = find_counters(handle, connection, false, counters);
     if (result != SLOTSHARE_OK || (recipients == 0 && !handle->message)) {
         return result;
     }
+
     result = find_message_counters(handle, connection, recipients, &message);
-    if (result == SLOTSHARE_OK && handle->leaves_quotas) {
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    if (handle->leaves_quotas) {
         keep_only_limits_of_stages(handle, SLOTSHARE_COUNT_ATTEMPT, &message);
     }
-    if (result == SLOTSHARE_OK) {
-        memcpy(&counters->counter[counters->count], message.counter,
-               message.count * sizeof message.counter[0]);
-        counters->count += message.count;
-        counters->rates = (uint16_t)(counters->rates + message.rates);
-    }
-    return result;
+
+    /* Append the counters of the message to those of the connection. */
+    memcpy(&counters->counter[counters->count], message.counter,
+           message.count * sizeof message.counter[0]);
+    counters->count += message.count;
+    counters->rates = (uint16_t)(counters->rates + message.rates);
+    return SLOTSHARE_OK;
 }
 
 int slotshare_counters_find(slotshare *handle, const struct slotshare_connection *connection,

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep the two symbolic links that decide which configuration file a single host's segment
+ * follows. */
 #include "shm/api/own_config.h"
 
 #include <limits.h>
@@ -9,6 +11,7 @@
 
 #include "shm/api/handle.h"
 
+/* The path of a link, in a structure so that a function can return it. */
 struct mark {
     char path[sizeof((struct segment *)NULL)->path + sizeof ".unclaimed"];
 };
@@ -22,8 +25,11 @@ static struct mark mark_of(const struct segment *segment, const char *kind) {
 static bool is_in_force(const struct segment *segment, const struct stat *file) {
     const struct ruleset rules = segment_rules(segment, NULL);
     struct stat in_force;
-    return stat(ruleset_summary(&rules).file, &in_force) == 0 && in_force.st_dev == file->st_dev &&
-           in_force.st_ino == file->st_ino;
+
+    if (stat(ruleset_summary(&rules).file, &in_force) != 0) {
+        return false;
+    }
+    return in_force.st_dev == file->st_dev && in_force.st_ino == file->st_ino;
 }
 
 void own_config_mark_unclaimed(const struct segment *segment, const char *config) {
@@ -51,11 +57,13 @@ void own_config_claim_segment(slotshare *handle, const char *config) {
         return;
     }
 
-    /* The mark goes only after the reload, so programs that start together all see their limits. */
-    if (lstat(unclaimed.path, &file) == 0 &&
-        slotshare_reload(handle, path, NULL, 0) == SLOTSHARE_OK) {
+    /* The reload removes the mark only at its end, so programs that start together all see their
+     * limits. */
+    const bool is_unclaimed = lstat(unclaimed.path, &file) == 0;
+    if (is_unclaimed && slotshare_reload(handle, path, NULL, 0) == SLOTSHARE_OK) {
         return;
     }
+
     (void)!symlink(path, mark_of(segment, "ignored").path);
 }
 

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Compute for monitors what a counter's cap, share and limit are now, without changing the
+ * segment. */
 #include "shm/api/readonly_view.h"
 
 #include <errno.h>
@@ -7,18 +9,25 @@
 #include <string.h>
 #include <sys/statvfs.h>
 
+#include "base/macros.h"
 #include "shm/api/reload.h"
 #include "shm/segment/lock.h"
 
 void readonly_open(slotshare *handle, struct readonly_view *out) {
     size_t size;
+
+    /* A writable handle removes expired overrides once, instead of a preview at each call. */
     if (!handle->segment.read_only && segment_has_expired_override(&handle->segment)) {
-        (void)reload_remove_expired_overrides(handle); /* once, instead of a preview at each call */
+        (void)reload_remove_expired_overrides(handle);
     }
+
     out->segment = handle->segment;
-    out->rules = segment_has_expired_override(&handle->segment)
-                     ? reload_rules_without_old_overrides(handle, &size)
-                     : NULL;
+    if (!segment_has_expired_override(&handle->segment)) {
+        out->rules = NULL;
+        return;
+    }
+
+    out->rules = reload_rules_without_old_overrides(handle, &size);
     if (out->rules != NULL) {
         out->segment.rules[0] = out->segment.rules[1] = out->rules;
         out->segment.rules_bytes = (uint32_t)size;
@@ -41,13 +50,15 @@ uint64_t readonly_counter_cap(const struct readonly_view *view, const struct cou
 }
 
 uint32_t readonly_ceiling(const struct counter_setup *setup) {
+    /* The setup stores the ceiling plus 1, so that 0 can mean none. */
     return setup->ceiling != 0 ? setup->ceiling - 1 : (uint32_t)CAP_UNLIMITED;
 }
 
 uint32_t readonly_share_before_ceiling(const struct readonly_view *view, uint64_t cap) {
-    return readonly_in_session(view)
-               ? cap_share(cap)
-               : segment_share_without_session(&view->segment, cap, clock_boot());
+    if (readonly_in_session(view)) {
+        return cap_share(cap);
+    }
+    return segment_share_without_session(&view->segment, cap, clock_boot());
 }
 
 int readonly_share(const struct readonly_view *view, uint64_t cap,
@@ -65,6 +76,7 @@ int readonly_cluster_in_use(const struct counter *counter, int here) {
 static void find_unconfirmed_members(const struct segment *segment, struct slotshare_detail *out) {
     const struct ruleset pending = caps_pending_rules(segment);
     struct ruleset_member member;
+
     out->flags |= SLOTSHARE_DETAIL_UNCONFIRMED;
     for (uint32_t i = 0; ruleset_member_at(&pending, i, &member); i++) {
         if (member.absent && out->unconfirmed++ == 0) {
@@ -77,15 +89,18 @@ static void find_unconfirmed_members(const struct segment *segment, struct slots
 void readonly_get_limit_details(const struct segment *segment, const struct ruleset_match *match,
                                 const struct counter_setup *setup, struct slotshare_detail *out) {
     const struct ruleset rules = segment_rules_of_generation(segment, setup->rules);
+
     struct ruleset_match now = *match;
     now.opens_at = setup->opens_at;
     now.utc_offset_min = setup->utc_offset_min;
     now.until = setup->until;
     now.base = match->overridden ? match->base : match->limit;
     now.overridden = setup->until != 0;
+
     ruleset_get_limit_details(&rules, &now, out);
     out->limit = caps_effective_limit(setup);
     out->base_limit = now.base;
+
     if (out->cause == SLOTSHARE_CAUSE_OVERRIDE && setup->reply[0] != '\0') {
         out->cause = SLOTSHARE_CAUSE_REPLY;
         memcpy(out->reply, setup->reply, sizeof setup->reply);
@@ -98,7 +113,8 @@ void readonly_get_limit_details(const struct segment *segment, const struct rule
 uint32_t readonly_counters_used(const struct segment *segment) {
     uint32_t used = READ(segment->header->counters_used);
     uint32_t count = counter_count(segment);
-    /* It can be off by one, and so below 0. */
+
+    /* `used` can be off by one, and so can have wrapped below 0. */
     return used > INT32_MAX ? 0 : used < count ? used : count;
 }
 
@@ -112,8 +128,9 @@ uint32_t readonly_owners_used(const struct segment *segment, uint32_t first) {
 
 int readonly_table_growth_errno(const struct segment *segment) {
     struct statvfs disk;
-    const int why = (int)READ(segment->header->grow_errno);
-    return why == ENOSPC && statvfs(segment->path, &disk) == 0 && disk.f_bavail > 0 ? 0 : why;
+    const int error = (int)READ(segment->header->grow_errno);
+
+    return error == ENOSPC && statvfs(segment->path, &disk) == 0 && disk.f_bavail > 0 ? 0 : error;
 }
 
 int readonly_open_lock_file(const struct segment *segment) {

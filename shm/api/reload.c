@@ -33,18 +33,21 @@
 int reload_compile_rules(const struct segment *segment, const struct conf *conf, void **rules,
                          size_t *size, const struct error_text *error) {
     const struct ruleset in_force = segment_rules(segment, NULL);
+
     if (ruleset_compile_with_deleted_users(conf, &in_force, rules, size) != 0) {
         error_set(error, "%s: no memory to compile the limits", conf->file);
         errno = ENOMEM;
         return SLOTSHARE_ESYSTEM;
     }
+
     source_address_keep_defaults(*rules, *size, &in_force);
-    const uint32_t room = segment->rules_bytes - THROTTLES_BYTES;
-    if (*size > room) {
+
+    const uint32_t capacity = segment->rules_bytes - THROTTLES_BYTES;
+    if (*size > capacity) {
         error_set(error,
                   "%s: %zu bytes of limits do not fit the %u that the segment has room for: end "
                   "the workers, then start them again",
-                  conf->file, *size, room);
+                  conf->file, *size, capacity);
         return SLOTSHARE_ECONFIG;
     }
     return SLOTSHARE_OK;
@@ -54,6 +57,7 @@ int reload_publish_pending_rules(const struct segment *segment, uint32_t me,
                                  const struct conf *conf, const struct error_text *error) {
     void *rules = NULL;
     size_t size = 0;
+
     const int result = reload_compile_rules(segment, conf, &rules, &size, error);
     if (result == SLOTSHARE_OK) {
         caps_withdraw_pending(segment);
@@ -68,45 +72,49 @@ int reload_publish_pending_rules(const struct segment *segment, uint32_t me,
 /* A change of the configuration in force. */
 struct change {
     slotshare *handle;
-    /* @return SLOTSHARE_OK: put `conf` in force; NULL: only what has ended is removed */
+    /* Changes `conf`, which is put in force if this returns SLOTSHARE_OK. If it is NULL, only what
+     * has ended is removed. */
     int (*edit)(struct change *change);
     const struct error_text *error;
     struct conf *conf; /* free it with conf_free() */
 
-    /* for some edits: */
-    struct conf_override override; /* to set or clear; without a scope: all */
-    bool drained;
+    /* The arguments and results of the single edits. */
+    struct conf_override override;       /* the one to set or clear; without a scope: all */
+    bool drained;                        /* for set_drained() */
     struct conf *file;                   /* to put in force instead; free it with conf_free() */
-    bool ends_ceiling;                   /* of reload_set_ceiling_rules() */
+    bool ends_ceiling;                   /* remove what reload_set_ceiling_rules() has set */
     bool no_limits;                      /* the new configuration may have no limits */
-    const struct error_text *difference; /* what it changes */
-    unsigned differences;
+    const struct error_text *difference; /* gets a description of what the file changes */
+    unsigned differences;                /* gets the number of those changes */
 };
 
 static const struct error_text nowhere = {.text = NULL, .size = 0};
 
 /* Return `clock_offset` of wall_clock.h for this host. */
 static int64_t host_clock_offset(const struct segment *segment) {
-    /* relaxed: a number for itself */
+    /* relaxed: no other data depends on it */
     const int64_t clock_offset =
         atomic_load_explicit(&segment->header->clock_offset, memory_order_relaxed);
-    return clock_offset != 0 ? clock_offset
-                             : wall_clock_offset(clock_boot()); /* 0: of an earlier version */
+
+    /* A segment of an earlier version has 0. */
+    return clock_offset != 0 ? clock_offset : wall_clock_offset(clock_boot());
 }
 
-/* Follow the wall clock. Only the process that changes limits does this, so relaxed is enough. */
+/* Follow the wall clock, but accept a jump only when it has lasted a day. Only the process that
+ * changes limits does this, so relaxed is enough. */
 static void track_wall_clock(const struct segment *segment) {
     struct header *header = segment->header;
     const uint64_t now = clock_boot();
     const uint64_t jumped = atomic_load_explicit(&header->jumped, memory_order_relaxed);
     const int64_t clock = wall_clock_offset(now);
-    const bool counts = wall_clocks_agree(clock, host_clock_offset(segment)) ||
-                        (jumped != 0 && now >= jumped + UINT64_C(1000) * WALL_DAY_S);
-    if (counts) {
+
+    const bool is_accepted = wall_clocks_agree(clock, host_clock_offset(segment)) ||
+                             (jumped != 0 && now >= jumped + UINT64_C(1000) * WALL_DAY_S);
+    if (is_accepted) {
         atomic_store_explicit(&header->clock_offset, clock, memory_order_relaxed);
     }
-    if (counts || jumped == 0) {
-        atomic_store_explicit(&header->jumped, counts ? 0 : now, memory_order_relaxed);
+    if (is_accepted || jumped == 0) {
+        atomic_store_explicit(&header->jumped, is_accepted ? 0 : now, memory_order_relaxed);
     }
 }
 
@@ -114,26 +122,30 @@ int64_t slotshare_private_clock_jump(slotshare *handle, int64_t *lasts_s) {
     const struct segment *segment = &handle->segment;
     const uint64_t now = clock_boot();
     const int64_t clock = wall_clock_offset(now);
-    const int64_t of_limits = host_clock_offset(segment);
-    if (segment_is_clustered(segment) || wall_clocks_agree(clock, of_limits)) {
+
+    const int64_t limits_offset = host_clock_offset(segment);
+    if (segment_is_clustered(segment) || wall_clocks_agree(clock, limits_offset)) {
         return 0;
     }
 
-    /* The day begins when track_wall_clock() first runs. relaxed: the numbers are only shown */
-    uint64_t seen = atomic_load_explicit(&segment->header->jumped, memory_order_relaxed);
-    if (seen == 0) {
+    /* The day until a jump is accepted begins when track_wall_clock() first runs.
+     * relaxed: the numbers are only shown */
+    uint64_t jump_seen_at = atomic_load_explicit(&segment->header->jumped, memory_order_relaxed);
+    if (jump_seen_at == 0) {
         const uint64_t next_change =
             atomic_load_explicit(&segment->header->session_end, memory_order_relaxed);
-        seen = next_change > now && next_change != UINT64_MAX ? next_change : now;
+        jump_seen_at = next_change > now && next_change != UINT64_MAX ? next_change : now;
     }
-    *lasts_s = (int64_t)(seen / 1000) - (int64_t)(now / 1000) + WALL_DAY_S;
-    return clock - of_limits;
+
+    *lasts_s = (int64_t)(jump_seen_at / 1000) - (int64_t)(now / 1000) + WALL_DAY_S;
+    return clock - limits_offset;
 }
 
 /* Remove the overrides that have ended. */
 static void drop_expired_overrides(struct conf_changes *changes) {
     const uint64_t now = clock_boot();
     uint32_t kept = 0;
+
     for (uint32_t i = 0; i < changes->overrides; i++) {
         struct conf_override *override = &changes->override[i];
         if (override->ms > now && !override->over) {
@@ -147,25 +159,35 @@ static void drop_expired_overrides(struct conf_changes *changes) {
 static int edit_active_config(struct change *change) {
     const struct segment *segment = &change->handle->segment;
     const struct ruleset rules = segment_rules(segment, NULL);
+
     errno = 0;
     if (ruleset_decompile(&rules, &change->conf) != 0) {
         error_set(change->error, "%s: no memory, or the limits in it are damaged", segment->path);
         return errno == ENOMEM ? SLOTSHARE_ESYSTEM : SLOTSHARE_EDAMAGED;
     }
+
     drop_expired_overrides(&change->conf->changes);
     conf_changes_set_time(&change->conf->changes,
                           wall_time(host_clock_offset(segment), clock_boot()));
-    int result = change->edit != NULL ? change->edit(change) : SLOTSHARE_OK;
-    if (result == SLOTSHARE_OK && conf_changes_apply(change->conf) != 0) {
+
+    if (change->edit != NULL) {
+        const int result = change->edit(change);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+    }
+
+    if (conf_changes_apply(change->conf) != 0) {
         error_set(change->error, "%s: no memory for the overrides that are in force",
                   change->conf->file);
         errno = ENOMEM;
-        result = SLOTSHARE_ESYSTEM;
+        return SLOTSHARE_ESYSTEM;
     }
-    return result;
+    return SLOTSHARE_OK;
 }
 
-/* Compile the limits after a change, which is not made. *rules: free it with free() */
+/* Compile the limits as they would be after a change, without making it.
+ * @param rules  free() it */
 static int compile_previewed_change(struct change *change, void **rules, size_t *size) {
     int result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
@@ -183,19 +205,22 @@ static void set_session_end(const struct segment *segment, uint64_t end) {
 
 static int activate_rule_set(const struct segment *segment, uint32_t me, const struct conf *conf,
                              const struct error_text *error) {
-    const uint64_t before =
+    const uint64_t old_end =
         atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
-    const uint64_t end = conf_changes_next_expiry(conf, host_clock_offset(segment));
-    /* First, because a process that dies before the last line then leaves a session that is too
-     * short. The next refusal corrects that. */
-    if (end < before) {
-        set_session_end(segment, end);
+    const uint64_t new_end = conf_changes_next_expiry(conf, host_clock_offset(segment));
+
+    /* Shorten the session first. A process that dies in this function then leaves one that is too
+     * short rather than too long, and the next refusal corrects that. */
+    if (new_end < old_end) {
+        set_session_end(segment, new_end);
     }
+
     const int result = reload_publish_pending_rules(segment, me, conf, error);
     if (result == SLOTSHARE_OK) {
         caps_activate_pending_rules(segment);
     }
-    set_session_end(segment, result == SLOTSHARE_OK ? end : before);
+
+    set_session_end(segment, result == SLOTSHARE_OK ? new_end : old_end);
     return result;
 }
 
@@ -203,7 +228,8 @@ static int activate_rule_set(const struct segment *segment, uint32_t me, const s
  * @return false: the time is over */
 static bool lock_limits_for_change(slotshare *handle, int timeout_ms) {
     const struct timespec pause = {.tv_nsec = 1000000};
-    for (int waited = 0; waited <= timeout_ms; waited++) {
+
+    for (int waited_ms = 0; waited_ms <= timeout_ms; waited_ms++) {
         if (handle_try_lock_task(handle, &handle->segment.header->changing)) {
             return true;
         }
@@ -217,11 +243,22 @@ static bool segment_has_ceiling_rules(const struct segment *segment) {
     return atomic_load_explicit(&segment->header->ceiling, memory_order_relaxed) % 2 != 0;
 }
 
+/* The throttles depend on the limits, and waiters may now get a slot. */
+static void adapt_to_new_limits(const struct segment *segment) {
+    struct throttle_entry found;
+
+    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
+        (void)back_off_correct_throttle(segment, &found);
+    }
+    wait_wake_all_of_segment(segment);
+}
+
 /* Change the limits of a single host. @return SLOTSHARE_OK; what change->edit returns; an error */
 static int change_single_host_limits(struct change *change, int timeout_ms) {
     slotshare *handle = change->handle;
     const struct segment *segment = &handle->segment;
     struct thread *self;
+
     int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
@@ -230,8 +267,11 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
         errno = ETIMEDOUT;
         return segment_describe_errno(segment->lock_path, "change limits", change->error);
     }
-    caps_activate_pending_rules(segment); /* of a process that died before the end */
+
+    /* Finish the change of a process that has died in the middle of one. */
+    caps_activate_pending_rules(segment);
     track_wall_clock(segment);
+
     result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
         result = activate_rule_set(segment, self->owner, change->conf, change->error);
@@ -239,14 +279,12 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
     if (result == SLOTSHARE_OK && change->ends_ceiling && segment_has_ceiling_rules(segment)) {
         caps_set_ceiling_rules(segment, self->owner, NULL, 0);
     }
+
     conf_free(change->conf);
     handle_unlock_task(handle, &segment->header->changing);
+
     if (result == SLOTSHARE_OK) {
-        struct throttle_entry found;
-        for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
-            (void)back_off_correct_throttle(segment, &found);
-        }
-        wait_wake_all_of_segment(segment);
+        adapt_to_new_limits(segment);
     }
     return result;
 }
@@ -255,10 +293,12 @@ int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, 
                              const struct error_text *error) {
     enum { WAIT_MS = 1000 };
     struct segment *segment = &handle->segment;
+
     if (!lock_limits_for_change(handle, WAIT_MS)) {
         errno = ETIMEDOUT;
         return segment_describe_errno(segment->lock_path, "change limits", error);
     }
+
     if (size > 0 || segment_has_ceiling_rules(segment)) {
         caps_set_ceiling_rules(segment, me, rules, size);
     }
@@ -273,20 +313,24 @@ enum {
     UNCHANGED = 1, /* nothing to publish */
 };
 
-/* Another process may have done it just before. */
+/* Publish nothing if another process has removed the expired overrides just before. */
 static int expire_overrides(struct change *change) {
     return segment_has_expired_override(&change->handle->segment) ? SLOTSHARE_OK : UNCHANGED;
 }
 
 COLD bool reload_remove_expired_overrides(slotshare *handle) {
     struct change change = {.handle = handle, .edit = expire_overrides, .error = &nowhere};
-    return change_single_host_limits(&change, SOON_MS) == SLOTSHARE_OK ||
-           !segment_has_expired_override(&handle->segment);
+
+    if (change_single_host_limits(&change, SOON_MS) == SLOTSHARE_OK) {
+        return true;
+    }
+    return !segment_has_expired_override(&handle->segment);
 }
 
 void *reload_rules_without_old_overrides(slotshare *handle, size_t *size) {
     struct change change = {.handle = handle, .error = &nowhere};
     void *rules = NULL;
+
     if (compile_previewed_change(&change, &rules, size) != SLOTSHARE_OK) {
         free(rules);
         rules = NULL;
@@ -302,16 +346,19 @@ static int set_override(struct change *change) {
     struct conf_changes *changes = &change->conf->changes;
     struct conf_override *override = &change->override;
     const char *problem = conf_why_override_is_ineffective(change->conf, override);
+
     if (problem != NULL) {
         error_set(change->error, "%s", problem);
         return SLOTSHARE_ECONFIG;
     }
+
     override->note = change->handle->note;
     if (conf_override_put(changes, override) == NULL) {
         error_set(change->error, "no memory");
         errno = ENOMEM;
         return SLOTSHARE_ESYSTEM;
     }
+
     changes->version++;
     return SLOTSHARE_OK;
 }
@@ -319,6 +366,7 @@ static int set_override(struct change *change) {
 static int clear_override(struct change *change) {
     struct conf_changes *changes = &change->conf->changes;
     struct conf_override *found = conf_override_find(changes, &change->override);
+
     if (change->override.scope == 0) {
         changes->overrides = 0;
     } else if (found != NULL) {
@@ -329,6 +377,7 @@ static int clear_override(struct change *change) {
                   conf_override_format_target(&change->override, section));
         return SLOTSHARE_ECONFIG;
     }
+
     changes->version++;
     return SLOTSHARE_OK;
 }
@@ -336,15 +385,17 @@ static int clear_override(struct change *change) {
 static int set_drained(struct change *change) {
     const struct conf *conf = change->conf;
     struct conf_changes *changes = &change->conf->changes;
+
     changes->nodes = change->drained ? 1 : 0;
     changes->node[0] = (struct conf_node){.drained = true, .note = change->handle->note};
     memcpy(changes->node[0].name, conf->node, sizeof conf->node);
     memcpy(changes->node[0].last.author, conf->node, sizeof conf->node);
+
     changes->version++;
     return SLOTSHARE_OK;
 }
 
-/* Does a change begin a pause, or can it end one of these? */
+/* Return whether a change begins a pause, or can end one of `pauses`. */
 static bool concerns_pause(const struct change *change, const struct conf_changes *pauses) {
     if (change->edit == set_override) {
         return change->override.limit == 0;
@@ -355,6 +406,7 @@ static bool concerns_pause(const struct change *change, const struct conf_change
     return pauses->overrides > 0;
 }
 
+/* Make the change in the ceiling rule set. The caller holds the bridge's lock. */
 static int edit_local_pauses(struct change *change, uint32_t me) {
     const struct segment *segment = &change->handle->segment;
     struct conf_changes others;
@@ -384,10 +436,13 @@ static int edit_local_pauses(struct change *change, uint32_t me) {
     return result;
 }
 
-/* See local_pause.h. A pause reaches all members later, so it takes an operator's signature. */
+/* Pause a member whose bridge is down (local_pause.h). The pause reaches all members later, so it
+ * needs an operator's signature. */
 static int change_member_without_bridge(struct change *change) {
     struct thread *self;
     int result = SLOTSHARE_ECONFIG;
+
+    /* This error stands unless the pause succeeds. */
     error_set(change->error,
               "in a cluster the bridge does that: see slotshare(1), override and drain");
     if (change->handle->note.user[0] == '\0') {
@@ -423,41 +478,58 @@ static int change_section_override(struct change *change, const struct slotshare
     const char *problem = "";
     const int result = conf_override_set_section(&change->override, section, &problem);
     error_set(change->error, "%s", problem);
-    return result == SLOTSHARE_OK ? apply_operator_change(change) : result;
+
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    return apply_operator_change(change);
 }
 
 int slotshare_override_set(slotshare *handle, const struct slotshare_section *section, int limit,
                            unsigned seconds, char *text, size_t size) {
     const struct error_text error = {.text = text, .size = size};
     struct change change = {.handle = handle, .edit = set_override, .error = &error};
-    if (section == NULL || limit < SLOTSHARE_UNLIMITED || limit > CONF_LIMIT_MAX || seconds == 0 ||
-        seconds > SECONDS_MAX) {
+
+    if (section == NULL || limit < SLOTSHARE_UNLIMITED || limit > CONF_LIMIT_MAX) {
         return SLOTSHARE_EINVAL;
     }
+    if (seconds == 0 || seconds > SECONDS_MAX) {
+        return SLOTSHARE_EINVAL;
+    }
+
     change.override.limit = limit;
     change.override.until = (uint64_t)time(NULL) + seconds;
     change.override.ms = clock_boot() + UINT64_C(1000) * seconds;
-    return override_names_one_counter(section)
-               ? override_counter_set(handle, section, &change.override, &error)
-               : change_section_override(&change, section);
+
+    if (override_names_one_counter(section)) {
+        return override_counter_set(handle, section, &change.override, &error);
+    }
+    return change_section_override(&change, section);
 }
 
 int slotshare_override_clear(slotshare *handle, const struct slotshare_section *section, char *text,
                              size_t size) {
     const struct error_text error = {.text = text, .size = size};
     struct change change = {.handle = handle, .edit = clear_override, .error = &error};
-    const bool counter = section != NULL && override_names_one_counter(section);
+    const bool is_one_counter = section != NULL && override_names_one_counter(section);
     uint32_t ended = 0;
-    if (handle == NULL || counter) {
+
+    if (handle == NULL || is_one_counter) {
         return override_counter_clear(handle, section, &ended, &error);
     }
-    const int result = section != NULL ? change_section_override(&change, section)
-                                       : apply_operator_change(&change);
-    /* The names of a section mean its counters only if the section has no override itself. */
-    const bool of_counters = section == NULL
-                                 ? result == SLOTSHARE_OK
-                                 : result == SLOTSHARE_ECONFIG || result == SLOTSHARE_ENAME;
-    if (of_counters && (result == SLOTSHARE_ENAME || !segment_is_clustered(&handle->segment))) {
+
+    int result;
+    bool clears_counters;
+    if (section == NULL) {
+        result = apply_operator_change(&change);
+        clears_counters = result == SLOTSHARE_OK;
+    } else {
+        /* The names of a section mean its counters only if the section has no override itself. */
+        result = change_section_override(&change, section);
+        clears_counters = result == SLOTSHARE_ECONFIG || result == SLOTSHARE_ENAME;
+    }
+
+    if (clears_counters && (result == SLOTSHARE_ENAME || !segment_is_clustered(&handle->segment))) {
         (void)override_counter_clear(handle, section, &ended, &nowhere);
     }
     return ended > 0 ? SLOTSHARE_OK : result;
@@ -474,29 +546,36 @@ int slotshare_sign(slotshare *handle, const char *user, const char *reason) {
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     pthread_mutex_lock(&handle->mutex);
     conf_set_user_and_reason(&handle->note, user, reason);
     pthread_mutex_unlock(&handle->mutex);
     return SLOTSHARE_OK;
 }
 
+/* ---- listing the changes in force ------------------------------------------------------------ */
+
 /* Add the throttles in force. If possible, name each by a section. @return false: out of memory */
 static bool add_throttles_to_listing(const struct segment *segment, struct conf_changes *changes) {
     struct throttle_entry found;
     struct counter_setup setup;
+
     for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
         if (!caps_get_counter_setup(segment, found.override.counter, &setup) ||
             setup.lowered == 0) {
             continue;
         }
+
         struct conf_override section = found.override;
         section.counter[0] = '\0';
-        const bool named = conf_override_is_of_section(&found.override) &&
-                           conf_override_find(changes, &section) == NULL;
-        if (conf_override_put(changes, named ? &section : &found.override) == NULL) {
+        const bool use_section = conf_override_is_of_section(&found.override) &&
+                                 conf_override_find(changes, &section) == NULL;
+        if (conf_override_put(changes, use_section ? &section : &found.override) == NULL) {
             return false;
         }
-        changes->version += changes->version == 0 ? 1 : 0;
+        if (changes->version == 0) {
+            changes->version = 1;
+        }
     }
     return true;
 }
@@ -505,15 +584,16 @@ static bool add_throttles_to_listing(const struct segment *segment, struct conf_
 static bool add_local_pauses_to_listing(const struct segment *segment,
                                         struct conf_changes *changes) {
     struct conf_changes pauses;
+
     local_pause_read(segment, &pauses);
-    bool good = pauses.nodes == 0 || conf_put_node_change(changes, &pauses.node[0]) != NULL;
-    for (uint32_t i = 0; good && i < pauses.overrides; i++) {
-        good = conf_override_put(changes, &pauses.override[i]) != NULL;
+    bool ok = pauses.nodes == 0 || conf_put_node_change(changes, &pauses.node[0]) != NULL;
+    for (uint32_t i = 0; ok && i < pauses.overrides; i++) {
+        ok = conf_override_put(changes, &pauses.override[i]) != NULL;
     }
 
     changes->version += pauses.version;
     conf_changes_free(&pauses);
-    return good;
+    return ok;
 }
 
 int slotshare_changes(slotshare *handle, char *out, size_t size) {
@@ -521,14 +601,17 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
     if (handle == NULL || out == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     struct ruleset rules = segment_rules(&handle->segment, NULL);
     const char *stored = ruleset_summary(&rules).changes;
     if (conf_changes_parse(stored, strnlen(stored, CONF_CHANGES_TEXT), &changes) != 0) {
         return SLOTSHARE_EDAMAGED;
     }
+
     if (!segment_is_clustered(&handle->segment)) {
         drop_expired_overrides(&changes);
     }
+
     char *text = NULL;
     if (add_local_pauses_to_listing(&handle->segment, &changes) &&
         add_throttles_to_listing(&handle->segment, &changes)) {
@@ -538,6 +621,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
     if (text == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
+
     const size_t length = strlen(text);
     if (length < size) {
         memcpy(out, text, length + 1);
@@ -548,37 +632,46 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
 
 /* ---- another file ---------------------------------------------------------------------------- */
 
-/* Set the limits with hours or warm_up to what they are at the time of `at`, without overrides. */
-static void apply_schedules(struct conf *conf, const struct conf_changes *at) {
-    const struct conf_changes own = conf->changes;
-    const uint32_t day = at->day, minute = at->minute;
+/* Set the limits with hours or warm_up to what they are at the day and minute of `time`, without
+ * overrides. */
+static void apply_schedules(struct conf *conf, const struct conf_changes *time) {
+    const struct conf_changes saved = conf->changes;
+    const uint32_t day = time->day;
+    const uint32_t minute = time->minute;
+
     conf->changes = (struct conf_changes){.day = day, .minute = minute};
     (void)conf_changes_apply(conf); /* only overrides need memory */
-    conf->changes = own;
+    conf->changes = saved;
 }
 
 /* Replace the configuration in force by that of a file, unless the file may be truncated. Overrides
  * and a drained node remain. */
 static int replace_config(struct change *change) {
-    struct conf *now = change->conf;
+    struct conf *in_force = change->conf;
     struct conf *file = change->file;
-    if (!change->no_limits && conf_would_lose_all_limits(now, file)) {
+    if (!change->no_limits && conf_would_lose_all_limits(in_force, file)) {
         error_set(change->error, "%s: " CONF_LOSES_LIMITS, file->file);
         return SLOTSHARE_ECONFIG;
     }
+
     if (change->difference->text != NULL) {
-        /* `now` has the limits of its last change, and the file those of the wall clock. */
-        apply_schedules(now, &now->changes);
-        apply_schedules(file, &now->changes);
-        (void)conf_keep_deleted_users(file, now); /* as the new rules will, so they are no change */
-        change->differences = conf_describe_differences(now, file, change->difference->text,
+        /* Compare both at the same time of day. `in_force` has the limits of its last change, and
+         * the file those of the wall clock. */
+        apply_schedules(in_force, &in_force->changes);
+        apply_schedules(file, &in_force->changes);
+
+        /* The new rules will keep deleted users, too, so those are no difference. */
+        (void)conf_keep_deleted_users(file, in_force);
+        change->differences = conf_describe_differences(in_force, file, change->difference->text,
                                                         change->difference->size);
     }
-    const struct conf_changes changes = now->changes;
-    now->changes = file->changes;
+
+    /* Swap the two, but keep the runtime changes in force. */
+    const struct conf_changes changes = in_force->changes;
+    in_force->changes = file->changes;
     file->changes = changes;
     change->conf = file;
-    change->file = now;
+    change->file = in_force;
     return SLOTSHARE_OK;
 }
 
@@ -592,6 +685,7 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
                             .difference = difference};
     void *rules = NULL;
     size_t size;
+
     int result = config_source_load_single_host(config, &change.file, error);
     if (result == SLOTSHARE_OK && segment_is_clustered(&handle->segment)) {
         error_set(error,
@@ -600,35 +694,46 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
                   config);
         result = SLOTSHARE_ECONFIG;
     }
-    if (result == SLOTSHARE_OK) {
-        result = (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0
-                     ? compile_previewed_change(&change, &rules, &size)
-                     : change_single_host_limits(&change, LOCK_WAIT_MS);
+
+    if (result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0) {
+        result = compile_previewed_change(&change, &rules, &size);
+    } else if (result == SLOTSHARE_OK) {
+        result = change_single_host_limits(&change, LOCK_WAIT_MS);
+        if (result == SLOTSHARE_OK) {
+            own_config_remove_marks(&handle->segment);
+        }
     }
-    if (result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_DRY_RUN) == 0) {
-        own_config_remove_marks(&handle->segment);
-    }
+
     free(rules);
     conf_free(change.file);
-    return result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_COUNT) != 0 ? (int)change.differences
-                                                                           : result;
+
+    if (result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_COUNT) != 0) {
+        return (int)change.differences;
+    }
+    return result;
 }
 
 int slotshare_reload(slotshare *handle, const char *config, char *text, size_t text_size) {
     const struct error_text error = {.text = text, .size = text_size};
-    return handle != NULL && config != NULL ? reload_from_file(handle, config, 0, &nowhere, &error)
-                                            : SLOTSHARE_EINVAL;
+
+    if (handle == NULL || config == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    return reload_from_file(handle, config, 0, &nowhere, &error);
 }
 
 int slotshare_reload_with(slotshare *handle, const char *config, unsigned flags, char *text,
                           size_t text_size) {
+    /* The differences are counted only while they are described, so that needs some buffer. */
     char unread[16];
     const bool wanted = text != NULL && text_size > 0;
     const struct error_text out = {.text = wanted ? text : unread,
                                    .size = wanted ? text_size : sizeof unread};
-    const unsigned known =
+    const unsigned known_flags =
         SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_NO_LIMITS | SLOTSHARE_RELOAD_COUNT;
-    return handle != NULL && config != NULL && (flags & ~known) == 0
-               ? reload_from_file(handle, config, flags, &out, &out)
-               : SLOTSHARE_EINVAL;
+
+    if (handle == NULL || config == NULL || (flags & ~known_flags) != 0) {
+        return SLOTSHARE_EINVAL;
+    }
+    return reload_from_file(handle, config, flags, &out, &out);
 }

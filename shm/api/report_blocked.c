@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep the segment's table of receivers that block this host. Rows are copied in and out whole,
+ * without a lock. */
 #include "shm/api/report_blocked.h"
 
 #include <slotshare/stat.h>
@@ -13,11 +15,13 @@
 #include "shm/segment/atomic_copy.h"
 
 enum {
-    FORGET_MS = 24 * 60 * 60 * 1000,
-    SOURCE_BYTE = CONF_REPLY_MAX, /* of a row's reply: hash_source(). The text ends before it */
+    FORGET_MS = 24 * 60 * 60 * 1000, /* a row without a new reply for so long is forgotten */
+    SOURCE_BYTE =
+        CONF_REPLY_MAX, /* this byte of a row's reply, after the text, has hash_source() */
 };
 
-/* A receiver can block one address of this host, and accept the others. */
+/* Hash the binding and address of a connection, because a receiver can block one address of this
+ * host and accept the others. */
 static char hash_source(const struct slotshare_connection *connection) {
     const struct identity from =
         identity_split(connection->binding != NULL ? connection->binding : "");
@@ -28,26 +32,32 @@ static char hash_source(const struct slotshare_connection *connection) {
 void record_blocking_receiver(const struct segment *segment,
                               const struct slotshare_connection *connection, const char *reply) {
     struct blocked_words *rows = segment_blocking_receivers(segment);
-    struct blocked_words *place = NULL;
+    struct blocked_words *target = NULL;
     struct blocked row = {0};
     _Static_assert(sizeof row.name == NAME_RECEIVER_SIZE, "a row has the whole name");
     char name[NAME_RECEIVER_SIZE] = "";
+
     name_of_receiver(connection->host, connection->domain, name);
-    const uint64_t key = hash_name(name, strlen(name)) | 1;
+    const uint64_t key = hash_name(name, strlen(name)) | 1; /* a free row has 0 */
     const uint64_t now = clock_boot();
+
+    /* Find the receiver's row, or else the one whose last reply is the oldest. */
     for (int i = 0; i < BLOCKED && row.key != key; i++) {
         struct blocked other;
         atomic_copy_load(&other, rows[i].word, sizeof other);
-        if (place == NULL || other.key == key || other.last < row.last) {
-            place = &rows[i];
+        if (target == NULL || other.key == key || other.last < row.last) {
+            target = &rows[i];
             row = other;
         }
     }
+
     if (row.key != key || now - row.last > FORGET_MS) {
         row = (struct blocked){.key = key, .since = now};
         memcpy(row.name, name, sizeof name);
     }
+
     back_off_sanitize_reply(row.reply, reply);
+
     /* The name of a blocklist is often late in the reply, so continue it after the name's NUL. */
     char rest[sizeof row.reply] = "";
     const size_t used = strnlen(row.name, sizeof row.name - 1) + 1;
@@ -55,14 +65,16 @@ void record_blocking_receiver(const struct segment *segment,
         back_off_sanitize_reply(rest, reply + strlen(row.reply));
     }
     (void)snprintf(row.name + used, sizeof row.name - used, "%s", rest);
+
     row.reply[SOURCE_BYTE] = hash_source(connection);
     row.last = now;
     row.replies++;
-    atomic_copy_store(place->word, &row, sizeof row);
+    atomic_copy_store(target->word, &row, sizeof row);
 }
 
-/* Refused mail tries every MX host, and accepted mail only one. So mx1.example.net speaks for all
- * hosts under example.net. */
+/* Return whether mail that `name` has accepted shows that `other` no longer blocks. Refused mail
+ * tries every MX host, and accepted mail only one. So mx1.example.net speaks for all hosts under
+ * example.net. */
 static bool speaks_for(const char *name, const char *other) {
     const char *parent = strchr(name, '.');
     if (parent == NULL || strchr(parent + 1, '.') == NULL) {
@@ -84,11 +96,13 @@ int forget_blocking_receiver(const struct segment *segment,
 
     char name[NAME_RECEIVER_SIZE];
     name_of_receiver(connection->host, connection->domain, name);
+
     struct blocked_words *rows = segment_blocking_receivers(segment);
     for (int i = 0; i < BLOCKED; i++) {
         struct blocked row;
         atomic_copy_load(&row, rows[i].word, sizeof row);
         row.name[sizeof row.name - 1] = '\0';
+
         if (row.key != 0 && speaks_for(name, row.name) &&
             row.reply[SOURCE_BYTE] == hash_source(connection)) {
             atomic_copy_store(rows[i].word, &(struct blocked){0}, sizeof row);
@@ -101,13 +115,16 @@ int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, v
     if (handle == NULL || visit == NULL) {
         return SLOTSHARE_EINVAL;
     }
+
     const uint64_t now = clock_boot();
     for (int i = 0; i < BLOCKED; i++) {
         struct blocked row;
         atomic_copy_load(&row, segment_blocking_receivers(&handle->segment)[i].word, sizeof row);
-        if (row.key == 0 || row.last > now || row.since > row.last || now - row.last > FORGET_MS) {
+        const bool is_torn = row.last > now || row.since > row.last;
+        if (row.key == 0 || is_torn || now - row.last > FORGET_MS) {
             continue;
         }
+
         struct slotshare_blocked_stat stat = {
             .age_ms = now - row.since, .last_ms = now - row.last, .replies = row.replies};
         /* Limit each length, because another process may be writing the row. */
@@ -117,6 +134,7 @@ int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, v
                        (int)(sizeof row.name - length - 1), row.name + length + 1);
         text_sanitize_ascii(stat.receiver);
         text_sanitize_ascii(stat.reply);
+
         if (visit(&stat, arg)) {
             break;
         }

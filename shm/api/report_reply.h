@@ -5,11 +5,11 @@
  * Unless back_off sets a penalty, the second is left to pacing.h.
  *
  * slotshare_report() stores such replies in a ring in the segment. One reply proves nothing, so a
- * counter is throttled only after REFUSED of its connections got one within WITHIN_MS, or fewer if
- * only FEW are open. From then on, a throttle that learns (policy.h) takes each reply. After a
- * penalty, connections that were opened under the previous limit say nothing about the new one, so
- * replies are ignored for a hold-down time. After QUICK penalties in a row, that time doubles with
- * each further one. A limit that an operator has overridden is left alone.
+ * counter is throttled only after REFUSALS_NEEDED of its connections got one within WITHIN_MS, or
+ * fewer if only few are open. From then on, a throttle that learns (policy.h) takes each reply.
+ * After a penalty, connections that were opened under the previous limit say nothing about the new
+ * one, so replies are ignored for a hold-down time. After QUICK_PENALTIES in a row, that time
+ * doubles with each further one. A limit that an operator has overridden is left alone.
  *
  * The process that stores the deciding reply throttles the counter (throttle.h). In a cluster,
  * bridges also forward their reports to the coordinator, where the refusals of all nodes add up.

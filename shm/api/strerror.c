@@ -4,6 +4,7 @@
 
 #include <slotshare/smtp.h>
 
+#include "base/macros.h"
 #include "shm/table/capacity.h"
 
 const char *slotshare_version(void) {
@@ -21,11 +22,46 @@ const char *slotshare_scope_name(enum slotshare_scope scope) {
         [SLOTSHARE_SCOPE_LIMIT] = "limit",
     };
     const unsigned index = (unsigned)scope;
-    return index < sizeof names / sizeof names[0] && names[index] != NULL ? names[index] : "none";
+
+    if (index >= ARRAY_SIZE(names) || names[index] == NULL) {
+        return "none";
+    }
+    return names[index];
 }
 
 int slotshare_must_hold(int result) {
     return result != SLOTSHARE_OK && result != SLOTSHARE_EXCESS && result != SLOTSHARE_ENOSEGMENT;
+}
+
+/* ---- full tables: capacity_errno tells why one could not grow ---- */
+
+static const char *counter_table_error(void) {
+    if (capacity_errno == ENOSPC) {
+        return "the counter table cannot grow: the file system of the "
+               "segment is full; free some space there";
+    }
+    if (capacity_errno != 0) {
+        return "the counter table cannot grow: there is no memory for it";
+    }
+    return "the counter table is full: raise counters_max in [node]";
+}
+
+static const char *owner_table_error(void) {
+    if (capacity_errno == ENOSPC) {
+        return "cannot attach one more process or thread: the file system of the segment is "
+               "full; free some space there";
+    }
+    return "cannot attach one more process or thread: the table, or the file system of "
+           "the segment, is full";
+}
+
+static const char *slot_table_error(void) {
+    if (capacity_errno == ENOSPC) {
+        return "cannot record one more slot: the file system of the "
+               "segment is full; free some space there";
+    }
+    return "cannot record one more slot: the table, or the file "
+           "system of the segment, is full";
 }
 
 const char *slotshare_strerror(int result) {
@@ -56,21 +92,11 @@ const char *slotshare_strerror(int result) {
         return "this slot was released before or belongs to another process, or this counter is "
                "from before a reload";
     case SLOTSHARE_ECOUNTERS:
-        return capacity_errno == ENOSPC ? "the counter table cannot grow: the file system of the "
-                                          "segment is full; free some space there"
-               : capacity_errno != 0    ? "the counter table cannot grow: there is no memory for it"
-                                        : "the counter table is full: raise counters_max in [node]";
+        return counter_table_error();
     case SLOTSHARE_EOWNERS:
-        return capacity_errno == ENOSPC
-                   ? "cannot attach one more process or thread: the file system of the segment is "
-                     "full; free some space there"
-                   : "cannot attach one more process or thread: the table, or the file system of "
-                     "the segment, is full";
+        return owner_table_error();
     case SLOTSHARE_ESLOTS:
-        return capacity_errno == ENOSPC ? "cannot record one more slot: the file system of the "
-                                          "segment is full; free some space there"
-                                        : "cannot record one more slot: the table, or the file "
-                                          "system of the segment, is full";
+        return slot_table_error();
     case SLOTSHARE_EREADONLY:
         return "the segment was opened read-only";
     case SLOTSHARE_EGONE:
