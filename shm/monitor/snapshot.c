@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Copy a segment's counters, slots, processes and members into a snapshot, and derive rates and
+ * waiting mail by comparing each reading with the one before. */
 #include "shm/monitor/snapshot.h"
 
 #include <errno.h>
@@ -7,6 +9,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/base/array.h"
 #include "conf/base/hash.h"
 #include "conf/base/sender.h"
@@ -15,60 +18,74 @@
 #include "shm/system/clock.h"
 
 enum {
-    REFUSED_S = 300, /* a limit that stays full delays mail for so long after a refusal */
-    MOVING_S = 5, /* the same, if the cluster has capacity and only this node has no share of it */
-    LISTED_S = 5, /* the same, if the mail server reports that nothing is queued for it */
-    GAP_S = 60,   /* it delays mail since the same time, if it had capacity for less than this */
-    RETRIES_MAX = 100, /* rate limits whose next free time is looked up */
+    /* For how long after a refusal a full limit is taken to delay mail: */
+    REFUSED_S = 300, /* normally */
+    MOVING_S = 5,    /* if the cluster has capacity, and only this node has no share of it */
+    LISTED_S = 5,    /* if the mail server reports that nothing is queued for it */
+
+    GAP_S = 60, /* a shorter interruption of a delay does not reset the time since when it lasts */
+    RETRIES_MAX = 100, /* one reading looks up the next free time of at most so many rate limits */
 };
 
-/* Data for the visitors. */
+/* The state of one snapshot_read(), which its visitors share. */
 struct reading {
     struct segment_reader *source;
     const struct snapshot_choice *choice;
     struct snapshot *out;
     uint64_t elapsed_ms; /* since the last reading; 0: this is the first one */
-    unsigned retries;
+    unsigned retry_lookups;
     bool no_memory;
 };
 
-/* As array_add() */
-static void *add_row(struct reading *reading, void *rows, size_t *count, size_t *room,
+/* As array_add(), but remember a failure. */
+static void *add_row(struct reading *reading, void *rows, size_t *count, size_t *capacity,
                      size_t size) {
-    void *row = array_add(rows, count, room, size);
-    reading->no_memory = reading->no_memory || row == NULL;
+    void *row = array_add(rows, count, capacity, size);
+
+    if (row == NULL) {
+        reading->no_memory = true;
+    }
     return row;
 }
 
-/* @return per second, rounded up; SNAPSHOT_UNKNOWN: the first reading, or the counter began again
- */
+/* ---- rates, and mail that waits ---- */
+
+/* Round up. The rate is unknown at the first reading, and if the counter has begun again. */
 static int64_t events_per_second(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
-    return elapsed_ms == 0 || now < before
-               ? SNAPSHOT_UNKNOWN
-               : (int64_t)(((now - before) * 1000 + elapsed_ms - 1) / elapsed_ms);
+    if (elapsed_ms == 0 || now < before) {
+        return SNAPSHOT_UNKNOWN;
+    }
+    return (int64_t)(((now - before) * 1000 + elapsed_ms - 1) / elapsed_ms);
 }
 
 /* Return whether mail has gone back to its queue since the last reading. A process that waits is
  * refused, too, but it has left no mail behind if it got its slot in the end. */
 static bool mail_was_deferred_since_last_read(const struct counter_totals *before,
                                               const struct counter_totals *now) {
-    return before->waiting == 0 && now->waiting == 0
-               ? now->refusals > before->refusals
-               : before->waiting > now->waiting + (now->takes - before->takes);
+    if (before->waiting == 0 && now->waiting == 0) {
+        return now->refusals > before->refusals;
+    }
+
+    const uint64_t slots_taken = now->takes - before->takes;
+    return before->waiting > now->waiting + slots_taken;
 }
 
 static bool is_full(const struct slotshare_counter_stat *stat) {
     return stat->share >= 0 && stat->in_use >= stat->share;
 }
 
-/* For a first reading, which cannot tell how old a refusal is. */
+/* Guess whether a rate limit defers mail. This is for a first reading, which cannot tell how old a
+ * refusal is. */
 static bool exhausted_rate_defers_mail(const struct snapshot *snapshot,
                                        const struct slotshare_counter_stat *stat) {
-    if (stat->seconds == 0 || stat->waiting != 0 || stat->in_use <= 0 || !is_full(stat)) {
+    if (stat->seconds == 0 || stat->waiting != 0) {
+        return false;
+    }
+    if (stat->in_use <= 0 || !is_full(stat)) {
         return false;
     }
 
-    /* A share that has only moved, as after a join, returns. */
+    /* A share that has only moved to another node, as after a join, comes back if a bridge runs. */
     const bool is_used_up =
         stat->cluster_in_use >= stat->limit || !snapshot->segment.stat.bridge_alive;
     return is_used_up && !mail_reports_show_no_backlog(&snapshot->reports, stat->name);
@@ -83,7 +100,8 @@ static uint32_t refusal_lifetime(const struct slotshare_segment_stat *segment,
 
     /* An idle node often has no share, but gets one when it asks. */
     const bool can_ask = segment->clustered && segment->session && !segment->drained;
-    return can_ask && stat->in_use == 0 && stat->seconds == 0 ? MOVING_S : REFUSED_S;
+    const bool is_idle = stat->in_use == 0 && stat->seconds == 0;
+    return can_ask && is_idle ? MOVING_S : REFUSED_S;
 }
 
 static bool deferred_mail_still_waits(const struct snapshot *snapshot,
@@ -95,7 +113,7 @@ static bool deferred_mail_still_waits(const struct snapshot *snapshot,
 }
 
 static void find_retry_time(struct reading *reading, const char *counter, struct counter_row *row) {
-    if (reading->retries++ >= RETRIES_MAX) {
+    if (reading->retry_lookups++ >= RETRIES_MAX) {
         return;
     }
 
@@ -126,8 +144,9 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
 
     if (stat->waiting > 0 || deferred) {
         if (totals->held_since == 0) {
-            totals->held_since =
-                now - (uint32_t)(stat->waiting > 0 ? stat->longest_wait_ms / 1000 : 0);
+            const uint32_t waited_s =
+                stat->waiting > 0 ? (uint32_t)(stat->longest_wait_ms / 1000) : 0;
+            totals->held_since = now - waited_s;
         }
         totals->held_last = now;
     } else if (!deferred_mail_still_waits(reading->out, stat, now - totals->deferred_last)) {
@@ -147,44 +166,61 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
  * @return true: the last reading had this counter, too, and slots were requested since */
 static bool compute_rates(struct reading *reading, const struct slotshare_counter_stat *stat,
                           struct counter_row *row) {
-    row->takes_rate = row->refusals_rate = row->would_refuse_rate = SNAPSHOT_UNKNOWN;
+    row->would_refuse_rate = SNAPSHOT_UNKNOWN;
+    row->refusals_rate = SNAPSHOT_UNKNOWN;
+    row->takes_rate = SNAPSHOT_UNKNOWN;
     if (stat->index >= reading->source->before_count) {
         return false;
     }
+
+    /* Another counter may have had this index at the last reading. */
     const uint64_t name = hash_name(stat->name, strnlen(stat->name, sizeof stat->name));
     const bool known = reading->source->before[stat->index].name == name;
     const struct counter_totals before =
         known ? reading->source->before[stat->index] : (struct counter_totals){0};
+
     struct counter_totals now = before;
     now.name = name;
     now.takes = stat->takes;
     now.refusals = stat->refusals;
     now.would_refuse = stat->would_refuse;
     now.waiting = (uint32_t)stat->waiting;
+
     row->takes_rate = events_per_second(now.takes, before.takes, reading->elapsed_ms);
     row->refusals_rate = events_per_second(now.refusals, before.refusals, reading->elapsed_ms);
     row->would_refuse_rate =
         events_per_second(now.would_refuse, before.would_refuse, reading->elapsed_ms);
-    detect_waiting_mail(reading, stat, mail_was_deferred_since_last_read(&before, &now), &now, row);
+
+    const bool deferred = mail_was_deferred_since_last_read(&before, &now);
+    detect_waiting_mail(reading, stat, deferred, &now, row);
     reading->source->before[stat->index] = now;
-    return known && reading->elapsed_ms != 0 &&
-           (now.takes != before.takes || now.refusals != before.refusals);
+
+    if (!known || reading->elapsed_ms == 0) {
+        return false;
+    }
+    return now.takes != before.takes || now.refusals != before.refusals;
 }
+
+/* ---- copying the rows ---- */
 
 int snapshot_compare_by_usage(const void *one, const void *other) {
     const struct slotshare_counter_stat *a = &((const struct counter_row *)one)->stat;
     const struct slotshare_counter_stat *b = &((const struct counter_row *)other)->stat;
 
-    return a->in_use != b->in_use     ? (a->in_use < b->in_use ? 1 : -1)
-           : a->waiting != b->waiting ? (a->waiting < b->waiting ? 1 : -1)
-                                      : strcmp(a->name, b->name);
+    if (a->in_use != b->in_use) {
+        return a->in_use < b->in_use ? 1 : -1;
+    }
+    if (a->waiting != b->waiting) {
+        return a->waiting < b->waiting ? 1 : -1;
+    }
+    return strcmp(a->name, b->name);
 }
 
-static void keep_most_used_counters(struct snapshot *out, size_t most) {
+static void keep_most_used_counters(struct snapshot *out, size_t max_counters) {
     array_sort(out->counter, out->counters, sizeof *out->counter, snapshot_compare_by_usage);
-    if (out->counters > most) {
-        out->left_out += out->counters - most;
-        out->counters = most;
+    if (out->counters > max_counters) {
+        out->left_out += out->counters - max_counters;
+        out->counters = max_counters;
     }
 }
 
@@ -194,9 +230,10 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     struct snapshot *out = reading->out;
     struct counter_row compared = {0};
     const struct snapshot_choice *choice = reading->choice;
-    bool busy = compute_rates(reading, stat, &compared) || stat->in_use > 0 || stat->waiting > 0 ||
-                stat->cluster_in_use > 0;
+    bool is_of_interest = compute_rates(reading, stat, &compared) || stat->in_use > 0 ||
+                          stat->waiting > 0 || stat->cluster_in_use > 0;
 
+    /* These steps need every counter, also those that get no row. */
     out->has_taken_slots |= stat->takes > 0;
     if (stat->refusals > 0 && stat->in_use < stat->limit && stat->seconds != 0) {
         snapshot_flag_quota_without_bridge(out, reading->source->handle, stat->name, stat->seconds);
@@ -204,43 +241,55 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     if (choice->visit != NULL) {
         choice->visit(stat, choice->arg);
     }
+
+    /* Skip the counters that the caller has not chosen. */
     if (choice->anonymous && counter_is_of_sender(stat->name)) {
         return 0;
     }
     compared.overridden =
         detail->cause == SLOTSHARE_CAUSE_REPLY || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
     if (choice->problem) {
-        busy = compared.held_since != 0 || compared.overridden ||
-               snapshot_shows_unreported_flood(out, stat);
+        is_of_interest = compared.held_since != 0 || compared.overridden ||
+                         snapshot_shows_unreported_flood(out, stat);
     }
     if (choice->counter != NULL ? strcmp(choice->counter, stat->name) != 0
-                                : !busy && !choice->idle) {
+                                : !is_of_interest && !choice->idle) {
         out->idle += choice->counter == NULL;
         return 0;
     }
+
+    /* Drop rows on the way, so that a million counters need little memory. */
     if (choice->most > 0 && out->counters == 2 * choice->most) {
-        keep_most_used_counters(out,
-                                choice->most); /* so that a million counters need little memory */
+        keep_most_used_counters(out, choice->most);
     }
+
     struct counter_row *row =
         add_row(reading, &out->counter, &out->counters, &out->room_counters, sizeof *row);
-
     if (row == NULL) {
         return 1;
     }
     *row = compared;
     row->index = stat->index;
     row->stat = *stat;
+
     row->closed = detail->cause == SLOTSHARE_CAUSE_HOURS;
     row->cause = describe_cause_name(detail->cause);
     row->until = detail->until;
     if (detail->until != 0) {
         describe_why_limit_differs(detail, text_day_and_time(detail->until).text, row->cause_text);
     }
+
     row->scope = slotshare_scope_name(stat->scope);
     row->window_ms = stat->seconds != 0 ? (int64_t)stat->seconds * 1000 : -1;
     row->enforced = stat->observed ? "no" : stat->limit == SLOTSHARE_UNLIMITED ? "" : "yes";
     return 0;
+}
+
+static const char *owner_state(const struct slotshare_owner_stat *stat) {
+    if (stat->bridge) {
+        return "bridge";
+    }
+    return stat->alive ? "alive" : "dead";
 }
 
 static int visit_owner(const struct slotshare_owner_stat *stat, void *arg) {
@@ -252,14 +301,13 @@ static int visit_owner(const struct slotshare_owner_stat *stat, void *arg) {
     if (row == NULL) {
         return 1;
     }
+
     *row = (struct owner_row){
         .stat = *stat,
         .threads = 1,
         .waiting = stat->waiting != 0,
         .waiting_for = "",
-        .state = stat->bridge  ? "bridge"
-                 : stat->alive ? "alive"
-                               : "dead",
+        .state = owner_state(stat),
         .oldest_ms = -1,
     };
     return 0;
@@ -270,10 +318,29 @@ static int visit_slot(const struct slotshare_slot_stat *stat, void *arg) {
     struct snapshot *out = reading->out;
     struct slot_row *row = add_row(reading, &out->slot, &out->slots, &out->room_slots, sizeof *row);
 
-    if (row != NULL) {
-        row->stat = *stat;
+    if (row == NULL) {
+        return 1;
     }
-    return row == NULL;
+
+    row->stat = *stat;
+    return 0;
+}
+
+static const char *member_role(const struct slotshare_member_stat *stat) {
+    if (stat->drained) {
+        return stat->coordinator ? "coordinator, drained" : "drained";
+    }
+    return stat->coordinator ? "coordinator" : "";
+}
+
+static const char *member_state(const struct slotshare_member_stat *stat) {
+    if (stat->self) {
+        return NODE_STATE_SELF;
+    }
+    if (stat->connected) {
+        return NODE_STATE_CONNECTED;
+    }
+    return stat->silent_ms >= 0 ? NODE_STATE_SILENT : NODE_STATE_NO_CONTACT;
 }
 
 static int visit_member(const struct slotshare_member_stat *stat, void *arg) {
@@ -285,14 +352,10 @@ static int visit_member(const struct slotshare_member_stat *stat, void *arg) {
     if (row == NULL) {
         return 1;
     }
+
     row->stat = *stat;
-    row->role = stat->drained       ? (stat->coordinator ? "coordinator, drained" : "drained")
-                : stat->coordinator ? "coordinator"
-                                    : "";
-    row->state = stat->self             ? NODE_STATE_SELF
-                 : stat->connected      ? NODE_STATE_CONNECTED
-                 : stat->silent_ms >= 0 ? NODE_STATE_SILENT
-                                        : NODE_STATE_NO_CONTACT;
+    row->role = member_role(stat);
+    row->state = member_state(stat);
     return 0;
 }
 
@@ -318,12 +381,13 @@ static int visit_pace(const struct slotshare_pace_stat *stat, void *arg) {
 
 /* ---- relations between rows, which are in the order of their indexes ---- */
 
-static struct owner_row *find_owner(const struct snapshot *in, uint32_t index) {
-    return array_search(&index, in->owner, in->owners, sizeof *in->owner, array_compare_numbers);
+static struct owner_row *find_owner(const struct snapshot *snapshot, uint32_t index) {
+    return array_search(&index, snapshot->owner, snapshot->owners, sizeof *snapshot->owner,
+                        array_compare_numbers);
 }
 
-static struct counter_row *find_counter(const struct snapshot *in, uint32_t index) {
-    return array_search(&index, in->counter, in->counters, sizeof *in->counter,
+static struct counter_row *find_counter(const struct snapshot *snapshot, uint32_t index) {
+    return array_search(&index, snapshot->counter, snapshot->counters, sizeof *snapshot->counter,
                         array_compare_numbers);
 }
 
@@ -331,17 +395,25 @@ static struct counter_row *find_counter(const struct snapshot *in, uint32_t inde
 static void merge_threads_into_processes(struct snapshot *out) {
     for (size_t i = 0; i < out->owners; i++) {
         struct owner_row *row = &out->owner[i];
-        struct owner_row *leader =
-            row->stat.leader == row->stat.index ? NULL : find_owner(out, row->stat.leader);
+        if (row->stat.leader == row->stat.index) {
+            continue;
+        }
 
-        if (leader != NULL && leader->stat.leader == leader->stat.index) {
-            leader->threads++;
-            if (row->waiting > 0 && leader->waiting++ == 0) {
+        struct owner_row *leader = find_owner(out, row->stat.leader);
+        if (leader == NULL || leader->stat.leader != leader->stat.index) {
+            continue;
+        }
+
+        leader->threads++;
+        if (row->waiting > 0) {
+            const bool is_first_waiter = leader->waiting == 0;
+            leader->waiting++;
+            if (is_first_waiter) {
                 leader->stat.waiting_on = row->stat.waiting_on;
                 leader->stat.waiting_ms = row->stat.waiting_ms;
             }
-            row->threads = 0;
         }
+        row->threads = 0; /* so that filter_process_rows() drops it */
     }
 }
 
@@ -360,9 +432,10 @@ static void read_slots(struct snapshot *out, bool all) {
         }
         if (owner != NULL) {
             owner->records++;
-            owner->concerned = owner->concerned || counter != NULL;
-            owner->oldest_ms =
-                (int64_t)stat->age_ms > owner->oldest_ms ? (int64_t)stat->age_ms : owner->oldest_ms;
+            if (counter != NULL) {
+                owner->concerned = true;
+            }
+            owner->oldest_ms = MAX((int64_t)stat->age_ms, owner->oldest_ms);
         }
         if (all || counter != NULL) {
             out->slot[kept++] = out->slot[i];
@@ -371,8 +444,16 @@ static void read_slots(struct snapshot *out, bool all) {
     out->slots = kept;
 }
 
-/* Keep the processes, and count the dead ones with slots. The records of others are reclaimed when
- * they are needed, so leave those processes out.
+static bool holds_or_wants_shown_counter(const struct snapshot *snapshot,
+                                         const struct owner_row *row) {
+    if (row->concerned) {
+        return true;
+    }
+    return row->waiting > 0 && find_counter(snapshot, row->stat.waiting_on) != NULL;
+}
+
+/* Keep one row for each process, and count the dead ones that still hold slots. A dead process
+ * without slots is left out, because its record is reclaimed only when it is needed.
  * @param all  also those that neither hold nor want a slot of a counter that is shown */
 static void filter_process_rows(struct snapshot *out, bool all) {
     size_t kept = 0;
@@ -381,19 +462,22 @@ static void filter_process_rows(struct snapshot *out, bool all) {
     for (size_t i = 0; i < out->owners; i++) {
         const struct owner_row *row = &out->owner[i];
 
-        if (row->threads > 0 && (row->stat.alive || row->stat.held > 0)) {
-            out->segment.reaping += !row->stat.alive;
-            if (all || row->concerned ||
-                (row->waiting > 0 && find_counter(out, row->stat.waiting_on) != NULL)) {
-                out->owner[kept++] = *row;
-            }
+        if (row->threads == 0 || (!row->stat.alive && row->stat.held <= 0)) {
+            continue;
+        }
+
+        if (!row->stat.alive) {
+            out->segment.reaping++;
+        }
+        if (all || holds_or_wants_shown_counter(out, row)) {
+            out->owner[kept++] = *row;
         }
     }
     out->owners = kept;
 }
 
-static const char *counter_name(const struct snapshot *in, uint32_t index) {
-    const struct counter_row *found = find_counter(in, index);
+static const char *counter_name(const struct snapshot *snapshot, uint32_t index) {
+    const struct counter_row *found = find_counter(snapshot, index);
 
     return found != NULL ? found->stat.name : "?";
 }
@@ -405,6 +489,7 @@ static void resolve_names_in_rows(struct snapshot *out) {
 
         row->waiting_for = row->waiting > 0 ? counter_name(out, row->stat.waiting_on) : "";
     }
+
     for (size_t i = 0; i < out->slots; i++) {
         struct slot_row *row = &out->slot[i];
         const struct owner_row *owner = find_owner(out, row->stat.owner);
@@ -413,6 +498,8 @@ static void resolve_names_in_rows(struct snapshot *out) {
         row->command = owner != NULL ? owner->stat.command : "?";
     }
 }
+
+/* ---- the reader ---- */
 
 static int set_read_error(struct segment_reader *source, const char *what) {
     snprintf(source->error, sizeof source->error, "%s: %s", what, strerror(errno));
@@ -427,8 +514,11 @@ static int resize_previous_totals(struct segment_reader *source, uint32_t counte
         source->before_count = source->before != NULL ? counters : 0;
         source->before_ms = 0;
     }
-    return source->before != NULL ? SLOTSHARE_OK
-                                  : set_read_error(source, "cannot copy the counters' totals");
+
+    if (source->before == NULL) {
+        return set_read_error(source, "cannot copy the counters' totals");
+    }
+    return SLOTSHARE_OK;
 }
 
 static int open_handle(struct segment_reader *source) {
@@ -454,12 +544,16 @@ int segment_reader_stat(struct segment_reader *source, struct slotshare_segment_
     if (source->handle != NULL) {
         result = slotshare_stat_segment(source->handle, out);
     }
+
     if (result == SLOTSHARE_EGONE) {
         slotshare_close(source->handle);
         source->handle = NULL;
         result = open_handle(source);
-        result = result == SLOTSHARE_OK ? slotshare_stat_segment(source->handle, out) : result;
+        if (result == SLOTSHARE_OK) {
+            result = slotshare_stat_segment(source->handle, out);
+        }
     }
+
     if (result != SLOTSHARE_OK && source->error[0] == '\0') {
         snprintf(source->error, sizeof source->error, "%s", slotshare_strerror(result));
     }
@@ -472,10 +566,12 @@ static void clear_rows(struct snapshot *out) {
     out->nodes = out->events = out->waits = out->blocked_count = out->paces = 0;
     out->from = NULL;
     out->answered = out->has_taken_slots = false;
+
     json_decref(out->answer);
     json_decref(out->without_slot);
     json_decref(out->mail);
     out->answer = out->without_slot = out->mail = NULL;
+
     out->unserved_quota[0] = '\0';
 }
 
@@ -493,6 +589,8 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
+    /* Rates need the time since the last reading of the same segment. */
     source->replaced = source->incarnation != 0 && source->incarnation != stat.incarnation;
     source->incarnation = stat.incarnation;
     const uint64_t now = (uint64_t)clock_ms();
@@ -500,22 +598,28 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
         reading.elapsed_ms = now - source->before_ms;
     }
     source->before_ms = now;
+
     clear_rows(out);
     out->handle = source->handle;
     out->anonymous = choice->anonymous;
     out->segment.stat = stat;
     out->segment.bridge = !stat.clustered ? "none" : stat.bridge_alive ? "alive" : "dead";
     out->segment.incarnation = text_hex(stat.incarnation);
+
+    /* Keep this host's own table of mail only while nothing in it can have changed. */
     if (mail_reports_refresh(&out->reports, stat.path) || stat.clustered || source->replaced) {
         json_decref(out->own_mail);
         out->own_mail = NULL;
     }
+
     /* Read slots and owners first, so that the counters of these slots are found, too. */
     const bool is_whole = choice->most == 0;
     int slots = is_whole ? slotshare_stat_slots(source->handle, visit_slot, &reading) : 0;
     int owners = is_whole ? slotshare_stat_owners(source->handle, visit_owner, &reading) : 0;
     int counters = slotshare_stat_details(source->handle, visit_counter, &reading);
     int members = slotshare_stat_members(source->handle, visit_member, &reading);
+
+    /* What concerns the whole host. */
     (void)slotshare_stat_blocked(source->handle, visit_blocking_receiver, out);
     (void)slotshare_stat_paces(source->handle, visit_pace, out);
     for (int i = 0; i < SNAPSHOT_TABLES; i++) {
@@ -525,9 +629,11 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     out->apart = slotshare_trouble(source->handle, out->problem, sizeof out->problem) == EXDEV;
     status_file_refresh(stat.path, &out->status_file, &out->status_hash);
     gate_report_read(stat.path, &out->gate);
+
     out->only = choice->counter;
     out->damaged = slots != SLOTSHARE_OK || owners != SLOTSHARE_OK || counters != SLOTSHARE_OK ||
                    members != SLOTSHARE_OK;
+
     if (is_whole) {
         merge_threads_into_processes(out);
         read_slots(out, choice->counter == NULL);
@@ -537,6 +643,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
         keep_most_used_counters(out, choice->most);
     }
     snapshot_read_mail_queue_table(out, source->handle);
+
     if (reading.no_memory) {
         errno = ENOMEM;
         return set_read_error(source, "cannot copy the contents of the segment");
@@ -552,6 +659,7 @@ void snapshot_free(struct snapshot *snapshot) {
     free(snapshot->node);
     free(snapshot->event);
     free(snapshot->wait);
+
     clear_rows(snapshot);
     mail_reports_clear(&snapshot->reports);
     json_decref(snapshot->own_mail);
