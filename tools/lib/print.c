@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Print texts that strangers may have chosen, without letting them control the terminal. */
 #include "tools/lib/print.h"
 
 #include <limits.h>
@@ -6,27 +7,34 @@
 
 #include "shm/util/text.h"
 
+/* The sizes of the buffers. A longer text is cut. */
+enum { TEXT_SIZE = 2048, FORMATTED_SIZE = 4096 };
+
 void print_text(const char *text) {
-    char line[2048];
+    char line[TEXT_SIZE];
     (void)text_truncate_to_width(line, sizeof line, text, (int)sizeof line, NULL);
     fputs(line, stdout);
 }
 
 void print_line(FILE *out, const char *format, ...) {
-    char text[4096];
+    char text[FORMATTED_SIZE];
     va_list values;
     va_start(values, format);
     (void)vsnprintf(text, sizeof text, format, values);
     va_end(values);
+
     fprintf(out, "%s\n", text_make_printable(text));
 }
 
 void print_wrapped(int indent, const char *format, ...) {
-    char text[4096];
+    char text[FORMATTED_SIZE];
     va_list values;
     va_start(values, format);
     (void)vsnprintf(text, sizeof text, format, values);
     va_end(values);
+
+    /* Wrap only on a terminal. */
     const int columns = terminal_width(stdout);
-    text_wrap(stdout, text_make_printable(text), columns > 0 ? columns : INT_MAX, 0, indent);
+    const int width = columns > 0 ? columns : INT_MAX;
+    text_wrap(stdout, text_make_printable(text), width, 0, indent);
 }

@@ -1,47 +1,58 @@
 /* SPDX-License-Identifier: MIT */
+/* Decide whether a smarthost may stand in for the recipients' domain, by comparing the limits that
+ * a connection would have under either name. */
 #include "tools/lib/smarthost.h"
 
 #include "shm/monitor/mail/limits.h"
 
-/* The limits of a connection, apart from the default, which is the number of connections in
- * [global], or a throttle in its place. */
-struct own_limits {
+/* The limits of a connection, apart from the default. The default is the number of connections in
+ * [global], or a throttle in its place. A set of limits is identified by the sum of their ids. */
+struct specific_limits {
     bool is_known;
     bool default_is_closed;
     uint64_t key;         /* identifies all of them, also observed ones */
     uint64_t connections; /* identifies the enforced ones for open connections */
 };
 
-static struct own_limits read_own_limits(slotshare *handle, struct slotshare_connection to) {
+static bool limits_open_connections(const struct bound *bound) {
+    return bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && bound->limit != SLOTSHARE_UNLIMITED &&
+           !bound_is_pace(bound);
+}
+
+static struct specific_limits read_specific_limits(slotshare *handle,
+                                                   struct slotshare_connection to) {
     struct slotshare_explanation why;
     struct limits_view limits;
     if (limits_read(handle, &to, 1, &why, &limits) != SLOTSHARE_OK) {
-        return (struct own_limits){.is_known = false};
+        return (struct specific_limits){.is_known = false};
     }
 
-    /* limits_read() has dropped an invalid name. */
-    struct own_limits own = {.is_known = to.domain != NULL, .key = limits.key + limits.message_key};
-    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
-        if (at->unit != SLOTSHARE_UNIT_OPEN_CONNECTIONS || at->limit == SLOTSHARE_UNLIMITED ||
-            bound_is_pace(at)) {
+    /* If the domain is invalid, limits_read() has set it to NULL. */
+    struct specific_limits specific = {.is_known = to.domain != NULL,
+                                       .key = limits.key + limits.message_key};
+
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (!limits_open_connections(bound)) {
             continue;
         }
-        const enum slotshare_scope scope = why.counter[at->index].scope;
+
+        const enum slotshare_scope scope = why.counter[bound->index].scope;
         if (scope == SLOTSHARE_SCOPE_GLOBAL || scope == SLOTSHARE_SCOPE_NONE) {
-            own.key -= at->id;
-            own.default_is_closed |= at->is_closed;
+            specific.key -= bound->id;
+            specific.default_is_closed |= bound->is_closed;
         } else {
-            own.connections += at->id;
+            specific.connections += bound->id;
         }
     }
-    return own;
+    return specific;
 }
 
 bool smarthost_counts_as_domain(slotshare *handle, struct slotshare_connection to,
                                 const char *smarthost) {
-    const struct own_limits of_recipients = read_own_limits(handle, to);
+    const struct specific_limits of_recipients = read_specific_limits(handle, to);
     to.domain = smarthost;
-    const struct own_limits of_smarthost = read_own_limits(handle, to);
+    const struct specific_limits of_smarthost = read_specific_limits(handle, to);
+
     if (!of_smarthost.is_known || of_recipients.default_is_closed ||
         of_smarthost.key != of_recipients.key) {
         return false;
@@ -50,6 +61,7 @@ bool smarthost_counts_as_domain(slotshare *handle, struct slotshare_connection t
         return true;
     }
 
+    /* If the limits of connections change with a host that no section names, one is of hosts. */
     to.host = "slotshare.invalid";
-    return read_own_limits(handle, to).connections == of_smarthost.connections;
+    return read_specific_limits(handle, to).connections == of_smarthost.connections;
 }
