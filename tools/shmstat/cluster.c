@@ -30,17 +30,20 @@ static json_t *query_bridge(const struct settings *settings, json_t *question,
     return answer;
 }
 
-static int compare_by_counter_name(const void *a, const void *b) {
-    return strcmp(((const struct counter_row *)a)->stat.name,
-                  ((const struct counter_row *)b)->stat.name);
+static int compare_by_counter_name(const void *left, const void *right) {
+    const struct counter_row *a = left;
+    const struct counter_row *b = right;
+    return strcmp(a->stat.name, b->stat.name);
 }
 
+/* @return -1: the number is out of range */
 static int read_count_field(const json_t *object, const char *key) {
     const int64_t number = field_number(object, key);
     return number < 0 || number >= INT32_MAX ? -1 : (int)number;
 }
 
-/* Set what a report says of a counter. here: the counter on this host, whose limit is the same */
+/* Fill in a row from what another node reports of a counter.
+ * @param here  the same counter on this host, which has the same limit */
 static void fill_remote_counter(struct counter_row *row, const json_t *item,
                                 const struct counter_row *here) {
     const int in_use = read_count_field(item, "in_use");
@@ -54,12 +57,19 @@ static void fill_remote_counter(struct counter_row *row, const json_t *item,
     row->stat.share = share;
     row->stat.waiting = wants > in_use ? wants - in_use : 0;
     row->stat.excess = is_above ? in_use - share : 0;
+
+    /* Only that node knows the rest. */
     row->stat.excess_left_ms = 0;
     row->stat.lowered = 0;
-    row->stat.reserve = row->stat.peak = -1;
+    row->stat.peak = -1;
+    row->stat.reserve = -1;
     row->stat.longest_wait_ms = -1;
-    row->stat.takes = row->stat.refusals = row->stat.would_refuse = UINT64_MAX;
-    row->takes_rate = row->refusals_rate = row->would_refuse_rate = SNAPSHOT_UNKNOWN;
+    row->stat.would_refuse = UINT64_MAX;
+    row->stat.refusals = UINT64_MAX;
+    row->stat.takes = UINT64_MAX;
+    row->would_refuse_rate = SNAPSHOT_UNKNOWN;
+    row->refusals_rate = SNAPSHOT_UNKNOWN;
+    row->takes_rate = SNAPSHOT_UNKNOWN;
 }
 
 /* Replace the counters by those of another node, from the answer to "from". Their limits and scopes
@@ -81,7 +91,8 @@ static bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answ
     json_t *item;
 
     array_sort(snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
-    json_array_foreach(rows != NULL ? counters : NULL, i, item) {
+    const json_t *items = rows != NULL ? counters : NULL;
+    json_array_foreach(items, i, item) {
         (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", field_text(item, "name"));
         const struct counter_row *here = array_search(
             &wanted, snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
@@ -89,52 +100,74 @@ static bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answ
             fill_remote_counter(&rows[kept++], item, here != NULL ? here : &unknown);
         }
     }
+
     free(snapshot->counter);
     snapshot->counter = rows;
-    snapshot->counters = snapshot->room_counters = kept;
-    snapshot->owners = snapshot->slots = snapshot->idle = 0;
-    snapshot->from = rows != NULL && answer != NULL ? name : NULL;
+    snapshot->room_counters = kept;
+    snapshot->counters = kept;
+    snapshot->idle = 0;
+    snapshot->slots = 0;
+    snapshot->owners = 0;
+
+    const bool is_replaced = rows != NULL && answer != NULL;
+    snapshot->from = is_replaced ? name : NULL;
     json_decref(answer);
     return snapshot->from != NULL;
+}
+
+static bool has_view(unsigned views, enum view_name view) {
+    return (views & 1U << view) != 0;
 }
 
 enum bridge_result cluster_fetch_from_bridge(const struct settings *settings, unsigned views,
                                              const char *counter, struct snapshot *snapshot,
                                              char *error, size_t size) {
     enum bridge_result result = BRIDGE_ANSWERED;
-    bool good = true;
-
+    bool succeeded = true;
     error[0] = '\0';
+
     if (settings->from != NULL) {
         json_t *question = json_pack("{s:s, s:s}", "command", "from", "node", settings->from);
-        good = snapshot_use_remote_counters(snapshot,
-                                            query_bridge(settings, question, &result, error, size),
-                                            settings->from, settings->counter);
+        json_t *answer = query_bridge(settings, question, &result, error, size);
+        succeeded =
+            snapshot_use_remote_counters(snapshot, answer, settings->from, settings->counter);
     }
-    if (good && (views & 1U << VIEW_NODES) != 0) {
+
+    if (succeeded && has_view(views, VIEW_NODES)) {
         json_t *question = json_pack("{s:s, s:s*}", "command", "nodes", "counter", counter);
-        good = snapshot_add_bridge_reply(
-            snapshot, query_bridge(settings, question, &result, error, size), true);
+        json_t *answer = query_bridge(settings, question, &result, error, size);
+        succeeded = snapshot_add_bridge_reply(snapshot, answer, true);
     }
-    if (good && (views & 1U << VIEW_EVENTS) != 0) {
+
+    if (succeeded && has_view(views, VIEW_EVENTS)) {
         json_t *question = json_pack("{s:s}", "command", "events");
-        good = snapshot_add_bridge_reply(snapshot,
-                                         query_bridge(settings, question, &result, error, size),
-                                         settings->json || settings->idle);
+        json_t *answer = query_bridge(settings, question, &result, error, size);
+        const bool with_debug = settings->json || settings->idle;
+        succeeded = snapshot_add_bridge_reply(snapshot, answer, with_debug);
     }
-    if (!good && error[0] == '\0') {
+
+    if (succeeded) {
+        return result;
+    }
+    if (error[0] == '\0') {
         snprintf(error, size, "out of memory for the answer of the bridge");
     }
-    return good || result == BRIDGE_REFUSED ? result : BRIDGE_SILENT;
+    return result == BRIDGE_REFUSED ? BRIDGE_REFUSED : BRIDGE_SILENT;
 }
 
 json_t *find_connections_without_slot(const char *name, const char *directory) {
     char path[BRIDGE_PATH_MAX];
     bridge_socket_path(path, name, directory);
-    json_t *answer = access(path, F_OK) == 0
-                         ? bridge_ask_quietly(path, json_pack("{s:s}", "command", "status"))
-                         : NULL;
+
+    json_t *answer = NULL;
+    if (access(path, F_OK) == 0) {
+        answer = bridge_ask_quietly(path, json_pack("{s:s}", "command", "status"));
+    }
     json_t *found = json_incref(json_object_get(answer, "without_slot"));
     json_decref(answer);
-    return found != NULL ? found : bypass_detect_once(name, directory, NULL);
+
+    if (found == NULL) {
+        return bypass_detect_once(name, directory, NULL);
+    }
+    return found;
 }

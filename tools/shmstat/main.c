@@ -19,7 +19,7 @@
 
 static const char program[] = "shmstat";
 
-enum { NOTHING = 1 };
+enum { EXIT_NOT_FOUND = 1 }; /* there is no such counter or host */
 
 #define AT(field) offsetof(struct settings, field)
 static const struct option_row option_rows[] = {
@@ -70,17 +70,38 @@ static void print_extended_help(void) {
           stdout);
 }
 
-/* @return the tables to print. */
+/* Return the tables to print, as bits 1U << enum view_name. */
 static unsigned selected_views(const struct settings *settings) {
-    return settings->json ? (1U << VIEWS) - 1
-           : settings->events
-               ? 1U << VIEW_EVENTS
-               : 1U << VIEW_COUNTERS |
-                     (settings->from != NULL      ? 0
-                      : settings->counter != NULL ? 1U << VIEW_SLOTS | 1U << VIEW_NODES
-                                                  : 1U << VIEW_OWNERS | 1U << VIEW_MEMBERS);
+    if (settings->json) {
+        return (1U << VIEWS) - 1;
+    }
+    if (settings->events) {
+        return 1U << VIEW_EVENTS;
+    }
+
+    unsigned views = 1U << VIEW_COUNTERS;
+    if (settings->from != NULL) {
+        return views;
+    }
+
+    if (settings->counter != NULL) {
+        views |= 1U << VIEW_SLOTS | 1U << VIEW_NODES;
+    } else {
+        views |= 1U << VIEW_OWNERS | 1U << VIEW_MEMBERS;
+    }
+    return views;
 }
 
+/* @param problem  why the bridge has not answered; "": it has */
+static bool print_snapshot(struct snapshot *snapshot, const struct settings *settings,
+                           const char *problem) {
+    if (settings->json) {
+        return snapshot_print_json(stdout, snapshot);
+    }
+    return tables_show(stdout, snapshot, selected_views(settings), problem);
+}
+
+/* Add what only the bridge knows to a reading, and print it. @return the exit status */
 static int show_snapshot(struct snapshot *snapshot, const struct settings *settings) {
     char problem[1024] = "";
     const enum bridge_result result = cluster_fetch_from_bridge(
@@ -89,21 +110,35 @@ static int show_snapshot(struct snapshot *snapshot, const struct settings *setti
     /* The segment is shown anyway, unless only data of the bridge was requested. */
     if (result != BRIDGE_ANSWERED && (settings->from != NULL || settings->events)) {
         fprintf(stderr, "shmstat: %s\n", problem);
-        return result == BRIDGE_REFUSED ? NOTHING : EX_UNAVAILABLE;
+        return result == BRIDGE_REFUSED ? EXIT_NOT_FOUND : EX_UNAVAILABLE;
     }
     if (settings->counter != NULL && snapshot->counters == 0) {
         fprintf(stderr,
                 "shmstat: no counter '%s' in segment '%s'; a counter comes with the first "
                 "connection that it counts, 'shmstat --once --idle' lists all\n",
                 settings->counter, snapshot->segment.stat.name);
-        return NOTHING;
+        return EXIT_NOT_FOUND;
     }
-    if (settings->json ? !snapshot_print_json(stdout, snapshot)
-                       : !tables_show(stdout, snapshot, selected_views(settings), problem)) {
+
+    if (!print_snapshot(snapshot, settings, problem)) {
         fprintf(stderr, "shmstat: out of memory, or standard output cannot be written\n");
         return EX_OSERR;
     }
     return command_flush_stdout(program, EX_OK);
+}
+
+/* Return how many readings to print; 0: until the program is interrupted. */
+static int64_t number_of_readings(const struct settings *settings) {
+    const bool wants_repetition = settings->count != 0 || settings->interval_ms != 0;
+    if (settings->once || settings->events || !wants_repetition) {
+        return 1;
+    }
+    return settings->count;
+}
+
+static void sleep_for_interval(const struct settings *settings) {
+    const int interval_ms = settings->interval_ms != 0 ? (int)settings->interval_ms : INTERVAL_MS;
+    (void)poll(NULL, 0, interval_ms);
 }
 
 /* Print readings until the end. If the segment disappears, print that once, and retry. */
@@ -111,30 +146,28 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
     struct snapshot_choice choice = {.idle = settings->idle || settings->from != NULL,
                                      .counter = settings->counter};
     struct snapshot snapshot = {0};
-    int64_t count = settings->count;
+    const int64_t count = number_of_readings(settings);
     int status = EX_OK;
-    bool gone = false;
+    bool is_missing = false;
 
-    if (settings->once || settings->events || (count == 0 && settings->interval_ms == 0)) {
-        count = 1;
-    }
     for (int64_t i = 0; count == 0 || i < count; i++) {
         if (i > 0) {
-            (void)poll(NULL, 0,
-                       settings->interval_ms != 0 ? (int)settings->interval_ms : INTERVAL_MS);
+            sleep_for_interval(settings);
         }
-        int result = snapshot_read(source, &choice, &snapshot);
+
+        const int result = snapshot_read(source, &choice, &snapshot);
         if (result != SLOTSHARE_OK) {
-            if (!gone) {
+            if (!is_missing) {
                 status = command_print_library_error(program, result, source->error);
             }
-            gone = true;
+            is_missing = true;
             continue;
         }
-        if (gone || source->replaced) {
+        if (is_missing || source->replaced) {
             fprintf(stderr, "shmstat: the segment was replaced; reading the new one\n");
         }
-        gone = false;
+        is_missing = false;
+
         if (i > 0 && !settings->json) {
             putchar('\n');
         }
@@ -143,6 +176,7 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
             break;
         }
     }
+
     snapshot_free(&snapshot);
     return status;
 }
@@ -159,8 +193,30 @@ static int print_metrics(struct segment_reader *source, const struct settings *s
         fputs(format == METRICS_OPEN ? "# EOF\n" : "", stdout);
     }
     snapshot_free(&snapshot);
-    return result == SLOTSHARE_OK ? command_flush_stdout(program, EX_OK)
-                                  : command_print_library_error(program, result, source->error);
+
+    if (result != SLOTSHARE_OK) {
+        return command_print_library_error(program, result, source->error);
+    }
+    return command_flush_stdout(program, EX_OK);
+}
+
+static bool wants_metrics(const struct settings *settings) {
+    return settings->openmetrics || settings->prometheus;
+}
+
+static bool wants_live_display(const struct settings *settings) {
+    if (settings->once || settings->events || settings->json) {
+        return false;
+    }
+    return isatty(STDIN_FILENO) && isatty(STDOUT_FILENO);
+}
+
+/* Metrics are one reading of the whole of this host, in their own format. */
+static bool conflicts_with_metrics(const struct settings *settings) {
+    if (settings->json || settings->counter != NULL || settings->count > 1) {
+        return true;
+    }
+    return settings->from != NULL || settings->events;
 }
 
 static int run_selected_mode(const struct settings *settings) {
@@ -171,14 +227,14 @@ static int run_selected_mode(const struct settings *settings) {
 
     if (result != SLOTSHARE_OK) {
         status = command_print_library_error(program, result, source.error);
-    } else if (settings->openmetrics || settings->prometheus) {
+    } else if (wants_metrics(settings)) {
         status = print_metrics(&source, settings);
-    } else if (!settings->once && !settings->events && !settings->json && isatty(STDIN_FILENO) &&
-               isatty(STDOUT_FILENO)) {
+    } else if (wants_live_display(settings)) {
         status = screen_run(&source, settings);
     } else {
         status = print_repeatedly(&source, settings);
     }
+
     segment_reader_close(&source);
     return status;
 }
@@ -194,9 +250,8 @@ static int run_command(const struct command *self, int argc, char **argv) {
         printf("shmstat %s (libslotshare %s)\n", SLOTSHARE_VERSION, slotshare_version());
         return command_flush_stdout(program, EX_OK);
     }
-    if ((settings.openmetrics || settings.prometheus) &&
-        (settings.json || settings.counter != NULL || settings.count > 1 || settings.from != NULL ||
-         settings.events)) {
+
+    if (wants_metrics(&settings) && conflicts_with_metrics(&settings)) {
         return command_print_usage_error(self,
                                          "metrics go with neither --json, --counter, --count, "
                                          "--from nor --events");
@@ -229,15 +284,23 @@ static const struct command command_show = {
     .run = run_command,
 };
 
+static const struct command *find_command(const char *word) {
+    if (strcmp(word, "check") == 0) {
+        return &command_check;
+    }
+    if (strcmp(word, "verify") == 0) {
+        return &command_verify;
+    }
+    return &command_show;
+}
+
 int main(int argc, char **argv) {
     stdio_guard_open();
-    const char *word = argc > 1 ? argv[1] : "";
-    const struct command *command = strcmp(word, "check") == 0    ? &command_check
-                                    : strcmp(word, "verify") == 0 ? &command_verify
-                                                                  : &command_show;
-    const int skip = command != &command_show;
+
+    const struct command *command = find_command(argc > 1 ? argv[1] : "");
+    const int command_words = command != &command_show ? 1 : 0;
 
     (void)setlocale(LC_ALL, "");
     (void)setlocale(LC_NUMERIC, "C"); /* the command line and JSON use '.' in numbers */
-    return command->run(command, argc - skip, argv + skip);
+    return command->run(command, argc - command_words, argv + command_words);
 }
