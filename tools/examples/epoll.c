@@ -48,7 +48,7 @@ struct worker {
     char input[4096];
 };
 
-static int events; /* the epoll descriptor */
+static int epoll_fd;
 
 static void enter(struct worker *worker, enum state state) {
     worker->state = state;
@@ -65,7 +65,7 @@ static bool watch(struct worker *worker, int fd) {
     struct epoll_event event;
     event.events = EPOLLIN;
     event.data.ptr = worker;
-    return epoll_ctl(events, EPOLL_CTL_ADD, fd, &event) == 0;
+    return epoll_ctl(epoll_fd, EPOLL_CTL_ADD, fd, &event) == 0;
 }
 
 /* ---- the socket ---- */
@@ -100,6 +100,7 @@ static void disconnect(struct worker *worker) {
     }
     slotshare_smtp_closed(worker->smtp);
 
+    /* Without a greeting, try the host's next address the next time. */
     if (worker->state == DIALED) {
         worker->address = worker->address->ai_next;
     }
@@ -122,7 +123,7 @@ static void say(struct worker *worker, const char *command, enum state next) {
 
 /* ---- asking slotshare ---- */
 
-/* Act on the result of a step, unless it is to go on. */
+/* Return whether slotshare allows the step. If not, wait in state `asking`, or hold the mail. */
 static bool may_go_on(struct worker *worker, int result, enum state asking) {
     if (result == 0) {
         return true;
@@ -225,18 +226,20 @@ static void on_reply(struct worker *worker, int code) {
 
 static void read_replies(struct worker *worker) {
     char *const input = worker->input;
-    const ssize_t got =
+    const ssize_t count =
         read(worker->socket, input + worker->buffered, sizeof worker->input - worker->buffered);
-    if (got < 0 && errno == EAGAIN) {
+    if (count < 0 && errno == EAGAIN) {
         return;
     }
-    if (got <= 0) {
+    if (count <= 0) {
         disconnect(worker);
         return;
     }
-    worker->buffered += (size_t)got;
+    worker->buffered += (size_t)count;
 
-    for (char *end; (end = (char *)memchr(input, '\n', worker->buffered)) != NULL;) {
+    /* Handle each complete line. Only the last line of a reply has no '-' after its code. */
+    char *end;
+    while ((end = (char *)memchr(input, '\n', worker->buffered)) != NULL) {
         const size_t length = (size_t)(end - input);
         *end = '\0';
         slotshare_smtp_reply(worker->smtp, input, length);
@@ -277,23 +280,24 @@ static void on_deadline(struct worker *worker) {
 /* Return the worker with the earliest deadline; NULL: all have finished. */
 static struct worker *find_most_urgent(struct worker *workers, unsigned count) {
     struct worker *found = NULL;
-    for (struct worker *each = workers; each < workers + count; each++) {
-        const bool has_work = each->state != RESTING || each->box.messages > 0;
-        if (has_work && (found == NULL || each->deadline < found->deadline)) {
-            found = each;
+    for (struct worker *worker = workers; worker < workers + count; worker++) {
+        const bool has_work = worker->state != RESTING || worker->box.messages > 0;
+        if (has_work && (found == NULL || worker->deadline < found->deadline)) {
+            found = worker;
         }
     }
     return found;
 }
 
 static void run_loop(struct worker *workers, unsigned count) {
-    for (struct worker *urgent; (urgent = find_most_urgent(workers, count)) != NULL;) {
+    struct worker *urgent;
+    while ((urgent = find_most_urgent(workers, count)) != NULL) {
         const long long wait_ms = urgent->deadline - now_ms();
         struct epoll_event event;
 
         if (wait_ms <= 0) {
             on_deadline(urgent);
-        } else if (epoll_wait(events, &event, 1, (int)wait_ms) == 1) {
+        } else if (epoll_wait(epoll_fd, &event, 1, (int)wait_ms) == 1) {
             on_event((struct worker *)event.data.ptr);
         }
     }
@@ -318,9 +322,9 @@ int main(int argc, char **argv) {
     read_options(argc, argv, &options);
     signal(SIGPIPE, SIG_IGN);
 
-    events = epoll_create1(0);
+    epoll_fd = epoll_create1(0);
     for (unsigned i = 0; i < options.workers; i++) {
-        if (events < 0 || !start_worker(&workers[i], &options, i)) {
+        if (epoll_fd < 0 || !start_worker(&workers[i], &options, i)) {
             perror("cannot start a worker");
             return EX_OSERR;
         }

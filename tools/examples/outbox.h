@@ -46,10 +46,10 @@ static inline void exit_with_usage(void) {
     exit(EX_USAGE);
 }
 
-static inline unsigned read_number(const char *text, long most) {
+static inline unsigned read_number(const char *text, long max) {
     char *end;
     const long number = strtol(text, &end, 10);
-    if (*end != '\0' || number < 1 || number > most) {
+    if (*end != '\0' || number < 1 || number > max) {
         exit_with_usage();
     }
     return (unsigned)number;

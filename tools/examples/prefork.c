@@ -56,6 +56,7 @@ static int connect_to(const struct addrinfo *address) {
     return fd;
 }
 
+/* Connect to the first of the host's addresses that accepts. */
 static bool dial(struct worker *worker, const struct addrinfo *address) {
     for (worker->socket = -1; worker->socket < 0; address = address->ai_next) {
         if (address == NULL) {
@@ -85,6 +86,7 @@ static int read_reply(struct worker *worker) {
     return (int)strtol(line, NULL, 10);
 }
 
+/* Send a command. Return the code of its reply; 0: the connection is lost. */
 static int say(struct worker *worker, const char *command) {
     if (dprintf(worker->socket, "%s\r\n", command) < 0) {
         return 0;

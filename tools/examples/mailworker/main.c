@@ -22,7 +22,13 @@
 #include "shm/util/stdio_guard.h"
 #include "tools/examples/mailworker/session.h"
 
-enum { DESTINATIONS_MAX = 64 };
+enum {
+    DESTINATIONS_MAX = 64,
+    WEIGHT_MAX = 1000000,
+    CONNECTIONS_MAX = 1000, /* of each process */
+};
+
+#define NO_LIMIT (INT64_MAX / 2) /* for a count or a time; adding to it does not overflow */
 
 /* The command line. */
 static struct options {
@@ -41,8 +47,8 @@ static struct options {
     int64_t lifetime_ms;            /* an older connection takes no further message */
 } options = {
     .session = {.sender = "mailworker@mailworker.example", .wait_ms = 1000, .size = 1000},
-    .messages = INT64_MAX / 2,
-    .deliver_ms = INT64_MAX / 2,
+    .messages = NO_LIMIT,
+    .deliver_ms = NO_LIMIT,
     .processes = 1,
     .connections = 1,
     .per_connection = 10,
@@ -62,7 +68,7 @@ static struct totals {
 
 /* ---- a process: its threads, each with one connection at a time ---- */
 
-static int delivered = -1;  /* the log */
+static int log_fd = -1;     /* the file of --log */
 static _Atomic int printed; /* only the first failure is printed */
 static _Atomic int broken;  /* the segment is not usable any more */
 
@@ -75,11 +81,12 @@ static uint64_t random_number(void) {
     return getrandom(&number, sizeof number, 0) > 0 ? number : (uint64_t)clock_ms();
 }
 
+/* Choose a destination at random, in proportion to the weights. */
 static const struct destination *choose_destination(void) {
-    uint64_t at = random_number() % options.weights;
+    uint64_t ticket = random_number() % options.weights;
     const struct destination *to = options.destination;
-    while (at >= to->weight) {
-        at -= to->weight;
+    while (ticket >= to->weight) {
+        ticket -= to->weight;
         to++;
     }
     return to;
@@ -87,8 +94,9 @@ static const struct destination *choose_destination(void) {
 
 static void record_delivery(const struct destination *to, const char *id) {
     atomic_fetch_add(&totals->delivered, 1);
+
     /* One write() per line with O_APPEND, so that lines of several processes are not mixed. */
-    if (delivered >= 0 && dprintf(delivered, "%s %s %s\n", id, to->domain, to->host) < 0) {
+    if (log_fd >= 0 && dprintf(log_fd, "%s %s %s\n", id, to->domain, to->host) < 0) {
         perror("mailworker: --log");
     }
 }
@@ -96,12 +104,15 @@ static void record_delivery(const struct destination *to, const char *id) {
 static void record_failure(const struct session *session, enum session_result result) {
     enum { PAUSE_MS = 200 }; /* to limit the load on a failed server */
     const struct destination *to = session->to;
-    atomic_fetch_add(&totals->left, 1);
+
+    atomic_fetch_add(&totals->left, 1); /* the message goes back to the queue */
     atomic_fetch_add(result == SESSION_REFUSED ? &totals->refused : &totals->failed, 1);
+
     if (result != SESSION_REFUSED && !atomic_exchange(&printed, 1)) {
         fprintf(stderr, "mailworker: mail for %s by %s (%s:%u) failed: %s\n", to->domain, to->host,
                 to->address, to->port, session->error);
     }
+
     if (result == SESSION_BROKEN) {
         atomic_store(&broken, 1);
     } else if (result == SESSION_FAILED || session->connections > 0) {
@@ -113,12 +124,16 @@ static void record_failure(const struct session *session, enum session_result re
 static bool run_session(struct session *session) {
     /* The lifetime starts at the first delivery, after the wait for a slot. */
     int64_t end = INT64_MAX;
+
     for (int i = 0; i < options.per_connection && is_running() && clock_ms() < end; i++) {
         char id[32]; /* unique across processes, threads and time */
+
+        /* Take a message from those that all processes share, or undo that if none is left. */
         if (atomic_fetch_sub(&totals->left, 1) <= 0) {
             atomic_fetch_add(&totals->left, 1);
             return false;
         }
+
         snprintf(id, sizeof id, "%016" PRIx64, random_number());
         const enum session_result result = session_send(session, id);
         if (result != SESSION_DELIVERED) {
@@ -126,24 +141,28 @@ static bool run_session(struct session *session) {
             break;
         }
         record_delivery(session->to, id);
+
         if (slotshare_excess(options.session.segment, session->slot, NULL) == SLOTSHARE_EXCESS) {
             break; /* other hosts wait; the next session waits until it is this host's turn */
         }
-        end = i == 0 ? clock_ms() + options.lifetime_ms : end;
+        if (i == 0) {
+            end = clock_ms() + options.lifetime_ms;
+        }
     }
     return true;
 }
 
 static void *run_thread(void *arg) {
-    bool more = true;
-    while (more && is_running()) {
+    bool has_messages = true;
+    while (has_messages && is_running()) {
         struct session session;
         if (session_begin(&session, &options.session, choose_destination())) {
-            more = run_session(&session);
+            has_messages = run_session(&session);
         } else {
             fprintf(stderr, "mailworker: out of memory\n");
-            more = false;
+            has_messages = false;
         }
+
         session_end(&session);
         atomic_fetch_add(&totals->connections, session.connections);
     }
@@ -151,8 +170,9 @@ static void *run_thread(void *arg) {
 }
 
 static bool run_threads(void) {
-    pthread_t thread[1000];
+    pthread_t thread[CONNECTIONS_MAX];
     int64_t running = 0;
+
     while (running < options.connections &&
            pthread_create(&thread[running], NULL, run_thread, NULL) == 0) {
         running++;
@@ -161,6 +181,7 @@ static bool run_threads(void) {
         fprintf(stderr, "mailworker: only %d of %d threads could be started\n", (int)running,
                 (int)options.connections);
     }
+
     for (int64_t i = 0; i < running; i++) {
         pthread_join(thread[i], NULL);
     }
@@ -170,26 +191,28 @@ static bool run_threads(void) {
 /* @return the process's exit status. */
 static int run_process(void) {
     char error[4096] = "";
-    const struct slotshare_options how = {.size = sizeof how,
-                                          .directory = options.directory,
-                                          .config = options.config,
-                                          .error = error,
-                                          .error_size = sizeof error};
-    const int result = slotshare_open(&options.session.segment, options.name, &how);
+    const struct slotshare_options open_options = {.size = sizeof open_options,
+                                                   .directory = options.directory,
+                                                   .config = options.config,
+                                                   .error = error,
+                                                   .error_size = sizeof error};
+    const int result = slotshare_open(&options.session.segment, options.name, &open_options);
     if (result != SLOTSHARE_OK) {
         fprintf(stderr, "mailworker: %s\n", error[0] ? error : slotshare_strerror(result));
         return 1;
     }
+
     if (options.log != NULL) {
-        delivered = open(options.log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
-        if (delivered < 0) {
+        log_fd = open(options.log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
+        if (log_fd < 0) {
             perror(options.log);
             return 1;
         }
     }
-    const bool good = curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK && run_threads();
+
+    const bool succeeded = curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK && run_threads();
     slotshare_close(options.session.segment);
-    return good ? 0 : 1;
+    return succeeded ? 0 : 1;
 }
 
 /* ---- the parent ---- */
@@ -208,8 +231,9 @@ static bool start_process(void) {
         signal(SIGTERM, SIG_IGN);
         signal(SIGINT, SIG_IGN);
         prctl(PR_SET_PDEATHSIG, SIGKILL);
-        exit(getppid() == parent ? run_process() : 1);
+        exit(getppid() == parent ? run_process() : 1); /* the parent may have died before prctl() */
     }
+
     if (pid < 0) {
         perror("mailworker: fork");
         on_stop_signal(0);
@@ -217,22 +241,31 @@ static bool start_process(void) {
     return pid > 0;
 }
 
+/* Start the processes, wait for them, and print the totals. @return the exit status */
 static int run(void) {
     const int64_t start = clock_ms();
     bool failed = false;
     unsigned killed = 0;
     int status = 0;
+
     totals->left = options.messages;
     totals->deadline = start + options.deliver_ms;
     signal(SIGTERM, on_stop_signal);
     signal(SIGINT, on_stop_signal);
+
     for (int64_t i = 0; i < options.processes && !failed; i++) {
         failed = !start_process();
     }
+
     while (wait(&status) > 0) {
-        killed += WIFSIGNALED(status);
-        failed = failed || status != 0;
+        if (WIFSIGNALED(status)) {
+            killed++;
+        }
+        if (status != 0) {
+            failed = true;
+        }
     }
+
     printf("{\"delivered\": %" PRIu64 ", \"refused\": %" PRIu64 ", \"failed\": %" PRIu64
            ", \"connections\": %" PRIu64 ", \"killed\": %u, \"seconds\": %.3f}\n",
            totals->delivered, totals->refused, totals->failed, totals->connections, killed,
@@ -256,7 +289,7 @@ static const struct option_row option_rows[] = {
     {0, OPTION_NUMBER, "size", "BYTES", AT(session.size), 0, 100000000,
      "of a message's body (default: 1000)"},
     {0, OPTION_NUMBER, "processes", "N", AT(processes), 1, 1000, "worker processes (default: 1)"},
-    {0, OPTION_NUMBER, "connections", "N", AT(connections), 1, 1000,
+    {0, OPTION_NUMBER, "connections", "N", AT(connections), 1, CONNECTIONS_MAX,
      "simultaneous connections per process (default: 1)"},
     {0, OPTION_NUMBER, "per-connection", "N", AT(per_connection), 1, 1000000,
      "messages on one connection before it is closed (default: 10)"},
@@ -290,11 +323,15 @@ static const struct command command = {
              "  64     wrong usage",
 };
 
-static bool read_number(const char *text, unsigned long most, unsigned *out) {
+/* Parse a decimal number from 1 to `max`. */
+static bool read_number(const char *text, unsigned long max, unsigned *out) {
     char *end = NULL;
     const unsigned long value = strtoul(text, &end, 10);
     *out = (unsigned)value;
-    return *text >= '0' && *text <= '9' && *end == '\0' && value > 0 && value <= most;
+
+    /* strtoul() also accepts spaces and a sign. */
+    const bool is_only_digits = *text >= '0' && *text <= '9' && *end == '\0';
+    return is_only_digits && value > 0 && value <= max;
 }
 
 /* Parse DOMAIN,MXHOST,ADDRESS:PORT[,WEIGHT]. Modifies the text. */
@@ -302,24 +339,31 @@ static bool read_destination(char *text) {
     if (options.destinations == DESTINATIONS_MAX) {
         return false;
     }
+
     struct destination *to = &options.destination[options.destinations++];
     to->domain = strsep(&text, ",");
     to->host = strsep(&text, ",");
     char *address = strsep(&text, ",");
     to->address = address;
+
     char *colon = address != NULL ? strrchr(address, ':') : NULL;
-    if (colon == NULL || colon == to->address || *to->domain == '\0' || *to->host == '\0') {
+    if (colon == NULL || colon == to->address) {
+        return false;
+    }
+    if (*to->domain == '\0' || *to->host == '\0') {
         return false;
     }
     *colon = '\0';
-    const bool good = read_number(colon + 1, UINT16_MAX, &to->port) &&
-                      read_number(text != NULL ? text : "1", 1000000, &to->weight);
+
+    const bool is_valid = read_number(colon + 1, UINT16_MAX, &to->port) &&
+                          read_number(text != NULL ? text : "1", WEIGHT_MAX, &to->weight);
     options.weights += to->weight;
-    return good;
+    return is_valid;
 }
 
 int main(int argc, char **argv) {
     stdio_guard_open();
+
     const int first = command_parse_or_exit(&command, argc, argv, &options);
     if (options.session.binding == NULL || first == argc) {
         return command_print_usage_error(&command, "--binding and a destination are needed");
@@ -330,6 +374,7 @@ int main(int argc, char **argv) {
                 &command, "a destination is DOMAIN,MXHOST,ADDRESS:PORT[,WEIGHT]; at most 64");
         }
     }
+
     totals = mmap(NULL, sizeof *totals, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (totals == MAP_FAILED) {
         perror("mailworker: mmap");

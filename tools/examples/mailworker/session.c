@@ -28,7 +28,7 @@ enum {
     SEND_MS = 60000,    /* time-out for a whole message */
     TEXT_BYTES = 600,
     REPLY_BYTES = 512,
-    CLOSE_MS = 2000,
+    CLOSE_MS = 2000, /* the longest wait for the receiver to close its side */
 };
 
 /* Reset the connection when the socket is closed, by us or because this process was killed. The
@@ -44,19 +44,23 @@ static curl_socket_t open_socket(void *arg, curlsocktype purpose, struct curl_so
     struct session *session = arg;
     slotshare *segment = session->options->segment;
     (void)purpose;
-    /* libcurl may replace a connection that the server has closed before it closes the socket. The
-     * receiver does not count that one any more. A second release has no effect. */
+
+    /* If the server has closed the last connection, libcurl may open this one before it closes the
+     * old socket. The receiver no longer counts that one. A second release has no effect. */
     (void)slotshare_release(segment, session->slot);
-    session->taken = slotshare_acquire_wait(segment, &session->connection, &session->slot,
-                                            (int)session->options->wait_ms);
-    if (session->taken != SLOTSHARE_OK) {
+
+    session->limit_result = slotshare_acquire_wait(segment, &session->connection, &session->slot,
+                                                   (int)session->options->wait_ms);
+    if (session->limit_result != SLOTSHARE_OK) {
         return CURL_SOCKET_BAD; /* no socket and no slot */
     }
+
     session->socket = socket(address->family, address->socktype | SOCK_CLOEXEC, address->protocol);
     if (session->socket < 0) {
         slotshare_release(segment, session->slot);
         return CURL_SOCKET_BAD;
     }
+
     reset_at_close(session->socket, true);
     session->connections++;
     return session->socket;
@@ -66,14 +70,16 @@ static curl_socket_t open_socket(void *arg, curlsocktype purpose, struct curl_so
  */
 static void await_receiver(curl_socket_t socket) {
     char rest[REPLY_BYTES];
-    struct pollfd look = {.fd = socket, .events = POLLIN};
+    struct pollfd readable = {.fd = socket, .events = POLLIN};
     const int64_t end = clock_ms() + CLOSE_MS;
     (void)shutdown(socket, SHUT_WR);
-    for (int64_t left = CLOSE_MS; left > 0 && poll(&look, 1, (int)left) > 0;
-         left = end - clock_ms()) {
+
+    int64_t left_ms = CLOSE_MS;
+    while (left_ms > 0 && poll(&readable, 1, (int)left_ms) > 0) {
         if (recv(socket, rest, sizeof rest, MSG_DONTWAIT) <= 0) {
             return; /* it has closed the connection */
         }
+        left_ms = end - clock_ms();
     }
 }
 
@@ -81,13 +87,16 @@ static void await_receiver(curl_socket_t socket) {
 static int close_socket(void *arg, curl_socket_t socket) {
     struct session *session = arg;
     int unsent = 0;
+
     /* After QUIT no data is left to send, so close normally. Data that is left after a failure can
      * be dropped. */
     if (ioctl(socket, SIOCOUTQ, &unsent) == 0 && unsent == 0) {
         reset_at_close(socket, false);
         await_receiver(socket);
     }
-    int failed = close(socket);
+
+    /* The slot of an older socket was released when the newest one was opened. */
+    const int failed = close(socket);
     if (socket == session->socket) {
         slotshare_release(session->options->segment, session->slot);
     }
@@ -104,15 +113,17 @@ static int begin_message(void *arg, char *remote, char *local, int remote_port, 
     (void)local;
     (void)remote_port;
     (void)local_port;
+
     for (;;) {
-        session->taken = slotshare_message(session->options->segment, session->slot, &retry_ms);
-        if (session->taken != SLOTSHARE_FULL || retry_ms > (uint64_t)left_ms) {
+        session->limit_result =
+            slotshare_message(session->options->segment, session->slot, &retry_ms);
+        if (session->limit_result != SLOTSHARE_FULL || retry_ms > (uint64_t)left_ms) {
             break;
         }
         left_ms -= (int64_t)retry_ms;
         (void)poll(NULL, 0, (int)retry_ms);
     }
-    return session->taken == SLOTSHARE_OK ? CURL_PREREQFUNC_OK : CURL_PREREQFUNC_ABORT;
+    return session->limit_result == SLOTSHARE_OK ? CURL_PREREQFUNC_OK : CURL_PREREQFUNC_ABORT;
 }
 
 /* Report each line of a reply that libcurl reads. */
@@ -126,12 +137,20 @@ static size_t read_reply(char *line, size_t size, size_t count, void *arg) {
     return size * count;
 }
 
+/* Set an option of `curl`, unless an earlier one has failed. */
+#define SET(option, value)                                                                         \
+    do {                                                                                           \
+        if (error == CURLE_OK) {                                                                   \
+            error = curl_easy_setopt(curl, CURLOPT_##option, value);                               \
+        }                                                                                          \
+    } while (0)
+
 bool session_begin(struct session *session, const struct session_options *options,
                    const struct destination *to) {
     CURL *curl = curl_easy_init();
-    CURLcode bad = CURLE_OK;
     char text[TEXT_BYTES];
-    /* Host name to address as in the MX record: "edge.omniti.com:25:192.0.2.1". */
+
+    /* Tell libcurl the address of the MX host, as in "edge.omniti.com:25:192.0.2.1". */
     snprintf(text, sizeof text, "%s:%u:%s", to->host, to->port, to->address);
     *session = (struct session){.options = options,
                                 .to = to,
@@ -141,16 +160,20 @@ bool session_begin(struct session *session, const struct session_options *option
     if (curl == NULL || session->resolve == NULL) {
         return false;
     }
-#define SET(option, value) bad = bad ? bad : curl_easy_setopt(curl, CURLOPT_##option, value)
+
+    CURLcode error = CURLE_OK;
     snprintf(text, sizeof text, "smtp://%s:%u/%s", to->host, to->port, "mailworker.example");
     SET(URL, text);
     SET(RESOLVE, session->resolve);
+
+    /* These callbacks apply the limits. */
     SET(OPENSOCKETFUNCTION, open_socket);
     SET(OPENSOCKETDATA, session);
     SET(CLOSESOCKETFUNCTION, close_socket);
     SET(CLOSESOCKETDATA, session);
     SET(PREREQFUNCTION, begin_message);
     SET(PREREQDATA, session);
+
     SET(MAXCONNECTS, 1L);
     SET(MAIL_FROM, options->sender);
     SET(UPLOAD, 1L);
@@ -159,15 +182,18 @@ bool session_begin(struct session *session, const struct session_options *option
     SET(NOSIGNAL, 1L); /* needed with threads */
     SET(NOPROXY, "*");
     SET(ERRORBUFFER, session->error);
+
+    /* The time-outs include the waits in the callbacks: for a slot, and for the message. */
     SET(CONNECTTIMEOUT_MS, (long)options->wait_ms + CONNECT_MS);
     SET(TIMEOUT_MS, 2 * (long)options->wait_ms + SEND_MS);
+
     if (options->source != NULL) {
         snprintf(text, sizeof text, "host!%s", options->source);
         SET(INTERFACE, text);
     }
-#undef SET
-    return bad == CURLE_OK;
+    return error == CURLE_OK;
 }
+#undef SET
 
 void session_end(struct session *session) {
     curl_easy_cleanup(session->curl); /* sends QUIT and calls close_socket() */
@@ -176,7 +202,7 @@ void session_end(struct session *session) {
 
 /* Write a message: headers, and a body with lines of 72 characters. @return NULL: out of memory */
 static FILE *write_message(const struct session *session, const char *id, const char *recipient) {
-    enum { HEAD_BYTES = 1200 };
+    enum { HEAD_BYTES = 1200, LINE_LENGTH = 72, LINE_BYTES = LINE_LENGTH + 2 };
     char date[64];
     struct tm tm;
     const time_t now = time(NULL);
@@ -184,16 +210,35 @@ static FILE *write_message(const struct session *session, const char *id, const 
     if (message == NULL) {
         return NULL;
     }
+
     strftime(date, sizeof date, "%a, %d %b %Y %H:%M:%S +0000", gmtime_r(&now, &tm));
     fprintf(message,
             "Date: %s\r\nFrom: <%s>\r\nTo: <%s>\r\nMessage-ID: <%s@%s>\r\n"
             "Subject: Test message %s\r\n\r\n",
             date, session->options->sender, recipient, id, session->to->domain, id);
+
     for (int64_t i = 0; i < session->options->size; i++) {
-        putc("x\r\n"[i % 74 < 72 ? 0 : i % 74 - 71], message);
+        const int64_t column = i % LINE_BYTES;
+        const int64_t which = column < LINE_LENGTH ? 0 : column - (LINE_LENGTH - 1);
+        putc("x\r\n"[which], message); /* a letter, or one of the two bytes that end a line */
     }
+
     rewind(message);
     return message;
+}
+
+/* Find out whether a limit or the delivery has failed, and make session->error say why. */
+static enum session_result explain_failure(struct session *session, CURLcode result) {
+    if (session->limit_result != SLOTSHARE_OK) {
+        snprintf(session->error, sizeof session->error, "no slot: %s",
+                 slotshare_strerror(session->limit_result));
+        return slotshare_is_full(session->limit_result) ? SESSION_REFUSED : SESSION_BROKEN;
+    }
+
+    if (session->error[0] == '\0') {
+        snprintf(session->error, sizeof session->error, "%s", curl_easy_strerror(result));
+    }
+    return SESSION_FAILED;
 }
 
 enum session_result session_send(struct session *session, const char *id) {
@@ -201,8 +246,9 @@ enum session_result session_send(struct session *session, const char *id) {
     snprintf(recipient, sizeof recipient, "%s@%s", id, session->to->domain);
     struct curl_slist *to = curl_slist_append(NULL, recipient);
     FILE *message = write_message(session, id, recipient);
+
     CURLcode result = CURLE_OUT_OF_MEMORY;
-    session->taken = SLOTSHARE_OK; /* unchanged if the open connection is reused */
+    session->limit_result = SLOTSHARE_OK; /* unchanged if the open connection is reused */
     session->error[0] = '\0';
     if (to != NULL && message != NULL) {
         curl_easy_setopt(session->curl, CURLOPT_MAIL_RCPT, to);
@@ -210,20 +256,10 @@ enum session_result session_send(struct session *session, const char *id) {
         result = curl_easy_perform(session->curl);
         curl_easy_setopt(session->curl, CURLOPT_MAIL_RCPT, NULL);
     }
+
     curl_slist_free_all(to);
     if (message != NULL) {
         (void)fclose(message);
     }
-    if (result == CURLE_OK) {
-        return SESSION_DELIVERED;
-    }
-    if (session->taken != SLOTSHARE_OK) {
-        snprintf(session->error, sizeof session->error, "no slot: %s",
-                 slotshare_strerror(session->taken));
-        return slotshare_is_full(session->taken) ? SESSION_REFUSED : SESSION_BROKEN;
-    }
-    if (session->error[0] == '\0') {
-        snprintf(session->error, sizeof session->error, "%s", curl_easy_strerror(result));
-    }
-    return SESSION_FAILED;
+    return result == CURLE_OK ? SESSION_DELIVERED : explain_failure(session, result);
 }

@@ -46,7 +46,7 @@ struct session {
     slotshare_slot slot;  /**< the slot that is held for `socket` */
     /** Connections opened so far; more than one if the other side closed one between messages. */
     unsigned connections;
-    int taken; /**< result of the last slotshare_acquire() or slotshare_message() */
+    int limit_result; /**< result of the last slotshare_acquire() or slotshare_message() */
     char error[CURL_ERROR_SIZE]; /**< why the last message was not delivered */
 };
 
