@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Divide a limit among the members without a message: base shares by rendezvous hashing, and the
+ * reserves that members keep when they are cut off. */
 #include "conf/cluster/base_share.h"
 
 #include "conf/base/hash.h"
@@ -24,61 +26,86 @@ static bool member_holds_share(const struct share_holders *members, uint64_t mem
 void share_holders_mark_quarantined(struct share_holders *members, const uint64_t *hash,
                                     uint32_t count) {
     for (uint32_t i = 0; i < count; i++) {
-        const uint32_t at = find_member(members, hash[i]);
-        if (at < CONF_MEMBERS_MAX) {
-            members->hash[at] = hash[i];
-            members->count += at == members->count ? 1 : 0;
-            members->quarantined[at] = true;
+        const uint32_t index = find_member(members, hash[i]);
+        if (index >= CONF_MEMBERS_MAX) {
+            continue;
         }
+
+        /* A node that is no longer a member is appended. */
+        members->hash[index] = hash[i];
+        if (index == members->count) {
+            members->count++;
+        }
+        members->quarantined[index] = true;
     }
 }
 
 void share_holders_remove(struct share_holders *members, uint64_t member) {
-    const uint32_t at = find_member(members, member);
-    if (at < members->count && members->count > 1) {
-        members->count--;
-        members->hash[at] = members->hash[members->count];
-        members->quarantined[at] = members->quarantined[members->count];
+    const uint32_t index = find_member(members, member);
+    if (index >= members->count || members->count <= 1) {
+        return;
     }
+
+    /* The order does not matter, so the last member fills the gap. */
+    members->count--;
+    members->hash[index] = members->hash[members->count];
+    members->quarantined[index] = members->quarantined[members->count];
 }
 
 bool share_holders_equal(const struct share_holders *one, const struct share_holders *other) {
-    bool same = one->count == other->count && one->reserve_percent == other->reserve_percent;
-    for (uint32_t i = 0; same && i < one->count; i++) {
-        const uint32_t at = find_member(other, one->hash[i]);
-        same = at < other->count && one->quarantined[i] == other->quarantined[at];
+    if (one->count != other->count || one->reserve_percent != other->reserve_percent) {
+        return false;
     }
-    return same;
+
+    for (uint32_t i = 0; i < one->count; i++) {
+        const uint32_t index = find_member(other, one->hash[i]);
+        if (index >= other->count || one->quarantined[i] != other->quarantined[index]) {
+            return false;
+        }
+    }
+    return true;
 }
 
 uint32_t share_holders_min_recent_count(const struct share_holders *members) {
     uint32_t parts = 0;
     for (uint32_t i = 0; i < members->count; i++) {
-        parts += !members->quarantined[i];
+        if (!members->quarantined[i]) {
+            parts++;
+        }
     }
     return parts > 0 ? parts : 1;
 }
 
 bool share_holders_keep_base_shares(const struct share_holders *before,
                                     const struct share_holders *now) {
-    bool keep = share_holders_min_recent_count(before) == before->count;
-    for (uint32_t i = 0; keep && i < now->count; i++) {
-        keep = find_member(before, now->hash[i]) < before->count;
+    if (share_holders_min_recent_count(before) != before->count) {
+        return false;
     }
-    return keep;
+
+    for (uint32_t i = 0; i < now->count; i++) {
+        const bool is_new = find_member(before, now->hash[i]) >= before->count;
+        if (is_new) {
+            return false;
+        }
+    }
+    return true;
 }
 
-/* Return the number of members before this one in the order for this counter. */
+/* Return the number of members before this one in the order for this counter. That order is by
+ * weight, the highest first, and the member's hash breaks ties. */
 static uint32_t rendezvous_rank(const struct share_holders *members, uint64_t member,
                                 uint64_t counter) {
-    const uint64_t own = hash_pair(member, counter);
-    uint32_t before = 0;
+    const uint64_t weight = hash_pair(member, counter);
+    uint32_t rank = 0;
+
     for (uint32_t i = 0; i < members->count; i++) {
         const uint64_t other = members->hash[i];
-        const uint64_t weight = hash_pair(other, counter);
-        before += weight > own || (weight == own && other > member) ? 1 : 0;
+        const uint64_t other_weight = hash_pair(other, counter);
+        if (other_weight > weight || (other_weight == weight && other > member)) {
+            rank++;
+        }
     }
-    return before;
+    return rank;
 }
 
 int32_t base_share_of(const struct share_holders *members, uint64_t member, uint64_t counter,
@@ -89,18 +116,24 @@ int32_t base_share_of(const struct share_holders *members, uint64_t member, uint
     if (!member_holds_share(members, member)) {
         return 0;
     }
-    const uint32_t whole = (uint32_t)limit;
-    const uint32_t rest = whole % members->count;
-    const uint32_t extra = rest != 0 && rendezvous_rank(members, member, counter) < rest ? 1 : 0;
-    return (int32_t)(whole / members->count + extra);
+
+    const uint32_t remainder = (uint32_t)limit % members->count;
+    uint32_t share = (uint32_t)limit / members->count;
+    if (remainder != 0 && rendezvous_rank(members, member, counter) < remainder) {
+        share++;
+    }
+    return (int32_t)share;
 }
 
-/* Return the reserve of each member. */
 static int32_t reserve_per_member(const struct share_holders *members, int32_t limit) {
     const uint64_t percent = members->reserve_percent < 100 ? members->reserve_percent : 100;
-    const uint64_t part = percent * (uint32_t)limit / (UINT64_C(100) * members->count);
-    const bool enough = percent > 0 && (uint32_t)limit >= members->count;
-    return (int32_t)(part == 0 && enough ? 1 : part);
+    const uint64_t reserve = percent * (uint32_t)limit / (UINT64_C(100) * members->count);
+
+    /* Round up to one slot, if the limit has one for each member. */
+    if (reserve == 0 && percent > 0 && (uint32_t)limit >= members->count) {
+        return 1;
+    }
+    return (int32_t)reserve;
 }
 
 int32_t base_reserve_of(const struct share_holders *members, uint64_t member, int32_t limit) {
@@ -111,12 +144,17 @@ int32_t base_reserve_of(const struct share_holders *members, uint64_t member, in
 }
 
 bool shares_survive_limit_increase(const struct share_holders *members, int32_t from, int32_t to) {
-    if (from < 0 || to <= from || to == CONF_LIMIT_MAX || members->count == 0) {
-        return false; /* CONF_LIMIT_MAX: the core's number for an unlimited counter */
+    /* CONF_LIMIT_MAX is the core's number for an unlimited counter. */
+    const bool is_finite_increase = from >= 0 && to > from && to != CONF_LIMIT_MAX;
+    if (!is_finite_increase || members->count == 0) {
+        return false;
     }
-    /* Members that are at their base shares, or cut off, have more after the raise. If all are,
-     * they have their new base shares at most. Otherwise the others must fit into what is added:
-     * their base shares do, but their reserves can grow by one slot more. */
-    const int64_t more = reserve_per_member(members, to) - reserve_per_member(members, from);
-    return more * (members->count - 1) <= to - from;
+
+    /* A member that is at its base share, or is cut off, gains slots by the increase without any
+     * grant. If that is true of all members, they have their new base shares at most. Otherwise,
+     * the gains of all members but one must fit into the increase. Those of base shares do, but a
+     * reserve can grow by one slot more. */
+    const int64_t reserve_growth =
+        reserve_per_member(members, to) - reserve_per_member(members, from);
+    return reserve_growth * (members->count - 1) <= to - from;
 }

@@ -12,57 +12,84 @@
 /* Write a URL, with this text in place of each '*'. @return false: it is not valid */
 static bool expand_url_wildcard(const char *pattern, const char *text, size_t length, char *out) {
     char url[CONF_URL_MAX + 1];
-    size_t size = 0;
-    for (const char *from = pattern; *from != '\0'; from++) {
-        const size_t more = *from == '*' ? length : 1;
-        if (size + more > CONF_URL_MAX) {
+    size_t used = 0;
+
+    for (const char *next = pattern; *next != '\0'; next++) {
+        const bool is_star = *next == '*';
+        const char *piece = is_star ? text : next;
+        const size_t piece_length = is_star ? length : 1;
+        if (used + piece_length > CONF_URL_MAX) {
             return false;
         }
-        memcpy(url + size, *from == '*' ? text : from, more);
-        size += more;
+        memcpy(url + used, piece, piece_length);
+        used += piece_length;
     }
-    url[size] = '\0';
+
+    url[used] = '\0';
     return value_parse_url(url, out) == NULL;
 }
 
 bool conf_node_may_auto_join(const struct conf_join *join, uint32_t joins, const char *name,
                              char *url) {
     const size_t length = strlen(name);
-    char ignored[CONF_URL_MAX + 1];
+    char unused[CONF_URL_MAX + 1];
+    char *out = url != NULL ? url : unused;
+
     for (uint32_t i = 0; i < joins; i++) {
-        const size_t before = strcspn(join[i].name, "*");
-        const char *after = join[i].name + before + 1;
-        const size_t fixed = before + strlen(after);
-        if (length > fixed && strncmp(name, join[i].name, before) == 0 &&
-            strcmp(name + length - strlen(after), after) == 0 &&
-            expand_url_wildcard(join[i].url, name + before, length - fixed,
-                                url != NULL ? url : ignored)) {
+        /* The pattern is PREFIX*SUFFIX, and its '*' must match at least one byte. */
+        const char *pattern = join[i].name;
+        const size_t prefix_length = strcspn(pattern, "*");
+        const char *suffix = pattern + prefix_length + 1;
+        const size_t fixed_length = prefix_length + strlen(suffix);
+        if (length <= fixed_length || strncmp(name, pattern, prefix_length) != 0) {
+            continue;
+        }
+        if (strcmp(name + length - strlen(suffix), suffix) != 0) {
+            continue;
+        }
+
+        if (expand_url_wildcard(join[i].url, name + prefix_length, length - fixed_length, out)) {
             return true;
         }
     }
     return false;
 }
 
+/* @param name  has at least one '*' */
+static bool has_second_star(const char *name) {
+    const char *star = strchr(name, '*');
+    return strchr(star + 1, '*') != NULL;
+}
+
 void parse_member_pattern(struct parse *parse, const char *name, const char *url) {
     struct conf *conf = parse->conf;
     struct conf_join join = {.line = parse->line};
     char example[CONF_URL_MAX + 1];
+
     if (name_normalize_binding(name, join.name, SLOTSHARE_BINDING_MAX) <= 0 ||
-        strchr(strchr(join.name, '*') + 1, '*') != NULL) {
+        has_second_star(join.name)) {
         parse_error(parse,
                     "member %s: write one \"*\" in the name of hosts that may join by themselves",
                     name);
-    } else if (strlen(url) > CONF_URL_MAX || !expand_url_wildcard(url, "1", 1, example) ||
-               !value_url_uses_tls(example)) {
+        return;
+    }
+
+    /* Check the URL that a node would get if the '*' matched "1". */
+    const bool is_valid_url =
+        strlen(url) <= CONF_URL_MAX && expand_url_wildcard(url, "1", 1, example);
+    if (!is_valid_url || !value_url_uses_tls(example)) {
         parse_error(parse,
                     "%s is not an address of hosts that may join by themselves: write "
                     "tls+tcp://HOST:PORT, with \"*\" for the part of the name that differs. They "
                     "need TLS, because a certificate proves their name",
                     url);
-    } else if (conf->joins == CONF_JOINS_MAX) {
-        parse_error(parse, "one member line with \"*\" too many: at most %d", CONF_JOINS_MAX);
-    } else {
-        memcpy(join.url, url, strlen(url) + 1);
-        conf->join[conf->joins++] = join;
+        return;
     }
+
+    if (conf->joins == CONF_JOINS_MAX) {
+        parse_error(parse, "one member line with \"*\" too many: at most %d", CONF_JOINS_MAX);
+        return;
+    }
+    memcpy(join.url, url, strlen(url) + 1);
+    conf->join[conf->joins++] = join;
 }
