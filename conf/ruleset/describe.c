@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Texts that tell an operator where a limit comes from, and why it differs from the file's. */
 #include "conf/ruleset/describe.h"
 
 #include <stdio.h>
@@ -6,47 +7,56 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/conf.h"
 
+/* The most bytes that are shown of a member's name, a path and a time. */
 enum { MEMBER_SHOWN = 60, PATH_SHOWN = 200, TIME_TEXT = 32 };
+enum { MINUTE_S = 60, HOUR_MIN = 60, DAY_MIN = 24 * HOUR_MIN, WEEK_MIN = 7 * DAY_MIN };
 
 static const char *format_utc_time(int64_t seconds, char out[TIME_TEXT]) {
     const time_t when = (time_t)seconds;
     struct tm utc;
-    return gmtime_r(&when, &utc) != NULL &&
-                   strftime(out, TIME_TEXT, "%Y-%m-%dT%H:%M:%SZ", &utc) != 0
-               ? out
-               : "?";
+    if (gmtime_r(&when, &utc) == NULL ||
+        strftime(out, TIME_TEXT, "%Y-%m-%dT%H:%M:%SZ", &utc) == 0) {
+        return "?";
+    }
+    return out;
 }
 
 void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, int64_t now, char *out) {
-    enum { DAY = 24 * 60, WEEK = 7 * DAY };
-    static const char *const since_1970[] = {"Thursday", "Friday",  "Saturday", "Sunday",
-                                             "Monday",   "Tuesday", "Wednesday"};
+    /* 1 January 1970 was a Thursday. */
+    static const char *const weekday[] = {"Thursday", "Friday",  "Saturday", "Sunday",
+                                          "Monday",   "Tuesday", "Wednesday"};
     if (opens_at == 0) {
         *out = '\0';
         return;
     }
-    if (60 * (int64_t)opens_at <= now) {
+    if (MINUTE_S * (int64_t)opens_at <= now) {
         (void)snprintf(out, HOURS_TEXT, "closed " DESCRIBE_OVERDUE);
         return;
     }
 
-    utc_offset_min %= DAY;
-    const uint32_t local = (uint32_t)(((int64_t)opens_at + utc_offset_min + WEEK) % WEEK);
+    utc_offset_min %= DAY_MIN;
+    const uint32_t minute_of_week =
+        (uint32_t)(((int64_t)opens_at + utc_offset_min + WEEK_MIN) % WEEK_MIN);
+    const uint32_t hour = minute_of_week % DAY_MIN / HOUR_MIN;
+    const uint32_t minute = minute_of_week % HOUR_MIN;
+    const int sign = utc_offset_min < 0 ? '-' : '+';
+    const int offset = abs(utc_offset_min);
+
     (void)snprintf(out, HOURS_TEXT, "closed until %s, %02u:%02u (UTC%c%02d:%02d)",
-                   since_1970[local / DAY], local % DAY / 60, local % 60,
-                   utc_offset_min < 0 ? '-' : '+', abs(utc_offset_min) / 60,
-                   abs(utc_offset_min) % 60);
+                   weekday[minute_of_week / DAY_MIN], hour, minute, sign, offset / HOUR_MIN,
+                   offset % HOUR_MIN);
 }
 
 void describe_pace(unsigned per_minute, int64_t paused_until, const char *until, const char *reply,
                    char out[DESCRIBE_CAUSE_TEXT]) {
     char utc[TIME_TEXT];
     if (paused_until != 0) {
+        const char *when = until != NULL ? until : format_utc_time(paused_until, utc);
         (void)snprintf(out, DESCRIBE_CAUSE_TEXT, "paused until %.*s after the reply \"%.*s\"",
-                       TIME_TEXT, until != NULL ? until : format_utc_time(paused_until, utc),
-                       CONF_REPLY_MAX, reply);
+                       TIME_TEXT, when, CONF_REPLY_MAX, reply);
     } else {
         (void)snprintf(out, DESCRIBE_CAUSE_TEXT,
                        "slowed to at most %u messages a minute after the reply \"%.*s\"",
@@ -54,11 +64,18 @@ void describe_pace(unsigned per_minute, int64_t paused_until, const char *until,
     }
 }
 
+/* Write which members have not yet confirmed an override. */
+static void describe_unconfirmed(const struct slotshare_detail *detail, char *out, size_t size) {
+    const char *members = detail->unconfirmed > 0 ? detail->unconfirmed_by : "all members";
+    const char *others = detail->unconfirmed > 1 ? " and others" : "";
+    (void)snprintf(out, size, ", not yet confirmed by %.*s%s", MEMBER_SHOWN, members, others);
+}
+
 void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until,
                                 char out[DESCRIBE_CAUSE_TEXT]) {
     char utc[TIME_TEXT];
-    char waits[MEMBER_SHOWN + 40] = "";
-    const bool lowered = detail->cause == SLOTSHARE_CAUSE_REPLY;
+    char unconfirmed[MEMBER_SHOWN + 40] = "";
+    const bool by_reply = detail->cause == SLOTSHARE_CAUSE_REPLY;
     if ((detail->flags & SLOTSHARE_DETAIL_PACE) != 0) {
         describe_pace((unsigned)detail->limit, detail->until, until, detail->reply, out);
         return;
@@ -66,48 +83,53 @@ void describe_why_limit_differs(const struct slotshare_detail *detail, const cha
 
     out[0] = '\0';
     if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
-        describe_closed_until((uint32_t)(detail->until / 60), detail->utc_offset_s / 60, time(NULL),
-                              out);
+        describe_closed_until((uint32_t)(detail->until / MINUTE_S), detail->utc_offset_s / MINUTE_S,
+                              time(NULL), out);
     }
-    if (!lowered && detail->cause != SLOTSHARE_CAUSE_OVERRIDE) {
+    if (!by_reply && detail->cause != SLOTSHARE_CAUSE_OVERRIDE) {
         return;
     }
+
     if ((detail->flags & SLOTSHARE_DETAIL_UNCONFIRMED) != 0) {
-        (void)snprintf(waits, sizeof waits, ", not yet confirmed by %.*s%s", MEMBER_SHOWN,
-                       detail->unconfirmed > 0 ? detail->unconfirmed_by : "all members",
-                       detail->unconfirmed > 1 ? " and others" : "");
+        describe_unconfirmed(detail, unconfirmed, sizeof unconfirmed);
     }
 
     char end[sizeof "until " + TIME_TEXT] = DESCRIBE_OVERDUE;
     if (detail->until > time(NULL)) {
-        (void)snprintf(end, sizeof end, "until %.*s", TIME_TEXT,
-                       until != NULL ? until : format_utc_time(detail->until, utc));
+        const char *when = until != NULL ? until : format_utc_time(detail->until, utc);
+        (void)snprintf(end, sizeof end, "until %.*s", TIME_TEXT, when);
     }
-    (void)snprintf(out, DESCRIBE_CAUSE_TEXT, "%s %s%s%.*s%s%s", lowered ? "lowered" : "override",
-                   end, lowered ? " by reply \"" : "", CONF_REPLY_MAX, detail->reply,
-                   lowered ? "\"" : "", waits);
+
+    const char *cause = by_reply ? "lowered" : "override";
+    const char *before_reply = by_reply ? " by reply \"" : "";
+    const char *after_reply = by_reply ? "\"" : "";
+    (void)snprintf(out, DESCRIBE_CAUSE_TEXT, "%s %s%s%.*s%s%s", cause, end, before_reply,
+                   CONF_REPLY_MAX, detail->reply, after_reply, unconfirmed);
 }
 
 const char *describe_cause_name(enum slotshare_cause cause) {
     static const char *const names[] = {"none", "file", "override", "reply", "hours"};
-    return (size_t)cause < sizeof names / sizeof *names ? names[cause] : "other";
+    return (size_t)cause < ARRAY_SIZE(names) ? names[cause] : "other";
 }
 
 void describe_limit_source(const struct slotshare_detail *detail, char *out, size_t size) {
-    char where[sizeof detail->file + 16];
+    char position[sizeof detail->file + 16];
+
     describe_why_limit_differs(detail, NULL, out);
     size_t used = strlen(out);
-    if (used > 0) { /* a cause leaves room for this */
-        used = (size_t)(stpcpy(out + used, detail->line != 0 ? ", then " : ", then none") - out);
+    if (used > 0) { /* the text of a cause always leaves space for this */
+        const char *link = detail->line != 0 ? ", then " : ", then none";
+        used = (size_t)(stpcpy(out + used, link) - out);
     }
     if (detail->line == 0) {
         return;
     }
+
     /* Shorten a long path at its beginning, because the end is more useful. */
     const size_t length =
-        (size_t)snprintf(where, sizeof where, "%s:%u", detail->file, detail->line);
-    const size_t room = size - used - sizeof "...";
-    const size_t shown = room < PATH_SHOWN ? room : PATH_SHOWN;
-    (void)snprintf(out + used, size - used, "%s%.*s", length > shown ? "..." : "", (int)shown,
-                   length > shown ? where + length - shown : where);
+        (size_t)snprintf(position, sizeof position, "%s:%u", detail->file, detail->line);
+    const size_t shown = MIN(size - used - sizeof "...", PATH_SHOWN);
+    const bool is_cut = length > shown;
+    const char *start = is_cut ? position + length - shown : position;
+    (void)snprintf(out + used, size - used, "%s%.*s", is_cut ? "..." : "", (int)shown, start);
 }
