@@ -1,59 +1,73 @@
 /* SPDX-License-Identifier: MIT */
+/* Collect the errors of a configuration, in the order of their lines. */
 #include "conf/base/errors.h"
+#include "base/macros.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-/* The line of errors about the file as a whole that come last. */
-#define LAST UINT32_MAX
+/* The line number of the closing remarks, which sort after all errors and are never dropped. */
+#define LINE_LAST UINT32_MAX
+
+enum { POSITION_SIZE = 4096 + 256 }; /* a path, and a line number */
 
 void errors_add(struct errors *errors, uint32_t line, const char *format, ...) {
     struct conf_errors *found = &errors->found;
-    char place[4352];
+    char position[POSITION_SIZE];
     char *message = NULL;
     char *text = NULL;
-    if (errors->quiet || (found->count >= ERRORS_MAX && line != LAST)) {
+
+    if (errors->quiet || (found->count >= ERRORS_MAX && line != LINE_LAST)) {
         errors->cut = !errors->quiet;
         return;
     }
     if (found->line == NULL) {
-        found->line = calloc(sizeof errors->line / sizeof *errors->line, sizeof *found->line);
+        found->line = calloc(ARRAY_SIZE(errors->line), sizeof *found->line);
     }
+
     va_list arguments;
     va_start(arguments, format);
-    message = vasprintf(&message, format, arguments) >= 0 ? message : NULL;
+    if (vasprintf(&message, format, arguments) < 0) {
+        message = NULL;
+    }
     va_end(arguments);
-    conf_format_position(errors->file, errors->files, line, place, sizeof place);
-    if (found->line == NULL || message == NULL ||
-        asprintf(&text, "%s: %s", line == 0 || line == LAST ? errors->file : place, message) < 0) {
+
+    conf_format_position(errors->file, errors->files, line, position, sizeof position);
+    const bool is_about_file = line == 0 || line == LINE_LAST;
+    const char *prefix = is_about_file ? errors->file : position;
+    if (found->line == NULL || message == NULL || asprintf(&text, "%s: %s", prefix, message) < 0) {
         errors->no_memory = true;
         free(message);
         return;
     }
     free(message);
-    size_t at = found->count++;
-    for (; at > 0 && errors->line[at - 1] > line; at--) { /* after those of the same line */
-        found->line[at] = found->line[at - 1];
-        errors->line[at] = errors->line[at - 1];
+
+    /* Insert it after all errors of the same or an earlier line. */
+    size_t i = found->count++;
+    for (; i > 0 && errors->line[i - 1] > line; i--) {
+        found->line[i] = found->line[i - 1];
+        errors->line[i] = errors->line[i - 1];
     }
-    found->line[at] = text;
-    errors->line[at] = line;
+    found->line[i] = text;
+    errors->line[i] = line;
 }
 
 struct errors_location errors_format_location(const struct errors *errors, uint32_t other,
                                               uint32_t line) {
     struct errors_location here;
-    struct errors_location place;
+    struct errors_location there;
     conf_format_position(errors->file, errors->files, line, here.text, sizeof here.text);
-    conf_format_position(errors->file, errors->files, other, place.text, sizeof place.text);
-    const char *colon = strrchr(place.text, ':');
-    if (colon != NULL && strncmp(here.text, place.text, (size_t)(colon + 1 - place.text)) == 0) {
+    conf_format_position(errors->file, errors->files, other, there.text, sizeof there.text);
+
+    /* If both begin with the same "FILE:", the number is enough. */
+    const char *colon = strrchr(there.text, ':');
+    if (colon != NULL && strncmp(here.text, there.text, (size_t)(colon + 1 - there.text)) == 0) {
         (void)snprintf(here.text, sizeof here.text, "line %s", colon + 1);
         return here;
     }
-    return place;
+    return there;
 }
 
 bool errors_any(const struct errors *errors) {
@@ -62,11 +76,12 @@ bool errors_any(const struct errors *errors) {
 
 void errors_sort_and_export(struct errors *errors, struct conf_errors *out) {
     if (errors->cut) {
-        errors_add(errors, LAST, "more than %d errors: the rest is not shown", ERRORS_MAX);
+        errors_add(errors, LINE_LAST, "more than %d errors: the rest is not shown", ERRORS_MAX);
     }
     if (errors->no_memory) {
-        errors_add(errors, LAST, "not read completely: out of memory");
+        errors_add(errors, LINE_LAST, "not read completely: out of memory");
     }
+
     if (out != NULL) {
         *out = errors->found;
     } else {

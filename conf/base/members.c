@@ -9,13 +9,17 @@
 #include "conf/conf.h"
 
 const struct conf_member *conf_member_find(const struct conf *conf, const char *name) {
-    return conf != NULL ? array_find(conf->member, conf->members, sizeof conf->member[0], name)
-                        : NULL;
+    if (conf == NULL) {
+        return NULL;
+    }
+    return array_find(conf->member, conf->members, sizeof conf->member[0], name);
 }
 
 const char *conf_own_url(const struct conf *conf) {
-    return *conf->listen != '\0' || conf->self == CONF_SELF_NONE ? conf->listen
-                                                                 : conf->member[conf->self].url;
+    if (*conf->listen != '\0' || conf->self == CONF_SELF_NONE) {
+        return conf->listen;
+    }
+    return conf->member[conf->self].url;
 }
 
 bool conf_same_timers(const struct conf *a, const struct conf *b) {
@@ -24,24 +28,30 @@ bool conf_same_timers(const struct conf *a, const struct conf *b) {
 }
 
 bool conf_has_other_sending_member(const struct conf *conf, const char *name) {
-    bool others = false;
+    bool found = false;
     for (uint32_t i = 0; i < conf->members; i++) {
         const struct conf_member *member = &conf->member[i];
-        others = others || (conf_member_holds_shares(member) && strcmp(member->name, name) != 0);
+        if (!found && conf_member_holds_shares(member) && strcmp(member->name, name) != 0) {
+            found = true;
+        }
     }
-    return others;
+    return found;
 }
 
 void conf_copy_node_settings(struct conf *to, const struct conf *from) {
-    const size_t first = offsetof(struct conf, segment);
-    memcpy((char *)to + first, (const char *)from + first,
-           offsetof(struct conf, clustered) - first);
+    /* struct conf keeps these settings together, from `segment` up to `clustered`. */
+    const size_t begin = offsetof(struct conf, segment);
+    const size_t end = offsetof(struct conf, clustered);
+    memcpy((char *)to + begin, (const char *)from + begin, end - begin);
+
     for (uint32_t i = 0; i < to->members; i++) {
-        const struct conf_member *member = conf_member_find(from, to->member[i].name);
+        struct conf_member *member = &to->member[i];
+        const struct conf_member *source = conf_member_find(from, member->name);
         const struct conf_node *change =
-            array_find(to->changes.node, to->changes.nodes, sizeof *change, to->member[i].name);
-        if (member != NULL && (change == NULL || !change->moved)) {
-            memcpy(to->member[i].url, member->url, sizeof to->member[i].url);
+            array_find(to->changes.node, to->changes.nodes, sizeof *change, member->name);
+
+        if (source != NULL && (change == NULL || !change->moved)) {
+            memcpy(member->url, source->url, sizeof member->url);
         }
     }
 }

@@ -14,34 +14,40 @@
 
 void option_report_bad_value(struct parse *parse, const char *format, ...) {
     char what_to_do[256];
+
     va_list arguments;
     va_start(arguments, format);
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(what_to_do, sizeof what_to_do, format, arguments);
     va_end(arguments);
+
     parse_error(parse, "%s = %s: %s", parse->option->name, parse->value, what_to_do);
 }
 
-bool option_next_list_item(const char **at, char *out, size_t size) {
-    static const char between[] = " \t,\"";
-    *at += strspn(*at, between);
-    const size_t length = strcspn(*at, between);
-    (void)snprintf(out, size, "%.*s", (int)length, *at);
-    *at += length;
+bool option_next_list_item(const char **cursor, char *out, size_t size) {
+    static const char separators[] = " \t,\"";
+    *cursor += strspn(*cursor, separators);
+
+    const size_t length = strcspn(*cursor, separators);
+    (void)snprintf(out, size, "%.*s", (int)length, *cursor);
+    *cursor += length;
     return length > 0;
 }
 
 void *option_value_address(struct parse *parse) {
-    return (char *)parse->object + parse->option->at;
+    return (char *)parse->object + parse->option->offset;
 }
 
 void option_set_number(struct parse *parse) {
     const struct option *option = parse->option;
     int64_t value = 0;
-    if (!value_parse_number(parse->value, option->least, option->most, &value)) {
-        option_report_bad_value(parse, "write a number from %lld to %lld", (long long)option->least,
-                                (long long)option->most);
-    } else if (option->most > UINT32_MAX) {
+    if (!value_parse_number(parse->value, option->min, option->max, &value)) {
+        option_report_bad_value(parse, "write a number from %lld to %lld", (long long)option->min,
+                                (long long)option->max);
+        return;
+    }
+
+    if (option->max > UINT32_MAX) {
         *(uint64_t *)option_value_address(parse) = (uint64_t)value;
     } else {
         *(uint32_t *)option_value_address(parse) = (uint32_t)value;

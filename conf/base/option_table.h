@@ -29,8 +29,8 @@ struct option {
 
     /* For functions that set several options: */
     int which;                      /**< the option */
-    size_t at;                      /**< where parse.object stores the value */
-    int64_t least, most;            /**< range of a number */
+    size_t offset;                  /**< where parse.object stores the value */
+    int64_t min, max;               /**< range of a number */
     const char *word[OPTION_WORDS]; /**< the possible values */
     const char *what_to_do;         /**< the advice for an invalid value */
 };
@@ -49,7 +49,7 @@ void option_set_number(struct parse *parse);
 void option_set_keyword(struct parse *parse);
 
 /** Read the next name of a list. @return false: there is none */
-bool option_next_list_item(const char **at, char *out, size_t size);
+bool option_next_list_item(const char **cursor, char *out, size_t size);
 
 /** Return the options of the sections that conf_changes_serialize() writes. */
 const struct option *changes_option_table(size_t *count);

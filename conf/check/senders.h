@@ -15,8 +15,8 @@ bool sender_names_user(const char *sender);
 bool sender_is_unused_number(const char *sender);
 
 /** Convert uid:NAME to uid:NUMBER, which is how mail servers name a local user.
- * @return `room`, or `sender` if that has another form; NULL: this host has no such user */
-const char *sender_resolve_user(const char *sender, char room[SLOTSHARE_SENDER_MAX + 1]);
+ * @return `buffer`, or `sender` if that has another form; NULL: this host has no such user */
+const char *sender_resolve_user(const char *sender, char buffer[SLOTSHARE_SENDER_MAX + 1]);
 
 /** Return why this name probably matches no mail, and what to write; NULL: it looks right. */
 const char *sender_find_mistake(const char *sender);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Detect a configuration file that is valid, but has probably been cut off or overwritten. */
 #include "conf/check/truncation.h"
 
 #include <limits.h>
@@ -9,40 +10,55 @@
 
 #include "conf/base/parser.h"
 
-/* Return whether the file limits something here. */
-static bool config_still_has_limit(const struct conf_limit *limit) {
-    return limit->line != 0 && (limit->overridden ? limit->base : limit->limit) >= 0;
+/* Return whether the file itself limits something here, whatever an override says. */
+static bool is_limited_by_file(const struct conf_limit *limit) {
+    if (limit->line == 0) {
+        return false;
+    }
+
+    const int32_t in_file = limit->overridden ? limit->base : limit->limit;
+    return in_file >= 0;
 }
 
 bool conf_would_lose_all_limits(const struct conf *now, const struct conf *next) {
-    bool any = false;
     for (size_t i = 0; i < next->limits; i++) {
-        if (config_still_has_limit(&next->limit[i])) {
+        if (is_limited_by_file(&next->limit[i])) {
             return false;
         }
     }
+
+    bool has_limits_now = false;
     for (size_t i = 0; i < now->limits; i++) {
-        const bool limited = config_still_has_limit(&now->limit[i]);
-        if (limited && section_find(next, next->limits, &now->limit[i]) != NULL) {
+        if (!is_limited_by_file(&now->limit[i])) {
+            continue;
+        }
+
+        /* If `next` still has the option, it has removed this limit on purpose. */
+        if (section_find(next, next->limits, &now->limit[i]) != NULL) {
             return false;
         }
-        any = any || limited;
+        has_limits_now = true;
     }
-    return any;
+    return has_limits_now;
 }
 
 bool conf_is_empty(const struct conf *conf, const char *path) {
     struct stat status;
-    return conf->limits == 0 && !conf->clustered && stat(path, &status) == 0 &&
-           S_ISREG(status.st_mode) && status.st_size == 0;
+    if (conf->limits != 0 || conf->clustered) {
+        return false;
+    }
+    return stat(path, &status) == 0 && S_ISREG(status.st_mode) && status.st_size == 0;
 }
 
+/* A member has `enrollment` beside its file, and a committed configuration in its state. */
 bool conf_lost_cluster_section(const struct conf *conf) {
     char enrollment[PATH_MAX];
     char committed[2 * PATH_MAX];
+
     const char *slash = strrchr(conf->file, '/');
-    (void)snprintf(enrollment, sizeof enrollment, "%.*senrollment",
-                   slash != NULL ? (int)(slash + 1 - conf->file) : 0, conf->file);
+    const int directory_length = slash != NULL ? (int)(slash + 1 - conf->file) : 0;
+    (void)snprintf(enrollment, sizeof enrollment, "%.*senrollment", directory_length, conf->file);
     (void)snprintf(committed, sizeof committed, "%s/%s.committed", conf->state, conf->segment);
+
     return !conf->clustered && access(enrollment, F_OK) == 0 && access(committed, F_OK) == 0;
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Read the lines of a configuration: section headers, options and comments. */
+/* Split a configuration into lines, and tell section headers, options and comments apart. Only the
+ * lines of options go to inih, one at a time. */
 #include <string.h>
 #include <strings.h>
 
@@ -9,18 +10,20 @@
 
 #define BYTE_ORDER_MARK "\xef\xbb\xbf"
 
-/* Begins an option that a version that does not know it takes for a comment. */
-#define HIDDEN ";+"
+/* In the text of changes, this begins an option that earlier versions shall take for a comment. */
+#define HIDDEN_OPTION ";+"
 
 enum {
-    HEADER_MAX = 1023,
-    OPTION_MAX = 198, /* longest line that inih reads */
+    BYTE_ORDER_MARK_LENGTH = sizeof BYTE_ORDER_MARK - 1,
+    ASCII_DELETE = 0x7f,
+    HEADER_MAX = 1023, /* of a longer line, only so many bytes are read */
+    OPTION_MAX = 198,  /* longest line that inih reads */
 };
 
 static bool has_no_control_characters(struct parse *parse, const char *text, size_t length) {
     for (size_t i = 0; i < length; i++) {
         const unsigned char byte = (unsigned char)text[i];
-        if ((byte < 0x20 && byte != '\t') || byte == 0x7f) {
+        if ((byte < ' ' && byte != '\t') || byte == ASCII_DELETE) {
             parse_error(parse,
                         "holds the control character 0x%02x: save the file as plain text (UTF-8)",
                         byte);
@@ -41,14 +44,29 @@ static int on_ini_option(void *user, const char *section, const char *name, cons
     if (name == NULL || value == NULL) {
         return 0; /* some builds of inih report a name without a value like this */
     }
+
     option_parse(parse, name, value);
     return 1;
 }
 
+/* Pass "NAME = VALUE" to option_parse(). @return false: the line has another form */
+static bool split_option(struct parse *parse, char *text, char *separator, bool fits_inih) {
+    if (fits_inih) {
+        return ini_parse_string(text, on_ini_option, parse) == 0;
+    }
+    if (separator == NULL) {
+        return false;
+    }
+
+    *separator = '\0';
+    (void)on_ini_option(parse, "", trim_blanks(text), trim_blanks(separator + 1));
+    return true;
+}
+
 static void parse_option_line(struct parse *parse, char *text) {
     char *separator = strpbrk(text, "=:");
-    const bool fits = strlen(text) <= OPTION_MAX;
-    if (!fits && is_config_file_section(parse)) {
+    const bool fits_inih = strlen(text) <= OPTION_MAX;
+    if (!fits_inih && is_config_file_section(parse)) {
         parse_error(parse,
                     "longer than %d characters: shorten it, or put a comment on a line of its own",
                     OPTION_MAX);
@@ -59,79 +77,105 @@ static void parse_option_line(struct parse *parse, char *text) {
                     (int)(separator - text), text);
         return;
     }
-    bool good = separator != NULL;
-    if (fits) {
-        good = ini_parse_string(text, on_ini_option, parse) == 0;
-    } else if (good) {
-        *separator = '\0';
-        (void)on_ini_option(parse, "", trim_blanks(text), trim_blanks(separator + 1));
-    }
-    if (!good) {
+
+    if (!split_option(parse, text, separator, fits_inih)) {
         parse_error(
             parse, "no \"option = value\": write one on this line, whole (values do not go on over "
                    "several lines), or begin the line with ';' to make it a comment");
     }
 }
 
-/* @param whole  `text` is not only the beginning of the line */
-static void parse_config_line(struct parse *parse, char *text, bool whole) {
-    if (is_config_file_section(parse)) { /* up to a value or name, which can have any character */
+/* @param is_complete  false: the line is too long, and `text` is only its beginning */
+static void parse_config_line(struct parse *parse, char *text, bool is_complete) {
+    /* Stop before a value or a quoted name, because those can have any character. */
+    if (is_config_file_section(parse)) {
         const size_t length = strcspn(text, "=\"");
         unicode_normalize(text, length, text[length] == '\0');
     }
+
     text = trim_blanks(text);
-    if (parse->section.kind >= SECTION_CHANGES && strncmp(text, HIDDEN, strlen(HIDDEN)) == 0) {
-        text = trim_blanks(text + strlen(HIDDEN));
+    if (parse->section.kind >= SECTION_CHANGES &&
+        strncmp(text, HIDDEN_OPTION, strlen(HIDDEN_OPTION)) == 0) {
+        text = trim_blanks(text + strlen(HIDDEN_OPTION));
     }
+
     if (*text == '[') {
-        if (!whole) {
+        if (!is_complete) {
             parse_error(parse,
                         "a section header of more than %d characters: names are never that long",
                         HEADER_MAX);
         }
-        parser_begin_section(parse, whole ? text : NULL);
-    } else if (*text != '\0' && *text != ';' && *text != '#' && !parse->errors.quiet) {
+        parser_begin_section(parse, is_complete ? text : NULL);
+        return;
+    }
+
+    const bool is_blank_or_comment = *text == '\0' || *text == ';' || *text == '#';
+    if (!is_blank_or_comment && !parse->errors.quiet) {
         parse_option_line(parse, text);
     }
 }
 
 /* Return whether a line says where the segment is: see conf_load_location(). */
 static bool sets_segment_location(const struct parse *parse, const char *line) {
-    line += strspn(line, " \t");
-    const size_t length = strcspn(line, " \t=");
-    return parse->section.kind == SECTION_NODE &&
-           line[length + strspn(line + length, " \t")] == '=' &&
-           ((length == 7 && strncasecmp(line, "segment", length) == 0) ||
-            (length == 9 && strncasecmp(line, "directory", length) == 0));
+    if (parse->section.kind != SECTION_NODE) {
+        return false;
+    }
+
+    const char *name = line + strspn(line, " \t");
+    const size_t length = strcspn(name, " \t=");
+    if (name[length + strspn(name + length, " \t")] != '=') {
+        return false;
+    }
+
+    if (length == strlen("segment")) {
+        return strncasecmp(name, "segment", length) == 0;
+    }
+    return length == strlen("directory") && strncasecmp(name, "directory", length) == 0;
+}
+
+/* conf_load_location() needs nothing that follows [node]. */
+static bool has_read_location(const struct parse *parse) {
+    return parse->source == SOURCE_LOCATION && parse->once[SECTION_NODE] != 0 &&
+           parse->section.kind != SECTION_NODE;
 }
 
 void read_lines(struct parse *parse, const char *text, size_t size) {
     const char *const end = text + size;
+
     for (parse->line = 1; text < end; parse->line++) {
-        if (parse->source == SOURCE_LOCATION && parse->once[SECTION_NODE] != 0 &&
-            parse->section.kind != SECTION_NODE) {
+        if (has_read_location(parse)) {
             return;
         }
+
         const char *newline = memchr(text, '\n', (size_t)(end - text));
-        size_t length = (size_t)((newline != NULL ? newline : end) - text);
-        char copy[HEADER_MAX + 1];
-        if (length >= 3 && memcmp(text, BYTE_ORDER_MARK, 3) == 0) { /* also inside joined files */
-            text += 3;
-            length -= 3;
+        const char *line_end = newline != NULL ? newline : end;
+        size_t length = (size_t)(line_end - text);
+
+        /* Each of the joined files can begin with a byte order mark. */
+        if (length >= BYTE_ORDER_MARK_LENGTH &&
+            memcmp(text, BYTE_ORDER_MARK, BYTE_ORDER_MARK_LENGTH) == 0) {
+            text += BYTE_ORDER_MARK_LENGTH;
+            length -= BYTE_ORDER_MARK_LENGTH;
         }
-        length -= length > 0 && text[length - 1] == '\r' ? 1 : 0;
-        const bool whole = length <= HEADER_MAX;
-        const size_t copied = whole ? length : HEADER_MAX;
-        memcpy(copy, text, copied);
-        copy[copied] = '\0';
-        if (copied > strlen(FILES_MARK) && memcmp(copy, FILES_MARK, strlen(FILES_MARK)) == 0) {
-            parser_begin_drop_in_file(parse, copy + strlen(FILES_MARK));
+        if (length > 0 && text[length - 1] == '\r') {
+            length -= 1;
+        }
+
+        char line[HEADER_MAX + 1];
+        const bool is_complete = length <= HEADER_MAX;
+        const size_t copied = is_complete ? length : HEADER_MAX;
+        memcpy(line, text, copied);
+        line[copied] = '\0';
+
+        if (copied > strlen(FILES_MARK) && memcmp(line, FILES_MARK, strlen(FILES_MARK)) == 0) {
+            parser_begin_drop_in_file(parse, line + strlen(FILES_MARK));
         }
         parse->errors.quiet =
-            parse->source == SOURCE_LOCATION && !sets_segment_location(parse, copy);
-        if (has_no_control_characters(parse, copy, copied)) {
-            parse_config_line(parse, copy, whole);
+            parse->source == SOURCE_LOCATION && !sets_segment_location(parse, line);
+        if (has_no_control_characters(parse, line, copied)) {
+            parse_config_line(parse, line, is_complete);
         }
+
         text = newline != NULL ? newline + 1 : end;
     }
 }

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
+/* Write the built-in list of limits for large receivers, without the entries for which the operator
+ * has a limit of their own. */
 #include "conf/providers/providers.h"
 
 #include <string.h>
 
 #include "conf/base/parser.h"
-
-enum { HOST = 2 }; /* as for section_name() */
 
 /* The text of providers.ini.example. */
 static const char providers_list[] = {
@@ -16,67 +16,110 @@ static const char providers_list[] = {
 static bool section_names_covered_mx_host(const struct conf *conf, const struct conf_limit *limit,
                                           const struct conf *other_conf,
                                           const struct conf_limit *other) {
-    const char *own = section_name(limit, HOST);
-    bool found = *own != '\0' && section_matches_name(other_conf, other, HOST, own);
-    for (uint32_t i = limit->selector; i < limit->selector + limit->selectors && !found; i++) {
-        found = conf->selector[i].part == CONF_PART_HOST &&
-                section_matches_name(other_conf, other, HOST, conf->selector[i].name);
+    const char *host = section_name(limit, PART_HOST);
+    if (*host != '\0' && section_matches_name(other_conf, other, PART_HOST, host)) {
+        return true;
     }
-    return found;
+
+    for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
+        const struct conf_selector *selector = &conf->selector[i];
+        if (selector->part == CONF_PART_HOST &&
+            section_matches_name(other_conf, other, PART_HOST, selector->name)) {
+            return true;
+        }
+    }
+    return false;
 }
 
-/* Is this the operator's number for the connections to certain MX hosts? A limit for some bindings
- * or domains, as for a warm-up, is not, and neither are mere hours. */
+static bool covers_any_name(const struct conf *conf, const struct conf_limit *limit, int part) {
+    return section_matches_name(conf, limit, part, NULL);
+}
+
+/* Does this limit all open connections to certain MX hosts? One for only some bindings or domains,
+ * as for a warm-up, does not, and neither does a section that only has hours. */
 static bool limits_all_connections_to_hosts(const struct conf *conf,
                                             const struct conf_limit *limit) {
-    return !conf_is_rate_limit(limit->option) && (limit->limit >= 0 || limit->hours == 0) &&
-           !section_matches_name(conf, limit, HOST, NULL) &&
-           section_matches_name(conf, limit, 0, NULL) && section_matches_name(conf, limit, 1, NULL);
+    if (conf_is_rate_limit(limit->option) || (limit->limit < 0 && limit->hours != 0)) {
+        return false;
+    }
+    return !covers_any_name(conf, limit, PART_HOST) && covers_any_name(conf, limit, PART_BINDING) &&
+           covers_any_name(conf, limit, PART_DOMAIN);
+}
+
+static bool have_same_header(const struct conf_limit *a, const struct conf_limit *b) {
+    return a->scope == b->scope && strcmp(a->binding, b->binding) == 0 &&
+           strcmp(a->name, b->name) == 0;
+}
+
+/* Does a limit of the operator take the place of one that an entry of the list has? */
+static bool replaces(const struct conf *own, const struct conf_limit *written,
+                     const struct conf *entry, const struct conf_limit *listed) {
+    /* An unlimited section is an exemption, which stays or goes with its entry's [global]. */
+    if (listed->limit < 0) {
+        return false;
+    }
+    if (have_same_header(written, listed)) {
+        return true;
+    }
+
+    if (listed->scope != SLOTSHARE_SCOPE_LIMIT || !limits_all_connections_to_hosts(own, written)) {
+        return false;
+    }
+    return section_names_covered_mx_host(own, written, entry, listed) ||
+           section_names_covered_mx_host(entry, listed, own, written);
 }
 
 /* Find the operator's limit that takes the place of an entry. @return NULL: there is none */
 static const struct conf_limit *find_overriding_operator_limit(const struct conf *own,
                                                                const struct conf *entry) {
-    for (const struct conf_limit *ours = entry->limit; ours < entry->limit + entry->limits;
-         ours++) {
+    for (const struct conf_limit *listed = entry->limit; listed < entry->limit + entry->limits;
+         listed++) {
         for (size_t i = 0; i < own->limits; i++) {
-            const struct conf_limit *theirs = &own->limit[i];
-            const bool has_same_header = theirs->scope == ours->scope &&
-                                         strcmp(theirs->binding, ours->binding) == 0 &&
-                                         strcmp(theirs->name, ours->name) == 0;
-            /* An exemption goes with its [global], and the parser lets it yield to its like. */
-            if (ours->limit >= 0 &&
-                (has_same_header || (ours->scope == SLOTSHARE_SCOPE_LIMIT &&
-                                     limits_all_connections_to_hosts(own, theirs) &&
-                                     (section_names_covered_mx_host(own, theirs, entry, ours) ||
-                                      section_names_covered_mx_host(entry, ours, own, theirs))))) {
-                return theirs;
+            const struct conf_limit *written = &own->limit[i];
+            if (replaces(own, written, entry, listed)) {
+                return written;
             }
         }
     }
     return NULL;
 }
 
+static void report_omitted_entry(const struct conf *own, const struct conf_limit *written,
+                                 const struct conf *entry, FILE *omitted) {
+    char listed_header[CONF_SECTION_TEXT];
+    char written_header[CONF_SECTION_TEXT];
+    char position[2 * CONF_PATH_MAX];
+
+    /* Name the entry by its limit, and not by an exemption, which sorts before that. */
+    const bool begins_with_exemption = entry->limit->limit < 0;
+    const struct conf_limit *listed = &entry->limit[begins_with_exemption ? 1 : 0];
+
+    conf_format_position(own->file, own->files, written->line, position, sizeof position);
+    fprintf(omitted, "left out: %s, because you have %s (%s)\n",
+            section_format_header(listed, listed_header),
+            section_format_header(written, written_header), position);
+}
+
 bool providers_write_list(const struct conf *own, FILE *out, FILE *omitted) {
-    for (const char *at = providers_list, *next; *at != '\0'; at = next) {
-        const char *gap = strstr(at, "\n\n");
+    const char *paragraph = providers_list;
+    while (*paragraph != '\0') {
+        const char *gap = strstr(paragraph, "\n\n");
         struct conf *entry = NULL;
-        next = gap != NULL ? gap + 2 : at + strlen(at);
-        if (conf_load_text("", at, (size_t)(next - at), "any", &entry, NULL) != 0) {
+        const char *next = gap != NULL ? gap + 2 : paragraph + strlen(paragraph);
+        const size_t length = (size_t)(next - paragraph);
+        if (conf_load_text("", paragraph, length, "any", &entry, NULL) != 0) {
             return false;
         }
-        const struct conf_limit *theirs = find_overriding_operator_limit(own, entry);
-        if (theirs == NULL) {
-            (void)fwrite(at, 1, (size_t)(next - at), out);
+
+        const struct conf_limit *written = find_overriding_operator_limit(own, entry);
+        if (written == NULL) {
+            (void)fwrite(paragraph, 1, length, out);
         } else {
-            char ours[CONF_SECTION_TEXT], header[CONF_SECTION_TEXT], position[2 * CONF_PATH_MAX];
-            const struct conf_limit *main = &entry->limit[entry->limit->limit < 0 ? 1 : 0];
-            conf_format_position(own->file, own->files, theirs->line, position, sizeof position);
-            fprintf(omitted, "left out: %s, because you have %s (%s)\n",
-                    section_format_header(main, ours), section_format_header(theirs, header),
-                    position);
+            report_omitted_entry(own, written, entry, omitted);
         }
+
         conf_free(entry);
+        paragraph = next;
     }
     return true;
 }
