@@ -91,8 +91,7 @@ static bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answ
     json_t *item;
 
     array_sort(snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
-    const json_t *items = rows != NULL ? counters : NULL;
-    json_array_foreach(items, i, item) {
+    json_array_foreach(rows != NULL ? counters : NULL, i, item) {
         (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", field_text(item, "name"));
         const struct counter_row *here = array_search(
             &wanted, snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
