@@ -47,83 +47,117 @@
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
 enum {
-    SNAPSHOT_MS = 100,
-    QUEUED_MS = 500,     /* the same for a job that gets its slot from segment.queue */
-    SLOT_FRESH_MS = 1000 /* a rate limit has counted the connection when its slot was acquired */
+    SNAPSHOT_MS = 100,        /* how old a waiting job's snapshot of its limits may become */
+    QUEUED_SNAPSHOT_MS = 500, /* the same for a job that gets its slot from segment.queue */
+    /* How long a slot may be kept before its connection opens. A rate limit has counted that
+     * connection when the slot was acquired. */
+    SLOT_FRESH_MS = 1000
 };
 
-/* ---- slots ---- */
+/* ---- whether a job may wait ---- */
 
-enum waiters { WAITERS_QUEUED, WAITERS_OF_SERVICE, WAITERS_OF_SENDER, WAITERS_OF_CAMPAIGN };
+/* Which of the other waiting jobs has_other_waiters() considers. */
+enum waiters {
+    WAITERS_QUEUED,     /* those that have asked segment.queue for a slot */
+    WAITERS_OF_SERVICE, /* those of the same service in master.cf */
+    WAITERS_OF_SENDER,  /* those with the same sender */
+    WAITERS_OF_CAMPAIGN /* those with another message of the same sender */
+};
 
-static bool candidate_matches_waiter_kind(const struct job *job, const struct candidate *theirs,
-                                          enum waiters which) {
-    switch (which) {
+static bool candidate_matches_waiter_kind(const struct job *job, const struct candidate *other,
+                                          enum waiters kind) {
+    switch (kind) {
     case WAITERS_QUEUED:
-        return theirs->is_queued;
+        return other->is_queued;
     case WAITERS_OF_SERVICE:
-        return strcmp(theirs->job->service, job->service) == 0;
-    case WAITERS_OF_CAMPAIGN: /* one message is none: each retry repeats all its deliveries */
-        return strcmp(job_sender(theirs->job), job_sender(job)) == 0 &&
-               strcmp(theirs->job->queue_id, job->queue_id) != 0;
+        return strcmp(other->job->service, job->service) == 0;
+    case WAITERS_OF_CAMPAIGN:
+        /* A single message is no campaign, because each retry repeats all its deliveries. */
+        return strcmp(job_sender(other->job), job_sender(job)) == 0 &&
+               strcmp(other->job->queue_id, job->queue_id) != 0;
     default:
-        return strcmp(job_sender(theirs->job), job_sender(job)) == 0;
+        return strcmp(job_sender(other->job), job_sender(job)) == 0;
     }
 }
 
-/* Do other jobs wait for a limit of this route? */
-static bool has_other_waiters(const struct job *job, const struct route *route,
-                              enum waiters which) {
-    const struct job *other;
-    TAILQ_FOREACH(other, &jobs, link) {
-        for (unsigned i = 0; other != job && other->state == JOB_WAITING && i < other->candidates;
-             i++) {
-            const struct candidate *theirs = &other->candidate[i];
-            const bool counts = candidate_matches_waiter_kind(job, theirs, which);
-            for (unsigned k = 0; counts && k < theirs->route.limits.count; k++) {
-                const struct bound *bound = &theirs->route.limits.bound[k];
-                if ((theirs->route.limits.key == route->limits.key || !bound->admits) &&
-                    limits_find(&route->limits, bound->id) != NULL) {
-                    return true;
-                }
+/* Does the other job wait for a limit of this route? It does if one of its candidates has the same
+ * limits, or is refused by a limit that also applies to the route. */
+static bool competes_for_route(const struct job *job, const struct job *other,
+                               const struct route *route, enum waiters kind) {
+    for (unsigned i = 0; other->state == JOB_WAITING && i < other->candidates; i++) {
+        const struct candidate *candidate = &other->candidate[i];
+        const struct limits_view *limits = &candidate->route.limits;
+        const bool is_of_kind = candidate_matches_waiter_kind(job, candidate, kind);
+
+        for (unsigned k = 0; is_of_kind && k < limits->count; k++) {
+            const struct bound *bound = &limits->bound[k];
+            const bool may_compete = limits->key == route->limits.key || !bound->admits;
+            if (may_compete && limits_find(&route->limits, bound->id) != NULL) {
+                return true;
             }
         }
     }
     return false;
 }
 
+static bool has_other_waiters(const struct job *job, const struct route *route, enum waiters kind) {
+    const struct job *other;
+    TAILQ_FOREACH(other, &jobs, link) {
+        if (other != job && competes_for_route(job, other, route, kind)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Each waiting job blocks an smtp process. Would this one leave too few for other mail? */
 static bool has_too_many_waiters(const struct job *job) {
     const unsigned processes = settings_find_service(job->service)->processes;
-    unsigned waiting = 0, busy = 0;
-    const struct job *other;
     if (job->standing == STANDING_WAITER) {
         return false;
     }
+
+    unsigned waiting = 0;
+    unsigned busy = 0;
+    const struct job *other;
     TAILQ_FOREACH(other, &jobs, link) {
-        if (other != job && strcmp(other->service, job->service) == 0) {
-            waiting += other->state == JOB_WAITING;
-            busy++;
+        if (other == job || strcmp(other->service, job->service) != 0) {
+            continue;
         }
+        if (other->state == JOB_WAITING) {
+            waiting++;
+        }
+        busy++;
     }
-    if (waiting == 0 || (waiting < processes / 2 && busy < processes - processes / 10)) {
+
+    const unsigned half = processes / 2;
+    const unsigned three_quarters = processes - processes / 4;
+    const unsigned nine_tenths = processes - processes / 10;
+    if (waiting == 0 || (waiting < half && busy < nine_tenths)) {
         return false;
     }
+    if (waiting >= three_quarters) {
+        return true;
+    }
+
     /* A sender's first message for a limit need not be deferred because of another's backlog. */
-    return waiting >= processes - processes / 4 ||
-           has_other_waiters(job, &job->candidate[0].route, WAITERS_OF_SENDER);
+    return has_other_waiters(job, &job->candidate[0].route, WAITERS_OF_SENDER);
 }
 
-/* A retry has waited in the deferred queue already. */
+/* A message that the watcher has retried has waited in the deferred queue already, so it may use
+ * all of its time here. */
 static bool may_defer_early(const struct job *job) {
     return job->retried_for[0] == '\0';
 }
 
-/* A few deferrals of any mail make Postfix suspend the destination, and defer all its mail. */
+/* Could a deferral of this job bounce a message whose lifetime is over? */
 static bool deferral_could_bounce(const struct job *job) {
-    const struct job *other;
     if (segment_limits_depend_on_sender()) {
         return job->is_last_attempt;
     }
+
+    /* A few deferrals of any mail make Postfix suspend the destination, and defer all its mail. */
+    const struct job *other;
     TAILQ_FOREACH(other, &jobs, link) {
         if (other->is_last_attempt && strcmp(other->domain, job->domain) == 0 &&
             strcmp(other->service, job->service) == 0) {
@@ -133,11 +167,14 @@ static bool deferral_could_bounce(const struct job *job) {
     return false;
 }
 
+/* Would a limit need minutes to admit one message for each process of the job's service? An error
+ * of the library counts as such a limit. */
 static bool route_has_slow_limit(const struct job *job, const struct route *route) {
     const unsigned processes = settings_find_service(job->service)->processes;
+
     for (unsigned i = 0; i < route->limits.count; i++) {
-        if (!route->limits.bound[i].admits &&
-            limit_is_slow_to_admit(&route->limits.bound[i], processes)) {
+        const struct bound *bound = &route->limits.bound[i];
+        if (!bound->admits && limit_is_slow_to_admit(bound, processes)) {
             return true;
         }
     }
@@ -148,8 +185,10 @@ static unsigned count_jobs_at_slow_limits(const char *service) {
     unsigned count = 0;
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
-        count += job->state == JOB_WAITING && strcmp(job->service, service) == 0 &&
-                 route_has_slow_limit(job, &job->candidate[0].route);
+        if (job->state == JOB_WAITING && strcmp(job->service, service) == 0 &&
+            route_has_slow_limit(job, &job->candidate[0].route)) {
+            count++;
+        }
     }
     return count;
 }
@@ -162,11 +201,16 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
         !deferral_could_bounce(job)) {
         return false;
     }
+
     const bool is_clogged =
         active_queue_pressure() == PRESSURE_ACUTE || route_sender_is_over_own_limit(route);
-    return !route_has_slow_limit(job, route) ||
-           (!is_clogged &&
-            (job->state == JOB_WAITING || count_jobs_at_slow_limits(job->service) < processes / 2));
+    if (!route_has_slow_limit(job, route)) {
+        return true;
+    }
+    if (is_clogged) {
+        return false;
+    }
+    return job->state == JOB_WAITING || count_jobs_at_slow_limits(job->service) < processes / 2;
 }
 
 /* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
@@ -177,98 +221,139 @@ static bool job_would_block_other_senders(const struct job *job, const struct ro
     }
 
     const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > OVERDUE_S;
-    return route_sender_is_over_own_limit(route) || backlog_has_mail_for(route) ||
-           (is_overdue && has_other_waiters(job, route, WAITERS_OF_CAMPAIGN));
+    if (route_sender_is_over_own_limit(route) || backlog_has_mail_for(route)) {
+        return true;
+    }
+    return is_overdue && has_other_waiters(job, route, WAITERS_OF_CAMPAIGN);
 }
 
 static bool would_clog_active_queue(const struct job *job, const struct route *route) {
     if (segment_limits_depend_on_sender()) {
         return job_would_block_other_senders(job, route);
     }
-    return (active_queue_pressure() == PRESSURE_ACUTE &&
-            has_other_waiters(job, route, WAITERS_OF_SERVICE)) ||
-           backlog_is_waiting_for_route(route) != PRESSURE_NONE;
+
+    if (active_queue_pressure() == PRESSURE_ACUTE &&
+        has_other_waiters(job, route, WAITERS_OF_SERVICE)) {
+        return true;
+    }
+    return backlog_is_waiting_for_route(route) != PRESSURE_NONE;
 }
 
 static bool job_may_keep_waiting(const struct job *job, const struct route *route) {
-    return now < job->deadline && (!may_defer_early(job) || (!would_clog_active_queue(job, route) &&
-                                                             !has_too_many_waiters(job)));
-}
-
-static void try_acquire_without_waiting(struct job *job, const struct candidate *candidate) {
-    const struct slotshare_connection names = route_connection_names(&candidate->route);
-    slotshare_slot slot;
-
-    /* A slot of its own must not be the reason why none is free. */
-    INVARIANT(!job->has_slot || job->slot_route.limits.key != candidate->route.limits.key);
-    if (!candidate->is_queued && !has_other_waiters(job, &candidate->route, WAITERS_QUEUED) &&
-        segment_note_result(slotshare_acquire(segment.handle, &names, &slot)) == SLOTSHARE_OK) {
-        job_hold_slot(job, slot, &candidate->route);
+    if (now >= job->deadline) {
+        return false;
     }
+    if (!may_defer_early(job)) {
+        return true;
+    }
+    return !would_clog_active_queue(job, route) && !has_too_many_waiters(job);
 }
 
-/* A paused job would keep other senders from its destination, and the backlog chooses the probe. */
+/* A job must not sit out a long pause of its pace: it would keep other senders from its
+ * destination, and the backlog chooses the message that probes the receiver afterwards. */
 static bool pause_is_too_long(const struct route *route) {
-    enum { MOST_MS = 2000 };
+    enum { PAUSE_MAX_MS = 2000 };
     const struct bound *pace = route_find_pace(route);
-    return pace != NULL && route->is_paused && pace->retry_ms > MOST_MS;
+
+    return pace != NULL && route->is_paused && pace->retry_ms > PAUSE_MAX_MS;
 }
 
 static bool cannot_succeed_in_time(const struct job *job, const struct route *route) {
     if (pause_is_too_long(route)) {
         return true;
     }
-    if (limits_find_futile(&route->limits, job->deadline > now ? job->deadline - now : 0) != NULL) {
+
+    const int64_t left_ms = job->deadline > now ? job->deadline - now : 0;
+    if (limits_find_futile(&route->limits, left_ms) != NULL) {
         return true;
     }
-    /* These end within seconds: an upgrade, or the start of the bridge. */
+
+    /* Two errors end within seconds, because they mean an upgrade or the start of the bridge. */
     return route->result != SLOTSHARE_OK && route->result != SLOTSHARE_EBUSY &&
            route->result != SLOTSHARE_EGONE;
 }
 
 static bool job_may_wait_for_route(const struct job *job, const struct route *route) {
-    return (!cannot_succeed_in_time(job, route) && job_may_keep_waiting(job, route)) ||
-           must_wait_to_avoid_bounce(job, route);
+    if (!cannot_succeed_in_time(job, route) && job_may_keep_waiting(job, route)) {
+        return true;
+    }
+    return must_wait_to_avoid_bounce(job, route);
 }
 
-/* Let the job wait for the rate limit that it lacks, or else for a slot. */
-static void queue_job_for_limit(struct job *job, struct candidate *candidate,
-                                const struct bound *lack) {
+/* ---- slots ---- */
+
+/* Take a slot that is free now, unless that would overtake a job in segment.queue. */
+static void try_acquire_without_waiting(struct job *job, const struct candidate *candidate) {
     const struct slotshare_connection names = route_connection_names(&candidate->route);
-    job_enter_state(job, JOB_WAITING);
-    job->standing = STANDING_WAITER;
-    if (lack != NULL) {
-        if (candidate->is_queued) {
-            job_cancel_slot_requests(job);
-        }
-        rates_register_demand(job, &candidate->route, lack);
-    } else if (!candidate->is_queued && candidate->route.result == SLOTSHARE_OK) {
-        candidate->is_queued =
-            segment_note_result(slotshare_queue_add(segment.queue, &names, candidate, -1)) ==
-            SLOTSHARE_OK;
+    slotshare_slot slot;
+
+    /* A slot of its own must not be the reason why none is free. */
+    INVARIANT(!job->has_slot || job->slot_route.limits.key != candidate->route.limits.key);
+    if (candidate->is_queued || has_other_waiters(job, &candidate->route, WAITERS_QUEUED)) {
+        return;
+    }
+
+    const int result = segment_note_result(slotshare_acquire(segment.handle, &names, &slot));
+    if (result == SLOTSHARE_OK) {
+        job_hold_slot(job, slot, &candidate->route);
     }
 }
 
-/* The turn of a pace comes with the slot, and is only for its own stream. */
-static bool routes_can_swap_slots(const struct route *one, const struct route *other) {
-    const bool is_paced = route_find_pace(one) != NULL || route_find_pace(other) != NULL;
-    return one->limits.key == other->limits.key && strcmp(one->identity, other->identity) == 0 &&
-           (!is_paced || strcmp(one->domain, other->domain) == 0);
+/* Let the job wait for a rate limit. exhausted: that limit; NULL: wait for a slot instead */
+static void queue_job_for_limit(struct job *job, struct candidate *candidate,
+                                const struct bound *exhausted) {
+    const struct slotshare_connection names = route_connection_names(&candidate->route);
+
+    job_enter_state(job, JOB_WAITING);
+    job->standing = STANDING_WAITER;
+
+    if (exhausted != NULL) {
+        if (candidate->is_queued) {
+            job_cancel_slot_requests(job);
+        }
+        rates_register_demand(job, &candidate->route, exhausted);
+    } else if (!candidate->is_queued && candidate->route.result == SLOTSHARE_OK) {
+        const int result = slotshare_queue_add(segment.queue, &names, candidate, -1);
+        candidate->is_queued = segment_note_result(result) == SLOTSHARE_OK;
+    }
 }
 
-/* A job in connect() has had its turn already, so it gets the slot of a later one. */
+/* Is a slot that was acquired for one route as good for the other? */
+static bool routes_can_swap_slots(const struct route *a, const struct route *b) {
+    const bool is_paced = route_find_pace(a) != NULL || route_find_pace(b) != NULL;
+    if (a->limits.key != b->limits.key || strcmp(a->identity, b->identity) != 0) {
+        return false;
+    }
+
+    /* The turn of a pace comes with the slot, and is only for its own stream. */
+    return !is_paced || strcmp(a->domain, b->domain) == 0;
+}
+
+static bool waits_in_connect_for_same_slot(const struct job *job, const struct candidate *granted) {
+    const struct candidate *candidate = &job->candidate[0];
+    if (job->request.verb != VERB_CONNECT || job->candidates == 0 || !candidate->is_queued) {
+        return false;
+    }
+    return routes_can_swap_slots(&candidate->route, &granted->route);
+}
+
+static bool waits_for_turn_at_domain(const struct job *job, const char *domain) {
+    return job->request.verb == VERB_TURN && strcmp(domain, job->domain) == 0;
+}
+
+/* Choose the job that gets a granted slot. A job in connect() has had its turn already, so it goes
+ * before a later job, and before one that still waits for its turn at the same domain. */
 static struct job *find_job_for_slot(const struct candidate *granted) {
-    struct job *job;
     bool is_older = true;
+    struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
-        const struct candidate *own = &job->candidate[0];
-        if (job->request.verb == VERB_CONNECT && job->candidates > 0 && own->is_queued &&
-            routes_can_swap_slots(&own->route, &granted->route) &&
-            (is_older || (granted->job->request.verb == VERB_TURN &&
-                          strcmp(job->domain, granted->job->domain) == 0))) {
+        if (waits_in_connect_for_same_slot(job, granted) &&
+            (is_older || waits_for_turn_at_domain(granted->job, job->domain))) {
             return job;
         }
-        is_older = is_older && job != granted->job;
+        if (is_older && job == granted->job) {
+            is_older = false;
+        }
     }
     return granted->job;
 }
@@ -288,25 +373,30 @@ static void fetch_granted_slots(void) {
 
 /* ---- the turn ---- */
 
+/* Add the route to this host, unless an earlier candidate has the same limits. */
 static void add_candidate_host(struct job *job, const char *domain, const char *host) {
     struct candidate *candidate = &job->candidate[job->candidates];
+    struct route *route = &candidate->route;
+
     candidate->job = job;
     candidate->is_queued = false;
-    route_init_and_read_limits(&candidate->route, job->service, job_sender(job), domain, host,
-                               job->recipients);
-    if (route_max_recipients(&candidate->route, job->recipients) < job->recipients) {
-        job->recipients = route_max_recipients(&candidate->route, job->recipients);
-        route_refresh_limits(&candidate->route, job->recipients, 0);
+    route_init_and_read_limits(route, job->service, job_sender(job), domain, host, job->recipients);
+
+    /* Do not wait for more recipients than a limit ever admits. */
+    if (route_max_recipients(route, job->recipients) < job->recipients) {
+        job->recipients = route_max_recipients(route, job->recipients);
+        route_refresh_limits(route, job->recipients, 0);
     }
+
     for (unsigned i = 0; i < job->candidates; i++) {
-        if (job->candidate[i].route.limits.key == candidate->route.limits.key) {
+        if (job->candidate[i].route.limits.key == route->limits.key) {
             return;
         }
     }
     job->candidates++;
 }
 
-/* The hosts that Postfix tries first, or the next ones if all of those have just failed. */
+/* Choose the hosts that Postfix tries first, or the next ones if all of those have just failed. */
 static void choose_candidate_hosts(struct job *job) {
     const struct mx_host *best = NULL;
     for (unsigned i = 0; i < job->hosts && job->candidates < CANDIDATES_MAX; i++) {
@@ -317,6 +407,7 @@ static void choose_candidate_hosts(struct job *job) {
             add_candidate_host(job, job->domain, host->name);
         }
     }
+
     if (best == NULL) {
         add_candidate_host(job, job->domain, job->host[0].name);
     }
@@ -324,78 +415,120 @@ static void choose_candidate_hosts(struct job *job) {
 
 static void refresh_candidate_limits(struct job *job) {
     for (unsigned i = 0; i < job->candidates; i++) {
-        struct route *route = &job->candidate[i].route;
+        struct candidate *candidate = &job->candidate[i];
+        struct route *route = &candidate->route;
+
         if (route->result == SLOTSHARE_OK && strcmp(route->sender, job_sender(job)) == 0) {
-            route_refresh_limits(route, job->recipients,
-                                 job->candidate[i].is_queued ? QUEUED_MS : SNAPSHOT_MS);
+            const int max_age_ms = candidate->is_queued ? QUEUED_SNAPSHOT_MS : SNAPSHOT_MS;
+            route_refresh_limits(route, job->recipients, max_age_ms);
         } else if (segment.handle != NULL || route->result != segment.result) {
-            const struct route names = *route;
-            if (job->candidate[i].is_queued) {
+            /* The last snapshot has failed, or was for another sender, so build the route again. */
+            const struct route old = *route;
+            if (candidate->is_queued) {
                 job_cancel_slot_requests(job);
             }
-            route_init_and_read_limits(route, names.service, job_sender(job), names.domain,
-                                       names.host, job->recipients);
+            route_init_and_read_limits(route, old.service, job_sender(job), old.domain, old.host,
+                                       job->recipients);
         }
     }
 }
 
+static bool backlog_goes_first(const struct route *route) {
+    if (backlog_is_waiting_for_route(route) == PRESSURE_ACUTE) {
+        return true;
+    }
+    return backlog_saves_capacity_of(route);
+}
+
+/* Does deferred mail go first at each of the job's candidates? */
 static bool must_defer_behind_backlog(const struct job *job) {
-    bool must = may_defer_early(job) && !deferral_could_bounce(job);
-    for (unsigned i = 0; must && i < job->candidates; i++) {
-        const struct route *route = &job->candidate[i].route;
-        must = backlog_is_waiting_for_route(route) == PRESSURE_ACUTE ||
-               backlog_saves_capacity_of(route);
+    if (!may_defer_early(job) || deferral_could_bounce(job)) {
+        return false;
     }
-    return must;
+
+    for (unsigned i = 0; i < job->candidates; i++) {
+        if (!backlog_goes_first(&job->candidate[i].route)) {
+            return false;
+        }
+    }
+    return true;
 }
 
-/* The answer is always to go on. A job without a slot is refused in connect(). */
+/* Handle a new request for a turn. */
+static void prepare_turn(struct job *job) {
+    job_enter_state(job, JOB_TRYING);
+    choose_candidate_hosts(job);
+    for (unsigned i = 0; i < job->candidates; i++) {
+        idle_on_new_delivery(&job->candidate[i].route);
+    }
+
+    if (must_defer_behind_backlog(job)) {
+        job->standing = STANDING_BEHIND;
+        job->deadline = now;
+    }
+}
+
+/* Three kinds of job get their turn without a slot. One that stands behind the backlog is refused
+ * in connect(). A resumed delivery needs no slot for the first hosts. And if a domain's lookups are
+ * slow, the job waits in connect(), so that no slot is idle during them. */
+static bool skips_waiting_for_turn(const struct job *job) {
+    return job->standing == STANDING_BEHIND || resume_is_active(job) ||
+           recent_facts_contain(RECENT_SLOW_LOOKUPS, job->domain);
+}
+
+/* Answer "turn", unless the job waits. The answer is always to go on: a job without a slot is
+ * refused in connect(). */
 static void try_to_admit_job(struct job *job) {
-    const struct bound *lack[CANDIDATES_MAX] = {NULL};
+    /* For each candidate, the rate limit that refuses it. */
+    const struct bound *exhausted[CANDIDATES_MAX] = {NULL};
+
     if (job->state == JOB_ASKING) {
-        job_enter_state(job, JOB_TRYING);
-        choose_candidate_hosts(job);
-        for (unsigned i = 0; i < job->candidates; i++) {
-            idle_on_new_delivery(&job->candidate[i].route);
-        }
-        if (must_defer_behind_backlog(job)) {
-            job->standing = STANDING_BEHIND;
-            job->deadline = now;
-        }
-        /* After slow lookups it waits in connect(), so that no slot is idle during them. A resumed
-         * delivery does, because it needs no slot for the first hosts. */
-        if (job->standing == STANDING_BEHIND || resume_is_active(job) ||
-            recent_facts_contain(RECENT_SLOW_LOOKUPS, job->domain)) {
+        prepare_turn(job);
+        if (skips_waiting_for_turn(job)) {
             job_send_verdict(job, VERDICT_GO, "");
             return;
         }
     }
+
     refresh_candidate_limits(job);
-    bool goes = job->has_slot || segment_is_absent();
-    for (unsigned i = 0; !goes && i < job->candidates; i++) {
+    bool may_go = job->has_slot || segment_is_absent();
+
+    /* Prefer a candidate that needs no new slot, because it has no limits or an idle connection. */
+    for (unsigned i = 0; !may_go && i < job->candidates; i++) {
         struct route *route = &job->candidate[i].route;
-        lack[i] = rates_reserve_for_message(job, route);
-        goes = route->result == SLOTSHARE_OK && lack[i] == NULL &&
-               (route->limits.count == 0 || idle_promise_connection_to_job(job, route, false));
-    }
-    for (unsigned i = 0; !goes && i < job->candidates; i++) {
-        if (lack[i] == NULL && job->candidate[i].route.result == SLOTSHARE_OK &&
-            job->state != JOB_WAITING) {
-            try_acquire_without_waiting(job, &job->candidate[i]);
-            goes = job->has_slot;
+        exhausted[i] = rates_reserve_for_message(job, route);
+        if (route->result == SLOTSHARE_OK && exhausted[i] == NULL) {
+            may_go = route->limits.count == 0 || idle_promise_connection_to_job(job, route, false);
         }
     }
-    bool waits = false;
-    for (unsigned i = 0; !goes && i < job->candidates; i++) {
+
+    /* Otherwise, take a slot that is free. A waiting job gets its slot from segment.queue. */
+    for (unsigned i = 0; !may_go && i < job->candidates; i++) {
+        struct candidate *candidate = &job->candidate[i];
+        const bool lacks_only_slot =
+            exhausted[i] == NULL && candidate->route.result == SLOTSHARE_OK;
+        if (lacks_only_slot && job->state != JOB_WAITING) {
+            try_acquire_without_waiting(job, candidate);
+            may_go = job->has_slot;
+        }
+    }
+
+    /* Otherwise, wait for all candidates at once. */
+    bool is_waiting = false;
+    for (unsigned i = 0; !may_go && i < job->candidates; i++) {
         if (job_may_wait_for_route(job, &job->candidate[i].route)) {
-            queue_job_for_limit(job, &job->candidate[i], lack[i]);
-            waits = true;
+            queue_job_for_limit(job, &job->candidate[i], exhausted[i]);
+            is_waiting = true;
         }
     }
-    if (!waits) {
-        job->deadline = goes ? job->deadline : now;
-        job_send_verdict(job, VERDICT_GO, "");
+    if (is_waiting) {
+        return;
     }
+
+    if (!may_go) {
+        job->deadline = now; /* so that it does not wait in connect() either */
+    }
+    job_send_verdict(job, VERDICT_GO, "");
 }
 
 /* Jobs of a connection's own domain get it before those that only share its host. */
@@ -411,15 +544,19 @@ static void promise_idle_connection_of_same_domain(struct job *job) {
 /* Lookups after the turn can take as long as a DNS timeout. The job then waits again in connect(),
  * and so do the others for its domain. */
 static void reclaim_slot_of_stalled_job(struct job *job) {
-    struct job *other;
-    if (job->state != JOB_HAS_TURN || now - job->turn_at < SLOT_FRESH_MS ||
-        (!job->has_slot && !booking_is_reserved(&job->booking) &&
-         job_find_promised_idle_connection(job) == NULL)) {
+    if (job->state != JOB_HAS_TURN || now - job->turn_at < SLOT_FRESH_MS) {
+        return;
+    }
+    const bool holds_something = job->has_slot || booking_is_reserved(&job->booking) ||
+                                 job_find_promised_idle_connection(job) != NULL;
+    if (!holds_something) {
         return;
     }
 
     job_enter_state(job, JOB_STALLED);
     recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, true);
+
+    struct job *other;
     TAILQ_FOREACH(other, &jobs, link) {
         if (other->request.verb == VERB_TURN && other->state != JOB_ASKING &&
             strcmp(other->domain, job->domain) == 0) {
@@ -430,22 +567,23 @@ static void reclaim_slot_of_stalled_job(struct job *job) {
 
 /* ---- connect() ---- */
 
+/* Does the job hold a slot that is still good for this route? */
 static bool can_use_slot(const struct job *job, const struct route *route) {
-    return job->has_slot && job->slot_route.limits.key == route->limits.key &&
-           (route->limits.key != 0 || strcmp(job->slot_route.host, route->host) == 0) &&
-           (now - job->slot_at < SLOT_FRESH_MS ||
-            !limits_any_enforced_with_unit(&route->limits, SLOTSHARE_UNIT_CONNECTIONS)) &&
-           slotshare_excess(segment.handle, job->slot, NULL) == SLOTSHARE_OK;
+    if (!job->has_slot || job->slot_route.limits.key != route->limits.key) {
+        return false;
+    }
+    if (route->limits.key == 0 && strcmp(job->slot_route.host, route->host) != 0) {
+        return false;
+    }
+
+    const bool is_fresh = now - job->slot_at < SLOT_FRESH_MS;
+    if (!is_fresh && limits_any_enforced_with_unit(&route->limits, SLOTSHARE_UNIT_CONNECTIONS)) {
+        return false;
+    }
+    return slotshare_excess(segment.handle, job->slot, NULL) == SLOTSHARE_OK;
 }
 
-static void open_connection(struct job *job, const struct route *route) {
-    const struct request *request = &job->request;
-    struct slotshare_segment_stat stat;
-    /* The owner of a domain chooses the ports of SRV records, so only those of relays are noted. */
-    if (!port_is_for_mail(request->port) && strcmp(route->domain, route->host) == 0 &&
-        slotshare_stat_segment(segment.handle, &stat) == SLOTSHARE_OK) {
-        publish_limited_port(stat.path, request->port, true);
-    }
+static void warn_if_host_has_no_name(const struct request *request, const struct route *route) {
     if (route->limits.key == 0 && strcmp(route->host, request->address) == 0 &&
         !is_loopback(request->address)) {
         problem_set(PROBLEM_ADDRESS,
@@ -453,32 +591,53 @@ static void open_connection(struct job *job, const struct route *route) {
                     "name applies: give it the name of that host, or add [host \"%s\"]",
                     route->host, route->host);
     }
+}
+
+/* Pass the job's slot to a new connection, and let smtp(8) connect. */
+static void open_connection(struct job *job, const struct route *route) {
+    const struct request *request = &job->request;
+    struct slotshare_segment_stat stat;
+
+    /* The owner of a domain chooses the ports of SRV records, so only those of relays are noted. */
+    if (!port_is_for_mail(request->port) && strcmp(route->domain, route->host) == 0 &&
+        slotshare_stat_segment(segment.handle, &stat) == SLOTSHARE_OK) {
+        publish_limited_port(stat.path, request->port, true);
+    }
+    warn_if_host_has_no_name(request, route);
+
     for (unsigned i = 0; i < job->hosts; i++) {
         job->was_admitted[i] |= strcmp(job->host[i].name, route->host) == 0;
     }
     job->has_slot = false;
     job->counted = 0;
+
     /* The slot can have been acquired for another sender's message. */
     const struct route *names = segment_limits_depend_on_sender() ? route : &job->slot_route;
     if (connection_open(names, job->slot, job, request) == NULL) {
         job_refuse(job, route);
-    } else {
-        job_send_verdict(job, route_has_message_rate_limit(route) ? VERDICT_GO_RATED : VERDICT_GO,
-                         "");
+        return;
     }
+
+    const bool is_rated = route_has_message_rate_limit(route);
+    job_send_verdict(job, is_rated ? VERDICT_GO_RATED : VERDICT_GO, "");
 }
 
+/* Does this host have other limits than the job's candidate, which would admit the job? */
 static bool other_host_has_capacity(const struct job *job, const struct mx_host *host) {
     struct route route;
     route_init_and_read_limits(&route, job->service, job_sender(job), job->domain, host->name,
                                job->recipients);
+
     bool admits =
         route.limits.key != job->candidate[0].route.limits.key && route.result == SLOTSHARE_OK;
     if (admits && job->has_slot && job->slot_route.limits.key == route.limits.key) {
         return true;
     }
+
     for (unsigned i = 0; i < route.limits.count; i++) {
-        admits = admits && route.limits.bound[i].admits;
+        if (admits && !route.limits.bound[i].admits) {
+            admits = false;
+        }
     }
     return admits && !recent_facts_contain(RECENT_DEAD, host->name);
 }
@@ -489,36 +648,49 @@ static enum verdict find_alternative_host(struct job *job) {
     if (strcmp(request->domain, job->domain) != 0 || resume_is_active(job)) {
         return VERDICT_NONE;
     }
+
     /* If the other host fails, Postfix does not come back to this one, but defers the message. */
-    const bool may_risk =
+    const bool may_risk_deferral =
         !deferral_could_bounce(job) || route_has_slow_limit(job, &job->candidate[0].route);
+
     for (unsigned i = 0; i < job->hosts && job->connects < settings->address_limit; i++) {
-        if (may_risk && !job->was_tried[i] &&
-            !recent_facts_contain(RECENT_PUT_OFF, job->host[i].name) &&
-            job->host[i].preference == request->host[0].preference &&
-            other_host_has_capacity(job, &job->host[i])) {
-            job->sent_to = &job->host[i];
+        const struct mx_host *host = &job->host[i];
+        if (!may_risk_deferral || job->was_tried[i] ||
+            recent_facts_contain(RECENT_PUT_OFF, host->name)) {
+            continue;
+        }
+        if (host->preference == request->host[0].preference && other_host_has_capacity(job, host)) {
+            job->sent_to = host;
             return VERDICT_EQUAL_HOST;
         }
     }
     return VERDICT_NONE;
 }
 
+/* Handle a new request to connect. Its first host is the one that Postfix has chosen, and the
+ * others are those that it could as well have chosen. */
 static void prepare_connect(struct job *job) {
+    const struct request *request = &job->request;
+    const struct mx_host *chosen = &request->host[0];
+
     job_enter_state(job, JOB_TRYING);
     job->connects++;
-    add_candidate_host(job, job->request.domain, job->request.host[0].name);
+    add_candidate_host(job, request->domain, chosen->name);
+
     for (unsigned i = 0; i < job->hosts; i++) {
-        job->was_tried[i] |= strcmp(job->host[i].name, job->request.host[0].name) == 0;
+        const struct mx_host *host = &job->host[i];
+
+        job->was_tried[i] |= strcmp(host->name, chosen->name) == 0;
         job->is_equal[i] = false;
-        for (unsigned k = 1; k < job->request.hosts; k++) {
-            job->is_equal[i] |= strcmp(job->host[i].name, job->request.host[k].name) == 0;
+        for (unsigned k = 1; k < request->hosts; k++) {
+            job->is_equal[i] |= strcmp(host->name, request->host[k].name) == 0;
         }
+
         /* Postfix has looked up all hosts by now, and never tries one without an address. */
-        if (!job->was_tried[i] && !job->is_equal[i] &&
-            job->host[i].preference == job->request.host[0].preference &&
-            strcmp(job->request.domain, job->domain) == 0) {
-            recent_facts_set(RECENT_DEAD, job->host[i].name, true);
+        const bool is_left_out = !job->was_tried[i] && !job->is_equal[i];
+        if (is_left_out && host->preference == chosen->preference &&
+            strcmp(request->domain, job->domain) == 0) {
+            recent_facts_set(RECENT_DEAD, host->name, true);
         }
     }
 }
@@ -530,8 +702,11 @@ static void prepare_connect(struct job *job) {
  * @return true: the job must not connect now */
 static bool wait_for_address_to_answer(struct job *job, const struct route *route) {
     const struct path path = network_path_of_job(job);
-    const enum address_state state =
-        route->limits.count > 0 ? connections_address_reachability(&path) : ADDRESS_OPEN;
+    if (route->limits.count == 0) {
+        return false;
+    }
+
+    const enum address_state state = connections_address_reachability(&path);
     if (state != ADDRESS_SILENT) {
         return state == ADDRESS_CALLED;
     }
@@ -547,9 +722,83 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
     return true;
 }
 
+/* Refuse a job for a reason that no slot would remove. @return true: it has got its answer */
+static bool refuse_without_trying(struct job *job, const struct route *route) {
+    if (job->announced > 1 && rates_refuse_oversized_message(job, route, job->announced)) {
+        return true;
+    }
+
+    if (job_was_retried_by_watcher(job) && next_hop_is_paused(job->next_hop) &&
+        !deferral_could_bounce(job)) {
+        job_defer(job, route, "not tried: the last deliveries to this destination have failed");
+        return true;
+    }
+    return false;
+}
+
+/* Use the job's slot, or else one that is free now. @return true: the job has got its answer */
+static bool connect_if_slot_is_free(struct job *job, struct candidate *candidate) {
+    const struct route *route = &candidate->route;
+
+    if (!can_use_slot(job, route) && job->state != JOB_WAITING) {
+        if (job->has_slot && job->slot_route.limits.key == route->limits.key) {
+            job_release_slot(job);
+        }
+        try_acquire_without_waiting(job, candidate);
+    }
+    if (!can_use_slot(job, route)) {
+        return false;
+    }
+
+    open_connection(job, route);
+    return true;
+}
+
+/* Turn the job away from this route if an equal host has capacity. A waiting job looks for one only
+ * every SNAPSHOT_MS. @return true: the job has got its answer */
+static bool try_detour(struct job *job, const struct route *route) {
+    if (job->state == JOB_WAITING && now - job->detour_at < SNAPSHOT_MS) {
+        return false;
+    }
+
+    const enum verdict verdict = find_alternative_host(job);
+    job->detour_at = now;
+    if (verdict == VERDICT_NONE) {
+        return false;
+    }
+
+    char reason[768];
+    route_explain_refusal(route, job->recipients, reason, sizeof reason);
+    job->detour = *route;
+    job->is_on_detour = true;
+    job_send_verdict(job, verdict, reason);
+    return true;
+}
+
+/* exhausted: the rate limit that refuses the job; NULL: none */
+static void wait_or_refuse(struct job *job, struct candidate *candidate,
+                           const struct bound *exhausted) {
+    const struct route *route = &candidate->route;
+
+    job_release_slot(job);
+    if (job_may_wait_for_route(job, route)) {
+        queue_job_for_limit(job, candidate, exhausted);
+        return;
+    }
+
+    /* Show the demand, so that the refusal is counted. But a message with several recipients would
+     * thereby claim the capacity of other mail. */
+    if (exhausted != NULL && (job->recipients == 1 || bound_is_by_sender(exhausted))) {
+        rates_register_demand(job, route, exhausted);
+    }
+    job_refuse(job, route);
+}
+
+/* Answer "connect", unless the job waits. */
 static void try_to_admit_connect(struct job *job) {
     struct candidate *candidate = &job->candidate[0];
     struct route *route = &candidate->route;
+
     if (segment_is_absent() || !address_needs_slot(job->request.address, job->request.port)) {
         job_send_verdict(job, VERDICT_UNCOUNTED, "");
         return;
@@ -557,6 +806,7 @@ static void try_to_admit_connect(struct job *job) {
     if (job->state == JOB_ASKING) {
         prepare_connect(job);
     }
+
     const struct path path = network_path_of_job(job);
     if (resume_passes_over(job, job->request.domain, &path)) {
         job_send_verdict(job, VERDICT_NOT_THIS,
@@ -565,81 +815,62 @@ static void try_to_admit_connect(struct job *job) {
     }
 
     refresh_candidate_limits(job);
-    const bool stands_back = job->standing == STANDING_BEHIND && route->limits.count > 0;
-    if (job->announced > 1 && rates_refuse_oversized_message(job, route, job->announced)) {
+    const bool is_behind_backlog = job->standing == STANDING_BEHIND && route->limits.count > 0;
+    if (refuse_without_trying(job, route)) {
         return;
     }
-    if (job_was_retried_by_watcher(job) && next_hop_is_paused(job->next_hop) &&
-        !deferral_could_bounce(job)) {
-        job_defer(job, route, "not tried: the last deliveries to this destination have failed");
-        return;
-    }
-    if (!stands_back && wait_for_address_to_answer(job, route)) {
+    if (!is_behind_backlog && wait_for_address_to_answer(job, route)) {
         return;
     }
     if (job->state == JOB_PARKED) {
         job_enter_state(job, JOB_TRYING);
     }
+    if (is_behind_backlog) {
+        wait_or_refuse(job, candidate, NULL);
+        return;
+    }
 
-    const struct bound *lack = stands_back ? NULL : rates_reserve_for_message(job, route);
-    const bool is_ready = route->result == SLOTSHARE_OK && lack == NULL && !stands_back;
-    if (is_ready && !can_use_slot(job, route) && job->state != JOB_WAITING) {
-        if (job->has_slot && job->slot_route.limits.key == route->limits.key) {
-            job_release_slot(job);
-        }
-        try_acquire_without_waiting(job, candidate);
-    }
-    if (is_ready && can_use_slot(job, route)) {
-        open_connection(job, route);
+    const struct bound *exhausted = rates_reserve_for_message(job, route);
+    const bool lacks_only_slot = route->result == SLOTSHARE_OK && exhausted == NULL;
+    if (lacks_only_slot && connect_if_slot_is_free(job, candidate)) {
         return;
     }
-    const bool may_detour =
-        !stands_back && (job->state != JOB_WAITING || now - job->detour_at >= SNAPSHOT_MS);
-    const enum verdict detour = may_detour ? find_alternative_host(job) : VERDICT_NONE;
-    job->detour_at = may_detour ? now : job->detour_at;
-    if (detour != VERDICT_NONE) {
-        char reason[768];
-        route_explain_refusal(route, job->recipients, reason, sizeof reason);
-        job->detour = *route;
-        job->is_on_detour = true;
-        job_send_verdict(job, detour, reason);
-        return;
+    if (!try_detour(job, route)) {
+        wait_or_refuse(job, candidate, exhausted);
     }
-    job_release_slot(job);
-    if (job_may_wait_for_route(job, route)) {
-        queue_job_for_limit(job, candidate, lack);
-        return;
-    }
-    /* So that the refusal is counted. One of several recipients would claim the capacity of others.
-     */
-    if (lack != NULL && (job->recipients == 1 || bound_is_by_sender(lack))) {
-        rates_register_demand(job, route, lack);
-    }
-    job_refuse(job, route);
 }
 
 /* ---- a pass ---- */
 
 static void warn_of_mail_about_to_expire(void) {
-    const struct job *job, *oldest = NULL;
+    const struct job *oldest = NULL;
     unsigned count = 0;
+
+    const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         if (job->is_last_attempt && job->state == JOB_WAITING &&
             route_has_slow_limit(job, &job->candidate[0].route)) {
-            oldest = oldest == NULL || job->born_at < oldest->born_at ? job : oldest;
+            if (oldest == NULL || job->born_at < oldest->born_at) {
+                oldest = job;
+            }
             count++;
         }
     }
-    expiry_warn_of_last_attempts(count, oldest != NULL ? oldest->queue_id : "",
-                                 oldest != NULL ? oldest->born_at : 0);
+
+    if (oldest == NULL) {
+        expiry_warn_of_last_attempts(count, "", 0);
+    } else {
+        expiry_warn_of_last_attempts(count, oldest->queue_id, oldest->born_at);
+    }
 }
 
 bool scheduler_run(void) {
     struct job *job;
-    bool remains = false;
+
     fetch_granted_slots();
     rates_begin_scheduler_pass();
-    /* First those that hold a connection, because they keep a slot from being used. */
+
+    /* Jobs that hold a connection go first, because they keep a slot from being used. */
     TAILQ_FOREACH(job, &jobs, link) {
         job->is_last_attempt =
             message_is_about_to_expire(job->queue_id, job->born_at, job->is_original);
@@ -650,19 +881,25 @@ bool scheduler_run(void) {
         }
         reclaim_slot_of_stalled_job(job);
     }
+
     idle_close_for_other_waiters();
     TAILQ_FOREACH(job, &jobs, link) {
         promise_idle_connection_of_same_domain(job);
     }
+
+    bool has_open_requests = false;
     TAILQ_FOREACH(job, &jobs, link) {
         if (job->request.verb == VERB_TURN) {
             try_to_admit_job(job);
         } else if (job->request.verb == VERB_CONNECT) {
             try_to_admit_connect(job);
         }
-        remains = remains || job->request.verb != VERB_NONE;
+        if (!has_open_requests && job->request.verb != VERB_NONE) {
+            has_open_requests = true;
+        }
     }
+
     idle_close_unwanted_connections();
     warn_of_mail_about_to_expire();
-    return remains;
+    return has_open_requests;
 }
