@@ -25,14 +25,19 @@
 #include "tools/adapters/postfix/watcher/deliveries/rates.h"
 
 enum {
-    TURN_MS = 1000,
+    TURN_MS = 1000, /* how long a connection may keep a slot that other mail needs */
     /* An ended connection stays in Postfix's cache, and the job that finds it must connect. Ending
      * another one for that job at once would go on for ever. */
     MISSED_TURN_MS = 2000,
     NEXT_MESSAGE_MS = 20, /* the queue manager hands out the next message sooner */
-    OTHER_NODES_MS = 200,
-    SNAPSHOT_MS = 20
+    OTHER_NODES_MS = 200, /* without a new delivery for so long, the mail has run out */
+    SNAPSHOT_MS = 20      /* how old the snapshot of an idle connection's limits may be */
 };
+
+/* Does this limit count open connections, and not events in a window? */
+static bool limits_slots(const struct bound *bound) {
+    return bound->window_ms == 0;
+}
 
 static bool is_idle_and_unpromised(const struct connection *connection) {
     return connection->use == USE_IDLE && connection->promised_to == NULL;
@@ -56,8 +61,10 @@ enum match { MATCH_NONE, MATCH_HOST, MATCH_DOMAIN };
 
 static enum match match_connection_to_job(const struct connection *connection,
                                           const struct job *job, const struct route *route) {
-    if (job->request.verb != VERB_TURN || connection->route.limits.key != route->limits.key ||
-        strcmp(connection->route.service, job->service) != 0 ||
+    if (job->request.verb != VERB_TURN || connection->route.limits.key != route->limits.key) {
+        return MATCH_NONE;
+    }
+    if (strcmp(connection->route.service, job->service) != 0 ||
         !job_has_mx_host(job, connection->host)) {
         return MATCH_NONE;
     }
@@ -67,45 +74,67 @@ static enum match match_connection_to_job(const struct connection *connection,
 /* Would the slot of this connection be all that the candidate lacks? */
 static bool idle_slot_would_unblock_job(const struct connection *connection,
                                         const struct candidate *candidate) {
-    bool helps = false;
+    bool frees_full_limit = false;
+
     for (unsigned i = 0; candidate->is_queued && i < candidate->route.limits.count; i++) {
         const struct bound *bound = &candidate->route.limits.bound[i];
-        const struct bound *shared =
-            bound->window_ms == 0 ? limits_find(&connection->route.limits, bound->id) : NULL;
+        const struct bound *shared = NULL;
+        if (limits_slots(bound)) {
+            shared = limits_find(&connection->route.limits, bound->id);
+        }
+
         if (shared == NULL && !bound->admits) {
             return false;
         }
-        helps = helps || (shared != NULL && !shared->admits);
+        if (!frees_full_limit && shared != NULL) {
+            frees_full_limit = !shared->admits;
+        }
     }
-    return helps;
+    return frees_full_limit;
 }
 
 /* The jobs that wait for a slot like that of a connection, and cannot use the connection itself. */
 struct rivals {
     int count;
-    bool is_due, goes_first;
+    bool is_due;     /* one of them has waited for a whole turn */
+    bool goes_first; /* `first` lists one of them */
 };
+
+/* Return the job's candidate that lacks only the slot of this connection; NULL: there is none, or
+ * the job could use the connection itself. */
+static const struct candidate *find_competing_candidate(const struct connection *connection,
+                                                        const struct job *job) {
+    const struct candidate *competing = NULL;
+    bool can_reuse = false;
+
+    for (unsigned i = 0; i < job->candidates; i++) {
+        const struct candidate *candidate = &job->candidate[i];
+        if (idle_slot_would_unblock_job(connection, candidate)) {
+            competing = candidate;
+        }
+        if (!can_reuse) {
+            can_reuse = match_connection_to_job(connection, job, &candidate->route) != MATCH_NONE;
+        }
+    }
+    return can_reuse ? NULL : competing;
+}
 
 static struct rivals find_competing_jobs(const struct connection *connection) {
     struct rivals rivals = {0};
+
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
-        const struct candidate *helped = NULL;
-        bool matches = false;
-        for (unsigned i = 0; i < job->candidates; i++) {
-            helped = idle_slot_would_unblock_job(connection, &job->candidate[i])
-                         ? &job->candidate[i]
-                         : helped;
-            matches = matches || match_connection_to_job(connection, job,
-                                                         &job->candidate[i].route) != MATCH_NONE;
+        const struct candidate *candidate = find_competing_candidate(connection, job);
+        if (candidate == NULL) {
+            continue;
         }
-        if (helped != NULL && !matches) {
-            const bool has_missed = job->request.verb == VERB_CONNECT &&
-                                    strcmp(job->domain, connection->last_domain) == 0;
-            rivals.count++;
-            rivals.is_due |= now - job->asked_at >= (has_missed ? MISSED_TURN_MS : TURN_MS);
-            rivals.goes_first |= route_has_flag(&helped->route, SLOTSHARE_DETAIL_GOES_FIRST);
-        }
+
+        const bool has_missed_cache =
+            job->request.verb == VERB_CONNECT && strcmp(job->domain, connection->last_domain) == 0;
+        const int64_t turn_ms = has_missed_cache ? MISSED_TURN_MS : TURN_MS;
+        rivals.count++;
+        rivals.is_due |= now - job->asked_at >= turn_ms;
+        rivals.goes_first |= route_has_flag(&candidate->route, SLOTSHARE_DETAIL_GOES_FIRST);
     }
     return rivals;
 }
@@ -113,15 +142,19 @@ static struct rivals find_competing_jobs(const struct connection *connection) {
 /* Count the connections whose slots will soon be free for the same waiters. */
 static int count_closing_connections(const struct connection *connection) {
     int count = 0;
+
     const struct connection *other;
     TAILQ_FOREACH(other, &connections, link) {
-        bool shares = false;
+        bool shares_full_limit = false;
         for (unsigned i = 0; other->use == USE_ENDING && i < connection->route.limits.count; i++) {
             const struct bound *bound = &connection->route.limits.bound[i];
-            shares = shares || (bound->window_ms == 0 && !bound->admits &&
-                                limits_find(&other->route.limits, bound->id) != NULL);
+            if (!shares_full_limit && limits_slots(bound) && !bound->admits) {
+                shares_full_limit = limits_find(&other->route.limits, bound->id) != NULL;
+            }
         }
-        count += shares;
+        if (shares_full_limit) {
+            count++;
+        }
     }
     return count;
 }
@@ -139,12 +172,18 @@ static bool any_job_waits_for_counter(uint64_t id) {
     return false;
 }
 
-/* Does another program on this host wait for its slot? The watcher's queue counts as one waiter. */
+/* Does another program on this host wait for the slot of this connection? */
 static bool other_program_waits_for_slot(const struct connection *connection) {
     for (unsigned i = 0; i < connection->route.limits.count; i++) {
         const struct bound *bound = &connection->route.limits.bound[i];
-        if (bound->window_ms == 0 && bound->waiting > 0 &&
-            bound->waiting > any_job_waits_for_counter(bound->id)) {
+        if (!limits_slots(bound) || bound->waiting <= 0) {
+            continue;
+        }
+
+        /* All jobs in the watcher's queue count as one waiter. */
+        const int waiting = bound->waiting;
+        const int own_waiters = any_job_waits_for_counter(bound->id) ? 1 : 0;
+        if (waiting > own_waiters) {
             return true;
         }
     }
@@ -156,7 +195,7 @@ static bool other_program_waits_for_slot(const struct connection *connection) {
 static bool other_nodes_may_want_slot(const struct connection *connection) {
     for (unsigned i = 0; i < connection->route.limits.count; i++) {
         const struct bound *bound = &connection->route.limits.bound[i];
-        if (bound->window_ms == 0 && bound->cluster_in_use >= bound->limit &&
+        if (limits_slots(bound) && bound->cluster_in_use >= bound->limit &&
             bound->in_use < bound->limit) {
             return true;
         }
@@ -171,35 +210,39 @@ static bool must_give_up_idle_slot(struct connection *connection) {
     }
 
     const struct rivals rivals = find_competing_jobs(connection);
-    const bool has_outsider = other_program_waits_for_slot(connection);
+    const bool other_program_waits = other_program_waits_for_slot(connection);
     const bool goes_first = route_has_flag(&connection->route, SLOTSHARE_DETAIL_GOES_FIRST);
     const bool yields = !goes_first && route_has_flag(&connection->route, SLOTSHARE_DETAIL_YIELDS);
 
     const bool is_outranked = yields || (rivals.goes_first && !goes_first);
     const bool turn_is_over =
-        now - connection->opened_at >= TURN_MS && (rivals.is_due || has_outsider);
+        now - connection->opened_at >= TURN_MS && (rivals.is_due || other_program_waits);
     if (!is_outranked && !turn_is_over) {
         return false;
     }
 
     /* All waiters that are not jobs of this watcher count as one. */
     int waiters = rivals.count;
-    if (has_outsider || (yields && rivals.count == 0)) {
+    if (other_program_waits || (yields && rivals.count == 0)) {
         waiters++;
     }
     return count_closing_connections(connection) < waiters;
 }
 
+/* Has this node run out of mail for the connection, while other nodes may want its slot? */
 static bool idle_connection_is_unneeded(const struct connection *connection) {
-    return (connection->spare_at != 0 && now >= connection->spare_at) ||
-           (now - connection->left_at >= OTHER_NODES_MS && other_nodes_may_want_slot(connection));
+    if (connection->spare_at != 0 && now >= connection->spare_at) {
+        return true;
+    }
+    return now - connection->left_at >= OTHER_NODES_MS && other_nodes_may_want_slot(connection);
 }
 
 void idle_on_new_delivery(const struct route *route) {
     struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
-        connection->spare_at =
-            connection->route.limits.key == route->limits.key ? 0 : connection->spare_at;
+        if (connection->route.limits.key == route->limits.key) {
+            connection->spare_at = 0;
+        }
     }
 }
 
@@ -228,14 +271,18 @@ static bool waits_for_pace(const struct route *route) {
 }
 
 bool idle_promise_connection_to_job(struct job *job, const struct route *route, bool by_domain) {
-    struct connection *connection;
     if (waits_for_pace(route)) {
         return false;
     }
 
+    struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
-        if (is_idle_and_unpromised(connection) && match_connection_to_job(connection, job, route) >=
-                                                      (by_domain ? MATCH_DOMAIN : MATCH_HOST)) {
+        if (!is_idle_and_unpromised(connection)) {
+            continue;
+        }
+
+        const enum match required = by_domain ? MATCH_DOMAIN : MATCH_HOST;
+        if (match_connection_to_job(connection, job, route) >= required) {
             connection->promised_to = job;
             return true;
         }
@@ -243,14 +290,24 @@ bool idle_promise_connection_to_job(struct job *job, const struct route *route, 
     return false;
 }
 
+/* Are there more waiters for the slot of this connection than slots that will soon be free? */
+static bool has_unserved_waiters(const struct connection *connection) {
+    const int closing = count_closing_connections(connection);
+    int waiters = find_competing_jobs(connection).count;
+    if (other_program_waits_for_slot(connection)) {
+        waiters++;
+    }
+    return closing < waiters;
+}
+
 void idle_close_unwanted_connections(void) {
     struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
         const int64_t idle_ms = now - connection->left_at;
-        if (is_idle_and_unpromised(connection) && idle_ms >= NEXT_MESSAGE_MS &&
-            (count_closing_connections(connection) <
-                 find_competing_jobs(connection).count + other_program_waits_for_slot(connection) ||
-             idle_connection_is_unneeded(connection))) {
+        if (!is_idle_and_unpromised(connection) || idle_ms < NEXT_MESSAGE_MS) {
+            continue;
+        }
+        if (has_unserved_waiters(connection) || idle_connection_is_unneeded(connection)) {
             connection_send_quit(connection);
         }
     }
@@ -259,50 +316,72 @@ void idle_close_unwanted_connections(void) {
 /* ---- reuse ---- */
 
 /* Postfix also reuses a connection of another domain with the same MX address. That is right only
- * if the same counters apply to both. route: set to the job's own names */
-static bool job_may_reuse_connection(struct job *job, struct connection *connection,
-                                     struct route *route) {
-    if (resume_passes_over(job, job->domain, &connection->path)) {
-        return false;
-    }
-
+ * if the same counters apply to both. If the connection's host is none of the job's, this must hold
+ * for each of the job's best hosts.
+ * @param route  set to the job's own names */
+static bool job_has_limits_of_connection(const struct job *job, struct connection *connection,
+                                         struct route *route) {
     const bool knows_host = job->hosts == 0 || job_has_mx_host(job, connection->host);
+
     route_refresh_limits(&connection->route, job->recipients, 0);
     *route = connection->route;
     if (job->hosts == 0 && strcmp(route->sender, job_sender(job)) != 0) {
         route_init_and_read_limits(route, job->service, job_sender(job), connection->route.domain,
                                    connection->route.host, job->recipients);
     }
+
     for (unsigned i = 0; i < job->hosts && job->host[i].preference == job->host[0].preference;
          i++) {
-        route_init_and_read_limits(route, job->service, job_sender(job), job->domain,
-                                   knows_host ? connection->host : job->host[i].name,
+        const char *host = knows_host ? connection->host : job->host[i].name;
+        route_init_and_read_limits(route, job->service, job_sender(job), job->domain, host,
                                    job->recipients);
-        if (route->limits.key != connection->route.limits.key &&
-            route->limits.count + connection->route.limits.count > 0) {
+
+        const bool has_limits = route->limits.count + connection->route.limits.count > 0;
+        if (route->limits.key != connection->route.limits.key && has_limits) {
             return false;
         }
         if (knows_host) {
             break;
         }
     }
+    return true;
+}
+
+static bool has_limit_of_zero(const struct route *route) {
     for (unsigned i = 0; i < route->limits.count; i++) {
         if (route->limits.bound[i].limit == 0) {
-            return false;
+            return true;
         }
+    }
+    return false;
+}
+
+/* If the job may, its message is also reserved. route: set to the job's own names */
+static bool job_may_reuse_connection(struct job *job, struct connection *connection,
+                                     struct route *route) {
+    if (resume_passes_over(job, job->domain, &connection->path)) {
+        return false;
+    }
+    if (!job_has_limits_of_connection(job, connection, route) || has_limit_of_zero(route)) {
+        return false;
     }
     if (waits_for_pace(route) && !job->has_slot && job_find_promised_idle_connection(job) == NULL) {
         return false;
     }
-    return route->result == SLOTSHARE_OK && job->standing != STANDING_BEHIND &&
-           !connection_exceeds_share(connection) && rates_reserve_for_message(job, route) == NULL;
+    if (route->result != SLOTSHARE_OK || job->standing == STANDING_BEHIND ||
+        connection_exceeds_share(connection)) {
+        return false;
+    }
+
+    return rates_reserve_for_message(job, route) == NULL;
 }
 
-/* Postfix may have given the job a connection that was promised to another. That one then gets
- * what this job had. */
+/* Postfix may have given the job a connection that was promised to another job. The other job then
+ * gets this job's promise or slot instead. */
 static void swap_promised_connections(struct job *job, const struct connection *connection) {
     struct job *other = connection->promised_to != job ? connection->promised_to : NULL;
     struct connection *promised = job_find_promised_idle_connection(job);
+
     if (promised != NULL) {
         promised->promised_to = other;
     } else if (other != NULL && job->has_slot) {
@@ -312,35 +391,54 @@ static void swap_promised_connections(struct job *job, const struct connection *
     }
 }
 
-void idle_try_to_grant_reuse(struct job *job) {
+static void grant_reuse(struct job *job, struct connection *connection, const struct route *route) {
+    char names[2 * NAME_BYTES];
+    (void)snprintf(names, sizeof names, "%s %s", route->domain, route->host);
+
+    swap_promised_connections(job, connection);
+    connection_assign_to_job(connection, job);
+    memcpy(connection->last_domain, route->domain, sizeof connection->last_domain);
+    if (segment_limits_depend_on_sender()) { /* the message counts by its own names */
+        connection->route = *route;
+    }
+    job->counted = 0;
+
+    const bool is_rated = route_has_message_rate_limit(route);
+    job_send_verdict(job, is_rated ? VERDICT_GO_RATED : VERDICT_GO, names);
+}
+
+/* A cached connection that the watcher does not know may be used only if it needs no slot. */
+static void answer_for_unknown_connection(struct job *job) {
     const struct request *request = &job->request;
-    struct connection *connection = connection_by_cookie(request->cookie);
+    const bool leads_to_tlsproxy = request->address[0] == '\0';
+    const bool needs_slot =
+        leads_to_tlsproxy || address_needs_slot(request->address, request->port);
+    const bool is_refused = needs_slot && !segment_is_absent();
+
+    job_send_verdict(job, is_refused ? VERDICT_NOT_THIS : VERDICT_UNCOUNTED,
+                     "the connection has ended");
+}
+
+void idle_try_to_grant_reuse(struct job *job) {
+    struct connection *connection = connection_by_cookie(job->request.cookie);
     struct route route;
+
     if (connection == NULL) {
-        const bool counts =
-            request->address[0] == '\0' || address_needs_slot(request->address, request->port);
-        job_send_verdict(job, counts && !segment_is_absent() ? VERDICT_NOT_THIS : VERDICT_UNCOUNTED,
-                         "the connection has ended");
+        answer_for_unknown_connection(job);
         return;
     }
     if (connection->use != USE_ENDING && job_may_reuse_connection(job, connection, &route)) {
-        char names[2 * NAME_BYTES];
-        (void)snprintf(names, sizeof names, "%s %s", route.domain, route.host);
-        swap_promised_connections(job, connection);
-        connection_assign_to_job(connection, job);
-        memcpy(connection->last_domain, route.domain, sizeof connection->last_domain);
-        if (segment_limits_depend_on_sender()) { /* the message counts by its own names */
-            connection->route = route;
-        }
-        job->counted = 0;
-        job_send_verdict(job, route_has_message_rate_limit(&route) ? VERDICT_GO_RATED : VERDICT_GO,
-                         names);
+        grant_reuse(job, connection, &route);
         return;
     }
+
     connection_send_quit(connection);
-    /* After the failed write, Postfix shuts the socket down, which would hide the receiver's FIN.
-     * If the connection is still busy, the "left" of its last job is on the way. */
-    if ((connection->copy < 0 && connection->use != USE_BUSY) || now - job->asked_at >= CLOSE_MS) {
+
+    /* Refuse only when the connection has ended. A refusal fails Postfix's write, after which it
+     * shuts the socket down, and that would hide the receiver's FIN. If the connection is still
+     * busy, the "left" of its last job is on the way. */
+    const bool has_ended = connection->copy < 0 && connection->use != USE_BUSY;
+    if (has_ended || now - job->asked_at >= CLOSE_MS) {
         job_send_verdict(job, VERDICT_NOT_THIS, "the connection has other limits");
     }
 }

@@ -43,6 +43,7 @@ void job_release_slot(struct job *job) {
 void job_hold_slot(struct job *job, slotshare_slot slot, const struct route *route) {
     job_cancel_slot_requests(job);
     job_release_slot(job);
+
     job->has_slot = true;
     job->slot = slot;
     job->slot_route = *route;
@@ -79,6 +80,7 @@ bool job_may_hold(const struct job *job, enum holding holding) {
         [JOB_PARKED] = HOLDS_REQUEST,
         [JOB_ENDED] = 0,
     };
+
     return (allowed[job->state] & holding) != 0;
 }
 
@@ -134,41 +136,61 @@ void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
     job_enter_state(job, state_after_verdict(job->request.verb, verdict));
 
     char packet[1024];
-    if (job->due_at != 0 && segment_limits_depend_on_sender()) {
+    const bool shim_knows_senders = job->due_at != 0;
+    if (shim_knows_senders && segment_limits_depend_on_sender()) {
         (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
+
     (void)snprintf(packet, sizeof packet, "%c%s", verdict, text);
     /* A client that does not read its answers only blocks itself. */
     (void)send(job->client, packet, strlen(packet), MSG_DONTWAIT | MSG_NOSIGNAL);
 }
 
-/* An equal host is a reason for a retry if it has limits of its own, and has not just failed. */
+/* Could Postfix choose host[i] at its next attempt instead of this route, with hope of success? */
+static bool is_promising_equal_host(const struct job *job, const struct route *route, unsigned i) {
+    const char *host = job->host[i].name;
+
+    if (!job->is_equal[i] || job->was_admitted[i]) {
+        return false;
+    }
+    if (resume_is_active(job) || strcmp(route->domain, job->domain) != 0) {
+        return false;
+    }
+    return !recent_facts_contain(RECENT_DEAD, host) && !recent_facts_contain(RECENT_PUT_OFF, host);
+}
+
+/* Have the message retried when this route has capacity, or an equal host with other limits. */
 static void add_to_backlog(const struct job *job, const struct route *route, bool is_aborted) {
     struct equal_hosts equal = {0};
+
     for (unsigned i = 0; i < job->hosts && equal.count < CANDIDATES_MAX - 1; i++) {
+        if (!is_promising_equal_host(job, route, i)) {
+            continue;
+        }
+
         const char *host = job->host[i].name;
-        if (job->is_equal[i] && !job->was_admitted[i] && !resume_is_active(job) &&
-            strcmp(route->domain, job->domain) == 0 && !recent_facts_contain(RECENT_DEAD, host) &&
-            !recent_facts_contain(RECENT_PUT_OFF, host)) {
-            struct route other;
-            route_init_and_read_limits(&other, job->service, route->sender, job->domain, host,
-                                       job->recipients);
-            if (other.limits.key != route->limits.key) {
-                memcpy(equal.name[equal.count++], host, NAME_BYTES);
-            }
+        struct route other;
+        route_init_and_read_limits(&other, job->service, route->sender, job->domain, host,
+                                   job->recipients);
+        if (other.limits.key != route->limits.key) {
+            memcpy(equal.name[equal.count++], host, NAME_BYTES);
         }
     }
+
     backlog_add(job->queue_id, job->born_at, route, &equal, job->recipients, is_aborted);
 }
 
-/* A receiver that says "too fast" at the next host, too, has asked for the wait itself. If turns
- * are scarce, that attempt would take the one of untried mail, and probably be refused again. */
+/* Should the message wait for Postfix's own back-off, instead of an early retry?
+ *
+ * A receiver that says "too fast" at the next host, too, has asked for the wait itself. If the pace
+ * gives few turns, a retry would take one from untried mail, and probably be refused again. */
 static bool is_left_to_back_off(const struct job *job, const struct route *route) {
-    enum { SCARCE_GAP_MS = 1000 };
+    enum { SCARCE_GAP_MS = 1000 }; /* turns are few if they are further apart than this */
     const struct bound *pace = route_find_pace(route);
     if (pace == NULL || !job->was_put_off || !recent_facts_contain(RECENT_PUT_OFF, route->host)) {
         return false;
     }
+
     return route->is_paused || pace->window_ms > (int64_t)SCARCE_GAP_MS * pace->limit;
 }
 
@@ -206,24 +228,29 @@ void job_refuse(struct job *job, const struct route *route) {
 static struct job *find_fair_position_for_sender(const char *sender) {
     enum { HASHES = 16384 };
     bool is_seen[HASHES] = {false};
-    struct job *job, *place = NULL;
+    struct job *position = NULL;
+
+    struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         bool *seen = &is_seen[limits_hash_name(job->sender) % HASHES];
         if (strcmp(job->sender, sender) == 0) {
             return NULL;
         }
-        if (*seen && place == NULL) {
-            place = job;
+        if (*seen && position == NULL) {
+            position = job;
         }
         *seen = true;
     }
-    return place;
+    return position;
 }
 
 /* The first job of a sender is served before the second one of any other. */
 static void insert_job_round_robin_by_sender(struct job *job) {
-    struct job *next =
-        segment_limits_depend_on_sender() ? find_fair_position_for_sender(job->sender) : NULL;
+    struct job *next = NULL;
+    if (segment_limits_depend_on_sender()) {
+        next = find_fair_position_for_sender(job->sender);
+    }
+
     if (next != NULL) {
         TAILQ_INSERT_BEFORE(next, job, link);
     } else {
@@ -231,10 +258,13 @@ static void insert_job_round_robin_by_sender(struct job *job) {
     }
 }
 
-/* A delivery that has outlived a watcher has its sender, but can have counted its recipients. */
+/* Warn if limits depend on senders, but the shim could not read the sender. */
 static void check_sender_is_known(const struct request *request) {
+    /* A delivery that has outlived a watcher names its sender, but may announce no recipients,
+     * because those were counted already. */
     const bool is_known =
         request->due_at != 0 && (request->recipients > 0 || request->sender[0] != '\0');
+
     if (segment_config_depends_on_sender() && !is_known) {
         problem_set(PROBLEM_SENDERS,
                     "limits for senders do not apply, because slotshare cannot read the sender of "
@@ -250,6 +280,7 @@ struct job *job_begin(int client, const struct request *request) {
     if (job == NULL) {
         return NULL;
     }
+
     job->client = client;
     memcpy(job->service, request->service, sizeof job->service);
     memcpy(job->queue_id, request->queue_id, sizeof job->queue_id);
@@ -257,10 +288,12 @@ struct job *job_begin(int client, const struct request *request) {
     job->due_at = request->due_at;
     job->recipients = clamp_recipient_count(request->recipients);
     job->announced = request->recipients;
+
     job->deadline = now + settings->wait_ms;
     job->last_deadline = now + settings->longest_wait_ms;
     job->born_at = request->born_at != 0 ? request->born_at : time(NULL);
     job->is_original = request->born_at != 0 && postfix_was_running_at(request->born_at);
+
     check_sender_is_known(request);
     logins_check_job(request);
     insert_job_round_robin_by_sender(job);
@@ -270,8 +303,10 @@ struct job *job_begin(int client, const struct request *request) {
 /* Postfix does not come back to a host that the job was turned away from, so the watcher does. */
 static void retry_after_detour(const struct job *job) {
     backlog_expect_more_deferrals();
+
     if (job->sent_to == NULL) {
-        /* No limit, but a silent address. A retry would only ask the others again too soon. */
+        /* A silent address has caused the detour, not a limit. If Postfix has tried other addresses
+         * since, a retry would only ask them again too soon. */
         if (job->visits.count == 0 && !job->was_put_off) {
             add_to_backlog(job, &job->detour, false);
         }
@@ -295,6 +330,7 @@ void job_end(struct job *job) {
         connection_on_smtp_client_close(connection, ENDING_OTHER, -1);
         connection->job = NULL;
     }
+
     if (job->state != JOB_REFUSED) {
         resume_forget(job);
     }
@@ -306,6 +342,7 @@ void job_end(struct job *job) {
     job_enter_state(job, JOB_ENDED);
     backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
     census.delivery_at = now;
+
     TAILQ_REMOVE(&jobs, job, link);
     free(job);
 }
@@ -315,8 +352,9 @@ void job_end(struct job *job) {
 /* The slot of an address that fails at once, as IPv6 does without a route, serves the next address.
  * So the job keeps its place, and a rate limit counts one connection. */
 static void on_connect_failed(struct job *job, struct connection *connection) {
-    enum { TIMEOUT_MS = 1000 };
+    enum { TIMEOUT_MS = 1000 }; /* a failure that has taken this long counts as a timeout */
     const bool has_timed_out = now - connection->opened_at >= TIMEOUT_MS;
+
     recent_facts_set(RECENT_DEAD, connection->host, true);
     recent_facts_set(RECENT_DEAD, connection->path.text, has_timed_out);
     result_note(job, &connection->route, PROGRESS_UNREACHABLE);
@@ -328,11 +366,16 @@ static void on_connect_failed(struct job *job, struct connection *connection) {
     connection_forget(connection);
 }
 
-/* The shim cannot read an opaque session, and before 0.5.0 it reports only refusals. */
+/* Does the message count as accepted, although the shim has not reported that? */
 static bool is_presumed_accepted(const struct job *job, enum ending ending) {
-    return ending == ENDING_OPAQUE ||
-           (job->counted > 0 && job->request.stage == STAGE_ONLY && ending != ENDING_OTHER &&
-            job->result.progress < PROGRESS_MAIL_REJECTED);
+    if (ending == ENDING_OPAQUE) {
+        return true; /* the shim cannot read such a session */
+    }
+
+    /* A shim before 0.5.0 names no stages, and reports only refusals. */
+    const bool was_sent_without_stages = job->counted > 0 && job->request.stage == STAGE_ONLY;
+    return was_sent_without_stages && ending != ENDING_OTHER &&
+           job->result.progress < PROGRESS_MAIL_REJECTED;
 }
 
 static void on_smtp_client_closed_connection(struct job *job, struct connection *connection,
@@ -342,8 +385,9 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
     if (job->counted > 0 && !job->was_put_off) {
         recent_facts_set(RECENT_PUT_OFF, connection->host, false);
     }
-    result_note(job, &connection->route,
-                is_presumed_accepted(job, ending) ? PROGRESS_ACCEPTED : PROGRESS_CONNECTED);
+
+    const bool is_accepted = is_presumed_accepted(job, ending);
+    result_note(job, &connection->route, is_accepted ? PROGRESS_ACCEPTED : PROGRESS_CONNECTED);
     resume_note_visit(job, connection);
 
     if (job->counted > 0 || ending == ENDING_OPAQUE) {
@@ -357,6 +401,7 @@ static void on_smtp_client_closed_connection(struct job *job, struct connection 
             "limit: set smtp_tls_connection_reuse = yes");
         (void)slotshare_message(segment.handle, connection->slot, NULL);
     }
+
     connection_on_smtp_client_close(connection, ending, copy);
 }
 
@@ -368,22 +413,28 @@ static void on_acceptance(struct job *job, const struct connection *connection) 
     result_note(job, &connection->route, PROGRESS_ACCEPTED);
 }
 
-/* A pace holds the job's own sender and domain. The slot can have been acquired for others. */
+/* Report a refusal under the job's own sender and domain, because a pace holds mail by these. The
+ * slot can have been acquired for others. */
 static void report_reply(const struct job *job, const struct connection *connection,
                          const char *reply) {
-    struct route own;
-    route_init_and_read_limits(&own, job->service, job->sender, connection->last_domain,
+    struct route route;
+    route_init_and_read_limits(&route, job->service, job->sender, connection->last_domain,
                                connection->route.host, 1);
-    const struct slotshare_connection names = route_connection_names(&own);
+
+    const struct slotshare_connection names = route_connection_names(&route);
     (void)slotshare_report_for(segment.handle, &connection->slot, &names, 0, reply);
 }
 
-/* A pace must not hold mail that some of its recipients accept. So a refusal waits for the end of
- * its session if the delivery has several. */
+/* A pace must not hold mail that some of its recipients accept. So if a delivery has several, its
+ * refusal is reported only at the end of the session. A 4xx reply then outranks a 5xx. */
 static void note_refusal(struct job *job, const struct connection *connection, const char *reply) {
-    if (job->counted == 0 || (job->recipients == 1 && job->result.progress != PROGRESS_ACCEPTED)) {
+    const bool refuses_session = job->counted == 0;
+    if (refuses_session || (job->recipients == 1 && job->result.progress != PROGRESS_ACCEPTED)) {
         report_reply(job, connection, reply);
-    } else if (job->refusal[0] == '\0' || (job->refusal[0] == '5' && reply[0] == '4')) {
+        return;
+    }
+
+    if (job->refusal[0] == '\0' || (job->refusal[0] == '5' && reply[0] == '4')) {
         (void)snprintf(job->refusal, sizeof job->refusal, "%s", reply);
     }
 }
@@ -401,13 +452,14 @@ static void on_reply(struct job *job, struct connection *connection, const char 
         receipt_refund(&job->receipt, segment.handle, 0, job_mail_id(job));
     }
     receipt_close(&job->receipt);
+
     if (reply[0] == '2') {
         on_acceptance(job, connection);
         return;
     }
 
     note_refusal(job, connection, reply);
-    if (job->counted == 0) { /* it refuses the session */
+    if (job->counted == 0) { /* the receiver refuses the session */
         recent_facts_set(RECENT_DEAD, connection->host, true);
     } else if (reply[0] == '4') {
         job->was_put_off = true;
@@ -424,10 +476,12 @@ static void note_next_hop(struct job *job, const char *domain) {
     if (is_first) {
         job->next_hop = next_hop_id(job->service, domain);
     }
+
     if (job->retried_for[0] == '\0' &&
         backlog_on_delivery_begin(job->queue_id, job->service, domain)) {
         (void)snprintf(job->retried_for, sizeof job->retried_for, "%s", domain);
     }
+
     if (is_first && job_was_retried_by_watcher(job)) {
         resume_begin(job);
     }
@@ -435,9 +489,11 @@ static void note_next_hop(struct job *job, const char *domain) {
 
 static void begin_waiting_for_verdict(struct job *job, const struct request *request) {
     enum { SLOW_LOOKUPS_MS = 250 };
+
+    /* The time since the turn was spent on DNS lookups, and does not count as waiting. */
     if (job->state == JOB_HAS_TURN || job->state == JOB_STALLED) {
         recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, now - job->turn_at >= SLOW_LOOKUPS_MS);
-        job->deadline += now - job->turn_at; /* that was no wait for a limit */
+        job->deadline += now - job->turn_at;
     }
     if (request->verb == VERB_TURN || request->verb == VERB_CONNECT) {
         note_next_hop(job, request->domain);
@@ -456,6 +512,7 @@ static void begin_waiting_for_verdict(struct job *job, const struct request *req
         memcpy(job->host, request->host, sizeof job->host);
         job->hosts = request->hosts;
     }
+
     if (job->queue_id[0] == '\0') {
         problem_set(
             PROBLEM_QUEUE_FILE,
@@ -464,30 +521,63 @@ static void begin_waiting_for_verdict(struct job *job, const struct request *req
     }
 }
 
-void job_handle_request(struct job *job, const struct request *request, int copy) {
-    struct connection *connection = connection_of_job(job);
-    const bool is_busy = connection != NULL && connection->use == USE_BUSY;
-    if (request->verb == VERB_TURN || request->verb == VERB_CONNECT ||
-        request->verb == VERB_REUSE || request->verb == VERB_SEND) {
-        begin_waiting_for_verdict(job, request);
-    } else if (request->verb == VERB_TIE && is_busy) {
-        connection_set_endpoints(connection, &request->ends);
-    } else if (request->verb == VERB_ALIAS && request->cookie == 0 && is_busy) {
-        connection_keep_duplicate_tcp_fd(connection, copy);
-        return;
-    } else if (request->verb == VERB_ALIAS && connection != NULL) {
+static bool verb_needs_answer(enum verb verb) {
+    return verb == VERB_TURN || verb == VERB_CONNECT || verb == VERB_REUSE || verb == VERB_SEND;
+}
+
+/* Handle a request that needs no answer. @return true: the connection has taken `copy` */
+static bool handle_notification(struct job *job, struct connection *connection,
+                                const struct request *request, int copy) {
+    const bool is_busy = connection->use == USE_BUSY;
+
+    switch (request->verb) {
+    case VERB_TIE:
+        if (is_busy) {
+            connection_set_endpoints(connection, &request->ends);
+        }
+        return false;
+
+    case VERB_ALIAS:
+        if (request->cookie == 0 && is_busy) {
+            connection_keep_duplicate_tcp_fd(connection, copy);
+            return true;
+        }
         connection_assign_to_job(connection, job);
         connection->alias = request->cookie;
-    } else if (request->verb == VERB_REPLY && connection != NULL) {
+        return false;
+
+    case VERB_REPLY:
         on_reply(job, connection, request->reply);
-    } else if (request->verb == VERB_LEFT && is_busy && request->ending == ENDING_FAILED) {
-        on_connect_failed(job, connection);
-    } else if (request->verb == VERB_LEFT && is_busy) {
+        return false;
+
+    case VERB_LEFT:
+        if (!is_busy) {
+            return false;
+        }
+        if (request->ending == ENDING_FAILED) {
+            on_connect_failed(job, connection);
+            return false;
+        }
         report_refusal_of_session(job, connection);
         on_smtp_client_closed_connection(job, connection, request->ending, copy);
-        return;
+        return true;
+
+    default:
+        return false;
     }
-    if (copy >= 0) {
+}
+
+void job_handle_request(struct job *job, const struct request *request, int copy) {
+    struct connection *connection = connection_of_job(job);
+    bool is_copy_taken = false;
+
+    if (verb_needs_answer(request->verb)) {
+        begin_waiting_for_verdict(job, request);
+    } else if (connection != NULL) {
+        is_copy_taken = handle_notification(job, connection, request, copy);
+    }
+
+    if (!is_copy_taken && copy >= 0) {
         (void)close(copy);
     }
 }

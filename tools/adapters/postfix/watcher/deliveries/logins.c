@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: MIT */
+/* Warn when the shim could not read the login of a message, so that limits for senders miss it. */
 #include "tools/adapters/postfix/watcher/deliveries/logins.h"
 
 #include "tools/adapters/lib/service/events.h"
 #include "tools/adapters/postfix/watcher/base/problems.h"
 #include "tools/adapters/postfix/watcher/base/segment.h"
 
-/* Readable mail proves nothing, because a filter may hide only the login of spam. */
+/* How long the warning lasts. A message with a readable login does not end it earlier, because a
+ * filter may hide only the login of spam. */
 enum { WARNING_MS = 60 * 60 * 1000 };
 
+/* Each text continues the sentence "Its Received header ..." of the warning. */
 static const char *const remedies[LOSSES] = {
     [LOSS_UNNAMED] = "does not name it. Where users log in, run 'postconf -e "
                      "smtpd_sasl_authenticated_header=yes'; receivers see that header",
@@ -26,6 +29,7 @@ static void end_warning(struct event_timer *timer) {
 
 void logins_check_job(const struct request *job) {
     static struct event_timer timer = {.handle = end_warning};
+
     if (job->loss == LOSS_NONE || !segment_config_depends_on_sender()) {
         return;
     }

@@ -29,12 +29,12 @@
 
 enum {
     BLOCKED_MAX = 256,
-    DEMAND_EVERY_MS = 200,
-    SESSION_WAIT_MS = 15000,      /* even after the deadline */
+    DEMAND_EVERY_MS = 200,        /* how often a waiting job shows its demand to the bridge */
+    SESSION_WAIT_MS = 15000,      /* a job may wait so long in a session, even after its deadline */
     LAST_SESSION_WAIT_MS = 240000 /* in a last attempt; receivers wait 5 minutes (RFC 5321) */
 };
 
-/* The limits that a job waits for, in this pass. */
+/* The limits that a job waits for in this pass. Later jobs must not overtake it there. */
 static uint64_t blocked[BLOCKED_MAX];
 static size_t blocked_count;
 
@@ -84,6 +84,7 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
     if (!route_has_message_rate_limit(route)) {
         return NULL;
     }
+
     const bool is_booked = job->booking.key == route->limits.message_key;
     if (!is_booked && find_blocked_rate_limit(route) != NULL) {
         return find_blocked_rate_limit(route);
@@ -92,22 +93,22 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
         route_refresh_limits(route, job->recipients, 0);
     }
 
-    const struct bound *lack = find_exhausted_rate_limit(route);
-    if (lack == NULL) {
-        lack = booking_find_exhausted_limit(&job->booking, &route->limits, job->recipients);
+    const struct bound *exhausted = find_exhausted_rate_limit(route);
+    if (exhausted == NULL) {
+        exhausted = booking_find_exhausted_limit(&job->booking, &route->limits, job->recipients);
     }
-    if (lack == NULL) {
+    if (exhausted == NULL) {
         booking_reserve(&job->booking, &route->limits, job->recipients);
     } else if (is_booked) {
         booking_cancel(&job->booking);
     }
-    return lack;
+    return exhausted;
 }
 
 /* The first job in line shows the demand to the bridge. */
 void rates_register_demand(struct job *job, const struct route *route, const struct bound *bound) {
-    if (!bound->admits && !rate_limit_is_blocked(bound->id) && now >= job->next_try &&
-        !bound_is_claimed(bound, job->recipients)) {
+    const bool is_first_in_line = !bound->admits && !rate_limit_is_blocked(bound->id);
+    if (is_first_in_line && now >= job->next_try && !bound_is_claimed(bound, job->recipients)) {
         job->next_try = now + DEMAND_EVERY_MS;
         route_provoke_refusal(route, job->recipients);
     }
@@ -126,10 +127,12 @@ static void send_verdict_allowing_message(struct job *job) {
 
     job->announced = 0;
     job->counted = MAX(job->counted, job->request.recipients);
-    if (job->counted >= job->recipients && job->owes_quota) {
-        booking_keep_quotas(&job->booking);
-    } else if (job->counted >= job->recipients) {
-        booking_cancel(&job->booking);
+    if (job->counted >= job->recipients) {
+        if (job->owes_quota) {
+            booking_keep_quotas(&job->booking);
+        } else {
+            booking_cancel(&job->booking);
+        }
     }
 
     backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
@@ -142,8 +145,10 @@ bool rates_refuse_oversized_message(struct job *job, const struct route *route,
     if (route_max_recipients(route, recipients) == recipients) {
         return false;
     }
+
     route_explain_refusal(route, recipients, reason, sizeof reason);
     backlog_warn_of_oversized_message(job->queue_id, reason);
+
     backlog_add("", job->born_at, route, &(struct equal_hosts){0}, 1,
                 job->request.verb == VERB_SEND);
     job_send_verdict(job, VERDICT_NEVER, reason);
@@ -159,9 +164,8 @@ static unsigned uncounted_recipients(const struct job *job) {
     return total - MIN(total, job->counted);
 }
 
-/* Further recipients need no capacity for a message, and reserved content waits for no other job.
- */
 static bool limit_holds_back_request(const struct job *job, const struct bound *bound) {
+    /* The content has its reservation, so it waits for no other job. */
     if (job->request.stage == STAGE_ACCEPTED) {
         return bound_counts_accepted(bound) && !bound->admits;
     }
@@ -169,6 +173,7 @@ static bool limit_holds_back_request(const struct job *job, const struct bound *
         return false;
     }
 
+    /* Further recipients of a counted message need capacity only in limits for recipients. */
     const bool applies =
         job->counted == 0 ? bound_counts_messages(bound) : bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
     return applies && (!bound->admits || rate_limit_is_blocked(bound->id));
@@ -218,16 +223,44 @@ static void note_transaction(struct job *job, struct connection *connection) {
 }
 
 static void wait_in_session_or_refuse(struct job *job, const struct route *route,
-                                      const struct bound *lack) {
-    const int64_t least =
-        job->asked_at + (job->is_last_attempt ? LAST_SESSION_WAIT_MS : SESSION_WAIT_MS);
-    const int64_t left = MAX(job->deadline, least) - now;
-    if (left <= 0 || route->result != SLOTSHARE_OK ||
-        (lack != NULL && bound_is_futile_to_wait_for(lack, left))) {
+                                      const struct bound *exhausted) {
+    const int64_t min_wait_ms = job->is_last_attempt ? LAST_SESSION_WAIT_MS : SESSION_WAIT_MS;
+    const int64_t left_ms = MAX(job->deadline, job->asked_at + min_wait_ms) - now;
+
+    if (left_ms <= 0 || route->result != SLOTSHARE_OK) {
         job_refuse(job, route);
-    } else if (lack != NULL) {
-        mark_rate_limit_blocked(lack);
+        return;
     }
+    if (exhausted == NULL) {
+        return;
+    }
+
+    if (bound_is_futile_to_wait_for(exhausted, left_ms)) {
+        job_refuse(job, route);
+    } else {
+        mark_rate_limit_blocked(exhausted);
+    }
+}
+
+/* Ask the library to count the request.
+ * @param shows_demand  a limit is exhausted, so the call only serves to tell the bridge
+ * @param was_rated     the route had a rate limit for messages before its last snapshot
+ * @return true: the message may go on */
+static bool try_to_count(struct job *job, const struct route *route, bool shows_demand,
+                         bool was_rated) {
+    job->next_try = now + DEMAND_EVERY_MS;
+    int result = shows_demand ? ask_exhausted_limit(job, route) : count_message(job, route);
+    result = segment_note_result(result);
+
+    if (result == SLOTSHARE_OK) {
+        if (job->request.stage == STAGE_ACCEPTED) {
+            receipt_open(&job->receipt, segment.handle);
+        }
+        return true;
+    }
+
+    /* An error of the library does not stop a message that has no rate limit. */
+    return result < 0 && !was_rated && !route_has_message_rate_limit(route);
 }
 
 void rates_try_to_admit_message(struct job *job) {
@@ -247,10 +280,12 @@ void rates_try_to_admit_message(struct job *job) {
     struct route *route = &connection->route;
     const bool was_rated = route_has_message_rate_limit(route);
     job->recipients = MAX(total, job->recipients);
+
     /* A pace can have begun since the connection did. */
     (void)snprintf(route->sender, sizeof route->sender, "%s", job_sender(job));
     memcpy(route->domain, connection->last_domain, sizeof route->domain);
     route_refresh_limits(route, uncounted_recipients(job), 0);
+
     if (rates_refuse_oversized_message(job, route, total)) {
         return;
     }
@@ -258,22 +293,16 @@ void rates_try_to_admit_message(struct job *job) {
         job->owes_quota = job->request.stage == STAGE_ATTEMPT && route->limits.has_quota;
     }
 
-    const struct bound *lack = find_exhausted_limit(job, route);
+    const struct bound *exhausted = find_exhausted_limit(job, route);
     /* A call that is expected to fail shows the demand to the bridge. */
     const bool shows_demand =
-        lack != NULL && !rate_limit_is_blocked(lack->id) && now >= job->next_try;
-    if (lack == NULL || shows_demand) {
-        job->next_try = now + DEMAND_EVERY_MS;
-        const int result = segment_note_result(shows_demand ? ask_exhausted_limit(job, route)
-                                                            : count_message(job, route));
-        if (result == SLOTSHARE_OK && job->request.stage == STAGE_ACCEPTED) {
-            receipt_open(&job->receipt, segment.handle);
-        }
-        if (result == SLOTSHARE_OK ||
-            (result < 0 && !was_rated && !route_has_message_rate_limit(route))) {
+        exhausted != NULL && !rate_limit_is_blocked(exhausted->id) && now >= job->next_try;
+    if (exhausted == NULL || shows_demand) {
+        if (try_to_count(job, route, shows_demand, was_rated)) {
             send_verdict_allowing_message(job);
             return;
         }
     }
-    wait_in_session_or_refuse(job, route, lack);
+
+    wait_in_session_or_refuse(job, route, exhausted);
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Work out the one outcome of each delivery, as result.h describes, and record it for the census
+ * and for the health of its receiver. */
 #include "tools/adapters/postfix/watcher/deliveries/result.h"
 
 #include <stdio.h>
@@ -14,7 +16,7 @@
 
 static void note_health(const struct job *job, enum mail_outcome outcome) {
     const struct route *route = &job->result.route;
-    const bool knows_sender = job->due_at != 0;
+    const bool knows_sender = job->due_at != 0; /* an earlier shim sends neither */
     const struct delivery_result result = {.outcome = outcome,
                                            .reply = job->result.reply,
                                            .to = route_connection_names(route),
@@ -26,7 +28,7 @@ static void note_health(const struct job *job, enum mail_outcome outcome) {
     receiver_health_note(segment.handle, &result, now / 1000);
 }
 
-static void record(const struct job *job, enum mail_outcome outcome) {
+static void record_outcome(const struct job *job, enum mail_outcome outcome) {
     const struct job_result *result = &job->result;
     if (result->progress == PROGRESS_ACCEPTED || result->progress == PROGRESS_MAIL_REJECTED) {
         census_note_sent(&result->route);
@@ -42,10 +44,10 @@ static void record(const struct job *job, enum mail_outcome outcome) {
 
 /* The shim does not follow a session with a content filter, so only Postfix's verdict is known. */
 static void record_at_filter(const struct job *job, enum outcome outcome) {
-    const struct delivery_result result = {.outcome = outcome == OUTCOME_SERVED ? MAIL_ACCEPTED
-                                                                                : MAIL_DEFERRED,
-                                           .message = job->queue_id,
-                                           .is_filter = true};
+    const enum mail_outcome at_filter = outcome == OUTCOME_SERVED ? MAIL_ACCEPTED : MAIL_DEFERRED;
+    const struct delivery_result result = {
+        .outcome = at_filter, .message = job->queue_id, .is_filter = true};
+
     if (outcome == OUTCOME_SERVED || outcome == OUTCOME_FAILED) {
         receiver_health_note(segment.handle, &result, now / 1000);
     }
@@ -58,7 +60,7 @@ void result_note(struct job *job, const struct route *route, enum progress progr
 
     job->result = (struct job_result){.progress = progress, .route = *route};
     if (progress == PROGRESS_ACCEPTED) {
-        record(job, MAIL_ACCEPTED);
+        record_outcome(job, MAIL_ACCEPTED);
     }
 }
 
@@ -75,39 +77,44 @@ void result_note_refusal(struct job *job, const struct route *route, const char 
     }
 }
 
-/* Without a reply, only Postfix knows whether the receiver is to blame: the delivery can also have
- * been an address probe, or have been refused by a limit. */
-void result_record_failure(struct job *job, const struct request *done) {
+static bool went_to_content_filter(const struct job *job) {
     const struct request *last = &job->request;
-    if (job->result.progress == PROGRESS_NONE && is_loopback(last->address) &&
-        !address_needs_slot(last->address, last->port)) {
+    return is_loopback(last->address) && !address_needs_slot(last->address, last->port);
+}
+
+void result_record_failure(struct job *job, const struct request *done) {
+    if (job->result.progress == PROGRESS_NONE && went_to_content_filter(job)) {
         record_at_filter(job, done->outcome);
         return;
     }
+
+    /* Without a reply, only Postfix knows whether the receiver is to blame: the delivery can also
+     * have been an address probe, or have been refused by a limit. */
     if (job->result.reply[0] == '\0' && done->outcome != OUTCOME_FAILED) {
         return;
     }
 
     switch (job->result.progress) {
-    case PROGRESS_NONE: /* without a domain, it was not tried */
+    case PROGRESS_NONE:
+        /* The shim names a domain if its lookup has failed. Otherwise, nothing was tried. */
         if (done->domain[0] != '\0') {
             memcpy(job->result.route.domain, done->domain, sizeof done->domain);
-            record(job, MAIL_UNREACHABLE);
+            record_outcome(job, MAIL_UNREACHABLE);
         }
         break;
     case PROGRESS_UNREACHABLE:
-        record(job, MAIL_UNREACHABLE);
+        record_outcome(job, MAIL_UNREACHABLE);
         break;
     case PROGRESS_CONNECTED:
     case PROGRESS_SESSION_DEFERRED:
     case PROGRESS_MAIL_DEFERRED:
-        record(job, MAIL_DEFERRED);
+        record_outcome(job, MAIL_DEFERRED);
         break;
     case PROGRESS_SESSION_REJECTED: /* after a 535, for example, Postfix keeps the mail */
-        record(job, done->outcome == OUTCOME_FAILED ? MAIL_DEFERRED : MAIL_REJECTED);
+        record_outcome(job, done->outcome == OUTCOME_FAILED ? MAIL_DEFERRED : MAIL_REJECTED);
         break;
     case PROGRESS_MAIL_REJECTED:
-        record(job, MAIL_REJECTED);
+        record_outcome(job, MAIL_REJECTED);
         break;
     case PROGRESS_ACCEPTED:
         break;

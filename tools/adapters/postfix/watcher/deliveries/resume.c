@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Remember which addresses a delivery had tried when a limit stopped it, so that the watcher's
+ * retry goes on from there. resume.h explains why. */
 #include "tools/adapters/postfix/watcher/deliveries/resume.h"
 
 #include <string.h>
@@ -11,11 +13,14 @@
 /* These messages are the oldest of their lines, so few of them wait at a time. */
 enum { STOPPED_MAX = 8192 };
 
-static struct stopped {
+/* A delivery that a limit has stopped. */
+struct stopped {
     struct cached cached; /* by job_mail_id() */
     struct visits visits;
     unsigned recipients;
-} stopped_deliveries[STOPPED_MAX];
+};
+
+static struct stopped stopped_deliveries[STOPPED_MAX];
 
 static struct stopped *find_stopped(const struct job *job) {
     struct stopped *stopped = CACHE_PLACE(stopped_deliveries, job_mail_id(job));
@@ -46,8 +51,8 @@ bool resume_is_active(const struct job *job) {
 }
 
 void resume_note_visit(struct job *job, const struct connection *connection) {
-    /* No batch of the message may pass over a host that takes mail. A cached connection can just
-     * have been too old. */
+    /* No batch of the message may pass over a host that takes mail. And if a connection from the
+     * cache fails before its transaction, it may only have been too old. */
     const bool has_had_transaction = job->counted > 0;
     const bool is_from_cache = connection->opened_at < job->asked_at;
     if (job->result.progress == PROGRESS_ACCEPTED || (!has_had_transaction && is_from_cache)) {
@@ -82,18 +87,23 @@ bool resume_passes_over(const struct job *job, const char *domain, const struct 
 }
 
 void resume_save(const struct job *job, const struct path *stopped_at) {
-    /* Postfix comes back to an address, for example without TLS after a failed handshake. */
     struct visits visits = job->visits;
-    if (stopped_at != NULL && visits.count > visits.inherited &&
+
+    /* Postfix can come back to an address, for example without TLS after a failed handshake. If a
+     * limit has stopped that second attempt, the retry must not pass over the address. */
+    const bool has_own_visits = visits.count > visits.inherited;
+    if (stopped_at != NULL && has_own_visits &&
         visits.path[visits.count - 1] == limits_hash_name(stopped_at->text)) {
         visits.count--;
     }
-
-    if (visits.count > 0 && job->queue_id[0] != '\0') {
-        struct stopped *stopped = CACHE_PLACE(stopped_deliveries, job_mail_id(job));
-        *stopped =
-            (struct stopped){{.key = job_mail_id(job), .used_at = now}, visits, job->recipients};
+    if (visits.count == 0 || job->queue_id[0] == '\0') {
+        return;
     }
+
+    struct stopped *stopped = CACHE_PLACE(stopped_deliveries, job_mail_id(job));
+    *stopped = (struct stopped){.cached = {.key = job_mail_id(job), .used_at = now},
+                                .visits = visits,
+                                .recipients = job->recipients};
 }
 
 void resume_forget(const struct job *job) {
