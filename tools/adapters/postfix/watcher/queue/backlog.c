@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep the record of the mail that slotshare has deferred (backlog.h). It has two sources: the
+ * watcher's own refusals, and listings of Postfix's queue. backlog_retry.c retries the mail. */
 #include "tools/adapters/postfix/watcher/queue/backlog.h"
 
 #include <stdio.h>
@@ -13,22 +15,28 @@
 enum {
     MESSAGES_MAX = 1000000,
     DESTINATIONS_MAX = 2 * MESSAGES_MAX, /* some have no mail any more */
-    SETTLE_MS =
-        700, /* Postfix takes about so long at most to move a message to its deferred queue */
-    MISSED_MS = 5000,    /* a listing can miss a message that was refused so long before it */
-    KEPT_MS = 65000,     /* the refusal of a message that no listing shows */
-    SUSPENDED_MS = 10000 /* after minimal_backoff_time, until a listing shows suspended mail */
+
+    /* About the longest that Postfix takes to move a message to its deferred queue. */
+    SETTLE_MS = 700,
+    /* A listing can miss a message that was refused up to this long before it began. */
+    MISSED_MS = 5000,
+    /* How long the refusal of a message is kept if no listing shows the message. */
+    KEPT_MS = 65000,
+    /* How long after minimal_backoff_time a listing may need to show suspended mail. */
+    SUSPENDED_MS = 10000
 };
 
 /* A refusal that Postfix's reason may not name. */
 struct refusal {
     struct keyed keyed;
-    uint64_t destination;
-    int64_t at;
+    uint64_t destination; /* its key */
+    int64_t noted_at;
     unsigned recipients;
 };
 
 static struct table messages, destinations;
+
+/* The messages that Postfix may still have in its active queue, oldest first. */
 static TAILQ_HEAD(, deferred) settling = TAILQ_HEAD_INITIALIZER(settling);
 
 /* The last refusal of each queue ID. The reason lacks the tag after a lost connection, and if
@@ -105,17 +113,20 @@ static struct destination *find_or_add_destination(struct route_names names) {
         return destination;
     }
 
+    enum { NAMES = 4 }; /* each ends with a NUL */
     const size_t size = strlen(names.service) + strlen(names.sender) + strlen(names.domain) +
-                        strlen(names.host) + 4;
+                        strlen(names.host) + NAMES;
     destination = table_find_or_add(&destinations, key, sizeof *destination + size);
-    if (destination != NULL) {
-        char *end = destination->names;
-        destination->service = append_name(&end, names.service);
-        destination->sender = append_name(&end, names.sender);
-        destination->domain = append_name(&end, names.domain);
-        destination->host = append_name(&end, names.host);
-        destination->used_at = now;
+    if (destination == NULL) {
+        return NULL;
     }
+
+    char *end = destination->names;
+    destination->service = append_name(&end, names.service);
+    destination->sender = append_name(&end, names.sender);
+    destination->domain = append_name(&end, names.domain);
+    destination->host = append_name(&end, names.host);
+    destination->used_at = now;
     return destination;
 }
 
@@ -140,15 +151,23 @@ bool backlog_has_mail_for(const struct route *route) {
     return destination != NULL && destination->messages > 0;
 }
 
+/* destination: can be NULL. @return NULL: it waits in no line */
+static const struct line *line_of(const struct destination *destination) {
+    if (destination == NULL) {
+        return NULL;
+    }
+    return lanes_find_line(destination->line);
+}
+
 struct hold backlog_find_hold(const struct route *route) {
-    const struct destination *destination = destination_of(route);
-    const struct line *line = destination != NULL ? lanes_find_line(destination->line) : NULL;
+    const struct line *line = line_of(destination_of(route));
     return line != NULL ? line->hold : (struct hold){0};
 }
 
 void backlog_leave_former_limit(const struct route *route) {
     struct destination *destination = destination_of(route);
-    const struct line *line = destination != NULL ? lanes_find_line(destination->line) : NULL;
+    const struct line *line = line_of(destination);
+
     if (line != NULL && line->limit != 0 && limits_find(&route->limits, line->limit) == NULL) {
         destination->line = 0;
         lanes_update(destination);
@@ -210,9 +229,12 @@ static struct deferred *add_message(const char *queue_id, struct destination *de
     static uint64_t serial;
     const uint64_t key = delivery_key(queue_id, destination->service, destination->domain);
     const size_t size = sizeof(struct deferred) + (1 + destination->equals) * sizeof(struct place);
+
     forget_message(key);
-    struct deferred *message =
-        backlog_count() < MESSAGES_MAX ? table_find_or_add(&messages, key, size) : NULL;
+    struct deferred *message = NULL;
+    if (backlog_count() < MESSAGES_MAX) {
+        message = table_find_or_add(&messages, key, size);
+    }
     if (message == NULL) {
         warn_of_overflow();
         return NULL;
@@ -253,13 +275,14 @@ static void note_refusal(struct table *table, const char *name,
     if (refusal != NULL) {
         refusal->destination = destination->keyed.key;
         refusal->recipients = recipients;
-        refusal->at = now;
+        refusal->noted_at = now;
     }
 }
 
 void backlog_add(const char *queue_id, int64_t born_at, const struct route *route,
                  const struct equal_hosts *equal, unsigned recipients, bool is_aborted) {
     backlog_expect_more_deferrals();
+
     struct destination *destination = find_or_add_destination(names_of_route(route));
     if (destination == NULL) {
         warn_of_overflow();
@@ -272,8 +295,11 @@ void backlog_add(const char *queue_id, int64_t born_at, const struct route *rout
         note_refusal(&aborts, route->host, destination, recipients);
     }
 
-    struct deferred *message =
-        queue_id[0] != '\0' ? add_message(queue_id, destination, born_at) : NULL;
+    if (queue_id[0] == '\0') {
+        return;
+    }
+
+    struct deferred *message = add_message(queue_id, destination, born_at);
     if (message != NULL) {
         message->recipients = recipients;
         note_refusal(&refusals, queue_id, destination, recipients);
@@ -288,8 +314,12 @@ void backlog_note_attempt(const char *queue_id, const char *service, const char 
     }
 
     struct refusal *refusal = table_find(&refusals, table_key(0, queue_id));
-    const struct destination *refused =
-        refusal != NULL ? use_destination(refusal->destination) : NULL;
+    if (refusal == NULL) {
+        return;
+    }
+
+    /* The refusal is out of date only if this attempt is for the same next hop. */
+    const struct destination *refused = use_destination(refusal->destination);
     if (refused != NULL && strcmp(refused->domain, domain) == 0) {
         table_delete(&refusals, refusal);
     }
@@ -305,7 +335,7 @@ void backlog_begin_listing(void) {
 static const struct refusal *renew_refusal(const char *queue_id) {
     struct refusal *refusal = table_find(&refusals, table_key(0, queue_id));
     if (refusal != NULL) {
-        refusal->at = now;
+        refusal->noted_at = now;
         (void)use_destination(refusal->destination);
     }
     return refusal;
@@ -326,10 +356,17 @@ void backlog_note_message(const struct listed_message *message) {
 
 bool backlog_complete_deferral(struct deferral *deferral) {
     const bool is_suspended = deferral->host[0] != '\0';
-    const struct refusal *refusal = is_suspended ? table_find(&aborts, table_key(0, deferral->host))
-                                                 : renew_refusal(deferral->queue_id);
-    const struct destination *destination =
-        refusal != NULL ? use_destination(refusal->destination) : NULL;
+    const struct refusal *refusal;
+    if (is_suspended) {
+        refusal = table_find(&aborts, table_key(0, deferral->host));
+    } else {
+        refusal = renew_refusal(deferral->queue_id);
+    }
+    if (refusal == NULL) {
+        return false;
+    }
+
+    const struct destination *destination = use_destination(refusal->destination);
     if (destination == NULL) {
         return false;
     }
@@ -342,6 +379,12 @@ bool backlog_complete_deferral(struct deferral *deferral) {
         deferral->recipients = refusal->recipients;
     }
     return true;
+}
+
+/* Does the message have the places that this destination and its equal hosts would give it? */
+static bool is_placed_at(const struct deferred *message, const struct destination *destination) {
+    return message->place[0].destination == destination &&
+           message->places == 1 + destination->equals;
 }
 
 void backlog_note_deferral(const struct deferral *deferral) {
@@ -358,8 +401,7 @@ void backlog_note_deferral(const struct deferral *deferral) {
     }
 
     struct deferred *message = table_find(&messages, key);
-    if (message == NULL || message->place[0].destination != destination ||
-        message->places != 1 + destination->equals) {
+    if (message == NULL || !is_placed_at(message, destination)) {
         message = add_message(deferral->queue_id, destination, deferral->arrival);
     }
     if (message == NULL) {
@@ -376,7 +418,8 @@ void backlog_note_deferral(const struct deferral *deferral) {
 
 static void forget_unlisted_messages(void) {
     TABLE_FOREACH(struct deferred, message, &messages) {
-        if (message->noted_at < listing_began_at - (message->is_listed ? 0 : MISSED_MS)) {
+        const int64_t grace_ms = message->is_listed ? 0 : MISSED_MS;
+        if (message->noted_at < listing_began_at - grace_ms) {
             backlog_remove(message);
         }
     }
@@ -384,7 +427,7 @@ static void forget_unlisted_messages(void) {
 
 static void forget_refusals(struct table *table, int64_t before) {
     TABLE_FOREACH(struct refusal, refusal, table) {
-        if (refusal->at < before) {
+        if (refusal->noted_at < before) {
             table_delete(table, refusal);
         }
     }

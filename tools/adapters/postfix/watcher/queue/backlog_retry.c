@@ -14,27 +14,36 @@
 
 enum {
     ARRIVAL_MS = 5000, /* a retry that has not reached smtp(8) by then is no longer expected */
-    RETRIES_MAX = 128,
+    RETRIES_MAX = 128, /* on their way at a time */
     PASS_EVERY_MS = 20,
-    REST_MS = 125, /* after a whole pass, unless a retry ends or more mail is deferred */
-    SNAPSHOTS_MAX = 2 * RETRIES_MAX, /* in one pass, so that it does not block the loop */
+    REST_MS = 125, /* the pause after a whole pass, unless a retry ends or more mail is deferred */
+
+    /* The work of one pass is bounded, so that it does not block the event loop. */
+    SNAPSHOTS_MAX = 2 * RETRIES_MAX,
     VISITS_MAX = 1000,
-    SEARCH_EVERY_MS = 1000 /* for smaller messages; longer with a large backlog */
+
+    /* The pause between two searches for smaller messages, which grows with the backlog. */
+    SEARCH_EVERY_MS = 1000,
+    MESSAGES_PER_SEARCH_MS = 50
 };
 
 /* The lines for mail that waits for something else than a limit or a next hop. */
 enum { LINE_UNLISTED = 1, LINE_DEFERRED_TRANSPORT, LINE_ERRORS };
 
 /* A message that was given back to Postfix, until it has used its limits. */
-static struct retry {
-    uint64_t key;     /* delivery_key() */
-    uint64_t service; /* the hash of its name */
-    uint64_t line[SLOTSHARE_LIMITS_MAX];
+struct retry {
+    uint64_t key;                        /* delivery_key() */
+    uint64_t service;                    /* the hash of its name */
+    uint64_t line[SLOTSHARE_LIMITS_MAX]; /* the line for each of its limits */
     unsigned lines, recipients;
     int64_t expires_at; /* 0: its delivery has begun */
-} retries[RETRIES_MAX];
+};
+
+static struct retry retries[RETRIES_MAX];
 static size_t retry_count;
-static bool has_spare_quota; /* a line has had some since the last search */
+
+/* Since the last search, a line's quota has had room for a smaller message than its next one. */
+static bool has_spare_quota;
 
 /* ---- retries on their way ---- */
 
@@ -49,6 +58,7 @@ static struct retry *find_retry(uint64_t key) {
 
 static void start_retry(struct deferred *message, const struct route *route) {
     struct retry *retry = &retries[retry_count++];
+
     *retry = (struct retry){.key = message->keyed.key,
                             .service = limits_hash_name(route->service),
                             .lines = route->limits.count,
@@ -66,6 +76,7 @@ static void start_retry(struct deferred *message, const struct route *route) {
 
 bool backlog_on_delivery_begin(const char *queue_id, const char *service, const char *domain) {
     struct retry *retry = find_retry(delivery_key(queue_id, service, domain));
+
     backlog_note_attempt(queue_id, service, domain);
     if (retry != NULL) {
         retry->expires_at = 0;
@@ -76,21 +87,24 @@ bool backlog_on_delivery_begin(const char *queue_id, const char *service, const 
 void backlog_on_retry_end(const char *queue_id, const char *service, const char *domain) {
     struct retry *retry = find_retry(delivery_key(queue_id, service, domain));
     if (retry != NULL && retry->expires_at == 0) {
-        *retry = retries[--retry_count];
+        retry_count--;
+        *retry = retries[retry_count];
     }
 }
 
 static void forget_lost_retries(void) {
     for (size_t i = retry_count; i-- > 0;) {
         if (retries[i].expires_at != 0 && now >= retries[i].expires_at) {
-            retries[i] = retries[--retry_count];
+            retry_count--;
+            retries[i] = retries[retry_count];
         }
     }
 }
 
 /* The retries that are on their way to one line. */
 struct ahead {
-    int weight, count;
+    int weight; /* how much of the limit they will use */
+    int count;
     int unreserved; /* the weight of those whose delivery has not begun */
 };
 
@@ -98,12 +112,16 @@ static struct ahead count_retries_in_line(uint64_t line, const struct bound *bou
     struct ahead ahead = {0};
     for (const struct retry *retry = retries; retry < retries + retry_count; retry++) {
         for (unsigned i = 0; i < retry->lines; i++) {
-            if (retry->line[i] == line) {
-                const int cost = bound_cost_of_message(bound, retry->recipients);
-                ahead.weight += cost;
-                ahead.unreserved += retry->expires_at != 0 ? cost : 0;
-                ahead.count++;
+            if (retry->line[i] != line) {
+                continue;
             }
+
+            const int cost = bound_cost_of_message(bound, retry->recipients);
+            ahead.weight += cost;
+            if (retry->expires_at != 0) {
+                ahead.unreserved += cost;
+            }
+            ahead.count++;
         }
     }
     return ahead;
@@ -113,7 +131,9 @@ static unsigned count_retries_of_service(const char *service) {
     const uint64_t hash = limits_hash_name(service);
     unsigned count = 0;
     for (size_t i = 0; i < retry_count; i++) {
-        count += retries[i].service == hash;
+        if (retries[i].service == hash) {
+            count++;
+        }
     }
     return count;
 }
@@ -128,21 +148,30 @@ static bool service_has_room(const char *service) {
 
 /* How long before a rate limit admits it may a retry begin? */
 static int64_t retry_lead_ms(const struct bound *bound) {
-    enum { PRESSED_MS = 500 }; /* a waiting retry can keep a full active queue from moving */
+    enum { SHORT_LEAD_MS = 500 };
     const int64_t lead_ms = settings->wait_ms / 2;
-    /* Many senders can wait for limits of their own at one destination. */
-    const bool is_pressed = listing_pressure() != PRESSURE_NONE || bound_is_by_sender(bound);
-    return is_pressed ? MIN(lead_ms, PRESSED_MS) : lead_ms;
+
+    /* A waiting retry can keep a full active queue from moving. And many senders can wait for
+     * limits of their own at one destination. */
+    if (listing_pressure() != PRESSURE_NONE || bound_is_by_sender(bound)) {
+        return MIN(lead_ms, SHORT_LEAD_MS);
+    }
+    return lead_ms;
 }
 
 /* Could this limit only admit a retry in time if this node got a larger share? */
 static bool retry_needs_larger_share(const struct bound *bound) {
-    return !bound->admits && !bound_is_futile_to_wait_for(bound, retry_lead_ms(bound)) &&
-           (bound->window_ms == 0 ? bound->share == 0 : bound->retry_ms > retry_lead_ms(bound));
+    if (bound->admits || bound_is_futile_to_wait_for(bound, retry_lead_ms(bound))) {
+        return false;
+    }
+    if (bound->window_ms == 0) {
+        return bound->share == 0;
+    }
+    return bound->retry_ms > retry_lead_ms(bound);
 }
 
-/* The share may never come, and each retry also asks the message's other receivers again. So the
- * watcher shows the demand itself. */
+/* Show the demand to the bridge without a retry. The share may never come, and each retry would
+ * also ask the message's other receivers again. */
 static void request_larger_share(const struct route *route, const struct bound *bound,
                                  unsigned recipients) {
     if (bound->reserved == 0 && !bound_is_claimed(bound, recipients)) {
@@ -150,7 +179,8 @@ static void request_larger_share(const struct route *route, const struct bound *
     }
 }
 
-/* A retry that has begun usually has a reservation, and must not count twice. */
+/* Has this host's share room for the message, after the retries ahead of it? A retry that has begun
+ * usually has a reservation, and must not count twice. */
 static bool fits_behind(struct ahead ahead, const struct bound *bound, unsigned recipients) {
     const int taken = MAX(ahead.weight, booking_reserved_in(bound) + ahead.unreserved);
     return taken + bound_cost_of_message(bound, recipients) <= bound->share - bound->in_use;
@@ -159,15 +189,19 @@ static bool fits_behind(struct ahead ahead, const struct bound *bound, unsigned 
 /* Keep three messages per slot on their way, and what a rate limit admits now. If it admits none,
  * one goes ahead shortly before it does. A pace gets the mail for its next few seconds. */
 static bool route_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
-    enum { PER_SLOT = 3, PACED_MS = 5000 };
+    enum { RETRIES_PER_SLOT = 3, PACED_MS = 5000 };
+
     if (bound_is_futile_to_wait_for(bound, retry_lead_ms(bound)) ||
-        retry_needs_larger_share(bound) ||
-        (settings->wait_ms == 0 && !bound->admits && bound->share >= bound->limit)) {
+        retry_needs_larger_share(bound)) {
+        return false;
+    }
+    const bool may_wait = settings->wait_ms != 0;
+    if (!may_wait && !bound->admits && bound->share >= bound->limit) {
         return false;
     }
 
     if (bound->window_ms == 0) {
-        return ahead.count < PER_SLOT * MAX(bound->share, 1);
+        return ahead.count < RETRIES_PER_SLOT * MAX(bound->share, 1);
     }
     if (bound_is_pace(bound)) {
         const int64_t span_ms = MIN(retry_lead_ms(bound), PACED_MS);
@@ -180,19 +214,27 @@ static bool route_admits_retry(const struct bound *bound, unsigned recipients, s
 static bool pause_admits_retry(const struct route *route, const struct bound *bound,
                                struct ahead ahead) {
     enum { LEAD_MS = 1000 };
-    return !route->is_paused || !bound_is_pace(bound) ||
-           (ahead.count == 0 && bound->retry_ms <= LEAD_MS);
+
+    if (!route->is_paused || !bound_is_pace(bound)) {
+        return true;
+    }
+    return ahead.count == 0 && bound->retry_ms <= LEAD_MS;
 }
 
-/* The second quarter of the processes is for lines that have few, so that the largest backlog does
- * not starve the others. A sender's limit is no such line: all receivers of its campaign share it.
- */
+/* Retries get up to half of a service's processes. Any line may use the first quarter. The second
+ * is for lines with few retries, so that the largest backlog does not starve the others. */
 static bool retry_fits_process_budget(const struct route *route, const struct bound *bound,
                                       struct ahead ahead) {
     const unsigned processes = settings_find_service(route->service)->processes;
-    return bound_is_by_sender(bound) || ahead.count == 0 ||
-           count_retries_of_service(route->service) < processes / 4 ||
-           (ahead.count < bound->share && (unsigned)ahead.count < processes / 8);
+
+    /* A sender's limit is exempt, because all receivers of the sender's campaign share its line. */
+    if (bound_is_by_sender(bound) || ahead.count == 0) {
+        return true;
+    }
+    if (count_retries_of_service(route->service) < processes / 4) {
+        return true;
+    }
+    return ahead.count < bound->share && (unsigned)ahead.count < processes / 8;
 }
 
 /* ---- mail outside a line ---- */
@@ -236,9 +278,15 @@ enum pressure backlog_is_waiting_for_route(const struct route *route) {
 /* Must a destination stand behind the mail in this line, even if the limit admits it? */
 static bool must_join_line(const struct destination *destination, uint64_t key,
                            const struct bound *bound) {
-    const struct line *line = key != destination->line ? lanes_find_line(key) : NULL;
-    return line != NULL && !line_is_empty(line) &&
-           (destination->line == 0 || line_saves_capacity(line, bound));
+    if (key == destination->line) {
+        return false;
+    }
+
+    const struct line *line = lanes_find_line(key);
+    if (line == NULL || line_is_empty(line)) {
+        return false;
+    }
+    return destination->line == 0 || line_saves_capacity(line, bound);
 }
 
 /* ---- what keeps a message from its retry ---- */
@@ -249,16 +297,20 @@ struct obstacle {
     struct ahead ahead;
 };
 
-/* A retry overrides defer_transports, for all recipients of the message. Only a listing shows
- * whether it has some on another transport. @return a line; 0: none */
+/* Find what holds the message apart from its limits. @return the line for that; 0: nothing */
 static uint64_t find_pause(const struct deferred *message, const struct route *route) {
     const uint64_t next_hop = next_hop_id(route->service, route->domain);
+
+    /* A retry overrides defer_transports, for all recipients of the message. Only a listing shows
+     * whether it has some on another transport. */
     if (service_is_in_defer_transports(route->service)) {
         return table_key(LINE_DEFERRED_TRANSPORT, route->service);
     }
     if (settings->paused[0] != '\0' && !message->is_listed) {
         return LINE_UNLISTED;
     }
+
+    /* Each error of the library, which is negative, has a line of its own. */
     if (route->result != SLOTSHARE_OK && !segment_is_absent()) {
         return (uint64_t)(LINE_ERRORS - route->result);
     }
@@ -274,18 +326,22 @@ static struct obstacle check_limit(const struct place *place, const struct route
      * back and forth between two busy lines for ever. */
     const bool has_turn = bound->window_ms == 0 && line == place->destination->passed_line;
     const struct ahead ahead = has_turn ? (struct ahead){0} : count_retries_in_line(line, bound);
-    if (route_admits_retry(bound, recipients, ahead) && pause_admits_retry(route, bound, ahead) &&
-        retry_fits_process_budget(route, bound, ahead) &&
+
+    const bool has_capacity =
+        route_admits_retry(bound, recipients, ahead) && pause_admits_retry(route, bound, ahead);
+    if (has_capacity && retry_fits_process_budget(route, bound, ahead) &&
         !must_join_line(place->destination, line, bound)) {
         return (struct obstacle){0};
     }
 
     /* The share may never grow, so mail that exceeds it has a line of its own. */
     const bool exceeds_share = bound_cost_of_message(bound, recipients) > MAX(bound->share, 1);
-    return (struct obstacle){line + exceeds_share, bound, ahead};
+    return (struct obstacle){
+        .line = exceeds_share ? line + 1 : line, .bound = bound, .ahead = ahead};
 }
 
-/* Among several limits, prefer that in whose line the message stands. */
+/* Find what keeps a message from its retry. Among several limits, prefer the one in whose line the
+ * message stands. */
 static struct obstacle find_obstacle(const struct place *place, const struct route *route) {
     struct obstacle found = {.line = find_pause(place->message, route)};
     if (found.line != 0) {
@@ -306,6 +362,7 @@ static struct obstacle find_obstacle(const struct place *place, const struct rou
 static void read_route(const struct place *place, struct route *route) {
     struct destination *destination = place->destination;
     struct deferred *message = place->message;
+
     route_init_and_read_limits(route, destination->service, destination->sender,
                                destination->domain, destination->host, message->recipients);
     if (route_max_recipients(route, message->recipients) < message->recipients) {
@@ -314,7 +371,8 @@ static void read_route(const struct place *place, struct route *route) {
     }
     destination->goes_first = route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST);
 
-    /* A short window opens while a retry may wait, so that stands in line with new mail. */
+    /* Count the reservations of running jobs only in long windows. A short one opens while a retry
+     * may wait, so there the retry stands in line with new mail. */
     for (unsigned i = 0; i < route->limits.count; i++) {
         struct bound *bound = &route->limits.bound[i];
         if (bound->window_ms > retry_lead_ms(bound)) {
@@ -323,16 +381,55 @@ static void read_route(const struct place *place, struct route *route) {
     }
 }
 
-/* Retries that Postfix ignores are no reason to wait: that mail is stuck. */
+/* Is the rest of this rate limit needed for retries whose deliveries have begun? Retries that
+ * Postfix ignores are no reason to wait: that mail is stuck. */
 static bool is_kept_for_retries(const struct bound *bound, unsigned recipients,
                                 struct ahead ahead) {
     return ahead.weight > ahead.unreserved && bound->window_ms != 0 &&
            !fits_behind(ahead, bound, recipients);
 }
 
+/* Note for the report which limit holds the line's mail. */
+static void record_hold(struct line *line, const struct bound *bound, unsigned recipients) {
+    /* A quota that waits for the bridge to store more of it is not full, so it is not named. */
+    const uint64_t limit = (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0 ? 0 : bound->id;
+    line->hold = (struct hold){now, limit, now + bound->retry_ms, recipients, bound->reserved};
+}
+
+/* If a quota is too small for the line's next message, note how large one may be that passes it. */
+static void update_spare_quota(struct line *line, const struct bound *bound, unsigned recipients) {
+    const int unused = MAX(bound->share - bound->in_use, bound->limit - bound->cluster_in_use);
+    const bool is_too_large =
+        bound_counts_accepted(bound) && !bound->is_closed && !bound_has_room(bound, recipients);
+
+    if (is_too_large) {
+        const int smaller_cost = bound_cost_of_message(bound, recipients) - 1;
+        line->spare = MIN(unused, smaller_cost);
+    } else {
+        line->spare = 0;
+    }
+    has_spare_quota |= line->spare > 0;
+}
+
+/* Note when the line's next message would fit, for line_saves_capacity(). */
+static void update_fit_time(struct line *line, const struct bound *bound, unsigned recipients) {
+    if (bound->is_closed ||
+        (bound_cost_of_message(bound, recipients) == 1 && bound->reserved == 0)) {
+        line->fits_at = 0;
+        return;
+    }
+
+    const int64_t fits_at = now + bound->retry_ms;
+    if (line->fits_at == 0 || fits_at < line->fits_at) {
+        line->fits_at = fits_at;
+    }
+}
+
+/* The next message of the line is still refused by what the line waits for. */
 static enum visit keep_waiting(struct line *line, const struct route *route, unsigned recipients,
                                struct obstacle obstacle) {
     const struct bound *bound = obstacle.bound;
+
     line->refused_at = now;
     if (bound == NULL) {
         line->hold = (struct hold){.at = now};
@@ -341,30 +438,21 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
 
     line->limit = bound->id;
     if (!bound->admits || is_kept_for_retries(bound, recipients, obstacle.ahead)) {
-        /* A quota that waits for the bridge to store more of it is not full, so it is not named. */
-        const uint64_t limit = (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0 ? 0 : bound->id;
-        line->hold = (struct hold){now, limit, now + bound->retry_ms, recipients, bound->reserved};
+        record_hold(line, bound, recipients);
     }
     if (obstacle.ahead.count > 0) {
         return VISIT_BUSY;
     }
 
-    const int room = MAX(bound->share - bound->in_use, bound->limit - bound->cluster_in_use);
-    const bool is_too_large =
-        bound_counts_accepted(bound) && !bound->is_closed && !bound_has_room(bound, recipients);
-    line->spare = is_too_large ? MIN(room, bound_cost_of_message(bound, recipients) - 1) : 0;
-    has_spare_quota |= line->spare > 0;
+    update_spare_quota(line, bound, recipients);
 
-    /* The bridge knows only the size of the last refused message. */
+    /* The bridge knows only the size of the last refused message, so do not replace the request of
+     * a smaller one at once. */
     if (retry_needs_larger_share(bound) && now - line->spare_asked_at > SEARCH_EVERY_MS / 2) {
         request_larger_share(route, bound, recipients);
     }
-    if (bound->is_closed ||
-        (bound_cost_of_message(bound, recipients) == 1 && bound->reserved == 0)) {
-        line->fits_at = 0;
-    } else if (line->fits_at == 0 || now + bound->retry_ms < line->fits_at) {
-        line->fits_at = now + bound->retry_ms;
-    }
+
+    update_fit_time(line, bound, recipients);
     return VISIT_FULL;
 }
 
@@ -400,7 +488,7 @@ static void move_to_line_of(struct destination *destination, struct obstacle obs
 /* Retry one message of the line, after moving those before it that wait for something else. */
 static enum visit visit_line(struct line *line, unsigned *snapshots) {
     if (now - line->hold.at > ARRIVAL_MS) {
-        line->hold = (struct hold){0}; /* it has lasted while the retries were on their way */
+        line->hold = (struct hold){0}; /* it was kept only while retries could be on their way */
     }
 
     while (*snapshots < SNAPSHOTS_MAX) {
@@ -412,7 +500,7 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
         const struct place *oldest = place;
         struct route route;
         read_route(place, &route);
-        ++*snapshots;
+        (*snapshots)++;
 
         if (lets_newest_pass(oldest, &route)) {
             place = choose_newest(oldest, &route);
@@ -440,7 +528,15 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
     return VISIT_SERVED;
 }
 
+static bool pass_may_continue(unsigned visits, unsigned snapshots) {
+    if (visits >= VISITS_MAX || snapshots >= SNAPSHOTS_MAX) {
+        return false;
+    }
+    return retry_count < RETRIES_MAX && flush_has_room();
+}
+
 static void retry_mail_that_limits_admit(void) {
+    /* After a whole pass, rest until a time, or until one of these two counts changes. */
     static struct {
         int64_t until;
         size_t retries, messages;
@@ -455,10 +551,9 @@ static void retry_mail_that_limits_admit(void) {
         return;
     }
 
-    for (unsigned visits = 0; line != NULL && visits < VISITS_MAX && snapshots < SNAPSHOTS_MAX &&
-                              retry_count < RETRIES_MAX && flush_has_room();
-         visits++) {
-        line = lanes_end_visit(line, visit_line(line, &snapshots));
+    for (unsigned visits = 0; line != NULL && pass_may_continue(visits, snapshots); visits++) {
+        const enum visit visit = visit_line(line, &snapshots);
+        line = lanes_end_visit(line, visit);
     }
 
     rest.until = line == NULL ? now + REST_MS : 0;
@@ -466,21 +561,30 @@ static void retry_mail_that_limits_admit(void) {
     rest.messages = backlog_count();
 }
 
-/* A quota may have room for a large message only tomorrow. So deferred mail passes it as new mail
- * does. */
+static bool can_start_retry(const struct deferred *message, const struct destination *destination) {
+    if (message->is_settling || retry_count == RETRIES_MAX || !flush_has_room()) {
+        return false;
+    }
+    return find_retry(message->keyed.key) == NULL && service_has_room(destination->service);
+}
+
+/* A quota may have room for a large message only tomorrow. So a smaller deferred message passes it,
+ * as new mail does. */
 static void pass_larger_message(struct deferred *message) {
     const struct place *place = &message->place[0];
     struct destination *destination = place->destination;
     struct line *line = lanes_find_line(destination->line);
-    if (line == NULL || line->spare < (int)message->recipients || message->is_settling ||
-        retry_count == RETRIES_MAX || !flush_has_room() || find_retry(message->keyed.key) != NULL ||
-        !service_has_room(destination->service)) {
+    if (line == NULL || line->spare < (int)message->recipients) {
+        return;
+    }
+    if (!can_start_retry(message, destination)) {
         return;
     }
 
     struct route route;
     read_route(place, &route);
     const struct obstacle obstacle = find_obstacle(place, &route);
+
     const bool may_pass = !backlog_saves_capacity_of(&route);
     if (obstacle.line == 0 && may_pass) {
         start_retry(message, &route);
@@ -491,6 +595,7 @@ static void pass_larger_message(struct deferred *message) {
         return;
     }
 
+    /* The line's own limit refuses this message too, so only smaller ones are worth a look. */
     line->spare = (int)message->recipients - 1;
     if (may_pass && retry_needs_larger_share(obstacle.bound)) {
         request_larger_share(&route, obstacle.bound, message->recipients);
@@ -499,24 +604,27 @@ static void pass_larger_message(struct deferred *message) {
 }
 
 static void search_for_smaller_messages(void) {
-    static int64_t next;
-    if (has_spare_quota && now >= next && !settings_are_stale()) {
-        has_spare_quota = false;
-        backlog_visit(pass_larger_message);
-        next = now + SEARCH_EVERY_MS + (int64_t)backlog_count() / 50;
+    static int64_t due_at;
+    if (!has_spare_quota || now < due_at || settings_are_stale()) {
+        return;
     }
+
+    has_spare_quota = false;
+    backlog_visit(pass_larger_message);
+    due_at = now + SEARCH_EVERY_MS + (int64_t)backlog_count() / MESSAGES_PER_SEARCH_MS;
 }
 
 bool backlog_tick(void) {
-    static int64_t next;
-    if (now >= next) {
+    static int64_t due_at;
+
+    if (now >= due_at) {
         flush_tick();
         forget_lost_retries();
         backlog_settle();
         retry_mail_that_limits_admit();
         search_for_smaller_messages();
         listing_start_if_due();
-        next = now + PASS_EVERY_MS;
+        due_at = now + PASS_EVERY_MS;
     }
     return backlog_count() > 0;
 }

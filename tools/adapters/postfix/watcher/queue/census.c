@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Count the mail in Postfix's queue by class, for the watcher's report. census.h explains classes,
+ * and how the class of a message without a route is guessed. */
 #include "tools/adapters/postfix/watcher/queue/census.h"
 
 #include <ctype.h>
@@ -19,16 +21,17 @@
 
 enum {
     CLASSES_MAX = 20000,
-    NAMES_MAX = 50000,
-    FORGET_MS = 3600 * 1000, /* a class without mail */
-    DOMAINS_MAX = 16,        /* of one message */
+    NAMES_MAX = 50000,       /* entries in each of `learned`, `listed_routes` and `retries` */
+    FORGET_MS = 3600 * 1000, /* how long a class without mail is kept */
+    DOMAINS_MAX = 16,        /* further recipient domains of one message are not counted */
 };
 
-#define ANY "*"
+#define ANY "*" /* stands for all domains */
 
 struct census census;
 static int64_t messages_in_listing, messages_in_last_listing;
 
+/* The class that mail with certain names was last seen in. */
 struct known_class {
     struct keyed keyed;
     uint64_t class_key; /* 0: no limits */
@@ -50,7 +53,7 @@ struct group {
 };
 static struct table groups;
 
-/* A message of census_note_retry(). */
+/* A message that a receiver has deferred: see census_note_retry(). */
 struct retry {
     struct keyed keyed; /* by its queue ID */
     uint64_t class_key;
@@ -117,7 +120,7 @@ static void remember_class(struct table *table, uint64_t key, const struct route
 }
 
 static uint64_t key_of_domains(uint64_t sender, uint64_t recipient) {
-    return 3 * sender + recipient;
+    return 3 * sender + recipient; /* the factor makes the order matter */
 }
 
 static void remember_class_of_sender_domain(const char *sender, const char *domain,
@@ -137,6 +140,7 @@ static void learn_class_from_listed_message(const struct route *route) {
             return;
         }
     }
+
     if (current.domains == 1) {
         remember_class_of_sender_domain(current.sender, current.domain[0], route);
     }
@@ -144,11 +148,12 @@ static void learn_class_from_listed_message(const struct route *route) {
     remember_class_of_sender_domain(ANY, ANY, route);
 }
 
-/* @return NULL: unknown */
+/* Look for the most specific pair of domains whose class is known. @return NULL: none */
 static const struct known_class *guess_class(uint64_t sender, uint64_t domain) {
     const uint64_t any = limits_hash_name(ANY);
     const uint64_t order[][2] = {{sender, domain}, {any, domain}, {sender, any}, {any, any}};
     const struct known_class *known = NULL;
+
     for (size_t i = 0; i < ARRAY_SIZE(order) && known == NULL; i++) {
         known = table_find(&learned, key_of_domains(order[i][0], order[i][1]));
     }
@@ -162,9 +167,13 @@ void census_note_sent(const struct route *route) {
     if (class == NULL) {
         return;
     }
+
+    /* Learn from the first message of each second. */
     if (class->meter.sent_at == 0 || now / 1000 != class->meter.sent_at / 1000) {
         remember_class_of_sender_domain(ANY, route->domain, route);
     }
+
+    /* Until the next listing, assume that a message of average size has left the queue. */
     if (class->is_draining && class->queued.messages > 1) {
         class->queued.recipients -= class->queued.recipients / class->queued.messages;
         class->queued.messages--;
@@ -193,6 +202,7 @@ static void note_listed_retry(const struct listed_message *message) {
     }
 }
 
+/* Add the retries to their classes, and forget those that the listing has not shown. */
 static void count_retries(int64_t listed_at) {
     TABLE_FOREACH(struct retry, retry, &retries) {
         struct mail_class *class = find_class(retry->class_key);
@@ -214,52 +224,71 @@ static void track_oldest_arrival_time(struct tally *sum, int64_t arrival) {
     }
 }
 
+/* Add a part of the current message to a class. Its recipients always count, but the message itself
+ * only for the first part in each class. */
 static void count_message_once_per_class(struct mail_class *class, struct tally mail) {
     struct tally *sum = &class->being_listed;
     bool is_repeated = false;
-    size_t at = 0;
-    while (at < current.classes && current.counted[at] != class) {
-        is_repeated |= current.counted[at]->holding_id == class->holding_id;
-        at++;
+    size_t index = 0;
+
+    while (index < current.classes && current.counted[index] != class) {
+        is_repeated |= current.counted[index]->holding_id == class->holding_id;
+        index++;
     }
+
     track_oldest_arrival_time(sum, mail.first_arrival);
     sum->recipients += mail.recipients;
-    if (at == current.classes && at < DOMAINS_MAX) {
+
+    const bool is_new_class = index == current.classes;
+    if (is_new_class && index < DOMAINS_MAX) {
         current.counted[current.classes++] = class;
         sum->messages += mail.messages;
-        sum->repeated += is_repeated ? mail.messages : 0;
+        if (is_repeated) {
+            sum->repeated += mail.messages;
+        }
     }
 }
 
 /* Write the domain of an address in lower case; "-": it has none. */
 static void copy_domain(const char *address, char out[NAME_BYTES]) {
     const char *at = strrchr(address, '@');
-    (void)snprintf(out, NAME_BYTES, "%s", at != NULL && at[1] != '\0' ? at + 1 : "-");
+    const bool has_domain = at != NULL && at[1] != '\0';
+
+    (void)snprintf(out, NAME_BYTES, "%s", has_domain ? at + 1 : "-");
     for (char *c = out; *c != '\0'; c++) {
         *c = (char)tolower((unsigned char)*c);
     }
 }
 
+/* Count a recipient of the current message under its domain. */
+static void count_recipient(const char domain[NAME_BYTES]) {
+    size_t index = 0;
+    while (index < current.domains && strcmp(current.domain[index], domain) != 0) {
+        index++;
+    }
+    if (index == DOMAINS_MAX) {
+        return;
+    }
+
+    if (index == current.domains) {
+        memcpy(current.domain[current.domains++], domain, NAME_BYTES);
+        current.recipients[index] = 0;
+    }
+    current.recipients[index]++;
+}
+
+/* Make this line of the listing the current message. */
 static void read_sender_and_rcpt_domains(const json_t *line) {
+    current.classes = 0;
+    current.domains = 0;
+    copy_domain(field_text(line, "sender"), current.sender);
+
     size_t i;
     json_t *recipient;
-    current.domains = current.classes = 0;
-    copy_domain(field_text(line, "sender"), current.sender);
     json_array_foreach(json_object_get(line, "recipients"), i, recipient) {
         char domain[NAME_BYTES];
-        size_t at = 0;
         copy_domain(field_text(recipient, "address"), domain);
-        while (at < current.domains && strcmp(current.domain[at], domain) != 0) {
-            at++;
-        }
-        if (at == DOMAINS_MAX) {
-            continue;
-        }
-        if (at == current.domains) {
-            memcpy(current.domain[current.domains++], domain, NAME_BYTES);
-            current.recipients[at] = 0;
-        }
-        current.recipients[at]++;
+        count_recipient(domain);
     }
 }
 
@@ -308,9 +337,11 @@ static void learn_class_from_running_jobs(const char *queue_id) {
 void census_note_message(const struct listed_message *message) {
     const bool has_deferrals = !message->is_active && message->has_route_tag;
     const bool is_deferred = field_equals(message->line, "queue_name", "deferred");
+
     messages_in_listing++;
     note_listed_retry(message);
     read_sender_and_rcpt_domains(message->line);
+
     if (message->is_active) {
         learn_class_from_running_jobs(message->queue_id);
     }
@@ -363,14 +394,21 @@ void census_note_deferral(const struct deferral *deferral) {
 static void add_group_to_mail_classes(const struct group *group) {
     struct tally mail = group->mail;
     bool is_known = false;
+
     current.classes = 0;
     for (size_t i = 0; i < group->domains; i++) {
         const struct known_class *known = guess_class(group->sender, group->domain[i].hash);
-        struct mail_class *class = known != NULL ? find_class(known->class_key) : NULL;
-        is_known |= class != NULL || (known != NULL && known->class_key == 0);
+        if (known == NULL) {
+            continue;
+        }
+
+        struct mail_class *class = find_class(known->class_key);
         if (class != NULL) {
+            is_known = true;
             mail.recipients = group->domain[i].recipients;
             count_message_once_per_class(class, mail);
+        } else if (known->class_key == 0) { /* this mail has no limits */
+            is_known = true;
         }
     }
 
@@ -391,20 +429,31 @@ static void learn_classes_from_next_hops(void) {
     }
 }
 
+/* Has some of the untried mail left since the last listing? */
+static bool untried_mail_has_moved(const struct tally *last) {
+    return census.untried.messages < last->messages ||
+           census.untried.first_arrival != last->first_arrival;
+}
+
 void census_end_listing(bool succeeded, int64_t began_at) {
-    /* Outsiders choose the senders, each of which can have classes of its own. */
+    /* Outsiders choose the senders, each of which can have classes of its own. So unused classes
+     * are forgotten at once when the table is half full. */
     const int64_t forget_ms = table_count(&census.classes) < CLASSES_MAX / 2 ? FORGET_MS : 0;
-    const struct tally untried = census.untried;
+    const struct tally last_untried = census.untried;
+
     messages_in_last_listing = messages_in_listing;
     messages_in_listing = 0;
     census.untried = (struct tally){0};
     census.listed_at = succeeded ? began_at : 0;
 
+    /* So far, the classes have only the mail that names its route. */
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
         class->deferred = class->being_listed;
         class->retrying = (struct tally){0};
     }
     count_retries(census.listed_at);
+
+    /* Guess the classes of the other mail. */
     learn_classes_from_next_hops();
     TABLE_FOREACH(struct group, group, &groups) {
         add_group_to_mail_classes(group);
@@ -412,16 +461,17 @@ void census_end_listing(bool succeeded, int64_t began_at) {
     table_clear(&groups);
     table_clear(&listed_routes);
 
-    if (untried.messages == 0 || census.untried.messages < untried.messages ||
-        census.untried.first_arrival != untried.first_arrival) {
+    if (last_untried.messages == 0 || untried_mail_has_moved(&last_untried)) {
         census.untried_since = now;
     }
 
+    /* Make the counts of this listing the present ones, and forget unused classes. */
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
         class->queued = class->being_listed;
         class->is_draining = class->queued.messages <= class->listed_messages;
         class->listed_messages = class->queued.messages;
         class->being_listed = (struct tally){0};
+
         if (class->queued.messages > 0) {
             class->used_at = now;
         } else if (now - class->used_at > forget_ms) {
@@ -432,8 +482,10 @@ void census_end_listing(bool succeeded, int64_t began_at) {
 
 /* Three processes work on a listing at once, so its duration alone understates its cost. */
 int64_t census_max_listing_interval_ms(int64_t took_ms) {
-    enum { PAUSE_MS = 10000, MS_PER_MESSAGE = 5, DUTY = 50 };
+    enum { MIN_PAUSE_MS = 10000, MS_PER_MESSAGE = 5, PAUSE_PER_WORK = 50 };
     const int64_t by_size_ms = messages_in_last_listing * MS_PER_MESSAGE;
-    const int64_t pause_ms = by_size_ms > took_ms * DUTY ? by_size_ms : took_ms * DUTY;
-    return pause_ms > PAUSE_MS ? pause_ms : PAUSE_MS;
+    const int64_t by_duration_ms = took_ms * PAUSE_PER_WORK;
+
+    const int64_t pause_ms = MAX(by_size_ms, by_duration_ms);
+    return MAX(pause_ms, MIN_PAUSE_MS);
 }

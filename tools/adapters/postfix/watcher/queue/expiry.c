@@ -27,13 +27,17 @@
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 #include "tools/adapters/postfix/watcher/queue/table.h"
 
-enum { MARGIN_S = 60 }; /* Postfix decides when it has tried the other recipients, too */
+/* Postfix checks the lifetime only when it has tried the other recipients, too. So an attempt that
+ * begins this long before the end counts as the last one. */
+enum { MARGIN_S = 60 };
 
 /* A listed message that is near the shorter lifetime. */
 struct old_message {
     struct keyed keyed; /* by its queue ID */
     int64_t arrival, lifetime_s;
 };
+
+/* The old messages of the last complete listing, and those of the present one. */
 static struct table listed, being_listed;
 
 /* In the present listing: the mail to warn of, and which of it expires first. */
@@ -47,13 +51,13 @@ struct command {
     char text[128];
 };
 
-/* Return the command that lets a message of this age wait for as long again as it was allowed to.
- */
+/* Return the command that gives a message of this age another whole lifetime. */
 static struct command command_to_extend_lifetimes(int64_t age_s) {
-    enum { DAY_S = 86400, MOST_DAYS = 100 }; /* with more, the queue manager does not start */
+    enum { DAY_S = 86400, DAYS_MAX = 100 }; /* with more, the queue manager does not start */
+    const int64_t wanted_days = (age_s + lifetime_of_mail_s()) / DAY_S + 1;
+    const int days = wanted_days < DAYS_MAX ? (int)wanted_days : DAYS_MAX;
+
     struct command command;
-    const int64_t wanted = (age_s + lifetime_of_mail_s()) / DAY_S + 1;
-    const int days = wanted < MOST_DAYS ? (int)wanted : MOST_DAYS;
     (void)snprintf(
         command.text, sizeof command.text,
         "postconf -e maximal_queue_lifetime=%dd bounce_queue_lifetime=%dd; postfix reload", days,
@@ -61,24 +65,38 @@ static struct command command_to_extend_lifetimes(int64_t age_s) {
     return command;
 }
 
-void expiry_note_queued_message(const struct listed_message *message) {
-    enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
-    const int64_t age = time(NULL) - message->arrival;
-    const int64_t lifetime = message->is_notice ? lifetime_of_bounces_s() : lifetime_of_mail_s();
-    const int64_t expires_at = message->arrival + lifetime;
-    if (message->has_route_tag && !message->is_held && age >= lifetime - lifetime / 4 &&
-        (endangered.count++ == 0 || expires_at < endangered.expires_at)) {
+static void note_endangered_message(const struct listed_message *message, int64_t expires_at) {
+    const bool is_first = endangered.count == 0;
+
+    endangered.count++;
+    if (is_first || expires_at < endangered.expires_at) {
         endangered.expires_at = expires_at;
         endangered.first_arrival = message->arrival;
         memcpy(endangered.queue_id, message->queue_id, sizeof endangered.queue_id);
     }
-    if (age + MARGIN_S + AHEAD_S >= lifetime_of_bounces_s()) {
-        struct old_message *old =
-            table_find_or_add(&being_listed, table_key(0, message->queue_id), sizeof *old);
-        if (old != NULL) {
-            old->arrival = message->arrival;
-            old->lifetime_s = lifetime;
-        }
+}
+
+static void note_old_message(const struct listed_message *message, int64_t lifetime_s) {
+    const uint64_t key = table_key(0, message->queue_id);
+    struct old_message *old = table_find_or_add(&being_listed, key, sizeof *old);
+
+    if (old != NULL) {
+        old->arrival = message->arrival;
+        old->lifetime_s = lifetime_s;
+    }
+}
+
+void expiry_note_queued_message(const struct listed_message *message) {
+    enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
+    const int64_t age_s = time(NULL) - message->arrival;
+    const int64_t lifetime_s = message->is_notice ? lifetime_of_bounces_s() : lifetime_of_mail_s();
+
+    const bool waits_for_limit = message->has_route_tag && !message->is_held;
+    if (waits_for_limit && age_s >= lifetime_s - lifetime_s / 4) {
+        note_endangered_message(message, message->arrival + lifetime_s);
+    }
+    if (age_s + MARGIN_S + AHEAD_S >= lifetime_of_bounces_s()) {
+        note_old_message(message, lifetime_s);
     }
 }
 
@@ -96,12 +114,14 @@ void expiry_on_queue_listing_end(void) {
                     text_day_and_time(endangered.expires_at).text,
                     command_to_extend_lifetimes(time(NULL) - endangered.first_arrival).text);
     }
+
     endangered.count = 0;
     table_clear(&listed);
     listed = being_listed;
     being_listed = (struct table){0};
 }
 
+/* master(8) writes its pid file when it starts. */
 bool postfix_was_running_at(int64_t time_s) {
     struct stat lock;
     return stat("pid/master.pid", &lock) == 0 && lock.st_mtime <= time_s;
@@ -126,6 +146,7 @@ void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t 
         problem_clear(PROBLEM_LAST_ATTEMPT);
         return;
     }
+
     problem_set(
         PROBLEM_LAST_ATTEMPT,
         "mail that is past its lifetime waits for a closed or slow limit in %u smtp "

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Make Postfix retry a message, by a request to flush(8) or else with `postqueue -i`. flush.h says
+ * when each is used. */
 #include "tools/adapters/postfix/watcher/queue/flush.h"
 
 #include <stdio.h>
@@ -15,22 +17,26 @@
 enum {
     FLUSHES_MAX = 32, /* Postfix can start a process of flush(8) for each */
     COMMANDS_MAX = 8,
-    ALLOWED_MS = 10000,
-    RENEW_MS = 2000, /* so long before the permission ends, one command renews it */
-    ANSWER_MS = 5000,
-    AVOIDED_MS = 60000
+    ALLOWED_MS = 10000, /* a command that succeeds permits the use of the socket for so long */
+    RENEW_MS = 2000,    /* so long before the permission ends, one command renews it */
+    ANSWER_MS = 5000,   /* the time that flush(8) has for its answer */
+    AVOIDED_MS = 60000  /* after a failure, the socket is not used for so long */
 };
 
-static struct flush {
-    struct event_source source;
-    enum { FLUSH_FREE, FLUSH_BY_SOCKET, FLUSH_BY_COMMAND } state;
+enum flush_state { FLUSH_FREE, FLUSH_BY_SOCKET, FLUSH_BY_COMMAND };
+
+/* A request that is under way. */
+struct flush {
+    struct event_source source; /* first, so that read_answer() can cast it */
+    enum flush_state state;
     char queue_id[QUEUE_ID_BYTES];
     int fd;
     int64_t deadline; /* for the answer on `fd` */
     pid_t command;    /* -1: it could not be started */
-} flushes[FLUSHES_MAX];
+};
 
-static unsigned command_count;
+static struct flush flushes[FLUSHES_MAX];
+static unsigned command_count;               /* the flushes in the state FLUSH_BY_COMMAND */
 static int64_t allowed_until, avoided_until; /* the use of the socket */
 
 /* ---- the command ---- */
@@ -78,6 +84,7 @@ static void read_answer(struct event_source *source) {
                                   "0\0";
     struct flush *flush = (struct flush *)source;
     char answer[256];
+
     const ssize_t size = recv(flush->fd, answer, sizeof answer, 0);
     if (size <= 0 || memmem(answer, (size_t)size, success, sizeof success) == NULL) {
         fall_back_to_command(flush);
@@ -91,6 +98,8 @@ static void read_answer(struct event_source *source) {
 static void send_request(struct flush *flush) {
     static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = "public/flush"};
     char request[64 + QUEUE_ID_BYTES];
+
+    /* Each name and each value ends with a NUL, and another NUL ends the request. */
     const int size = 1 + snprintf(request, sizeof request, "request%csend_file%cqueue_id%c%s%c", 0,
                                   0, 0, flush->queue_id, 0);
 
@@ -98,6 +107,7 @@ static void send_request(struct flush *flush) {
     flush->source.handle = read_answer;
     flush->deadline = now + ANSWER_MS;
     flush->fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+
     if (connect(flush->fd, (const struct sockaddr *)&address, sizeof address) != 0 ||
         send(flush->fd, request, (size_t)size, MSG_NOSIGNAL) != size ||
         !events_add(flush->fd, EPOLLRDHUP, &flush->source)) {

@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: MIT */
+/* A skew heap, in which both insertion and removal are a merge of two heaps. */
 #include "tools/adapters/postfix/watcher/queue/heap.h"
 
 #include <stdbool.h>
 #include <stddef.h>
 
 static bool is_older(struct age one, struct age other) {
-    return one.arrival != other.arrival ? one.arrival < other.arrival : one.serial < other.serial;
+    if (one.arrival != other.arrival) {
+        return one.arrival < other.arrival;
+    }
+    return one.serial < other.serial;
 }
 
 static void attach(struct heap_node **link, struct heap_node *node) {
@@ -15,7 +19,8 @@ static void attach(struct heap_node **link, struct heap_node *node) {
     }
 }
 
-/* Merge the right paths of two heaps. Swapping the children on the way keeps those paths short. */
+/* Merge two heaps along their right paths, and store the result in `link`. Swapping the children on
+ * the way keeps those paths short. */
 static void merge(struct heap_node **link, struct heap_node *one, struct heap_node *other) {
     while (one != NULL && other != NULL) {
         struct heap_node *older = one;
@@ -24,6 +29,7 @@ static void merge(struct heap_node **link, struct heap_node *one, struct heap_no
             other = one;
         }
 
+        /* The older root comes next. Its right child is merged with `other`, into its left one. */
         attach(link, older);
         one = older->right;
         attach(&older->right, older->left);
@@ -33,7 +39,8 @@ static void merge(struct heap_node **link, struct heap_node *one, struct heap_no
 }
 
 void heap_insert(struct heap_node **heap, struct heap_node *node) {
-    node->left = node->right = NULL;
+    node->right = NULL;
+    node->left = NULL;
     merge(heap, *heap, node);
 }
 

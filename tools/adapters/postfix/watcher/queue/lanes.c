@@ -1,25 +1,34 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep the lines, lanes and heaps that decide which deferred message is retried next. lanes.h has
+ * the picture. */
 #include "tools/adapters/postfix/watcher/queue/lanes.h"
 
 #include "tools/adapters/lib/service/events.h"
 
 enum {
-    FIRST_TURNS = 3, /* as in shm/wait/priority.h */
-    SLEEP_MS = 250,
-    LATELY_MS = 3000,
-    SKIPPED_MAX = 16 /* lanes whose service has no room, in one visit */
+    FIRST_TURNS = 3,  /* turns in a row for lanes that `first` lists, as in shm/wait/priority.h */
+    SLEEP_MS = 250,   /* the shortest sleep of a line that cannot move */
+    LATELY_MS = 3000, /* for line_was_full_lately() */
+    SKIPPED_MAX = 16  /* one visit looks at so many lanes for a service that has room */
 };
+
+/* The structure that has `pointer` as its `field`. */
+#define OWNER_OF(pointer, type, field) ((type *)(void *)((char *)(pointer)-offsetof(type, field)))
+
+/* The mail of one sender and service in a line. */
 
 struct lane {
     struct keyed keyed;
     TAILQ_ENTRY(lane) link;
     struct line *line;
-    struct lane_list *list; /* one of those of its line */
-    struct heap_node *destinations;
-    struct heap_node *by_newest; /* those that have untried mail */
+    struct lane_list *list;         /* one of those of its line */
+    struct heap_node *destinations; /* the one with the oldest message first */
+    struct heap_node *by_newest;    /* those that have untried mail */
 };
 
 static struct table lines, lanes;
+
+/* Each line is in one of these two lists. */
 TAILQ_HEAD(line_list, line);
 static struct line_list awake = TAILQ_HEAD_INITIALIZER(awake);
 static struct line_list asleep = TAILQ_HEAD_INITIALIZER(asleep);
@@ -89,24 +98,41 @@ struct line *lanes_end_visit(struct line *line, enum visit visit) {
         return next;
     }
 
+    /* The line has been served, and goes last. If it was last already, it is visited again. */
     TAILQ_INSERT_TAIL(&awake, line, link);
     return next != NULL ? next : line;
 }
 
 /* ---- lanes ---- */
 
-/* Mail that nothing has refused yet has a line for each service. @return NULL: no memory */
+/* Mail that nothing has refused yet has a line for each service. */
+static uint64_t line_key_of(const struct destination *destination) {
+    if (destination->line == 0) {
+        return table_key(0, destination->service);
+    }
+    return destination->line;
+}
+
+static uint64_t lane_key_of(const struct destination *destination, uint64_t line_key) {
+    const uint64_t key = table_key(table_key(line_key, destination->service), destination->sender);
+    return destination->goes_first ? key + 1 : key;
+}
+
+/* @return NULL: no memory */
 static struct lane *find_or_add_lane(const struct destination *destination) {
-    const uint64_t line_key =
-        destination->line != 0 ? destination->line : table_key(0, destination->service);
-    const uint64_t key = table_key(table_key(line_key, destination->service), destination->sender) +
-                         destination->goes_first;
+    const uint64_t line_key = line_key_of(destination);
+    const uint64_t key = lane_key_of(destination, line_key);
+
     struct line *line = find_or_add_line(line_key);
-    struct lane *lane = line != NULL ? table_find_or_add(&lanes, key, sizeof *lane) : NULL;
+    if (line == NULL) {
+        return NULL;
+    }
+    struct lane *lane = table_find_or_add(&lanes, key, sizeof *lane);
     if (lane == NULL || lane->line != NULL) {
         return lane;
     }
 
+    /* The lane is new. */
     if (line->slept_at != 0 && (line_is_empty(line) || destination->goes_first)) {
         wake_line(line);
     }
@@ -163,14 +189,13 @@ void lanes_update(struct destination *destination) {
 }
 
 const struct place *lanes_newest_untried(const struct place *place) {
-    struct heap_node *first = place->destination->lane->by_newest;
-    if (first == NULL) {
+    struct heap_node *newest = place->destination->lane->by_newest;
+    if (newest == NULL) {
         return place;
     }
 
-    const struct destination *destination =
-        (void *)((char *)first - offsetof(struct destination, by_newest));
-    return (void *)((char *)destination->untried - offsetof(struct place, in_untried));
+    const struct destination *destination = OWNER_OF(newest, struct destination, by_newest);
+    return OWNER_OF(destination->untried, struct place, in_untried);
 }
 
 void lanes_add(struct place *place) {
@@ -197,6 +222,7 @@ void lanes_end_turn(const struct destination *destination) {
     struct lane *lane = destination->lane;
     struct line *line = lane->line;
     const bool has_passed_others = lane->list == &line->first && !TAILQ_EMPTY(&line->others);
+
     line->first_turns = has_passed_others ? line->first_turns + 1 : 0;
     line->fits_at = 0;
     line->spare = 0;
@@ -209,12 +235,14 @@ void lanes_end_turn(const struct destination *destination) {
 static struct place *next_place_in(const struct lane_list *list,
                                    bool (*has_room)(const char *service)) {
     const struct lane *lane = TAILQ_FIRST(list);
-    for (int i = 0; lane != NULL && i < SKIPPED_MAX; i++, lane = TAILQ_NEXT(lane, link)) {
+
+    for (int skipped = 0; lane != NULL && skipped < SKIPPED_MAX; skipped++) {
         const struct destination *destination =
-            (void *)((char *)lane->destinations - offsetof(struct destination, in_lane));
+            OWNER_OF(lane->destinations, struct destination, in_lane);
         if (has_room(destination->service)) {
-            return (struct place *)destination->places;
+            return OWNER_OF(destination->places, struct place, node);
         }
+        lane = TAILQ_NEXT(lane, link);
     }
     return NULL;
 }

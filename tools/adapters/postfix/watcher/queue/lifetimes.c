@@ -17,23 +17,33 @@
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 #include "tools/lib/children.h"
 
+/* The running queue manager, and the lifetimes that it has read. */
 static struct queue_manager {
     pid_t pid; /* 0: none is known, so main.cf applies */
     int64_t lifetime_s, notice_lifetime_s;
 } manager;
 
+static bool is_one_of(const char *name, const char *const *names) {
+    for (const char *const *wanted = names; *wanted != NULL; wanted++) {
+        if (strcmp(name, *wanted) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 pid_t postfix_find_daemon(pid_t master, const char *const *names) {
-    static pid_t children[32768];
+    enum { CHILDREN_MAX = 32768 };
+    static pid_t children[CHILDREN_MAX];
     char name[64];
     size_t count = 0;
-    (void)add_children_of_process(master, children, &count, sizeof children / sizeof *children);
+
+    (void)add_children_of_process(master, children, &count, CHILDREN_MAX);
     for (size_t i = 0; i < count; i++) {
         (void)read_proc_pid_file(children[i], "comm", name, sizeof name);
         name[strcspn(name, "\n")] = '\0';
-        for (const char *const *wanted = names; *wanted != NULL; wanted++) {
-            if (strcmp(name, *wanted) == 0) {
-                return children[i];
-            }
+        if (is_one_of(name, names)) {
+            return children[i];
         }
     }
     return 0;
@@ -42,30 +52,40 @@ pid_t postfix_find_daemon(pid_t master, const char *const *names) {
 void lifetimes_detect_qmgr_restart(pid_t master) {
     enum { EVERY_MS = 1000 };
     static const char *const names[] = {"qmgr", "oqmgr", NULL};
-    static int64_t next;
-    if (now < next) {
+    static int64_t due_at;
+
+    if (now < due_at) {
         return;
     }
-    next = now + EVERY_MS;
+    due_at = now + EVERY_MS;
 
     const bool has_ended = manager.pid != 0 && kill(manager.pid, 0) != 0 && errno == ESRCH;
     if (has_ended) { /* the reload may have brought the remedy, which the next message shows */
         problem_clear(PROBLEM_LOGINS);
     }
+
     if (manager.pid == 0 || has_ended) {
         /* A new one can have read a main.cf that the watcher is still to load. */
-        manager =
-            (struct queue_manager){settings_have_changed() ? 0 : postfix_find_daemon(master, names),
-                                   settings->lifetime_s, settings->notice_lifetime_s};
+        const pid_t pid = settings_have_changed() ? 0 : postfix_find_daemon(master, names);
+        manager = (struct queue_manager){.pid = pid,
+                                         .lifetime_s = settings->lifetime_s,
+                                         .notice_lifetime_s = settings->notice_lifetime_s};
     }
 }
 
 int64_t lifetime_of_mail_s(void) {
-    return manager.pid != 0 ? MIN(settings->lifetime_s, manager.lifetime_s) : settings->lifetime_s;
+    if (manager.pid == 0) {
+        return settings->lifetime_s;
+    }
+    return MIN(settings->lifetime_s, manager.lifetime_s);
 }
 
-/* Postfix cuts it to that of other mail. */
 int64_t lifetime_of_bounces_s(void) {
+    /* Postfix cuts the lifetime of bounces to that of other mail. */
     const int64_t configured = MIN(settings->notice_lifetime_s, lifetime_of_mail_s());
-    return manager.pid != 0 ? MIN(configured, manager.notice_lifetime_s) : configured;
+
+    if (manager.pid == 0) {
+        return configured;
+    }
+    return MIN(configured, manager.notice_lifetime_s);
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Decide when to list Postfix's queue, pass each listing on to the backlog, the census and
+ * expiry.c, and measure how full the active queue is. */
 #include "tools/adapters/postfix/watcher/queue/listing.h"
 
 #include <stdio.h>
@@ -17,18 +19,21 @@
 #include "tools/adapters/postfix/watcher/queue/census.h"
 
 enum {
-    SOON_MS = 1000,
-    USUAL_MS = 10000,
-    RARE_MS = 60000,
-    EMPTY_MS = 5 * 60 * 1000,
-    MS_PER_MESSAGE = 5,
-    DUTY = 10 /* the pause after a listing is so many times as long as the listing */
+    /* Pauses between two listings. */
+    SOON_MS = 1000,           /* right after a refusal, or while the active queue may fill */
+    USUAL_MS = 10000,         /* while Postfix may still defer more mail because of a refusal */
+    RARE_MS = 60000,          /* afterwards, while mail waits */
+    EMPTY_MS = 5 * 60 * 1000, /* while the queue stays empty */
+    MS_PER_MESSAGE = 5,       /* added to some of these for each message of the backlog */
+
+    PAUSE_PER_WORK = 10 /* the pause after a listing is so many times as long as the listing */
 };
 
 /* The present listing, or else the last one. */
 static struct listing {
     int64_t began_at, ended_at;
-    int64_t messages, active;
+    int64_t messages;
+    int64_t active; /* the messages in the active queue */
     uint64_t stamp; /* read_queue_stamp() before it; 0: unknown, or it has failed */
     uint64_t loads; /* count_loads() before it */
     bool is_running;
@@ -40,13 +45,13 @@ static int64_t waited_at; /* when mail last waited in an smtp process */
 /* The last message that a limit can never admit, and when it was last known to be queued. */
 static struct {
     char queue_id[QUEUE_ID_BYTES];
-    int64_t at;
+    int64_t seen_at;
 } oversized;
 
 void backlog_warn_of_oversized_message(const char *queue_id, const char *reason) {
     problem_set(PROBLEM_RECIPIENTS, "%s: %s", queue_id, reason);
     (void)snprintf(oversized.queue_id, sizeof oversized.queue_id, "%s", queue_id);
-    oversized.at = now;
+    oversized.seen_at = now;
 }
 
 /* ---- the pressure on the active queue ---- */
@@ -59,6 +64,7 @@ enum pressure active_queue_pressure(void) {
     if (segment_limits_depend_on_sender()) {
         return PRESSURE_NONE;
     }
+
     waited_at = now;
     return pressure;
 }
@@ -71,6 +77,7 @@ static enum pressure measure_pressure(void) {
     if (listing.active >= active_queue_high_water_mark()) {
         return PRESSURE_ACUTE;
     }
+
     const int64_t waiting = listing.active + (int64_t)backlog_count();
     return waiting >= settings->active_limit / 2 ? PRESSURE_LATENT : PRESSURE_NONE;
 }
@@ -79,9 +86,11 @@ static enum pressure measure_pressure(void) {
 
 static void on_message(const struct listed_message *message) {
     listing.messages++;
-    listing.active += message->is_active;
+    if (message->is_active) {
+        listing.active++;
+    }
     if (!message->is_held && strcmp(message->queue_id, oversized.queue_id) == 0) {
-        oversized.at = now;
+        oversized.seen_at = now;
     }
 
     backlog_note_message(message);
@@ -91,7 +100,9 @@ static void on_message(const struct listed_message *message) {
 
 static void on_deferral(const struct deferral *listed) {
     struct deferral deferral = *listed;
-    if (deferral.service[0] != '\0' || backlog_complete_deferral(&deferral)) {
+    const bool has_route_tag = deferral.service[0] != '\0';
+
+    if (has_route_tag || backlog_complete_deferral(&deferral)) {
         backlog_note_deferral(&deferral);
         census_note_deferral(&deferral);
     }
@@ -109,7 +120,7 @@ static void on_end(bool succeeded) {
                     "deferred waits for Postfix's next retry; if that user is not allowed, add it "
                     "to authorized_mailq_users",
                     child_last_error());
-    } else if (oversized.at < listing.began_at) {
+    } else if (oversized.seen_at < listing.began_at) {
         problem_clear(PROBLEM_RECIPIENTS);
     }
 
@@ -124,47 +135,61 @@ static void on_end(bool succeeded) {
  * these directories, but it can see their times. */
 static uint64_t read_queue_stamp(void) {
     static const char *const queues[] = {"maildrop", "incoming", "active", "deferred", "hold"};
+    enum { NS_PER_S = 1000000000 };
     uint64_t stamp = 0;
+
     for (size_t i = 0; i < ARRAY_SIZE(queues); i++) {
         struct stat status;
         if (stat(queues[i], &status) != 0) {
             return 0;
         }
-        stamp += (uint64_t)status.st_mtim.tv_sec * 1000000000 + (uint64_t)status.st_mtim.tv_nsec;
+        stamp += (uint64_t)status.st_mtim.tv_sec * NS_PER_S + (uint64_t)status.st_mtim.tv_nsec;
     }
     return stamp;
 }
 
 static bool queue_is_still_empty(void) {
-    return listing.messages == 0 && backlog_count() == 0 &&
-           backlog_expected_more_at() <= listing.began_at && now - listing.ended_at < EMPTY_MS &&
-           listing.stamp != 0 && listing.stamp == read_queue_stamp();
+    if (listing.messages != 0 || backlog_count() != 0) {
+        return false;
+    }
+    if (backlog_expected_more_at() > listing.began_at || now - listing.ended_at >= EMPTY_MS) {
+        return false;
+    }
+    return listing.stamp != 0 && listing.stamp == read_queue_stamp();
 }
 
-/* Postfix suspends a destination for up to minimal_backoff_time after a refusal. With senders, it
- * suspends none, and a listing only finds the few retries that came too early. */
+/* Return the pause after which the backlog needs another listing. */
 static int64_t pause_for_backlog_ms(void) {
-    const int64_t quiet = now - backlog_expected_more_at();
-    const int64_t by_size = MS_PER_MESSAGE * (int64_t)backlog_count();
-    if (quiet >= settings->backoff_ms + USUAL_MS) {
-        return backlog_count() > 0 ? RARE_MS + by_size : INT64_MAX;
+    const int64_t quiet_ms = now - backlog_expected_more_at();
+    const int64_t by_size_ms = MS_PER_MESSAGE * (int64_t)backlog_count();
+
+    /* Postfix suspends a destination for up to minimal_backoff_time after a refusal. */
+    if (quiet_ms >= settings->backoff_ms + USUAL_MS) {
+        return backlog_count() > 0 ? RARE_MS + by_size_ms : INT64_MAX;
     }
+
+    /* With senders, it suspends none, and a listing finds only a few premature retries. */
     if (segment_limits_depend_on_sender()) {
-        return USUAL_MS + by_size;
+        return USUAL_MS + by_size_ms;
     }
-    return MIN(SOON_MS + quiet / 4, USUAL_MS);
+    return MIN(SOON_MS + quiet_ms / 4, USUAL_MS);
 }
 
 static int64_t ms_until_active_queue_can_fill(void) {
     enum { MESSAGES_PER_MS = 5 }; /* assumed to be the most that the queue manager reads */
     const int64_t ms = (active_queue_high_water_mark() - listing.active) / MESSAGES_PER_MS;
-    return pressure == PRESSURE_NONE ? MAX(ms, SOON_MS) : SOON_MS;
+
+    if (pressure != PRESSURE_NONE) {
+        return SOON_MS;
+    }
+    return MAX(ms, SOON_MS);
 }
 
 /* Return how often limits were loaded, as of the last second. */
 static uint64_t count_loads(void) {
     static struct slotshare_segment_stat stat;
     static int64_t read_at;
+
     if (now - read_at >= SOON_MS) {
         read_at = now;
         (void)slotshare_stat_segment(segment.handle, &stat);
@@ -177,20 +202,24 @@ static bool listing_is_due(void) {
         return true; /* for backlog_leave_former_limit() */
     }
 
-    const int64_t took = listing.ended_at - listing.began_at;
-    const int64_t rested = now - listing.ended_at;
+    const int64_t took_ms = listing.ended_at - listing.began_at;
+    const int64_t rested_ms = now - listing.ended_at;
     const bool may_clog = !segment_limits_depend_on_sender() &&
                           (pressure == PRESSURE_ACUTE || now - waited_at < SOON_MS);
-    const bool is_wanted = rested >= pause_for_backlog_ms() ||
-                           (may_clog && rested >= ms_until_active_queue_can_fill());
+    const bool is_wanted = rested_ms >= pause_for_backlog_ms() ||
+                           (may_clog && rested_ms >= ms_until_active_queue_can_fill());
 
     /* A large backlog takes seconds to list, so the active queue could fill in the usual pause. */
-    const int64_t duty = may_clog && pressure == PRESSURE_LATENT ? 1 : DUTY;
-    return (is_wanted && rested >= duty * took) || rested >= census_max_listing_interval_ms(took);
+    const int64_t pause_per_work = may_clog && pressure == PRESSURE_LATENT ? 1 : PAUSE_PER_WORK;
+    if (is_wanted && rested_ms >= pause_per_work * took_ms) {
+        return true;
+    }
+    return rested_ms >= census_max_listing_interval_ms(took_ms);
 }
 
 void listing_start_if_due(void) {
     static const struct listing_handlers handlers = {on_message, on_deferral};
+
     if (listing.began_at == 0) {
         backlog_expect_more_deferrals(); /* after the refusals of an earlier watcher */
     } else if (listing.is_running || !listing_is_due() || queue_is_still_empty()) {

@@ -36,8 +36,11 @@ uint64_t next_hop_id(const char *service, const char *domain) {
 }
 
 void next_hops_note_outcome(uint64_t id, enum outcome outcome) {
-    const bool was_tried = outcome == OUTCOME_FAILED || outcome == OUTCOME_SERVED;
-    struct hop *hop = was_tried ? table_find_or_add(&hops, id, sizeof *hop) : NULL;
+    if (outcome != OUTCOME_FAILED && outcome != OUTCOME_SERVED) {
+        return; /* the next hop was not tried */
+    }
+
+    struct hop *hop = table_find_or_add(&hops, id, sizeof *hop);
     if (hop == NULL) {
         return;
     }
@@ -49,6 +52,7 @@ void next_hops_note_outcome(uint64_t id, enum outcome outcome) {
         hop->failures++;
         hop->failed_at = now;
     }
+
     if (table_count(&hops) > HOPS_MAX) {
         table_delete(&hops, hops.head);
     }

@@ -16,61 +16,89 @@
 
 enum { CHUNK_BYTES = 16384, LINE_MAX_BYTES = 64 * 1024 * 1024 };
 
+/* The listing that is under way. */
 static struct scan {
     struct event_source source;
     pid_t pid;
-    int output;
-    char *text; /* output that is not parsed yet */
-    size_t length, size;
+    int output;    /* the pipe from postqueue */
+    char *text;    /* output that is not parsed yet */
+    size_t length; /* the bytes in `text` */
+    size_t size;   /* the bytes that are allocated for it */
     const struct listing_handlers *found;
     void (*ended)(bool succeeded);
 } scan;
 
 static void finish_queue_listing(bool is_complete) {
     int status = -1;
+
     events_close(&scan.output); /* so postqueue ends, if it has not */
     while (waitpid(scan.pid, &status, 0) < 0 && errno == EINTR) {
     }
+
     free(scan.text);
     scan.text = NULL;
     scan.ended(is_complete && status == 0);
 }
 
+/* Make room for another chunk. @return false: no memory, or a line is too long */
 static bool grow_scan_buffer(void) {
     if (scan.size - scan.length >= CHUNK_BYTES) {
         return true;
     }
+
     const size_t size = 2 * scan.size + CHUNK_BYTES;
-    char *text = size <= LINE_MAX_BYTES ? realloc(scan.text, size) : NULL;
-    if (text != NULL) {
-        scan.text = text;
-        scan.size = size;
+    if (size > LINE_MAX_BYTES) {
+        return false;
     }
-    return text != NULL;
+    char *text = realloc(scan.text, size);
+    if (text == NULL) {
+        return false;
+    }
+
+    scan.text = text;
+    scan.size = size;
+    return true;
+}
+
+/* Parse the lines that the newly read bytes complete, and keep the rest for the next chunk. */
+static void parse_complete_lines(ssize_t new_bytes) {
+    char *line = scan.text;
+    char *unsearched = scan.text + scan.length;
+    char *const end = unsearched + new_bytes;
+
+    for (;;) {
+        char *newline = memchr(unsearched, '\n', (size_t)(end - unsearched));
+        if (newline == NULL) {
+            break;
+        }
+        parse_postqueue_json_line(line, (size_t)(newline - line), scan.found);
+        line = newline + 1;
+        unsearched = line;
+    }
+
+    scan.length = (size_t)(end - line);
+    memmove(scan.text, line, scan.length);
 }
 
 static void read_postqueue_output(struct event_source *source) {
     (void)source;
-    const ssize_t got =
-        grow_scan_buffer() ? read(scan.output, scan.text + scan.length, CHUNK_BYTES) : -1;
-    if (got <= 0) {
-        finish_queue_listing(got == 0);
+    if (!grow_scan_buffer()) {
+        finish_queue_listing(false);
         return;
     }
-    char *line = scan.text;
-    char *from = scan.text + scan.length;
-    char *const end = from + got;
-    for (char *newline; (newline = memchr(from, '\n', (size_t)(end - from))) != NULL; from = line) {
-        parse_postqueue_json_line(line, (size_t)(newline - line), scan.found);
-        line = newline + 1;
+
+    const ssize_t new_bytes = read(scan.output, scan.text + scan.length, CHUNK_BYTES);
+    if (new_bytes <= 0) {
+        finish_queue_listing(new_bytes == 0);
+        return;
     }
-    scan.length = (size_t)(end - line);
-    memmove(scan.text, line, scan.length);
+    parse_complete_lines(new_bytes);
 }
 
 bool queue_scan_start(const struct listing_handlers *found, void (*ended)(bool succeeded)) {
     scan = (struct scan){.source = {read_postqueue_output}, .found = found, .ended = ended};
     scan.pid = child_start((const char *const[]){"postqueue", "-j", NULL}, &scan.output);
+
     if (scan.pid >= 0 && !events_add(scan.output, EPOLLIN, &scan.source)) {
         finish_queue_listing(false);
     }

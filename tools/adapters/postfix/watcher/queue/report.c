@@ -19,25 +19,29 @@
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
 enum {
-    EVERY_MS = 2000,
-    SLOWEST_MS = 20000,
-    DUTY = 100, /* while no mail leaves, the pause is so many times as long as the work */
+    /* The pause between two reports. While no mail leaves, it grows with the CPU time of one. */
+    MIN_PAUSE_MS = 2000,
+    MAX_PAUSE_MS = 20000,
+    PAUSE_PER_WORK = 100,
+
     MINUTE_MS = 60000,
-    AGENTS_MS = 10000,
+    AGENTS_MS = 10000, /* the pause between two searches for local delivery agents */
 };
 
 /* ---- stuck mail (shm/monitor/mail/rows.h) ---- */
 
-/* Of local deliveries, only the agents show. If the queue manager hangs, they end after max_idle.
- */
+/* Note whether Postfix delivers any mail. Local deliveries are no jobs, and show only by their
+ * agent processes. If the queue manager hangs, those end after max_idle. */
 static void note_deliveries(pid_t master) {
     static const char *const agents[] = {"local", "virtual", "lmtp", "pipe", NULL};
     static int64_t look_at;
+
     bool delivers = !TAILQ_EMPTY(&jobs);
     if (!delivers && now >= look_at) {
         look_at = now + AGENTS_MS;
         delivers = postfix_find_daemon(master, agents) != 0;
     }
+
     if (delivers) {
         census.delivery_at = now;
     }
@@ -66,10 +70,12 @@ static struct mail_figures queue_statistics_of_class(const struct mail_class *cl
     return mail;
 }
 
-/* Let the limit refuse that holds the deferred mail. @return its mail is held */
+/* Show the limit that holds the class's deferred mail as refusing, whatever the snapshot says.
+ * @return true: the mail is held */
 static bool add_hold_to_view(struct mail_class_view *view, const struct mail_class *class) {
     const struct hold hold = backlog_find_hold(&class->route);
     view->recipients = MAX(hold.recipients, 1U);
+
     for (unsigned i = 0; i < view->limits.count; i++) {
         struct bound *bound = &view->limits.bound[i];
         if (bound->id == hold.limit && bound->retry_ms >= 0) {
@@ -81,40 +87,65 @@ static bool add_hold_to_view(struct mail_class_view *view, const struct mail_cla
     return hold.at != 0 || limits_would_hold_mail(&view->limits);
 }
 
+/* Work out for how long the class's mail has been stuck. */
+static void measure_stuck_time(struct mail_class_view *view, struct mail_class *class,
+                               bool is_held) {
+    const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
+    const bool is_failing =
+        next_hop_is_paused(next_hop_id(class->route.service, class->route.domain));
+
+    /* Deferred mail is stuck if its limits have had room for it. */
+    int64_t held_at = 0;
+    if (class->deferred.messages > 0 && !is_failing) {
+        held_at = census.listed_at - rate_delay_ms;
+    }
+    view->mail.stuck_s =
+        mail_held_in_vain_s(view, &class->room_since, class->meter.recorded_at, held_at, now);
+
+    /* Mail that nothing holds is stuck if Postfix does not deliver. */
+    if (is_held || view->mail.queued == 0) {
+        class->due_since = 0;
+    } else if (class->due_since == 0) {
+        class->due_since = now;
+    } else if (view->mail.stuck_s == 0) {
+        view->mail.stuck_s = stuck_s(class->due_since, rate_delay_ms);
+    }
+}
+
 static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **senders,
                                    struct mail_class *class) {
     struct slotshare_connection names = route_connection_names(&class->route);
     struct mail_class_view view; /* too large to clear for each of thousands of classes */
+
     view.handle = segment.handle;
     view.binding = class->route.binding;
     (void)limits_read(segment.handle, &names, 1, &view.why, &view.limits);
     const bool is_held = add_hold_to_view(&view, class);
     class->holding_id = limits_holding_id(&view.limits);
-    view.mail = queue_statistics_of_class(class);
 
-    const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
-    const bool is_failing =
-        next_hop_is_paused(next_hop_id(class->route.service, class->route.domain));
-    const int64_t held_at =
-        class->deferred.messages > 0 && !is_failing ? census.listed_at - rate_delay_ms : 0;
-    view.mail.stuck_s =
-        mail_held_in_vain_s(&view, &class->room_since, class->meter.recorded_at, held_at, now);
-    if (is_held || view.mail.queued == 0) {
-        class->due_since = 0;
-    } else if (class->due_since == 0) {
-        class->due_since = now;
-    } else if (view.mail.stuck_s == 0) {
-        view.mail.stuck_s = stuck_s(class->due_since, rate_delay_ms);
+    view.mail = queue_statistics_of_class(class);
+    measure_stuck_time(&view, class, is_held);
+
+    /* Only deferred mail is known to be of one sender. */
+    struct mail_figures of_sender = view.mail;
+    of_sender.queued = class->deferred.messages;
+    of_sender.recipients = class->deferred.recipients;
+    of_sender.oldest_s = oldest_s(&class->deferred);
+    of_sender.repeated = class->deferred.repeated;
+    of_sender.stuck_s = 0;
+
+    mail_rows_add_sender(senders, &view, &of_sender);
+    mail_rows_add_mail_class(rows, &view);
+}
+
+static bool class_is_worth_reporting(const struct mail_class *class,
+                                     const struct mail_figures *mail) {
+    if (mail_figures_matter(mail)) {
+        return true;
     }
 
-    struct mail_figures own = view.mail; /* only deferred mail is known to be of one sender */
-    own.queued = class->deferred.messages;
-    own.recipients = class->deferred.recipients;
-    own.oldest_s = oldest_s(&class->deferred);
-    own.repeated = class->deferred.repeated;
-    own.stuck_s = 0;
-    mail_rows_add_sender(senders, &view, &own);
-    mail_rows_add_mail_class(rows, &view);
+    const bool may_get_stuck = class->due_since != 0 || class->room_since != 0;
+    return may_get_stuck || now - class->used_at < MINUTE_MS;
 }
 
 /* ---- the file ---- */
@@ -125,11 +156,11 @@ static struct mail_report *build_report(void) {
         return NULL;
     }
 
-    struct mail_rows *rows = NULL, *senders = NULL;
+    struct mail_rows *rows = NULL;
+    struct mail_rows *senders = NULL;
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
         const struct mail_figures mail = queue_statistics_of_class(class);
-        if (mail_figures_matter(&mail) || class->due_since != 0 || class->room_since != 0 ||
-            now - class->used_at < MINUTE_MS) {
+        if (class_is_worth_reporting(class, &mail)) {
             add_mail_class_to_rows(&rows, &senders, class);
         }
     }
@@ -147,16 +178,17 @@ static struct mail_report *build_report(void) {
     return report;
 }
 
-/* After a repair, the operator looks at once. */
+/* While mail leaves, report after the shortest pause. The end of an outage is reported at once,
+ * because the operator looks right after a repair. */
 static bool outcomes_need_report(const struct mail_outcomes *reported, int64_t age_ms) {
-    enum { OUTAGE = 5 };
-    const bool was_failing = reported->failures >= OUTAGE;
-    if (age_ms < EVERY_MS && !was_failing) {
+    enum { OUTAGE_FAILURES = 5 };
+    const bool was_failing = reported->failures >= OUTAGE_FAILURES;
+    if (age_ms < MIN_PAUSE_MS && !was_failing) {
         return false;
     }
 
     const struct mail_outcomes outcomes = sent_meter_read_all();
-    if (age_ms < EVERY_MS) {
+    if (age_ms < MIN_PAUSE_MS) {
         return outcomes.failures == 0;
     }
     return mail_outcomes_attempts(outcomes.minute) + mail_outcomes_attempts(reported->minute) > 0;
@@ -165,18 +197,20 @@ static bool outcomes_need_report(const struct mail_outcomes *reported, int64_t a
 void report_update(pid_t master) {
     static int64_t due_at, reported_at, reported_listing;
     static struct mail_outcomes reported;
+
     const bool is_due = now >= due_at || census.listed_at != reported_listing ||
                         outcomes_need_report(&reported, now - reported_at);
     if (segment.handle == NULL || !is_due) {
         return;
     }
 
-    const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
+    const int64_t began_cpu_ms = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
     note_deliveries(master);
     mail_report_publish(segment.handle, build_report());
 
-    const int64_t pause = EVERY_MS + DUTY * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
-    due_at = now + MIN(pause, SLOWEST_MS);
+    const int64_t pause_ms =
+        MIN_PAUSE_MS + PAUSE_PER_WORK * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began_cpu_ms);
+    due_at = now + MIN(pause_ms, MAX_PAUSE_MS);
     reported_at = now;
     reported_listing = census.listed_at;
     reported = sent_meter_read_all();

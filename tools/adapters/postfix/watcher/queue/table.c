@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Functions around uthash's macros, for tables that allocate and free their entries. */
 #include "tools/adapters/postfix/watcher/queue/table.h"
 
 #include <stdlib.h>
@@ -11,7 +12,7 @@ uint64_t table_key(uint64_t before, const char *name) {
     return XXH3_64bits_withSeed(name, strlen(name), before);
 }
 
-/* The lowest bit of some keys is always set. */
+/* A key is a hash already. Take its upper half, as the lowest bit of some is always set. */
 static unsigned bucket_hash(uint64_t key) {
     return (unsigned)(key >> 32);
 }
@@ -38,7 +39,7 @@ void *table_find_or_add(struct table *table, uint64_t key, size_t size) {
     const unsigned hash = bucket_hash(key);
     entry->key = key;
     HASH_ADD_BYHASHVALUE(hh, table->head, key, sizeof key, hash, entry);
-    if (entry->hh.tbl == NULL) {
+    if (entry->hh.tbl == NULL) { /* uthash had no memory to add it */
         free(entry);
         return NULL;
     }
@@ -54,6 +55,8 @@ void table_delete(struct table *table, void *entry) {
 
 void table_clear(struct table *table) {
     struct keyed *entry = table->head;
+
+    /* This frees only the buckets, so the entries stay linked to each other. */
     HASH_CLEAR(hh, table->head);
     while (entry != NULL) {
         struct keyed *next = entry->hh.next;
