@@ -29,7 +29,10 @@
 enum {
     RESET_GRACE_MS = 250, /* a receiver has this time to notice that our side has reset it */
     PROXY_QUIT_MS = 500,  /* tlsproxy has this time to end a session after QUIT */
-    HANDSHAKE_MS = 2000,  /* after a longer one of tlsproxy, the connection's end is polled */
+    HANDSHAKE_MS = 2000, /* if tlsproxy's handshake takes longer, the TCP socket's copy is closed */
+
+    /* The pause between two polls is a fraction of the time since smtp(8) left the connection. */
+    POLL_DIVISOR = 16,
     POLL_MIN_MS = 5,
     POLL_MAX_MS = 100
 };
@@ -65,6 +68,7 @@ static bool close_tlsproxy_socket_keep_tcp(struct connection *connection) {
         !events_add(connection->tcp_copy, EPOLLRDHUP, &connection->source)) {
         return false;
     }
+
     connection->copy = connection->tcp_copy;
     connection->tcp_copy = -1;
     connection->alias = 0;
@@ -80,9 +84,11 @@ static void on_duplicate_socket_hangup(struct event_source *source) {
         release_connection(connection);
         return;
     }
+
     if (!close_tlsproxy_socket_keep_tcp(connection)) {
-        connection->receiver_has_ended =
-            connection->use == USE_ENDING; /* else tlsproxy may be killed */
+        /* If no end was under way, tlsproxy may have been killed, which says nothing of the
+         * receiver. */
+        connection->receiver_has_ended = connection->use == USE_ENDING;
     }
     connection->use = USE_ENDING;
     connection->promised_to = NULL;
@@ -103,6 +109,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
         (void)slotshare_release(segment.handle, slot);
         return NULL;
     }
+
     *connection = (struct connection){.source = {on_duplicate_socket_hangup},
                                       .route = *route,
                                       .slot = slot,
@@ -114,6 +121,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
     connection->path = network_path_of_job(job);
     memcpy(connection->host, connect->host[0].name, sizeof connection->host);
     memcpy(connection->last_domain, connect->domain, sizeof connection->last_domain);
+
     TAILQ_INSERT_TAIL(&connections, connection, link);
     connection_assign_to_job(connection, job);
     return connection;
@@ -141,7 +149,9 @@ struct connection *connection_of_job(const struct job *job) {
 
 void connection_set_endpoints(struct connection *connection, const struct connection_ends *ends) {
     connection->ends = *ends;
-    if (connection->kept < 0 && ends->family != AF_UNSPEC && connection->route.limits.key != 0) {
+
+    const bool is_known_to_keeper = connection->kept >= 0;
+    if (!is_known_to_keeper && ends->family != AF_UNSPEC && connection->route.limits.key != 0) {
         connection->kept = keeper_add_connection(ends);
     }
 }
@@ -152,16 +162,37 @@ void connection_keep_duplicate_tcp_fd(struct connection *connection, int copy) {
 }
 
 void connection_assign_to_job(struct connection *connection, struct job *job) {
+    /* A job has one connection at a time. */
     struct connection *earlier = connection_of_job(job);
     if (earlier != NULL && earlier != connection) {
         connection_on_smtp_client_close(earlier, ENDING_OTHER, -1);
         earlier->job = NULL;
     }
+
     events_close(&connection->copy);
     connection->use = USE_BUSY;
     connection->job = job;
     connection->promised_to = NULL;
     connection->closed_at = 0;
+}
+
+/* Watch the copy of an idle or ending connection for the receiver's FIN.
+ * @return false: the connection has not taken the copy */
+static bool adopt_copy(struct connection *connection, enum ending ending, int copy) {
+    /* Without an enforced limit, the connection ends exactly as Postfix ends it. */
+    if (copy < 0 || connection->route.limits.count == 0) {
+        return false;
+    }
+    if (!events_add(copy, EPOLLRDHUP, &connection->source)) {
+        return false;
+    }
+
+    connection->copy = copy;
+    connection->use = ending == ENDING_IDLE ? USE_IDLE : USE_ENDING;
+    if (connection->use == USE_ENDING) {
+        shut_down_duplicated_socket(connection);
+    }
+    return true;
 }
 
 void connection_on_smtp_client_close(struct connection *connection, enum ending ending, int copy) {
@@ -170,17 +201,12 @@ void connection_on_smtp_client_close(struct connection *connection, enum ending 
         connection->left_at = connection->poll_at = now;
         connection->in_transaction &= ending == ENDING_OTHER;
         route_refresh_limits(&connection->route, 1, 0);
-        /* Without an enforced limit, the connection ends exactly as Postfix ends it. */
-        if (copy >= 0 && connection->route.limits.count > 0 &&
-            events_add(copy, EPOLLRDHUP, &connection->source)) {
-            connection->copy = copy;
-            connection->use = ending == ENDING_IDLE ? USE_IDLE : USE_ENDING;
-            if (connection->use == USE_ENDING) {
-                shut_down_duplicated_socket(connection);
-            }
+
+        if (adopt_copy(connection, ending, copy)) {
             return;
         }
     }
+
     if (copy >= 0) {
         (void)close(copy);
     }
@@ -193,6 +219,7 @@ void connection_send_quit(struct connection *connection) {
     if (connection->use != USE_IDLE) {
         return;
     }
+
     (void)send(connection->copy, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
     shut_down_duplicated_socket(connection);
     connection->use = USE_ENDING;
@@ -202,112 +229,161 @@ void connection_send_quit(struct connection *connection) {
 
 /* ---- polling ---- */
 
+/* is_new: the connection has had its slot only briefly */
+static bool awaits_answer(const struct connection *connection, bool is_new) {
+    if (connection->use != USE_BUSY || connection->in_transaction) {
+        return false;
+    }
+
+    /* Without its ends, smtp(8) is only about to call connect(). */
+    if (connection->ends.family == AF_UNSPEC) {
+        return is_new;
+    }
+    return connection_tcp_state(&connection->ends) == TCP_SYN_SENT;
+}
+
 enum address_state connections_address_reachability(const struct path *path) {
-    enum { UNANSWERED_MS = 1000 };
+    enum { LATE_MS = 1000 };
     enum address_state state = ADDRESS_OPEN;
+
     const struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
         if (strcmp(connection->path.text, path->text) != 0) {
             continue;
         }
-        const bool is_new = now - connection->opened_at < UNANSWERED_MS;
-        if (connection->use != USE_BUSY || connection->in_transaction) {
+
+        const bool is_new = now - connection->opened_at < LATE_MS;
+        if (!awaits_answer(connection, is_new)) {
             return ADDRESS_OPEN;
         }
-        /* Without its ends, smtp(8) is only about to call connect(). */
-        const bool is_unanswered = connection->ends.family == AF_UNSPEC
-                                       ? is_new
-                                       : connection_tcp_state(&connection->ends) == TCP_SYN_SENT;
-        if (!is_unanswered) {
-            return ADDRESS_OPEN;
+        if (is_new && state != ADDRESS_SILENT) {
+            state = ADDRESS_CALLED;
+        } else {
+            state = ADDRESS_SILENT;
         }
-        state = is_new && state != ADDRESS_SILENT ? ADDRESS_CALLED : ADDRESS_SILENT;
     }
     return state;
 }
 
-/* @return for how long after its close by our side the receiver may still count it; -1: it is open
+/* Ask the kernel about the connection.
+ * @return for how long after our side has closed it the receiver may still count it; -1: it is open
  */
 static int64_t ms_to_keep_slot_after_close(struct connection *connection) {
-    const int64_t grace = connection->in_transaction ? CLOSE_MS : RESET_GRACE_MS;
+    const int64_t grace_ms = connection->in_transaction ? CLOSE_MS : RESET_GRACE_MS;
+
     switch (connection_tcp_state(&connection->ends)) {
     case TCP_SYN_SENT:
     case TCP_ESTABLISHED:
         return -1;
+
     case TCP_FIN_WAIT1:
     case TCP_FIN_WAIT2:
         connection->receiver_has_ended = false; /* tlsproxy has closed first */
         connection->seen_at = now;
         return CLOSE_MS;
+
     case TCP_STATE_GONE:
-        if (connection->seen_at != 0) {
-            return connection->seen_at - connection->closed_at + grace;
+        if (connection->seen_at != 0) { /* the grace begins when it was last seen half closed */
+            return connection->seen_at - connection->closed_at + grace_ms;
         }
-        return connection->receiver_has_ended || connection->ends.family == AF_UNSPEC ? 0 : grace;
+        if (connection->receiver_has_ended || connection->ends.family == AF_UNSPEC) {
+            return 0;
+        }
+        return grace_ms;
+
     case TCP_STATE_UNKNOWN:
         problem_set(PROBLEM_RESOURCES,
                     "the kernel does not say which connections are open (sock_diag: "
                     "%s), so slots are released after a fixed time",
                     strerror(errno));
         return settings->kept_ms + CLOSE_MS;
+
     default:
         return 0;
     }
 }
 
+/* Poll a connection of which the watcher has no copy. @return true: its slot can be released */
+static bool poll_for_end(struct connection *connection, int64_t since_left_ms) {
+    if (connection->use == USE_BUSY || now < connection->poll_at) {
+        return false;
+    }
+
+    const bool has_limits = connection->route.limits.count > 0;
+    const int64_t pause_ms = has_limits ? since_left_ms / POLL_DIVISOR : POLL_MAX_MS;
+    connection->poll_at = now + MIN(MAX(pause_ms, POLL_MIN_MS), POLL_MAX_MS);
+
+    const int64_t linger_ms = ms_to_keep_slot_after_close(connection);
+    if (linger_ms < 0) {
+        return false;
+    }
+    if (connection->closed_at == 0) {
+        connection->use = USE_ENDING;
+        connection->closed_at = now;
+    }
+    return now - connection->closed_at >= linger_ms;
+}
+
 /* Take the next step towards its end, if that is due. @return true: its slot can be released */
 static bool advance_ending(struct connection *connection) {
-    const int64_t past = now - connection->left_at;
-    if (connection->use == USE_IDLE && past >= settings->kept_ms) {
+    const int64_t since_left_ms = now - connection->left_at;
+
+    if (connection->use == USE_IDLE && since_left_ms >= settings->kept_ms) {
         /* Postfix drops it now, but the copy would keep it open. */
         connection_send_quit(connection);
         return false;
     }
-
-    if (connection->copy >= 0) {
-        if (connection->use == USE_ENDING && connection->alias != 0 && past >= PROXY_QUIT_MS) {
-            (void)close_tlsproxy_socket_keep_tcp(connection);
-            return false;
-        }
-        return connection->use == USE_ENDING && connection->alias == 0 && past >= CLOSE_MS;
+    if (connection->copy < 0) {
+        return poll_for_end(connection, since_left_ms);
     }
-
-    if (connection->use == USE_BUSY || now < connection->poll_at) {
+    if (connection->use != USE_ENDING) {
         return false;
     }
-    const int64_t pause = connection->route.limits.count > 0 ? past / 16 : POLL_MAX_MS;
-    connection->poll_at = now + MIN(MAX(pause, POLL_MIN_MS), POLL_MAX_MS);
 
-    const int64_t linger = ms_to_keep_slot_after_close(connection);
-    if (linger >= 0 && connection->closed_at == 0) {
-        connection->use = USE_ENDING;
-        connection->closed_at = now;
+    /* The copy shows when the other end closes, so only timeouts are left to check. */
+    const bool leads_to_tlsproxy = connection->alias != 0;
+    if (!leads_to_tlsproxy) {
+        return since_left_ms >= CLOSE_MS;
     }
-    return linger >= 0 && now - connection->closed_at >= linger;
+    if (since_left_ms >= PROXY_QUIT_MS) {
+        (void)close_tlsproxy_socket_keep_tcp(connection);
+    }
+    return false;
 }
 
-/* The copy keeps the connection open, so it may last only while the watcher would notice that
- * tlsproxy closes. After a failed handshake, the job makes its next request, or ends. */
+/* Has smtp(8) just passed the connection to tlsproxy? After a failed handshake, the job makes its
+ * next request, or ends. */
+static bool may_be_in_handshake(const struct connection *connection) {
+    if (connection->use != USE_LOOSE || connection->alias != 0 || connection->job == NULL) {
+        return false;
+    }
+    return connection->job->request.verb == VERB_NONE && now - connection->left_at < HANDSHAKE_MS;
+}
+
+/* The copy of the TCP socket keeps the connection open, so it may last only while the watcher would
+ * notice that tlsproxy closes. */
 static bool may_keep_duplicate_tcp_fd(const struct connection *connection) {
-    const bool is_in_handshake =
-        connection->use == USE_LOOSE && connection->alias == 0 && connection->job != NULL &&
-        connection->job->request.verb == VERB_NONE && now - connection->left_at < HANDSHAKE_MS;
-    return connection->route.limits.count > 0 &&
-           (connection->use == USE_BUSY || connection->copy >= 0 || is_in_handshake);
+    if (connection->route.limits.count == 0) {
+        return false;
+    }
+    return connection->use == USE_BUSY || connection->copy >= 0 || may_be_in_handshake(connection);
 }
 
 bool connections_sweep(void) {
     bool is_urgent = false;
-    for (struct connection *connection = TAILQ_FIRST(&connections), *next; connection != NULL;
+
+    struct connection *next;
+    for (struct connection *connection = TAILQ_FIRST(&connections); connection != NULL;
          connection = next) {
         next = TAILQ_NEXT(connection, link);
+
         if (!may_keep_duplicate_tcp_fd(connection)) {
             events_close(&connection->tcp_copy);
         }
         if (advance_ending(connection)) {
             release_connection(connection);
-        } else {
-            is_urgent |= connection->use != USE_BUSY && connection->route.limits.count > 0;
+        } else if (connection->use != USE_BUSY && connection->route.limits.count > 0) {
+            is_urgent = true;
         }
     }
     return is_urgent;

@@ -16,33 +16,38 @@
 #include "tools/adapters/postfix/watcher/base/problems.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 
-enum { REPEAT_MS = 5 * 60 * 1000 };
+enum { REPEAT_MS = 5 * 60 * 1000 }; /* each kind of problem is logged at most this often */
 
 static struct {
     char text[1024]; /* "": there is no such problem now */
-    int64_t set_at, quiet_until;
-    bool is_due; /* it is still to be sent to postlogd */
+    int64_t set_at;
+    int64_t quiet_until; /* it is not logged again before this time */
+    bool is_due;         /* it is still to be sent to postlogd */
 } problems[PROBLEMS];
 
-static int postlog = -1;
+static int postlog = -1; /* a socket to postlogd(8) */
 
 /* postlog(1) would do this, but Debian does not let other users than root run it. */
 static void write_to_postlog(enum problem problem) {
     char line[sizeof problems->text + 256];
     char host[64] = "";
-    if (problems[problem].is_due && postlog >= 0 && problems[problem].text[0] != '\0') {
-        (void)gethostname(host, sizeof host - 1);
-        const int length = snprintf(line, sizeof line, "%s %s slotshare-watcher[%d]: warning: %s",
-                                    text_local_time(time(NULL), "%b %d %H:%M:%S").text, host,
-                                    getpid(), problems[problem].text);
-        problems[problem].is_due =
-            send(postlog, line, (size_t)length, MSG_DONTWAIT | MSG_NOSIGNAL) < 0;
+    if (!problems[problem].is_due || postlog < 0 || problems[problem].text[0] == '\0') {
+        return;
     }
+
+    (void)gethostname(host, sizeof host - 1);
+    const int length = snprintf(line, sizeof line, "%s %s slotshare-watcher[%d]: warning: %s",
+                                text_local_time(time(NULL), "%b %d %H:%M:%S").text, host, getpid(),
+                                problems[problem].text);
+
+    const ssize_t sent = send(postlog, line, (size_t)length, MSG_DONTWAIT | MSG_NOSIGNAL);
+    problems[problem].is_due = sent < 0;
 }
 
 void problems_set_postlog_socket(int fd) {
     (void)close(postlog);
     postlog = fd;
+
     for (enum problem i = 0; i < PROBLEMS; i++) {
         write_to_postlog(i);
     }
@@ -50,16 +55,19 @@ void problems_set_postlog_socket(int fd) {
 
 void problem_set(enum problem problem, const char *format, ...) {
     char *text = problems[problem].text;
+
     va_list arguments;
     va_start(arguments, format);
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(text, sizeof problems[problem].text, format, arguments);
     va_end(arguments);
+
     (void)text_make_printable(text);
     problems[problem].set_at = now;
     if (now < problems[problem].quiet_until) {
         return;
     }
+
     problems[problem].quiet_until = now + REPEAT_MS;
     syslog(LOG_WARNING, "warning: %s", text);
     problems[problem].is_due = settings->has_log_file;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Parse the two kinds of text that the watcher reads from outside: the shim's requests, and the
+ * lines of `postqueue -j`. Neither is trusted. */
 #include "tools/adapters/postfix/watcher/base/request.h"
 
 #include <ctype.h>
@@ -20,25 +22,33 @@ static bool copy_word(char *out, size_t size, const char *word, size_t length) {
     if (length == 0 || length >= size) {
         return false;
     }
+
     memcpy(out, word, length);
     out[length] = '\0';
     return true;
 }
 
-/* Read up to the next of the characters in `ends`, and skip that. */
+/* Read a word up to the next of the characters in `ends`, and move behind that character.
+ * @return false: the word is empty, or too long */
 static bool read_until(const char **text, const char *ends, char *out, size_t size) {
     const char *word = *text;
     const size_t length = strcspn(word, ends);
-    *text += length + (word[length] != '\0');
+    const size_t separators = word[length] != '\0' ? 1 : 0;
+
+    *text += length + separators;
     return copy_word(out, size, word, length);
 }
 
+/* Read a domain or a host, in lower case. */
 static bool read_name(const char **text, const char *ends, char out[NAME_BYTES]) {
-    const bool found = read_until(text, ends, out, NAME_BYTES);
-    for (char *at = out; found && *at != '\0'; at++) {
-        *at = (char)tolower((unsigned char)*at);
+    if (!read_until(text, ends, out, NAME_BYTES)) {
+        return false;
     }
-    return found;
+
+    for (char *c = out; *c != '\0'; c++) {
+        *c = (char)tolower((unsigned char)*c);
+    }
+    return true;
 }
 
 static bool read_sender(const char **text, const char *ends, char out[SENDER_BYTES]) {
@@ -48,17 +58,18 @@ static bool read_sender(const char **text, const char *ends, char out[SENDER_BYT
     return found;
 }
 
-static bool read_number(const char **text, const char *ends, uint64_t high, uint64_t *out) {
+static bool read_number(const char **text, const char *ends, uint64_t max, uint64_t *out) {
     char word[sizeof "18446744073709551615"];
     if (!read_until(text, ends, word, sizeof word) || word[strspn(word, "0123456789")] != '\0') {
         return false;
     }
+
     errno = 0;
     *out = strtoull(word, NULL, 10);
-    return errno == 0 && *out <= high;
+    return errno == 0 && *out <= max;
 }
 
-/* It becomes an argument of postqueue. */
+/* This is strict, because a queue ID becomes an argument of postqueue. */
 static bool is_queue_id(const char *text) {
     const char *end = text;
     while (isalnum((unsigned char)*end) || *end == '_') {
@@ -71,10 +82,13 @@ static bool is_queue_id(const char *text) {
 
 static bool parse_job_request(const char *text, struct request *out) {
     uint64_t version, birth, recipients, due;
+
     if (!read_number(&text, " ", PROTOCOL_VERSION, &version) ||
         !read_until(&text, " ", out->service, sizeof out->service)) {
         return false;
     }
+
+    /* All further fields are optional, and count as unknown if they are invalid. */
     if (!read_until(&text, " ", out->queue_id, sizeof out->queue_id) ||
         !is_queue_id(out->queue_id)) {
         out->queue_id[0] = '\0';
@@ -93,17 +107,24 @@ static bool parse_job_request(const char *text, struct request *out) {
     return true;
 }
 
-static bool parse_domain_and_hosts(const char *text, struct request *out) {
-    if (!read_name(&text, " ", out->domain)) {
-        return false;
-    }
-    for (uint64_t preference; *text != '\0' && out->hosts < MX_HOSTS_MAX; out->hosts++) {
+/* Parse the words "PREFERENCE:HOST". Those beyond MX_HOSTS_MAX are ignored. */
+static bool parse_hosts(const char **text, struct request *out) {
+    uint64_t preference;
+
+    while (**text != '\0' && out->hosts < MX_HOSTS_MAX) {
         struct mx_host *host = &out->host[out->hosts];
-        if (!read_number(&text, ":", UINT16_MAX, &preference) ||
-            !read_name(&text, " ", host->name)) {
+        if (!read_number(text, ":", UINT16_MAX, &preference) || !read_name(text, " ", host->name)) {
             return false;
         }
         host->preference = (unsigned)preference;
+        out->hosts++;
+    }
+    return true;
+}
+
+static bool parse_domain_and_hosts(const char *text, struct request *out) {
+    if (!read_name(&text, " ", out->domain) || !parse_hosts(&text, out)) {
+        return false;
     }
     return out->hosts > 0;
 }
@@ -115,6 +136,7 @@ static bool parse_socket_fields(const char **text, struct request *out) {
         !read_number(text, " ", UINT16_MAX, &port)) {
         return false;
     }
+
     out->port = (uint16_t)port;
     if (strcmp(out->address, "-") == 0) {
         out->address[0] = '\0';
@@ -140,7 +162,9 @@ static bool parse_send_request(const char *text, struct request *out) {
 static bool parse_session_ending(const char *text, struct request *out) {
     out->ending = ENDING_OTHER;
     for (enum ending ending = 0; ending < ENDINGS; ending++) {
-        out->ending = strcmp(text, session_ending_name(ending)) == 0 ? ending : out->ending;
+        if (strcmp(text, session_ending_name(ending)) == 0) {
+            out->ending = ending;
+        }
     }
     return true;
 }
@@ -158,16 +182,28 @@ static bool parse_outcome(const char *text, struct request *out) {
     return true;
 }
 
+static bool parse_endpoints(const char *text, struct request *out) {
+    /* After a connect() that has failed at once, there is no local port. That is no error. */
+    if (!connection_parse_endpoints(&out->ends, text)) {
+        out->ends.family = AF_UNSPEC;
+    }
+    return true;
+}
+
 bool request_parse(char *packet, struct request *out) {
     static const char *const verbs[VERBS] = {"",      "job",    "turn", "connect", "tie",
                                              "alias", "reuse",  "send", "reply",   "left",
                                              "done",  "status", "log"};
     const char *verb = strsep(&packet, " ");
     const char *text = packet != NULL ? packet : "";
+
     memset(out, 0, sizeof *out);
     for (enum verb i = VERB_JOB; i < VERBS; i++) {
-        out->verb = strcmp(verb, verbs[i]) == 0 ? i : out->verb;
+        if (strcmp(verb, verbs[i]) == 0) {
+            out->verb = i;
+        }
     }
+
     switch (out->verb) {
     case VERB_JOB:
         return parse_job_request(text, out);
@@ -175,10 +211,8 @@ bool request_parse(char *packet, struct request *out) {
         return parse_domain_and_hosts(text, out);
     case VERB_CONNECT:
         return parse_socket_fields(&text, out) && parse_domain_and_hosts(text, out);
-    case VERB_TIE: /* after a connect() that has failed at once, there is no local port */
-        out->ends.family =
-            connection_parse_endpoints(&out->ends, text) ? out->ends.family : AF_UNSPEC;
-        return true;
+    case VERB_TIE:
+        return parse_endpoints(text, out);
     case VERB_ALIAS:
         return read_number(&text, " ", UINT64_MAX, &out->cookie);
     case VERB_REUSE:
@@ -199,10 +233,30 @@ bool request_parse(char *packet, struct request *out) {
 
 /* ---- the listing of the queue ---- */
 
-static bool skip_prefix(const char **text, const char *words) {
-    const bool found = strncmp(*text, words, strlen(words)) == 0;
-    *text += found ? strlen(words) : 0;
-    return found;
+static bool skip_prefix(const char **text, const char *prefix) {
+    if (strncmp(*text, prefix, strlen(prefix)) != 0) {
+        return false;
+    }
+
+    *text += strlen(prefix);
+    return true;
+}
+
+/* Parse "SERVICE DOMAIN HOST[ sender=NAME]", and stop at the character after it. */
+static bool parse_route_tag(const char **text, struct deferral *out) {
+    if (!read_until(text, " ", out->service, sizeof out->service) ||
+        !read_name(text, " ", out->domain) || !read_name(text, " >", out->host)) {
+        return false;
+    }
+    (*text)--; /* back to the character that has ended the word */
+
+    if (skip_prefix(text, SENDER_FIELD)) {
+        if (!read_sender(text, " >", out->sender)) {
+            return false;
+        }
+        (*text)--;
+    }
+    return true;
 }
 
 /* Postfix begins the reason with words of its own, so a receiver's reply cannot imitate a refusal.
@@ -212,25 +266,24 @@ static bool parse_deferral_reason(const char *text, struct deferral *out) {
     if (is_copy && skip_prefix(&text, "lost connection with ")) {
         return read_name(&text, "[", out->host);
     }
+
+    /* The form is "connect to HOST: slotshare: TEXT <TAG>". */
     if (!skip_prefix(&text, "connect to ")) {
         return false;
     }
     text += strcspn(text, " ");
-    if (!skip_prefix(&text, " " DEFERRAL_MARK) || (text = strrchr(text, '<')) == NULL) {
+    if (!skip_prefix(&text, " " DEFERRAL_MARK)) {
+        return false;
+    }
+    text = strrchr(text, '<');
+    if (text == NULL) {
         return false;
     }
     text++;
-    if (!read_until(&text, " ", out->service, sizeof out->service) ||
-        !read_name(&text, " ", out->domain) || !read_name(&text, " >", out->host)) {
+    if (!parse_route_tag(&text, out)) {
         return false;
     }
-    text--;
-    if (skip_prefix(&text, SENDER_FIELD)) {
-        if (!read_sender(&text, " >", out->sender)) {
-            return false;
-        }
-        text--;
-    }
+
     if (is_copy) { /* it can be from another sender's message */
         out->sender[0] = '\0';
     }
@@ -245,55 +298,74 @@ static bool is_same_route(const struct deferral *a, const struct deferral *b) {
 static bool parse_listed_message(const json_t *line, struct listed_message *out) {
     const char *id = field_text(line, "queue_id");
     const int64_t arrival = json_integer_value(json_object_get(line, "arrival_time"));
+
     /* Postfix lists the null sender as empty_address_recipient, which is MAILER-DAEMON. */
     *out =
         (struct listed_message){.arrival = arrival > 0 && arrival <= TIME_MAX_S ? arrival : 0,
                                 .is_active = strcmp(field_text(line, "queue_name"), "active") == 0,
                                 .is_held = strcmp(field_text(line, "queue_name"), "hold") == 0,
                                 .is_notice = strchr(field_text(line, "sender"), '@') == NULL};
+
     return is_queue_id(id) && copy_word(out->queue_id, sizeof out->queue_id, id, strlen(id));
+}
+
+enum { ROUTES_MAX = 16 }; /* of one message; the others leave with these, or are found afterwards */
+
+/* Count a recipient under its route, which is added to `routes` if it is new. */
+static void count_recipient(struct deferral routes[ROUTES_MAX], size_t *count,
+                            struct deferral *deferral, const char *queue_id) {
+    size_t index = 0;
+    while (index < *count && !is_same_route(&routes[index], deferral)) {
+        index++;
+    }
+
+    if (index == *count && *count < ROUTES_MAX) {
+        memcpy(deferral->queue_id, queue_id, sizeof deferral->queue_id);
+        routes[*count] = *deferral;
+        (*count)++;
+    }
+    if (index < *count) {
+        routes[index].recipients++;
+    }
 }
 
 void parse_postqueue_json_line(const char *line, size_t length,
                                const struct listing_handlers *found) {
-    enum { ROUTES_MAX = 16 }; /* the others leave with these, or are found afterwards */
     struct deferral routes[ROUTES_MAX];
     struct listed_message message;
     size_t count = 0;
+
     json_t *parsed = json_loadb(line, length, 0, NULL);
     if (!parse_listed_message(parsed, &message)) {
         json_decref(parsed);
         return;
     }
+
     /* A message that was in delivery during `postfix reload` ends up in the incoming queue. */
     const char *queue = field_text(parsed, "queue_name");
-    bool waits = strcmp(queue, "deferred") == 0 || strcmp(queue, "incoming") == 0;
+    bool may_retry = strcmp(queue, "deferred") == 0 || strcmp(queue, "incoming") == 0;
+
     const json_t *recipients = json_object_get(parsed, "recipients");
     for (size_t i = 0; i < json_array_size(recipients); i++) {
         const char *reason = field_text(json_array_get(recipients, i), "delay_reason");
-        struct deferral next = {.arrival = message.arrival};
-        /* `postqueue -i` would override that. */
-        waits = waits && strcmp(reason, "deferred transport") != 0;
-        if (!parse_deferral_reason(reason, &next)) {
-            next = (struct deferral){.arrival = message.arrival};
+        struct deferral deferral = {.arrival = message.arrival};
+
+        /* A retry with `postqueue -i` would override defer_transports. */
+        if (may_retry && strcmp(reason, "deferred transport") == 0) {
+            may_retry = false;
         }
-        message.has_route_tag |= next.service[0] != '\0';
-        size_t at = 0;
-        while (at < count && !is_same_route(&routes[at], &next)) {
-            at++;
+        if (!parse_deferral_reason(reason, &deferral)) {
+            deferral = (struct deferral){.arrival = message.arrival};
         }
-        if (at == count && count < ROUTES_MAX) {
-            memcpy(next.queue_id, message.queue_id, sizeof next.queue_id);
-            routes[count++] = next;
-        }
-        if (at < count) {
-            routes[at].recipients++;
-        }
+        message.has_route_tag |= deferral.service[0] != '\0';
+        count_recipient(routes, &count, &deferral, message.queue_id);
     }
+
     message.line = parsed;
     found->message(&message);
     json_decref(parsed);
-    for (size_t i = 0; waits && i < count; i++) {
+
+    for (size_t i = 0; may_retry && i < count; i++) {
         found->deferral(&routes[i]);
     }
 }

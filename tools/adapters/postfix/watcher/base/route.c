@@ -21,6 +21,7 @@ struct slotshare_connection route_connection_names(const struct route *route) {
                                          route->omits_host ? NULL : route->host};
 }
 
+/* Set the route's identity, and read its limits. @return the result of the library */
 static int explain_route(struct route *route, unsigned recipients,
                          struct slotshare_explanation *why) {
     if (segment.handle == NULL) {
@@ -28,14 +29,18 @@ static int explain_route(struct route *route, unsigned recipients,
         route->limits = (struct limits_view){0};
         return segment.result;
     }
+
     char binding[SERVICE_BYTES];
     identity_join_binding_address(binding, route->binding,
                                   settings_find_service(route->service)->address);
+
+    /* A binding that is too long leaves no room for a sender in the identity. */
     const char *sender = strlen(binding) <= IDENTITY_BINDING_MAX ? route->sender : NULL;
     if (slotshare_with_sender(route->identity, binding, sender) != SLOTSHARE_OK) {
         route->limits = (struct limits_view){0};
         return SLOTSHARE_ENAME;
     }
+
     struct slotshare_connection names = route_connection_names(route);
     const int result = limits_read(segment.handle, &names, recipients, why, &route->limits);
     route->omits_domain = names.domain == NULL;
@@ -43,10 +48,9 @@ static int explain_route(struct route *route, unsigned recipients,
     return segment_note_result(result);
 }
 
-/* @return a hash of the sections that set its limits */
+/* Take a new snapshot. @return a hash of the sections of the configuration that set its limits */
 static uint64_t snapshot_route_limits(struct route *route, unsigned recipients) {
     struct slotshare_explanation why;
-    uint64_t sections = 0;
     route->result = explain_route(route, recipients, &why);
     route->read_at = now;
 
@@ -56,13 +60,20 @@ static uint64_t snapshot_route_limits(struct route *route, unsigned recipients) 
         route->is_paused &&
         get_limit_details(segment.handle, &why.counter[pace->index], NULL).reply[0] == '5';
 
-    for (uint32_t i = 0; route->result == SLOTSHARE_OK && i < why.count - (pace != NULL); i++) {
+    /* A pace is the last counter, and does not come from the configuration. */
+    const uint32_t paces = pace != NULL ? 1 : 0;
+    uint64_t sections = 0;
+    for (uint32_t i = 0; route->result == SLOTSHARE_OK && i < why.count - paces; i++) {
         sections += limits_hash_name(why.counter[i].section);
     }
-    /* Deferred mail is retried as soon as it can leave, so expect the worst of an unknown time. */
+
+    /* Deferred mail is retried as soon as it can leave. So if it is unknown when a limit will have
+     * capacity, assume a whole window. */
     for (unsigned i = 0; i < route->limits.count; i++) {
         struct bound *bound = &route->limits.bound[i];
-        bound->retry_ms = bound->retry_ms >= 0 ? bound->retry_ms : bound->window_ms;
+        if (bound->retry_ms < 0) {
+            bound->retry_ms = bound->window_ms;
+        }
     }
     return sections;
 }
@@ -78,14 +89,17 @@ static bool has_same_priority(const struct route *one, const struct route *other
 static void set_binding(struct route *route, const char *name) {
     enum { HASH_BYTES = sizeof "-01234567" - 1 };
     const char *address = settings_find_service(route->service)->address;
-    const size_t room = IDENTITY_BINDING_MAX - (*address != '\0' ? strlen(address) + 1 : 0);
+    const size_t address_bytes = *address != '\0' ? strlen(address) + 1 : 0;
+    const size_t max_length = IDENTITY_BINDING_MAX - address_bytes;
+
     (void)snprintf(route->binding, sizeof route->binding, "%s", name);
-    if (strlen(name) <= room) {
+    if (strlen(name) <= max_length) {
         return;
     }
 
+    /* Try the name with another ending. If its limits stay the same, end it with a hash. */
     struct route other = *route;
-    const size_t kept = room - HASH_BYTES;
+    const size_t kept = max_length - HASH_BYTES;
     memset(other.binding + kept, '-', strlen(other.binding + kept));
     if (snapshot_route_limits(&other, 1) == snapshot_route_limits(route, 1) &&
         has_same_priority(&other, route)) {
@@ -101,10 +115,12 @@ static void choose_shared_binding(struct route *route, uint64_t sections, unsign
     if (route->limits.key == 0 || leader == NULL || strcmp(leader->name, route->service) == 0) {
         return;
     }
+
     struct route shared = *route;
     set_binding(&shared, leader->name);
-    if (snapshot_route_limits(&shared, recipients) == sections &&
-        shared.limits.key != route->limits.key && has_same_priority(&shared, route)) {
+    const bool has_same_sections = snapshot_route_limits(&shared, recipients) == sections;
+    if (has_same_sections && shared.limits.key != route->limits.key &&
+        has_same_priority(&shared, route)) {
         *route = shared;
     }
 }
@@ -116,6 +132,7 @@ void route_init_and_read_limits(struct route *route, const char *service, const 
     (void)snprintf(route->sender, sizeof route->sender, "%s", sender);
     (void)snprintf(route->domain, sizeof route->domain, "%s", domain);
     (void)snprintf(route->host, sizeof route->host, "%s", host);
+
     set_binding(route, settings->binding != NULL ? settings->binding : service);
     const uint64_t sections = snapshot_route_limits(route, recipients);
     if (settings->binding == NULL) {
@@ -133,15 +150,22 @@ uint64_t route_wait_queue_id(const struct route *route, const struct bound *boun
     if (bound_is_pace(bound) && route->is_paused) {
         return bound->id + 3 * limits_hash_name(route->identity) + limits_hash_name(route->domain);
     }
-    return bound->id + (bound->window_ms == 0 ? limits_hash_name(route->binding) : 0);
+
+    const bool limits_slots = bound->window_ms == 0;
+    if (limits_slots) {
+        return bound->id + limits_hash_name(route->binding);
+    }
+    return bound->id;
 }
 
 const struct bound *route_find_pace(const struct route *route) {
     const struct limits_view *limits = &route->limits;
-    if (limits->count == 0 || !bound_is_pace(&limits->bound[limits->count - 1])) {
+    if (limits->count == 0) {
         return NULL;
     }
-    return &limits->bound[limits->count - 1];
+
+    const struct bound *last = &limits->bound[limits->count - 1];
+    return bound_is_pace(last) ? last : NULL;
 }
 
 bool route_has_message_rate_limit(const struct route *route) {
@@ -160,6 +184,8 @@ bool route_has_flag(const struct route *route, enum slotshare_detail_flag flag) 
 bool route_sender_is_over_own_limit(const struct route *route) {
     for (unsigned i = 0; i < route->limits.count; i++) {
         const struct bound *bound = &route->limits.bound[i];
+
+        /* A quota that has room refuses only until the bridge has stored more of it on disk. */
         const bool is_storing =
             (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0 && bound->in_use < bound->share;
         if (!bound->admits && bound_is_by_sender(bound) && !is_storing) {
@@ -185,21 +211,28 @@ void route_provoke_refusal(const struct route *route, unsigned recipients) {
         slotshare_private_check_connection(segment.handle, &names, recipients));
 }
 
+static void explain_limit_of_zero(const struct route *route, const struct slotshare_limit *limit,
+                                  char *out, size_t size) {
+    const int64_t until = get_limit_details(segment.handle, limit, route->binding).until;
+
+    (void)snprintf(out, size, "no slot for %s, so not tried: mail under %s is paused%s%s",
+                   route->host, limit->counter, until != 0 ? " until " : " by its limit of 0",
+                   until != 0 ? text_local_time(until, "%Y-%m-%d %H:%M %Z").text : "");
+}
+
 void route_explain_refusal(const struct route *route, unsigned recipients, char *out, size_t size) {
     struct route copy = *route;
     struct slotshare_explanation why;
     const int result = explain_route(&copy, recipients, &why);
-    if (segment.handle == NULL || result != SLOTSHARE_OK) {
-        (void)snprintf(out, size, "%s",
-                       segment.handle == NULL ? segment.reason : slotshare_strerror(result));
+
+    if (segment.handle == NULL) {
+        (void)snprintf(out, size, "%s", segment.reason);
+    } else if (result != SLOTSHARE_OK) {
+        (void)snprintf(out, size, "%s", slotshare_strerror(result));
     } else if (why.would_admit) {
         (void)snprintf(out, size, "no slot for %s is free: other mail is ahead", route->host);
     } else if (why.counter[why.decisive].limit == 0) {
-        const struct slotshare_limit *limit = &why.counter[why.decisive];
-        const int64_t until = get_limit_details(segment.handle, limit, route->binding).until;
-        (void)snprintf(out, size, "no slot for %s, so not tried: mail under %s is paused%s%s",
-                       route->host, limit->counter, until != 0 ? " until " : " by its limit of 0",
-                       until != 0 ? text_local_time(until, "%Y-%m-%d %H:%M %Z").text : "");
+        explain_limit_of_zero(route, &why.counter[why.decisive], out, size);
     } else {
         (void)snprintf(out, size, "no slot for %s is free: %s: %s", route->host,
                        why.counter[why.decisive].counter, why.reason);
@@ -208,6 +241,9 @@ void route_explain_refusal(const struct route *route, unsigned recipients, char 
 
 bool limit_is_slow_to_admit(const struct bound *bound, unsigned messages) {
     enum { SLOW_MS = 5 * 60 * 1000 };
-    return bound_is_futile_to_wait_for(bound, SLOW_MS) ||
-           (bound->limit > 0 && bound->window_ms * messages / bound->limit > SLOW_MS);
+
+    if (bound_is_futile_to_wait_for(bound, SLOW_MS)) {
+        return true;
+    }
+    return bound->limit > 0 && bound->window_ms * messages / bound->limit > SLOW_MS;
 }

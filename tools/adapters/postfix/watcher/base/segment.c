@@ -14,7 +14,7 @@
 #include "tools/adapters/postfix/watcher/base/segment.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 
-/* The scheduler fetches the results in each pass. */
+/* The event only wakes the loop. The scheduler fetches the queue's results in each pass. */
 static void on_queue_ready(struct event_source *source) {
     (void)source;
 }
@@ -22,28 +22,41 @@ static void on_queue_ready(struct event_source *source) {
 static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
     static struct event_source results = {on_queue_ready};
     (void)self;
+
     (void)events_add(fd, EPOLLIN, &results); /* if this fails, results are fetched a few ms later */
     return true;
 }
 
+/* Replace the library's advice, which would be to use sudo. */
+static void advise_on_denied_access(char *error, size_t size) {
+    const size_t advice_at = strcspn(error, ";");
+    (void)snprintf(error + advice_at, size - advice_at,
+                   "; the user slotshare needs access: chown -R slotshare %s", segment_directory());
+}
+
 static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
     struct segment_location place = settings->place;
+    (void)self;
+
     int result = open_segment_at(&place, out, error, size);
     const bool is_denied = errno == EACCES;
-    (void)self;
+
+    /* The configuration may be inaccessible, so try without it. If that fails too, the first error
+     * is the one to report. */
     if (result != SLOTSHARE_OK && place.config != NULL) {
-        place.config = NULL; /* because the file may be inaccessible */
-        result = open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
+        place.config = NULL;
+        if (open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK) {
+            result = SLOTSHARE_OK;
+        }
     }
-    if (result == SLOTSHARE_ESYSTEM && is_denied) { /* the library would advise sudo */
-        const size_t fact = strcspn(error, ";");
-        (void)snprintf(error + fact, size - fact,
-                       "; the user slotshare needs access: chown -R slotshare %s",
-                       segment_directory());
+
+    if (result == SLOTSHARE_ESYSTEM && is_denied) {
+        advise_on_denied_access(error, size);
     }
-    return result == SLOTSHARE_OK && slotshare_trouble(*out, error, size) == SLOTSHARE_EBUSY
-               ? SLOTSHARE_EBUSY
-               : result;
+    if (result == SLOTSHARE_OK && slotshare_trouble(*out, error, size) == SLOTSHARE_EBUSY) {
+        return SLOTSHARE_EBUSY;
+    }
+    return result;
 }
 
 static const struct supervisor_policy policy = {.open_every_ms = 100,
@@ -61,13 +74,17 @@ void segment_open_or_check_health(void) {
     if (supervisor_is_retiring(&segment) || !supervisor_open_or_check_segment(&segment, now)) {
         return;
     }
+
     if (segment.handle == NULL) {
         problem_set(PROBLEM_SEGMENT, "%s; until this is fixed, mail is %s", segment.reason,
                     describe_effect_on_mail(segment.result, settings->hold != 0));
         return;
     }
+
     struct slotshare_step step[SLOTSHARE_STEPS];
     problem_clear(PROBLEM_SEGMENT);
+
+    /* Only the result matters, which shows whether the segment is still in use. */
     (void)segment_note_result(
         slotshare_explain_steps(segment.handle, &(struct slotshare_connection){0}, step));
     if (!supervisor_is_retiring(&segment)) {
@@ -88,8 +105,8 @@ bool segment_config_depends_on_sender(void) {
 }
 
 int segment_note_result(int result) {
-    if (segment.result == SLOTSHARE_OK &&
-        (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {
+    const bool is_obsolete = result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY;
+    if (is_obsolete && segment.result == SLOTSHARE_OK) {
         supervisor_stop_using_segment(&segment, result, now);
     }
     return result;

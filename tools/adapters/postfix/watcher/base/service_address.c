@@ -15,6 +15,8 @@
 #include "tools/adapters/postfix/watcher/base/settings.h"
 
 enum { VALUE_BYTES = 1024 };
+enum { IPV4, IPV6 }; /* the indexes of a service's `uses` and `local` */
+
 static const char separators[] = ", \t[]";
 
 /* Read a parameter from the service's line, as "-o NAME=VALUE" or "-o {NAME=VALUE}", or else from
@@ -23,22 +25,33 @@ static void read_parameter(const char *main_cf, const char *line, const char *na
                            char out[VALUE_BYTES]) {
     const char *value = find_postconf_value(main_cf, name);
     const char *ends = "\n";
-    for (const char *at = line; (at = strstr(at, " -o ")) != NULL; at++) {
-        const char *option = at + strlen(" -o ");
+
+    const char *from = line;
+    for (;;) {
+        const char *flag = strstr(from, " -o ");
+        if (flag == NULL) {
+            break;
+        }
+
+        const char *option = flag + strlen(" -o ");
         const bool has_braces = *option == '{';
-        option += has_braces ? 1 : 0;
+        if (has_braces) {
+            option++;
+        }
         if (strncmp(option, name, strlen(name)) == 0 && option[strlen(name)] == '=') {
             value = option + strlen(name) + 1;
             ends = has_braces ? "}" : " ";
         }
+        from = flag + 1;
     }
+
     (void)snprintf(out, VALUE_BYTES, "%.*s", (int)strcspn(value, ends), value);
 }
 
 /* The different addresses of one family that a list names. */
 struct listed_addresses {
     char first[INET6_ADDRSTRLEN];
-    bool has_more;
+    bool has_more; /* it names another one than `first` */
 };
 
 static void add_addresses_of_host(const char *host, int family, struct listed_addresses *listed) {
@@ -67,6 +80,7 @@ static void find_sole_address_of_family(char *list, int family, bool takes_loopb
                                         char out[INET6_ADDRSTRLEN]) {
     struct listed_addresses listed = {.first = ""};
     char *rest = NULL;
+
     for (const char *word = strtok_r(list, separators, &rest); word != NULL;
          word = strtok_r(NULL, separators, &rest)) {
         if (strcasecmp(word, "localhost") == 0) { /* the usual name, which must not wait for DNS */
@@ -88,10 +102,13 @@ void service_read_addresses(const char *main_cf, const char *line, struct servic
     } families[FAMILIES] = {{AF_INET, "smtp_bind_address", "ipv4"},
                             {AF_INET6, "smtp_bind_address6", "ipv6"}};
     char value[VALUE_BYTES];
+
     for (int i = 0; i < FAMILIES; i++) {
+        /* A value such as "all" names no protocol, and enables both. */
         read_parameter(main_cf, line, "inet_protocols", value);
         out->uses[i] =
             strcasestr(value, families[i].protocol) != NULL || strcasestr(value, "ipv") == NULL;
+
         read_parameter(main_cf, line, families[i].parameter, value);
         const bool is_bound = *value != '\0';
         if (!is_bound) {
@@ -114,6 +131,7 @@ static void merge_services_source_addresses(struct settings *all, const struct s
                                             const struct service *other) {
     char from[INET6_ADDRSTRLEN], to[INET6_ADDRSTRLEN];
     const bool reverses = *other->address == '\0';
+
     memcpy(from, reverses ? one->address : other->address, sizeof from);
     memcpy(to, reverses ? other->address : one->address, sizeof to);
     for (size_t i = 0; i < all->services; i++) {
@@ -123,11 +141,36 @@ static void merge_services_source_addresses(struct settings *all, const struct s
     }
 }
 
+static bool shares_an_address(const struct service *other, const struct service *service) {
+    return has_address(other, IPV4, service->local[IPV4]) ||
+           has_address(other, IPV6, service->local[IPV6]);
+}
+
+static bool has_same_addresses(const struct service *other, const struct service *service) {
+    return strcmp(other->local[IPV4], service->local[IPV4]) == 0 &&
+           strcmp(other->local[IPV6], service->local[IPV6]) == 0;
+}
+
+static void relate_services(struct settings *all, struct service *service,
+                            const struct service *other) {
+    if (shares_an_address(other, service)) {
+        merge_services_source_addresses(all, service, other);
+    }
+
+    /* The leader is "smtp" if that has the same addresses, or else the first service that has. */
+    if (has_same_addresses(other, service) &&
+        (service->leader == NULL || strcmp(other->name, "smtp") == 0)) {
+        service->leader = other;
+    }
+}
+
 void services_choose_addresses(struct settings *all) {
     const struct default_addresses found = find_default_source_addresses();
     const char *const defaults[FAMILIES] = {found.ipv4, found.ipv6};
     struct service *const end = all->service + all->services;
+
     for (struct service *service = all->service; service < end; service++) {
+        /* Where the service binds to no address, it uses the host's default one. */
         bool uses_default = false;
         for (int i = 0; i < FAMILIES; i++) {
             if (service->uses[i] && *service->local[i] == '\0') {
@@ -135,22 +178,17 @@ void services_choose_addresses(struct settings *all) {
             }
             uses_default |= has_address(service, i, defaults[i]);
         }
+
+        /* It counts under an address of its own only if it uses neither default one. */
         if (!uses_default) {
-            memcpy(service->address, service->local[*service->local[0] != '\0' ? 0 : 1],
-                   sizeof service->address);
+            const int family = *service->local[IPV4] != '\0' ? IPV4 : IPV6;
+            memcpy(service->address, service->local[family], sizeof service->address);
         }
     }
+
     for (struct service *service = all->service; service < end; service++) {
         for (const struct service *other = all->service; other < end; other++) {
-            if (has_address(other, 0, service->local[0]) ||
-                has_address(other, 1, service->local[1])) {
-                merge_services_source_addresses(all, service, other);
-            }
-            if (strcmp(other->local[0], service->local[0]) == 0 &&
-                strcmp(other->local[1], service->local[1]) == 0 &&
-                (service->leader == NULL || strcmp(other->name, "smtp") == 0)) {
-                service->leader = other;
-            }
+            relate_services(all, service, other);
         }
     }
 }

@@ -12,19 +12,21 @@
 #include <sys/stat.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "shm/monitor/mail/receiver_health.h"
 #include "shm/system/smtp_ports.h"
 #include "tools/adapters/lib/key_value.h"
 #include "tools/adapters/postfix/watcher/base/child.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 
-static struct settings *loaded;
+static struct settings *loaded; /* `settings`, but writable */
 const struct settings *settings;
 static time_t loaded_at;
 static struct stat loaded_file; /* main.cf */
 
 enum { SETTLED_S = 2 }; /* postconf would block until a file is so old */
 
+/* The words of SLOTSHARE_PRELOAD. */
 #define AT(field) offsetof(struct settings, field)
 static const struct key_value_row rows[] = {
     {"binding=", KEY_VALUE_TEXT, AT(binding), 0, SLOTSHARE_BINDING_MAX, 0},
@@ -41,59 +43,85 @@ static const struct key_value_row rows[] = {
 /* ---- main.cf ---- */
 
 const char *find_postconf_value(const char *lines, const char *name) {
+    enum { SEPARATOR_BYTES = sizeof " = " - 1 };
     const size_t length = strlen(name);
-    for (const char *at = lines; (at = strstr(at, name)) != NULL; at++) {
-        if ((at == lines || at[-1] == '\n') && strncmp(at + length, " = ", 3) == 0) {
-            return at + length + 3;
+
+    const char *from = lines;
+    for (;;) {
+        const char *match = strstr(from, name);
+        if (match == NULL) {
+            return "";
         }
+
+        const bool begins_line = match == lines || match[-1] == '\n';
+        if (begins_line && strncmp(match + length, " = ", SEPARATOR_BYTES) == 0) {
+            return match + length + SEPARATOR_BYTES;
+        }
+        from = match + 1;
     }
-    return "";
 }
 
 static int64_t parse_positive_number(const char *text, int64_t fallback) {
     const long number = strtol(text, NULL, 10);
-    return *text >= '1' && *text <= '9' && number <= INT_MAX ? number : fallback;
+    const bool is_valid = *text >= '1' && *text <= '9' && number <= INT_MAX;
+
+    return is_valid ? number : fallback;
 }
 
-/* default_unit: of a number without one, and of the fallback */
+/* Parse a time such as "300s" or "5d". default_unit: that of a bare number, and of the fallback */
 static int64_t parse_postfix_time_ms(const char *text, int64_t fallback, char default_unit) {
     static const char units[] = "mhdw";
     static const int64_t seconds[] = {60, 3600, 86400, 604800};
+
     const char letter = text[strspn(text, "0123456789")];
-    const char *unit = strchr(units, letter != '\0' && letter != '\n' ? letter : default_unit);
-    return 1000 * parse_positive_number(text, fallback) *
-           (unit != NULL ? seconds[unit - units] : 1);
+    const bool has_unit = letter != '\0' && letter != '\n';
+    const char *unit = strchr(units, has_unit ? letter : default_unit);
+
+    const int64_t number = parse_positive_number(text, fallback);
+    const int64_t unit_s = unit != NULL ? seconds[unit - units] : 1;
+    return 1000 * number * unit_s;
 }
 
 static int64_t parse_queue_lifetime_s(const char *text) {
-    return *text == '0' ? 0 : parse_postfix_time_ms(text, 5, 'd') / 1000;
+    enum { DEFAULT_DAYS = 5 };
+
+    if (*text == '0') {
+        return 0;
+    }
+    return parse_postfix_time_ms(text, DEFAULT_DAYS, 'd') / 1000;
 }
 
 static void copy_line(char *out, size_t size, const char *text) {
     (void)snprintf(out, size, "%.*s", (int)strcspn(text, "\n"), text);
 }
 
-/* In a list of Postfix, a word with a comma or a space is in braces. */
+/* Copy the value of SLOTSHARE_PRELOAD out of a list of environment variables. */
 static void read_slotshare_settings(const char *lines, struct settings *out) {
     static const char name[] = "SLOTSHARE_PRELOAD=";
     const char *word = strstr(lines, name);
-    if (word != NULL) {
-        const char *before = word;
-        while (before > lines && before[-1] == ' ') {
-            before--;
-        }
-        word += strlen(name);
-        size_t length = strcspn(word, before > lines && before[-1] == '{' ? "}\n" : " ,\n");
-        while (length > 0 && word[length - 1] == ' ') {
-            length--;
-        }
-        (void)snprintf(out->given, sizeof out->given, "%.*s", (int)length, word);
+    if (word == NULL) {
+        return;
     }
+
+    /* In a list of Postfix, a word with a comma or a space is in braces. */
+    const char *before = word;
+    while (before > lines && before[-1] == ' ') {
+        before--;
+    }
+    const char *value = word + strlen(name);
+    const bool is_in_braces = before > lines && before[-1] == '{';
+
+    size_t length = strcspn(value, is_in_braces ? "}\n" : " ,\n");
+    while (length > 0 && value[length - 1] == ' ') {
+        length--;
+    }
+    (void)snprintf(out->given, sizeof out->given, "%.*s", (int)length, value);
 }
 
-static void read_main_cf(const char *lines, struct settings *out) {
+static void read_own_settings(const char *lines, struct settings *out) {
     /* While Postfix runs with the shim, a main.cf without it does not change the settings. */
     const char *earlier = loaded != NULL ? loaded->given : getenv("SLOTSHARE_PRELOAD");
+
     /* postconf shows slotshare_environment only while another parameter refers to it. */
     out->loads_shim =
         strstr(lines, "libslotshare-") != NULL || strstr(lines, "SLOTSHARE_PRELOAD=") != NULL;
@@ -102,37 +130,52 @@ static void read_main_cf(const char *lines, struct settings *out) {
     } else if (earlier != NULL) {
         (void)snprintf(out->given, sizeof out->given, "%s", earlier);
     }
-    memcpy(out->text, out->given, sizeof out->text);
+
     /* An invalid value keeps its default, and `slotshare postfix check` reports it. */
+    memcpy(out->text, out->given, sizeof out->text);
     (void)key_value_parse(rows, out, out->text, ",");
-    /* Postfix kills a process whose delivery takes daemon_timeout, and its queue manager with it.
-     */
-    int64_t most_ms =
-        parse_postfix_time_ms(find_postconf_value(lines, "daemon_timeout"), 18000, 's') / 2;
-    most_ms = most_ms < INT64_C(1000) * WAIT_MAX_S ? most_ms : INT64_C(1000) * WAIT_MAX_S;
-    out->longest_wait_ms = most_ms;
-    out->wait_ms = out->wait_ms < most_ms ? out->wait_ms : most_ms;
+}
+
+static int64_t read_time_ms(const char *lines, const char *name, int64_t fallback_s) {
+    return parse_postfix_time_ms(find_postconf_value(lines, name), fallback_s, 's');
+}
+
+static int64_t read_number(const char *lines, const char *name, int64_t fallback) {
+    return parse_positive_number(find_postconf_value(lines, name), fallback);
+}
+
+/* Postfix kills a process whose delivery takes daemon_timeout, and its queue manager with it. So a
+ * delivery waits for half of that at most. */
+static void limit_waiting_time(const char *lines, struct settings *out) {
+    const int64_t half_timeout_ms = read_time_ms(lines, "daemon_timeout", 18000) / 2;
+    const int64_t longest_ms = MIN(half_timeout_ms, INT64_C(1000) * WAIT_MAX_S);
+
+    out->longest_wait_ms = longest_ms;
+    out->wait_ms = MIN(out->wait_ms, longest_ms);
+}
+
+/* The fallbacks of times are Postfix's defaults. */
+static void read_main_cf(const char *lines, struct settings *out) {
+    read_own_settings(lines, out);
+    limit_waiting_time(lines, out);
+
     out->lifetime_s = parse_queue_lifetime_s(find_postconf_value(lines, "maximal_queue_lifetime"));
     out->notice_lifetime_s =
         parse_queue_lifetime_s(find_postconf_value(lines, "bounce_queue_lifetime"));
-    out->smtp_port = parse_positive_number(find_postconf_value(lines, "smtp_tcp_port"), PORT_SMTP);
-    out->kept_ms = parse_postfix_time_ms(
-        find_postconf_value(lines, "smtp_connection_cache_time_limit"), 2, 's');
-    const int64_t cached_ms =
-        parse_postfix_time_ms(find_postconf_value(lines, "connection_cache_ttl_limit"), 2, 's');
-    out->kept_ms = out->kept_ms < cached_ms ? out->kept_ms : cached_ms;
-    out->backoff_ms =
-        parse_postfix_time_ms(find_postconf_value(lines, "minimal_backoff_time"), 300, 's');
-    out->recipient_limit = parse_positive_number(
-        find_postconf_value(lines, "smtp_destination_recipient_limit"), RECIPIENTS_MAX);
-    out->address_limit =
-        parse_positive_number(find_postconf_value(lines, "smtp_mx_address_limit"), INT_MAX);
-    out->session_limit =
-        parse_positive_number(find_postconf_value(lines, "smtp_mx_session_limit"), INT_MAX);
-    out->process_limit =
-        parse_positive_number(find_postconf_value(lines, "default_process_limit"), INT_MAX);
-    out->active_limit =
-        parse_positive_number(find_postconf_value(lines, "qmgr_message_active_limit"), INT_MAX);
+    out->smtp_port = read_number(lines, "smtp_tcp_port", PORT_SMTP);
+
+    /* Both smtp(8) and scache(8) limit how long a connection stays in the cache. */
+    out->kept_ms = read_time_ms(lines, "smtp_connection_cache_time_limit", 2);
+    const int64_t cached_ms = read_time_ms(lines, "connection_cache_ttl_limit", 2);
+    out->kept_ms = MIN(out->kept_ms, cached_ms);
+
+    out->backoff_ms = read_time_ms(lines, "minimal_backoff_time", 300);
+    out->recipient_limit = read_number(lines, "smtp_destination_recipient_limit", RECIPIENTS_MAX);
+    out->address_limit = read_number(lines, "smtp_mx_address_limit", INT_MAX);
+    out->session_limit = read_number(lines, "smtp_mx_session_limit", INT_MAX);
+    out->process_limit = read_number(lines, "default_process_limit", INT_MAX);
+    out->active_limit = read_number(lines, "qmgr_message_active_limit", INT_MAX);
+
     out->has_log_file = *find_postconf_value(lines, "maillog_file") == '/';
     copy_line(out->relays, sizeof out->relays, find_postconf_value(lines, "relayhost"));
     copy_line(out->filter, sizeof out->filter, find_postconf_value(lines, "content_filter"));
@@ -149,12 +192,14 @@ static void read_main_cf(const char *lines, struct settings *out) {
 /* @return false: the line is not that of an SMTP client */
 static bool parse_master_cf_service(const char *main_cf, char *line, int64_t process_limit,
                                     struct service *out) {
-    enum { NAME, PROCESS_LIMIT = 6, COMMAND };
+    enum { NAME, PROCESS_LIMIT = 6, COMMAND }; /* the columns of master.cf */
     const char *field[COMMAND + 1] = {NULL};
     char *rest = NULL;
     size_t count = 0;
+
     *out = (struct service){.leader = NULL};
     service_read_addresses(main_cf, line, out);
+
     for (const char *word = strtok_r(line, " ", &rest); word != NULL && count <= COMMAND;
          word = strtok_r(NULL, " ", &rest)) {
         field[count++] = word;
@@ -162,22 +207,40 @@ static bool parse_master_cf_service(const char *main_cf, char *line, int64_t pro
     if (count <= COMMAND || strcmp(field[COMMAND], "smtp") != 0) {
         return false;
     }
+
     (void)snprintf(out->name, sizeof out->name, "%s", field[NAME]);
-    out->processes = (unsigned)parse_positive_number(
-        field[PROCESS_LIMIT], field[PROCESS_LIMIT][0] == '-' ? process_limit : INT_MAX);
+
+    /* "-" stands for default_process_limit, and 0 for no limit. */
+    const int64_t fallback = field[PROCESS_LIMIT][0] == '-' ? process_limit : INT_MAX;
+    out->processes = (unsigned)parse_positive_number(field[PROCESS_LIMIT], fallback);
     return true;
 }
 
+static size_t count_lines(const char *text) {
+    size_t count = 1;
+    for (const char *c = text; *c != '\0'; c++) {
+        if (*c == '\n') {
+            count++;
+        }
+    }
+    return count;
+}
+
+/* @return false: no memory */
 static bool read_master_cf(const char *main_cf, char *lines, struct settings *out) {
-    size_t most = 1;
-    for (const char *at = lines; *at != '\0'; at++) {
-        most += *at == '\n';
+    out->service = calloc(count_lines(lines), sizeof *out->service);
+
+    while (out->service != NULL) {
+        char *line = strsep(&lines, "\n");
+        if (line == NULL) {
+            break;
+        }
+        if (parse_master_cf_service(main_cf, line, out->process_limit,
+                                    &out->service[out->services])) {
+            out->services++;
+        }
     }
-    out->service = calloc(most, sizeof *out->service);
-    for (char *line; out->service != NULL && (line = strsep(&lines, "\n")) != NULL;) {
-        out->services += parse_master_cf_service(main_cf, line, out->process_limit,
-                                                 &out->service[out->services]);
-    }
+
     if (out->service != NULL) {
         services_choose_addresses(out);
     }
@@ -188,6 +251,7 @@ static bool read_master_cf(const char *main_cf, char *lines, struct settings *ou
 
 static int64_t rate_delay_ms(const char *lines, const char *transport, const char *kind) {
     char name[sizeof loaded->service->name + 32];
+
     (void)snprintf(name, sizeof name, "%s_%s_rate_delay", transport, kind);
     const char *value = find_postconf_value(lines, name);
     if (*value == '\0') {
@@ -234,53 +298,60 @@ static void forget_replaced_receivers(const struct settings *next) {
     }
 }
 
+/* has_moved: set if earlier settings are replaced, to whether the new ones name another segment
+ * @return false: the settings stay as they were */
 static bool load_settings(bool *has_moved) {
-    enum { WAIT_MS = 20000 };
+    enum { DEFAULT_WAIT_MS = 20000 };
     const time_t began = time(NULL);
     struct settings *next = calloc(1, sizeof *next);
-    char *main_cf =
-        child_run_and_capture_output((const char *const[]){"postconf",
-                                                           "-x",
-                                                           "slotshare_environment",
-                                                           "import_environment",
-                                                           "config_directory",
-                                                           "daemon_timeout",
-                                                           "default_process_limit",
-                                                           "mail_owner",
-                                                           "setgid_group",
-                                                           "maillog_file",
-                                                           "minimal_backoff_time",
-                                                           "smtp_connection_cache_time_limit",
-                                                           "smtp_destination_recipient_limit",
-                                                           "smtp_tcp_port",
-                                                           "qmgr_message_active_limit",
-                                                           "maximal_queue_lifetime",
-                                                           "bounce_queue_lifetime",
-                                                           "defer_transports",
-                                                           "relayhost",
-                                                           "content_filter",
-                                                           "connection_cache_ttl_limit",
-                                                           "smtp_mx_address_limit",
-                                                           "smtp_mx_session_limit",
-                                                           "smtp_bind_address",
-                                                           "smtp_bind_address6",
-                                                           "inet_interfaces",
-                                                           "inet_protocols",
-                                                           NULL});
+
+    char *main_cf = child_run_and_capture_output((const char *const[]){
+        "postconf",
+        "-x",
+        "slotshare_environment",
+        "import_environment",
+        "config_directory",
+        "daemon_timeout",
+        "default_process_limit",
+        "mail_owner",
+        "setgid_group",
+        "maillog_file",
+        "minimal_backoff_time",
+        "smtp_connection_cache_time_limit",
+        "smtp_destination_recipient_limit",
+        "smtp_tcp_port",
+        "qmgr_message_active_limit",
+        "maximal_queue_lifetime",
+        "bounce_queue_lifetime",
+        "defer_transports",
+        "relayhost",
+        "content_filter",
+        "connection_cache_ttl_limit",
+        "smtp_mx_address_limit",
+        "smtp_mx_session_limit",
+        "smtp_bind_address",
+        "smtp_bind_address6",
+        "inet_interfaces",
+        "inet_protocols",
+        NULL,
+    });
     char *master_cf = child_run_and_capture_output((const char *const[]){"postconf", "-Mx", NULL});
+
     bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
     if (is_read) {
-        next->wait_ms = WAIT_MS;
+        next->wait_ms = DEFAULT_WAIT_MS;
         read_main_cf(main_cf, next);
         is_read = read_master_cf(main_cf, master_cf, next);
     }
     free(main_cf);
     free(master_cf);
+
     loaded_at = began;
     if (!is_read) {
         free(next);
         return false;
     }
+
     read_rate_delays(next);
     if (loaded != NULL) {
         *has_moved = strings_differ(loaded->place.name, next->place.name) ||
@@ -289,7 +360,9 @@ static bool load_settings(bool *has_moved) {
         free(loaded->service);
         free(loaded);
     }
-    settings = loaded = next;
+
+    loaded = next;
+    settings = next;
     loaded_file = stat_config_file("main.cf");
     return true;
 }
@@ -301,15 +374,17 @@ bool settings_load(void) {
 
 bool settings_are_stale(void) {
     const struct stat file = stat_config_file("main.cf");
-    const time_t age = time(NULL) - file.st_ctime;
-    return (file.st_ino != loaded_file.st_ino || file.st_size != loaded_file.st_size) && age >= 0 &&
-           age <= SETTLED_S + 2;
+    const time_t age_s = time(NULL) - file.st_ctime;
+    const bool has_changed =
+        file.st_ino != loaded_file.st_ino || file.st_size != loaded_file.st_size;
+
+    return has_changed && age_s >= 0 && age_s <= SETTLED_S + 2;
 }
 
 time_t settings_last_change(void) {
     const time_t main_cf = stat_config_file("main.cf").st_ctime;
     const time_t master_cf = stat_config_file("master.cf").st_ctime;
-    return main_cf > master_cf ? main_cf : master_cf;
+    return MAX(main_cf, master_cf);
 }
 
 bool settings_have_changed(void) {
@@ -319,6 +394,7 @@ bool settings_have_changed(void) {
 bool settings_update(void) {
     const time_t changed = settings_last_change();
     bool has_moved = false;
+
     if (changed >= loaded_at && changed + SETTLED_S <= time(NULL)) {
         (void)load_settings(&has_moved);
     }
@@ -332,25 +408,38 @@ const struct service *settings_find_service(const char *name) {
             return &settings->service[i];
         }
     }
+
     unknown.processes = (unsigned)settings->process_limit;
     return &unknown;
 }
 
 bool next_hop_is_relayhost(const char *name) {
     static const char separators[] = "[]:, \t";
-    const char *at = *name != '\0' ? strcasestr(settings->relays, name) : NULL;
-    return at != NULL && (at == settings->relays || strchr(separators, at[-1]) != NULL) &&
-           strchr(separators, at[strlen(name)]) != NULL;
+    if (*name == '\0') {
+        return false;
+    }
+
+    const char *match = strcasestr(settings->relays, name);
+    if (match == NULL) {
+        return false;
+    }
+
+    /* strchr() also finds the NUL, so the end of the list ends a word. */
+    const bool begins_word = match == settings->relays || strchr(separators, match[-1]) != NULL;
+    return begins_word && strchr(separators, match[strlen(name)]) != NULL;
 }
 
 bool service_is_in_defer_transports(const char *service) {
     static const char separators[] = ", \t";
-    for (const char *at = settings->paused; *at != '\0'; at += strspn(at, separators)) {
-        const size_t length = strcspn(at, separators);
-        if (length == strlen(service) && memcmp(at, service, length) == 0) {
+
+    const char *word = settings->paused;
+    while (*word != '\0') {
+        const size_t length = strcspn(word, separators);
+        if (length == strlen(service) && memcmp(word, service, length) == 0) {
             return true;
         }
-        at += length;
+        word += length;
+        word += strspn(word, separators);
     }
     return false;
 }
@@ -360,6 +449,11 @@ bool is_loopback(const char *address) {
 }
 
 bool address_needs_slot(const char *address, uint16_t port) {
-    return !is_loopback(address) || (port_is_for_mail(port) && port != PORT_RELAY) ||
-           port == settings->port || port == settings->smtp_port;
+    if (!is_loopback(address)) {
+        return true;
+    }
+    if (port_is_for_mail(port) && port != PORT_RELAY) {
+        return true;
+    }
+    return port == settings->port || port == settings->smtp_port;
 }
