@@ -53,7 +53,9 @@ void watcher_check_invariants(void) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         check_job(job);
-        bookings += booking_is_reserved(&job->booking);
+        if (booking_is_reserved(&job->booking)) {
+            bookings++;
+        }
     }
     INVARIANT(bookings == booking_count());
 

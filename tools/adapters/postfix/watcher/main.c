@@ -33,28 +33,40 @@ const char service_program[] = "slotshare-watcher";
 static bool another_watcher_listens(void) {
     static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = WATCHER_SOCKET};
     const int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+
+    /* EAGAIN means that a watcher listens, but that its backlog of connections is full. */
     const bool answers =
         connect(fd, (const struct sockaddr *)&address, sizeof address) == 0 || errno == EAGAIN;
     (void)close(fd);
     return answers;
 }
 
+/* commands: the directory of Postfix's commands; NULL: the usual one */
 static void daemonize(const char *commands) {
     char path[PATH_MAX];
+
     redirect_stdio_to_null();
+
     (void)snprintf(path, sizeof path, "%s:/usr/local/sbin:/usr/bin",
                    commands != NULL ? commands : "/usr/sbin");
     (void)setenv("PATH", path, 1);
     (void)unsetenv("LD_PRELOAD");
     (void)unsetenv("SLOTSHARE_DIR");
+
     (void)signal(SIGCHLD, SIG_DFL);
     (void)signal(SIGPIPE, SIG_IGN);
     (void)umask(027);
 }
 
-/* caller: the shim waits until this descriptor is closed */
+/* Run as the spawn(8) service: start a watcher, unless one listens or a starter brings one up.
+ * @param caller  the shim waits until this descriptor is closed */
 static int run_as_service(int caller) {
-    enum { START_MS = 20000, MEND_MS = 3000, POLL_MS = 20 }; /* what a starter can take */
+    enum {
+        START_MS = 20000, /* a starter that has the lock can take so long to bring up its watcher */
+        MEND_MS = 3000,   /* and so long to mend a directory that cannot be opened */
+        POLL_MS = 20
+    };
+
     /* master(8) leads the process group of its daemons, and the parent is one of those. */
     const pid_t parent = getppid();
     const pid_t master = getpgid(parent);
@@ -64,9 +76,15 @@ static int run_as_service(int caller) {
 
     const int64_t began = clock_ms();
     int lock = -1;
-    while (!another_watcher_listens() && access(WATCHER_OFF, F_OK) != 0 &&
-           (lock = watcher_directory_lock()) < 0) {
-        if (clock_ms() - began > (errno == EWOULDBLOCK ? START_MS : MEND_MS)) {
+    while (!another_watcher_listens() && access(WATCHER_OFF, F_OK) != 0) {
+        lock = watcher_directory_lock();
+        if (lock >= 0) {
+            break;
+        }
+
+        const int64_t waited_ms = clock_ms() - began;
+        const int64_t patience_ms = errno == EWOULDBLOCK ? START_MS : MEND_MS;
+        if (waited_ms > patience_ms) {
             return log_fatal_error("cannot lock " WATCHER_DIRECTORY " in the queue directory");
         }
         (void)poll(NULL, 0, POLL_MS);
@@ -74,6 +92,7 @@ static int run_as_service(int caller) {
     if (lock < 0 || another_watcher_listens()) {
         return EX_OK;
     }
+
     if (!settings_load()) {
         return log_failure("postconf has failed", child_last_error());
     }
@@ -82,6 +101,7 @@ static int run_as_service(int caller) {
         return log_fatal_error("cannot listen on " WATCHER_SOCKET " in the queue directory");
     }
     (void)close(lock);
+
     const pid_t child = fork();
     if (child != 0) {
         return child > 0 ? EX_OK : log_fatal_error("fork");
@@ -92,15 +112,22 @@ static int run_as_service(int caller) {
 
 int main(int argc, char **argv) {
     const bool is_starter = argc == 1 && geteuid() == 0;
-    if (argc > 2 || (argc == 2 && argv[1][0] != '/') ||
-        (is_starter && access("pid/master.pid", F_OK) != 0)) {
+    const bool has_bad_arguments = argc > 2 || (argc == 2 && argv[1][0] != '/');
+    if (has_bad_arguments || (is_starter && access("pid/master.pid", F_OK) != 0)) {
         fprintf(stderr, "Postfix starts this program: see slotshare-postfix(1)\n");
         return EX_USAGE;
     }
-    const int kept =
-        fcntl(is_starter ? STDIN_FILENO : STDOUT_FILENO, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
+
+    /* Keep one descriptor: the starter gets its lock as standard input, and the service has the
+     * connection of its caller as standard output. */
+    const int inherited = is_starter ? STDIN_FILENO : STDOUT_FILENO;
+    const int kept = fcntl(inherited, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
     daemonize(argc == 2 ? argv[1] : getenv("SLOTSHARE_COMMANDS"));
     close_other_descriptors(&kept, 1);
     openlog(service_program, LOG_PID, LOG_MAIL);
-    return is_starter ? starter_run(argv[0], kept) : run_as_service(kept);
+
+    if (is_starter) {
+        return starter_run(argv[0], kept);
+    }
+    return run_as_service(kept);
 }

@@ -22,20 +22,32 @@ void presence_note_shim_is_loaded(void) {
 
 const char *presence_missing_shim_warning(void) {
     static char text[sizeof settings->given + 256];
+    const char *option = settings->given[0] != '\0' ? " --set " : "";
+
     (void)snprintf(text, sizeof text,
                    "main.cf no longer loads slotshare, so a restart of Postfix can end the limits: "
                    "run 'slotshare postfix on%s%s', and if a tool writes main.cf, give it the "
                    "lines of 'slotshare postfix on --print main.cf'",
-                   settings->given[0] != '\0' ? " --set " : "", settings->given);
+                   option, settings->given);
     return text;
+}
+
+/* began_at: when the watcher began to look for the shim */
+static bool postfix_runs_without_shim(int64_t began_at) {
+    const bool is_overdue = !has_seen_shim && now - began_at >= PATIENCE_MS;
+    if (is_overdue && postfix_was_running_at(time(NULL))) {
+        return true;
+    }
+    return !has_seen_shim && !settings->loads_shim;
 }
 
 void presence_warn_if_shim_is_missing(void) {
     static int64_t began_at;
-    began_at = began_at != 0 ? began_at : now;
-    const bool is_overdue =
-        !has_seen_shim && now - began_at >= PATIENCE_MS && postfix_was_running_at(time(NULL));
-    if (is_overdue || (!has_seen_shim && !settings->loads_shim)) {
+    if (began_at == 0) {
+        began_at = now;
+    }
+
+    if (postfix_runs_without_shim(began_at)) {
         problem_set(PROBLEM_PRESENCE,
                     "Postfix runs without slotshare, so mail leaves without limits: run 'slotshare "
                     "postfix on' before each start of Postfix, and restart it now");

@@ -34,7 +34,14 @@
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 #include "tools/adapters/postfix/watcher/watcher.h"
 
-enum { URGENT_MS = 10, BUSY_MS = 50, QUIET_MS = 1000 };
+/* The time until the next pass, unless an event comes first. */
+enum {
+    URGENT_MS = 10, /* a job waits for an answer, or a connection is about to free its slot */
+    BUSY_MS = 50,   /* there are connections, or deferred mail */
+    QUIET_MS = 1000
+};
+
+/* The connection of one smtp process. */
 
 struct client {
     struct event_source source;
@@ -44,10 +51,10 @@ struct client {
 };
 
 static LIST_HEAD(, client) clients;
-static int listener = -1; /* -1: this watcher retires */
-static int starter_line = -1;
-static pid_t master_group; /* of Postfix's daemons; 0: unknown */
-static struct stat own_socket;
+static int listener = -1;      /* -1: this watcher retires */
+static int starter_line = -1;  /* closing it tells the starter that the next watcher is due */
+static pid_t master_group;     /* of Postfix's daemons; 0: unknown */
+static struct stat own_socket; /* the file of `listener`, when it was bound */
 static volatile sig_atomic_t was_signalled;
 
 /* ---- clients ---- */
@@ -80,46 +87,56 @@ static void send_status(int fd) {
     (void)send(fd, packet, strlen(packet), MSG_DONTWAIT | MSG_NOSIGNAL);
 }
 
-/* @return false: drop the client */
+/* Handle a request that no job handles: "status", or one that begins or ends a job.
+ * @return false: drop the client */
 static bool handle_request(struct client *client, const struct request *request) {
     if (request->verb == VERB_STATUS) {
         send_status(client->fd);
         return true;
     }
+
     if (client->job != NULL) {
         next_hops_note_outcome(client->job->next_hop, request->outcome);
         result_record_failure(client->job, request);
     }
     presence_note_shim_is_loaded();
     end_job(client);
-    if (request->outcome ==
-        OUTCOME_REFUSED) { /* also for deleted mail, which can suspend its destination */
+
+    /* The shim also refuses a message that was deleted, which can suspend its destination. */
+    if (request->outcome == OUTCOME_REFUSED) {
         backlog_expect_more_deferrals();
     }
+
     if (request->verb == VERB_JOB) {
         client->job = job_begin(client->fd, request);
     }
     return client->job != NULL || request->verb == VERB_DONE;
 }
 
+static bool is_step_of_job(enum verb verb) {
+    return verb != VERB_JOB && verb != VERB_DONE && verb != VERB_STATUS;
+}
+
 static void read_request(struct client *client) {
     char packet[PACKET_BYTES];
     struct request request;
     int copy;
+
     const ssize_t size = receive_packet(client->fd, packet, &copy);
     if (size < 0 && errno == EAGAIN) {
         return;
     }
+
     const bool is_valid = size > 0 && request_parse(packet, &request);
     if (is_valid && request.verb == VERB_LOG) {
         problems_set_postlog_socket(copy);
         return;
     }
-    if (is_valid && client->job != NULL && request.verb != VERB_JOB && request.verb != VERB_DONE &&
-        request.verb != VERB_STATUS) {
+    if (is_valid && client->job != NULL && is_step_of_job(request.verb)) {
         job_handle_request(client->job, &request, copy);
         return;
     }
+
     if (size > 0 && !is_valid) {
         problem_set(PROBLEM_PROTOCOL,
                     "an smtp process has sent the invalid request \"%.20s\"; if its "
@@ -142,17 +159,22 @@ static void on_client_readable(struct event_source *source) {
 static void accept_client(struct event_source *source) {
     (void)source;
     const int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
-    struct client *client = fd >= 0 ? calloc(1, sizeof *client) : NULL;
+    struct client *client = NULL;
+    if (fd >= 0) {
+        client = calloc(1, sizeof *client);
+    }
+
     if (client != NULL && events_add(fd, EPOLLIN, &client->source)) {
         client->source.handle = on_client_readable;
         client->fd = fd;
         LIST_INSERT_HEAD(&clients, client, link);
         return;
     }
+
     if (errno != EAGAIN && errno != ECONNABORTED) {
         problem_set(PROBLEM_RESOURCES, "slotshare-watcher cannot serve another smtp process: %s",
                     strerror(errno));
-        (void)usleep(1000); /* the listener stays readable */
+        (void)usleep(1000); /* the listener stays readable, so do not spin */
     }
     free(client);
     (void)close(fd);
@@ -171,10 +193,12 @@ static bool listening_socket_is_still_ours(void) {
            named.st_ctim.tv_nsec == own_socket.st_ctim.tv_nsec;
 }
 
+/* The kernel marks the link to a program whose file was removed or replaced. */
 static bool program_file_was_replaced(void) {
     static const char mark[] = " (deleted)";
     char program[4096];
     const ssize_t length = readlink("/proc/self/exe", program, sizeof program);
+
     return length >= (ssize_t)strlen(mark) &&
            memcmp(program + length - strlen(mark), mark, strlen(mark)) == 0;
 }
@@ -192,16 +216,25 @@ static void stop_listening(void) {
     (void)close(starter_line);
 }
 
+/* Is the job still using a connection, and not asking for another one? */
+static bool job_is_in_session(const struct job *job) {
+    if (job->request.verb == VERB_CONNECT || job->request.verb == VERB_REUSE) {
+        return false;
+    }
+    return connection_of_job(job) != NULL;
+}
+
+/* When retiring, leave other clients to the next watcher, and end idle connections. */
 static void drop_clients_without_connection(void) {
-    struct connection *connection;
-    for (struct client *client = LIST_FIRST(&clients), *next; client != NULL; client = next) {
+    struct client *next;
+    for (struct client *client = LIST_FIRST(&clients); client != NULL; client = next) {
         next = LIST_NEXT(client, link);
-        const struct job *job = client->job;
-        if (job == NULL || job->request.verb == VERB_CONNECT || job->request.verb == VERB_REUSE ||
-            connection_of_job(job) == NULL) {
+        if (client->job == NULL || !job_is_in_session(client->job)) {
             drop_client(client);
         }
     }
+
+    struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
         connection_send_quit(connection);
     }
@@ -225,7 +258,7 @@ static void look_for_changes(struct event_timer *timer) {
     events_set_timer(timer, QUIET_MS);
 }
 
-/* Draw the consequences of the last events. @return when to do so again without one, in ms */
+/* Do all that the last events have made possible. @return the time until the next pass, in ms */
 static int run_pass(void) {
     segment_open_or_check_health();
     if (listener >= 0 && (was_signalled || supervisor_is_retiring(&segment))) {
@@ -249,11 +282,16 @@ static int run_pass(void) {
     if (is_closing || is_waiting) {
         return URGENT_MS;
     }
-    return has_backlog || !TAILQ_EMPTY(&connections) ? BUSY_MS : QUIET_MS;
+    if (has_backlog || !TAILQ_EMPTY(&connections)) {
+        return BUSY_MS;
+    }
+    return QUIET_MS;
 }
 
 static void serve_until_retired(void) {
-    static struct event_timer next_pass, next_look = {.handle = look_for_changes};
+    static struct event_timer next_pass; /* it only ends events_run() */
+    static struct event_timer next_look = {.handle = look_for_changes};
+
     events_set_timer(&next_look, 0);
     while (listener >= 0 || !TAILQ_EMPTY(&connections)) {
         events_run();
@@ -286,19 +324,24 @@ int log_fatal_error(const char *what) {
 int server_listen(void) {
     static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = WATCHER_SOCKET};
     const int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+
     (void)unlink(WATCHER_SOCKET);
     const mode_t mask = umask(0111);
     const bool is_bound =
         fd >= 0 && bind(fd, (const struct sockaddr *)&address, sizeof address) == 0;
     (void)umask(mask);
-    return is_bound && stat(WATCHER_SOCKET, &own_socket) == 0 && listen(fd, SOMAXCONN) == 0 ? fd
-                                                                                            : -1;
+
+    if (!is_bound || stat(WATCHER_SOCKET, &own_socket) != 0 || listen(fd, SOMAXCONN) != 0) {
+        return -1;
+    }
+    return fd;
 }
 
-/* If the watcher may not, it gets the socket from the first smtp process. */
+/* If the watcher may not connect to postlogd(8), the first smtp process passes it a socket. */
 static void connect_to_postlog(void) {
     static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = "public/postlog"};
     const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+
     if (connect(fd, (const struct sockaddr *)&address, sizeof address) == 0) {
         problems_set_postlog_socket(fd);
     } else {
@@ -308,6 +351,7 @@ static void connect_to_postlog(void) {
 
 int server_run(int fd, pid_t master, int starter) {
     static struct event_source accepting = {accept_client};
+
     (void)setsid();
     (void)service_raise_fd_limit();
     if (!events_open()) {
@@ -320,6 +364,7 @@ int server_run(int fd, pid_t master, int starter) {
     if (starter >= 0) {
         presence_note_shim_is_loaded();
     }
+
     connect_to_postlog();
     (void)signal(SIGTERM, on_stop_signal);
     if (!events_add(listener, EPOLLIN, &accepting)) {

@@ -36,7 +36,10 @@
 
 #define USER "slotshare"
 
-enum { GROUPS_MAX = 64, PAUSE_MS = 1000 };
+enum {
+    GROUPS_MAX = 64,
+    PAUSE_MS = 1000 /* between two checks, two watchers, or two attempts to run the program */
+};
 
 struct account {
     uid_t uid;
@@ -54,6 +57,7 @@ static bool find_account(const char *name, struct account *out) {
         errno = ENOENT;
         return false;
     }
+
     *out = (struct account){.uid = entry->pw_uid, .gid = entry->pw_gid};
     (void)getgrouplist(name, out->gid, out->group, &count);
     out->groups = count < GROUPS_MAX ? (size_t)count : GROUPS_MAX;
@@ -65,22 +69,25 @@ static bool find_account(const char *name, struct account *out) {
 static bool switch_to_account(struct account account) {
     const struct group *postdrop = getgrnam(settings->setgid_group);
     const gid_t real = postdrop != NULL ? postdrop->gr_gid : account.gid;
+
     account.group[account.groups++] = real;
     return setgroups(account.groups, account.group) == 0 && setregid(real, account.gid) == 0 &&
            setuid(account.uid) == 0;
 }
 
+/* A child process tries it, because the switch to an account cannot be undone. */
 static bool can_write_segment(const struct account *account) {
     char path[PATH_MAX + SLOTSHARE_NAME_MAX];
     int status = -1;
     (void)snprintf(path, sizeof path, "%s/%s.seg", segment_directory(),
                    settings->place.name != NULL ? settings->place.name : "slotshare");
+
     const pid_t child = fork();
     if (child == 0) {
-        const bool can = switch_to_account(*account) &&
-                         access(segment_directory(), W_OK | X_OK) == 0 &&
-                         (access(path, R_OK | W_OK) == 0 || errno == ENOENT);
-        _exit(can ? EX_OK : EX_NOPERM);
+        const bool can_write = switch_to_account(*account) &&
+                               access(segment_directory(), W_OK | X_OK) == 0 &&
+                               (access(path, R_OK | W_OK) == 0 || errno == ENOENT);
+        _exit(can_write ? EX_OK : EX_NOPERM);
     }
     return child > 0 && waitpid(child, &status, 0) == child && status == 0;
 }
@@ -91,6 +98,7 @@ static void create_segment_directory(const struct account *owner) {
     if (mkdir(segment_directory(), 0700) != 0) {
         return; /* it exists, or the watcher reports that */
     }
+
     const int fd = open(segment_directory(), O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     if (fchmod(fd, 02770) != 0) { /* a sandbox can refuse the set-group-ID bit */
         (void)fchmod(fd, 0770);
@@ -99,13 +107,17 @@ static void create_segment_directory(const struct account *owner) {
     (void)close(fd);
 }
 
-/* The unit of Debian 13 lacks CAP_FOWNER, so root can change only the mode of its own files. */
 static bool set_directory_owner_and_mode(int fd, uid_t owner, gid_t group, mode_t mode) {
     struct stat status;
-    if (fstat(fd, &status) == 0 && (status.st_mode & ALLPERMS) == mode && status.st_uid == owner &&
-        status.st_gid == group) {
-        return true;
+    if (fstat(fd, &status) == 0) {
+        const bool has_mode = (status.st_mode & ALLPERMS) == mode;
+        if (has_mode && status.st_uid == owner && status.st_gid == group) {
+            return true;
+        }
     }
+
+    /* Postfix's unit in Debian 13 lacks CAP_FOWNER, so root can change only the mode of its own
+     * files. It therefore owns the directory for a moment. */
     return fchown(fd, 0, group) == 0 && fchmod(fd, mode) == 0 && fchown(fd, owner, group) == 0;
 }
 
@@ -113,23 +125,27 @@ static bool set_directory_owner_and_mode(int fd, uid_t owner, gid_t group, mode_
  * that user alone. The watcher then runs as that user. */
 static bool prepare_directories(int lock, struct account *watcher, const struct account *postfix) {
     const uid_t owner = watcher->uid;
+
     create_segment_directory(watcher);
-    const bool is_postfix = !can_write_segment(watcher) && can_write_segment(postfix);
-    if (is_postfix) {
+    const bool runs_as_postfix = !can_write_segment(watcher) && can_write_segment(postfix);
+    if (runs_as_postfix) {
         *watcher = *postfix;
     }
-    return set_directory_owner_and_mode(lock, owner, postfix->gid, is_postfix ? 0770 : 0750);
+
+    return set_directory_owner_and_mode(lock, owner, postfix->gid, runs_as_postfix ? 0770 : 0750);
 }
 
 /* ---- its life ---- */
 
-/* The directory can have been replaced since the lock was taken. */
+/* Keep the inherited lock, unless the directory has been replaced since it was taken.
+ * @return as watcher_directory_lock() */
 static int inherit_lock(int inherited) {
     struct stat held, named;
     if (fstat(inherited, &held) == 0 && lstat(WATCHER_DIRECTORY, &named) == 0 &&
         held.st_dev == named.st_dev && held.st_ino == named.st_ino) {
         return inherited;
     }
+
     (void)close(inherited);
     return watcher_directory_lock();
 }
@@ -141,23 +157,26 @@ static void on_stop_signal(int number) {
     is_stopping = 1;
 }
 
-/* If Postfix is about to start without the shim and the service, nothing of ours can say so then.
- */
+/* Warn now if Postfix is about to start without the shim and the service, because nothing of
+ * slotshare will then run that could say so. */
 static void warn_before_restart(void) {
     char text[sizeof settings->given + 512];
     if (settings_have_changed()) {
         (void)settings_load();
     }
+
     if (!settings->loads_shim && access(WATCHER_OFF, F_OK) != 0) {
         (void)snprintf(text, sizeof text, "warning: %s", presence_missing_shim_warning());
         log_outside_watcher(LOG_WARNING, text);
     }
 }
 
-/* @return false: Postfix has ended first */
+/* line: a pipe that the watcher closes when it retires or dies
+ * @return false: Postfix has ended first */
 static bool wait_for_watcher_to_exit(int line, pid_t master, int lock) {
     struct pollfd closed = {.fd = line, .events = POLLIN};
     const int64_t earliest = clock_ms() + PAUSE_MS; /* in case each watcher fails at once */
+
     while (closed.revents == 0) {
         (void)poll(&closed, 1, PAUSE_MS);
         if (is_stopping || kill(master, 0) != 0) {
@@ -166,16 +185,19 @@ static bool wait_for_watcher_to_exit(int line, pid_t master, int lock) {
         (void)settings_update();
         header_checks_update(lock);
     }
-    const int64_t left = earliest - clock_ms();
-    (void)poll(NULL, 0, left > 0 ? (int)left : 0);
+
+    const int64_t left_ms = earliest - clock_ms();
+    (void)poll(NULL, 0, left_ms > 0 ? (int)left_ms : 0);
     return !is_stopping;
 }
 
 static int reexec_starter(char *program, int lock) {
     enum { TRIES = 10 }; /* an installation from source removes the file for a moment */
+
     (void)setenv("SLOTSHARE_PRELOAD", settings->given, 1); /* main.cf may no longer have them */
     (void)signal(SIGTERM, SIG_DFL);
     (void)dup2(lock, STDIN_FILENO);
+
     for (int i = 0; i < TRIES; i++) {
         (void)execv(program, (char *[]){program, NULL});
         (void)poll(NULL, 0, PAUSE_MS);
@@ -188,8 +210,12 @@ int starter_run(char *program, int inherited) {
     const int lock = inherit_lock(inherited);
     struct account account, postfix;
     int line[2];
+
     if (lock < 0) {
-        return errno == EWOULDBLOCK ? EX_OK : log_fatal_error("cannot lock " WATCHER_DIRECTORY);
+        if (errno == EWOULDBLOCK) {
+            return EX_OK; /* another starter runs */
+        }
+        return log_fatal_error("cannot lock " WATCHER_DIRECTORY);
     }
     if (!settings_load()) {
         return log_failure("postconf has failed", child_last_error());
@@ -197,6 +223,7 @@ int starter_run(char *program, int inherited) {
     if (access(WATCHER_OFF, F_OK) == 0 && !settings->loads_shim) {
         return EX_OK;
     }
+
     if (!find_account(USER, &account) || !find_account(settings->mail_owner, &postfix)) {
         return log_fatal_error("cannot find the user " USER ", which systemd-sysusers creates");
     }
@@ -204,16 +231,21 @@ int starter_run(char *program, int inherited) {
         return log_fatal_error("cannot prepare " WATCHER_DIRECTORY
                                " in the queue directory for the user " USER);
     }
+
     (void)unlinkat(lock, basename(WATCHER_OFF), 0); /* a template has turned slotshare on again */
     header_checks_update(lock);
     const int listener = server_listen(); /* a watcher that spawn(8) has started retires now */
     if (listener < 0 || pipe2(line, O_CLOEXEC) != 0) {
         return log_fatal_error("cannot listen on " WATCHER_SOCKET " in the queue directory");
     }
+
+    /* The first process exits, so that the daemon that waits for it can go on. */
     pid_t child = fork();
-    if (child != 0) { /* the daemon goes on */
+    if (child != 0) {
         return child > 0 ? EX_OK : log_fatal_error("fork");
     }
+
+    /* The third process becomes the watcher. */
     child = fork();
     if (child == 0) {
         (void)close(lock);
@@ -221,6 +253,8 @@ int starter_run(char *program, int inherited) {
         return switch_to_account(account) ? server_run(listener, master, line[1])
                                           : log_fatal_error("cannot give up root's rights");
     }
+
+    /* The second process stays root, and waits until the next watcher is due. */
     (void)close(listener);
     (void)close(line[1]);
     (void)prctl(PR_SET_NAME, "slotshare-start");
@@ -228,6 +262,7 @@ int starter_run(char *program, int inherited) {
     if (wait_for_watcher_to_exit(line[0], master, lock)) {
         return reexec_starter(program, lock);
     }
+
     (void)close(lock); /* for the next Postfix */
     warn_before_restart();
     return EX_OK;
