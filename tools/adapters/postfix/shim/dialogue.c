@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
+/* Follow the commands and replies of an SMTP session byte by byte, as dialogue.h describes. */
 #include "tools/adapters/postfix/shim/dialogue.h"
 
 #include <string.h>
 
-/* Has the last byte completed this beginning of a line? */
+/* Has the last byte completed this beginning of a line? So each line matches only once. */
 static bool line_starts_with(const struct dialogue *dialogue, const char *text) {
     return dialogue->command_length == strlen(text) &&
            memcmp(dialogue->command, text, strlen(text)) == 0;
@@ -15,7 +16,9 @@ static void track_smtp_command(struct dialogue *dialogue) {
     } else if (line_starts_with(dialogue, "MAIL FROM:")) {
         dialogue->has_mail = true;
     } else if (line_starts_with(dialogue, "RCPT TO:")) {
-        if (dialogue->recipients++ == 0) {
+        const bool is_first = dialogue->recipients == 0;
+        dialogue->recipients++;
+        if (is_first) {
             dialogue->first_recipient = dialogue->commands;
         }
     } else if (line_starts_with(dialogue, "QUIT\r\n")) {
@@ -28,18 +31,31 @@ static void track_smtp_command(struct dialogue *dialogue) {
     }
 }
 
+static void end_written_line(struct dialogue *dialogue) {
+    dialogue->command_length = 0;
+
+    /* The final dot has ended `in_data` by now, so it counts as a command that gets a reply. */
+    if (!dialogue->in_data) {
+        dialogue->commands++;
+        dialogue->unanswered++;
+    }
+}
+
 void dialogue_on_write(struct dialogue *dialogue, const char *data, size_t size) {
     for (const char *end = data + size; data < end; data++) {
         if (dialogue->command_length < sizeof dialogue->command) {
             dialogue->command[dialogue->command_length++] = *data;
             track_smtp_command(dialogue);
-        } else if ((data = memchr(data, '\n', (size_t)(end - data))) == NULL) {
-            return;
+        } else {
+            /* Only the beginning of a line matters, so skip the rest. */
+            data = memchr(data, '\n', (size_t)(end - data));
+            if (data == NULL) {
+                return;
+            }
         }
+
         if (*data == '\n') {
-            dialogue->command_length = 0;
-            dialogue->commands += !dialogue->in_data;
-            dialogue->unanswered += !dialogue->in_data;
+            end_written_line(dialogue);
         }
     }
 }
@@ -57,14 +73,19 @@ static void track_smtp_reply(struct dialogue *dialogue, void (*report)(const cha
     dialogue->reply_length = 0;
 
     if (class == '4' || class == '5') {
-        dialogue->refused += next_reply_is_for_recipient(dialogue);
+        if (next_reply_is_for_recipient(dialogue)) {
+            dialogue->refused++;
+        }
         report(dialogue->reply);
     } else if (class == '2' && dialogue->awaits_acceptance &&
                dialogue_accepted_recipients(dialogue) > 0) {
         report("250");
     }
 
-    dialogue->unanswered -= dialogue->unanswered > 0; /* the greeting answers no command */
+    if (dialogue->unanswered > 0) { /* the greeting answers no command */
+        dialogue->unanswered -= 1;
+    }
+
     /* Postfix takes any 3xx as the request for the content. Those of AUTH come before MAIL. */
     dialogue->awaits_acceptance = class == '3' && dialogue->has_mail && dialogue->unanswered == 0;
     dialogue->in_data |= dialogue->awaits_acceptance;
@@ -82,6 +103,8 @@ void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
         if (data[i] != '\n') {
             continue;
         }
+
+        /* A '-' after the code means that the reply has further lines. */
         if (dialogue->code_length == sizeof dialogue->code && dialogue->code[3] != '-') {
             track_smtp_reply(dialogue, report);
         }
@@ -90,7 +113,10 @@ void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
 }
 
 unsigned dialogue_recipients_to_count(const struct dialogue *dialogue) {
-    return dialogue->recipients > 0 ? dialogue->recipients : dialogue->has_mail;
+    if (dialogue->recipients > 0) {
+        return dialogue->recipients;
+    }
+    return dialogue->has_mail ? 1 : 0;
 }
 
 unsigned dialogue_accepted_recipients(const struct dialogue *dialogue) {
@@ -98,6 +124,9 @@ unsigned dialogue_accepted_recipients(const struct dialogue *dialogue) {
 }
 
 bool dialogue_is_idle(const struct dialogue *dialogue) {
-    return (dialogue->has_mail || dialogue->may_begin_mail) && !dialogue->has_quit &&
-           !dialogue->in_data && dialogue->unanswered == 0 && dialogue->command_length == 0;
+    const bool is_ready_for_mail = dialogue->has_mail || dialogue->may_begin_mail;
+    if (!is_ready_for_mail || dialogue->has_quit || dialogue->in_data) {
+        return false;
+    }
+    return dialogue->unanswered == 0 && dialogue->command_length == 0;
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The functions of libc and OpenSSL that the shim replaces. Each keeps the errno of the real one.
- */
+/* The functions of libc and OpenSSL that the shim replaces. Each calls the real function, tells the
+ * rest of the shim what has happened, and keeps the errno of the real one. */
 #undef _FORTIFY_SOURCE   /* it defines open() and read() inline */
 #undef _FILE_OFFSET_BITS /* it renames open(), but both names are replaced */
 #undef _TIME_BITS
@@ -12,6 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "tools/adapters/postfix/shim/shim.h"
 
 static bool shim_is_active(void) {
@@ -24,9 +25,12 @@ __attribute__((constructor)) static void init_shim(int argc, char **argv) {
     if (argc < 1 || argv[0] == NULL || strcmp(basename(argv[0]), "smtp") != 0) {
         return;
     }
+
     const char *service = "smtp";
     for (int i = argc - 2; i > 0; i--) {
-        service = strcmp(argv[i], "-n") == 0 ? argv[i + 1] : service;
+        if (strcmp(argv[i], "-n") == 0) {
+            service = argv[i + 1];
+        }
     }
     (void)snprintf(shim_service, sizeof shim_service, "%s", service);
 }
@@ -56,12 +60,15 @@ EXPORT int close(int fd) {
     if (fd < 0 || !shim_is_active()) {
         return NEXT(close)(fd);
     }
+
     int error = errno;
     const bool passes_on = session_before_close(fd);
     delivery_on_file_close(fd);
     errno = error;
+
     const int result = NEXT(close)(fd);
     error = errno;
+
     if (passes_on) {
         delivery_pause_for_next_delivery();
     }
@@ -71,6 +78,7 @@ EXPORT int close(int fd) {
 
 /* ---- lookups. A delivery asks for its turn in the first one that finds an address ---- */
 
+/* size: of the buffer; length: the result of the lookup. @return length */
 static int learn_dns_answer(const unsigned char *answer, int size, int length) {
     if (shim_is_active() && length > 0 && length <= size) {
         const int error = errno;
@@ -86,11 +94,12 @@ static int learn_dns_answer(const unsigned char *answer, int size, int length) {
 /* After a refusal, Postfix goes on to the other next hops of the message. If the last of them has
  * no address, Postfix would remember the recipient of an address probe as undeliverable, which
  * takes no bounce service. So the error becomes a temporary one. */
-static int make_dns_error_temporary(int length, int type, int *error) {
-    if (length < 0 && (type == ns_t_a || type == ns_t_aaaa) && delivery_was_refused_by_limit()) {
-        h_errno = *error = TRY_AGAIN;
+static void make_dns_error_temporary(int length, int type, int *error) {
+    const bool is_for_address = type == ns_t_a || type == ns_t_aaaa;
+    if (length < 0 && is_for_address && delivery_was_refused_by_limit()) {
+        *error = TRY_AGAIN;
+        h_errno = TRY_AGAIN;
     }
-    return length;
 }
 
 #undef res_nsearch
@@ -100,14 +109,15 @@ EXPORT int res_nsearch(res_state state, const char *name, int class, int type,
                        unsigned char *answer, int size) {
     delivery_on_lookup(name);
     const int length = NEXT(res_nsearch)(state, name, class, type, answer, size);
-    return learn_dns_answer(answer, size,
-                            make_dns_error_temporary(length, type, &state->res_h_errno));
+    make_dns_error_temporary(length, type, &state->res_h_errno);
+    return learn_dns_answer(answer, size, length);
 }
 
 EXPORT int res_search(const char *name, int class, int type, unsigned char *answer, int size) {
     delivery_on_lookup(name);
     const int length = NEXT(res_search)(name, class, type, answer, size);
-    return learn_dns_answer(answer, size, make_dns_error_temporary(length, type, &h_errno));
+    make_dns_error_temporary(length, type, &h_errno);
+    return learn_dns_answer(answer, size, length);
 }
 
 EXPORT int res_nsend(res_state state, const unsigned char *query, int bytes, unsigned char *answer,
@@ -130,19 +140,29 @@ EXPORT int getaddrinfo(const char *node, const char *service, const struct addri
         }
         errno = error;
     }
-    return result != 0 && delivery_was_refused_by_limit()
-               ? EAI_AGAIN
-               : result; /* as in make_dns_error_temporary() */
+
+    if (result != 0 && delivery_was_refused_by_limit()) {
+        return EAI_AGAIN; /* as in make_dns_error_temporary() */
+    }
+    return result;
 }
 
 /* ---- connecting ---- */
 
+static bool is_ip_address(const struct sockaddr *to, socklen_t length) {
+    if (to == NULL || length < sizeof(struct sockaddr_in)) {
+        return false;
+    }
+    return to->sa_family == AF_INET ||
+           (to->sa_family == AF_INET6 && length >= sizeof(struct sockaddr_in6));
+}
+
 static bool is_tcp(int fd, const struct sockaddr *to, socklen_t length) {
     int type = 0;
-    return to != NULL && length >= sizeof(struct sockaddr_in) &&
-           (to->sa_family == AF_INET ||
-            (to->sa_family == AF_INET6 && length >= sizeof(struct sockaddr_in6))) &&
-           getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &(socklen_t){sizeof type}) == 0 &&
+    if (!is_ip_address(to, length)) {
+        return false;
+    }
+    return getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &(socklen_t){sizeof type}) == 0 &&
            type == SOCK_STREAM;
 }
 
@@ -153,24 +173,28 @@ EXPORT int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t length) {
         errno = EUSERS;
         return -1;
     }
-    return shim_is_active() && is_tcp(fd, to, length) ? session_connect(fd, to, length)
-                                                      : NEXT(connect)(fd, address, length);
+
+    if (shim_is_active() && is_tcp(fd, to, length)) {
+        return session_connect(fd, to, length);
+    }
+    return NEXT(connect)(fd, address, length);
 }
 
 /* A refusal is EUSERS, which no real connect() has. Postfix logs "connect to HOST: %m". */
 EXPORT char *strerror(int error) {
-    return error == EUSERS && shim_is_active() && delivery_refusal_reason()[0] != '\0'
-               ? delivery_refusal_reason()
-               : NEXT(strerror)(error);
+    if (error == EUSERS && shim_is_active() && delivery_refusal_reason()[0] != '\0') {
+        return delivery_refusal_reason();
+    }
+    return NEXT(strerror)(error);
 }
 
 /* ---- the dialogue ---- */
 
 static bool write_is_allowed(int fd, enum layer layer, const void *data, size_t size) {
     const int error = errno;
-    const bool may = fd < 0 || session_may_write(fd, layer, data, size);
-    errno = may ? error : EPIPE;
-    return may;
+    const bool is_allowed = fd < 0 || session_may_write(fd, layer, data, size);
+    errno = is_allowed ? error : EPIPE;
+    return is_allowed;
 }
 
 static void after_read(int fd, enum layer layer, const void *data, ssize_t size) {
@@ -185,12 +209,15 @@ EXPORT ssize_t write(int fd, const void *data, size_t size) {
     if (!shim_is_active() || fd < 0) {
         return NEXT(write)(fd, data, size);
     }
-    ssize_t result = write_is_allowed(fd, LAYER_SOCKET, data, size)
-                         ? delivery_write_refusal_to_qmgr(fd, data, size)
-                         : -1;
-    if (result == 0) {
+
+    ssize_t result = -1;
+    if (write_is_allowed(fd, LAYER_SOCKET, data, size)) {
+        result = delivery_write_refusal_to_qmgr(fd, data, size);
+    }
+    if (result == 0) { /* it is no such refusal, so nothing is written yet */
         result = NEXT(write)(fd, data, size);
     }
+
     session_after_write(fd, LAYER_SOCKET, data, result);
     return result;
 }
@@ -201,10 +228,10 @@ EXPORT ssize_t read(int fd, void *data, size_t size) {
     return result;
 }
 
-/* What a Postfix can call that was built with _FORTIFY_SOURCE. room: bytes of the buffer */
+/* What a Postfix can call that was built with _FORTIFY_SOURCE. */
 EXPORT ssize_t read_checked(int, void *, size_t, size_t) __asm__("__read_chk");
-EXPORT ssize_t read_checked(int fd, void *data, size_t size, size_t room) {
-    if (size > room) {
+EXPORT ssize_t read_checked(int fd, void *data, size_t size, size_t buffer_size) {
+    if (size > buffer_size) {
         abort();
     }
     return read(fd, data, size);
@@ -216,25 +243,30 @@ int SSL_get_fd(const struct ssl_st *ssl) __attribute__((weak, visibility("defaul
 EXPORT int SSL_read(struct ssl_st *ssl, void *data, int size);
 EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size);
 
-/* @return -1: it is not to be followed */
+/* @return -1: the shim does not follow this session */
 static int socket_of_tls_session(const struct ssl_st *ssl) {
-    return shim_is_active() && SSL_get_fd != NULL ? SSL_get_fd(ssl) : -1;
+    if (!shim_is_active() || SSL_get_fd == NULL) {
+        return -1;
+    }
+    return SSL_get_fd(ssl);
 }
 
 /* A library that a daemon has loaded with dlopen() can have an OpenSSL that RTLD_NEXT does not
  * reach, as the client of a table has in a Postfix without TLS. */
 static any_function *find_in_openssl(any_function *_Atomic *cache, const char *name) {
     static const char *const libraries[] = {"libssl.so.4", "libssl.so.3", "libssl.so.1.1"};
-    any_function *next =
-        atomic_load_explicit(cache, memory_order_relaxed); /* as find_interposed_function() */
+
+    /* relaxed: each thread would find the same address */
+    any_function *next = atomic_load_explicit(cache, memory_order_relaxed);
+
     void *found = next == NULL ? dlsym(RTLD_NEXT, name) : NULL;
-    for (size_t i = 0; next == NULL && found == NULL && i < sizeof libraries / sizeof *libraries;
-         i++) {
+    for (size_t i = 0; next == NULL && found == NULL && i < ARRAY_SIZE(libraries); i++) {
         void *library = dlopen(libraries[i], RTLD_LAZY | RTLD_NOLOAD);
         found = library != NULL ? dlsym(library, name) : NULL;
     }
+
     if (found != NULL) {
-        memcpy(&next, &found, sizeof next);
+        memcpy(&next, &found, sizeof next); /* C cannot convert a data pointer to a function */
         atomic_store_explicit(cache, next, memory_order_relaxed);
     }
     return next;
@@ -243,10 +275,12 @@ static any_function *find_in_openssl(any_function *_Atomic *cache, const char *n
 EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size) {
     static any_function *_Atomic cache;
     __typeof__(&SSL_write) next = (__typeof__(&SSL_write))find_in_openssl(&cache, "SSL_write");
+
     const int fd = size > 0 ? socket_of_tls_session(ssl) : -1;
     if (next == NULL || !write_is_allowed(fd, LAYER_TLS, data, (size_t)size)) {
         return -1;
     }
+
     const int result = next(ssl, data, size);
     if (fd >= 0) {
         session_after_write(fd, LAYER_TLS, data, result);
@@ -257,6 +291,7 @@ EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size) {
 EXPORT int SSL_read(struct ssl_st *ssl, void *data, int size) {
     static any_function *_Atomic cache;
     __typeof__(&SSL_read) next = (__typeof__(&SSL_read))find_in_openssl(&cache, "SSL_read");
+
     const int result = next != NULL ? next(ssl, data, size) : -1;
     after_read(socket_of_tls_session(ssl), LAYER_TLS, data, result);
     return result;

@@ -17,61 +17,79 @@
 #include "shm/system/smtp_ports.h"
 #include "tools/adapters/postfix/shim/shim.h"
 
-static struct dns_cache facts;
-static struct ports table_ports;
-
-/* The most preferred hosts of the last MX answer, in order. */
-static struct exchanger {
+struct exchanger {
     unsigned preference;
     char name[NAME_BYTES];
-    bool has_address;
-} mx_hosts[MX_HOSTS_MAX];
+    bool has_address; /* a lookup has found one */
+};
+
+static struct dns_cache dns_answers; /* the answers to this delivery's lookups */
+static struct ports table_ports;     /* the ports of servers that hold lookup tables */
+
+/* The most preferred hosts of the last MX answer, in order. */
+static struct exchanger mx_hosts[MX_HOSTS_MAX];
 static size_t mx_count;
 
 void next_hop_reset(void) {
-    facts.count = 0; /* a host of the last delivery can be a relay, or another domain's, in this */
+    /* A host of the last delivery can be a relay in this one, or the MX host of another domain. */
+    dns_answers.count = 0;
     mx_count = 0;
 }
 
+/* Insert a host in the order of preference. A full list drops the least preferred one. */
 static void add_mx_host(const struct exchanger *host) {
-    size_t at = mx_count < MX_HOSTS_MAX ? mx_count++ : MX_HOSTS_MAX;
-    for (; at > 0 && mx_hosts[at - 1].preference > host->preference; at--) {
-        if (at < MX_HOSTS_MAX) {
-            mx_hosts[at] = mx_hosts[at - 1];
-        }
+    size_t position = MX_HOSTS_MAX;
+    if (mx_count < MX_HOSTS_MAX) {
+        position = mx_count;
+        mx_count++;
     }
-    if (at < MX_HOSTS_MAX) {
-        mx_hosts[at] = *host;
+
+    while (position > 0 && mx_hosts[position - 1].preference > host->preference) {
+        if (position < MX_HOSTS_MAX) {
+            mx_hosts[position] = mx_hosts[position - 1];
+        }
+        position--;
+    }
+    if (position < MX_HOSTS_MAX) {
+        mx_hosts[position] = *host;
     }
 }
 
-/* @return false: it can be a content filter, whose port is not known yet */
+/* Fill in the turn for a next hop of which this address has been found.
+ * @return false: it can be a content filter, whose port is not known yet */
 static bool build_turn_request(const struct sockaddr *address, struct turn *turn) {
-    size_t length = 0;
-    (void)dns_cache_find(&facts, address, &turn->names, 1);
+    (void)dns_cache_find(&dns_answers, address, &turn->names, 1);
+
+    /* Without MX records, this is the only host. Otherwise, the loop writes over it. */
     (void)snprintf(turn->hosts, sizeof turn->hosts, " %u:%s", turn->names.preference,
                    turn->names.host);
+
+    size_t length = 0;
     for (size_t i = 0; i < mx_count; i++) {
         mx_hosts[i].has_address |= strcasecmp(mx_hosts[i].name, turn->names.host) == 0;
         length += (size_t)snprintf(turn->hosts + length, sizeof turn->hosts - length, " %u:%s",
                                    mx_hosts[i].preference, mx_hosts[i].name);
     }
+
     return mx_count > 0 || !ip_is_loopback(address);
 }
 
 bool next_hop_learn_dns_answer(const unsigned char *answer, int length, struct turn *turn) {
     ns_msg message;
     ns_rr record;
-    dns_cache_store_answer(&facts, answer, length);
+
+    dns_cache_store_answer(&dns_answers, answer, length);
     if (ns_initparse(answer, length, &message) != 0) {
         return false;
     }
+
     for (int i = 0; ns_parserr(&message, ns_s_an, i, &record) == 0; i++) {
         const unsigned char *data = ns_rr_rdata(record);
         const size_t size = ns_rr_rdlen(record);
         struct sockaddr_in v4 = {.sin_family = AF_INET};
         struct sockaddr_in6 v6 = {.sin6_family = AF_INET6};
         struct exchanger host = {.has_address = false};
+
         if (ns_rr_type(record) == ns_t_a && size == sizeof v4.sin_addr) {
             memcpy(&v4.sin_addr, data, size);
             return build_turn_request((struct sockaddr *)&v4, turn);
@@ -80,6 +98,8 @@ bool next_hop_learn_dns_answer(const unsigned char *answer, int length, struct t
             memcpy(&v6.sin6_addr, data, size);
             return build_turn_request((struct sockaddr *)&v6, turn);
         }
+
+        /* An MX record has a preference of 16 bits, and a name. A null MX has an empty one. */
         if (ns_rr_type(record) == ns_t_mx && size > NS_INT16SZ &&
             dn_expand(answer, answer + length, data + NS_INT16SZ, host.name, NAME_BYTES) > 0 &&
             host.name[0] != '\0') {
@@ -103,6 +123,8 @@ bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, str
     if (list->ai_family != AF_INET && list->ai_family != AF_INET6) {
         return false;
     }
+
+    /* Only the client of a lookup table passes a port. */
     const uint16_t port = ip_port(list->ai_addr);
     if (port != 0) {
         if (!is_lookup_table_port(port)) {
@@ -110,15 +132,21 @@ bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, str
         }
         return false;
     }
-    for (const struct addrinfo *at = list; at != NULL; at = at->ai_next) {
-        dns_cache_store_host_address(&facts, node, at->ai_family, ip_bytes(at->ai_addr));
+
+    for (const struct addrinfo *entry = list; entry != NULL; entry = entry->ai_next) {
+        dns_cache_store_host_address(&dns_answers, node, entry->ai_family,
+                                     ip_bytes(entry->ai_addr));
     }
     return build_turn_request(list->ai_addr, turn);
 }
 
 bool next_hop_find_names_of_address(const struct sockaddr *to, struct names *names) {
-    const bool is_known = dns_cache_find(&facts, to, names, 1) > 0;
-    return port_is_for_mail(ip_port(to)) || (is_known && !is_lookup_table_port(ip_port(to)));
+    const bool is_known = dns_cache_find(&dns_answers, to, names, 1) > 0;
+
+    if (port_is_for_mail(ip_port(to))) {
+        return true;
+    }
+    return is_known && !is_lookup_table_port(ip_port(to));
 }
 
 void next_hop_append_same_preference_mx(const struct names *names, char request[PACKET_BYTES]) {

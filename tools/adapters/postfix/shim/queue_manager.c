@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Read the delivery request that smtp(8) gets from the queue manager, and its report back.
+ * queue_manager.h describes their format. */
 #include "tools/adapters/postfix/shim/queue_manager.h"
 
 #include <stdint.h>
@@ -7,6 +9,7 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
+/* Does the data begin with this whole name, including its NUL? */
 static bool begins_with_name(const char *data, size_t size, const char *name) {
     return size > strlen(name) && memcmp(data, name, strlen(name) + 1) == 0;
 }
@@ -15,7 +18,7 @@ static bool begins_with_name(const char *data, size_t size, const char *name) {
 
 static void store_attribute_value(struct queue_manager *self) {
     self->state = REQUEST_IN_NAME;
-    if (self->is_count) { /* the last one */
+    if (self->is_count) { /* nothing after it is needed */
         self->request.recipients = (unsigned)strtoul(self->word, NULL, 10);
         self->state = REQUEST_NONE;
     }
@@ -25,6 +28,7 @@ static void store_attribute_value(struct queue_manager *self) {
 static void finish_attribute_name_or_value(struct queue_manager *self) {
     self->word[self->length] = '\0';
     self->length = 0;
+
     if (self->state == REQUEST_IN_VALUE) {
         store_attribute_value(self);
     } else if (self->word[0] == '\0') { /* the end of the list */
@@ -36,9 +40,11 @@ static void finish_attribute_name_or_value(struct queue_manager *self) {
 }
 
 void queue_manager_on_read(struct queue_manager *self, int fd, const char *data, size_t size) {
+    /* Each request begins with this name. */
     if (self->state == REQUEST_NONE && begins_with_name(data, size, "flags")) {
         *self = (struct queue_manager){.fd = fd, .state = REQUEST_IN_NAME};
     }
+
     for (size_t i = 0; fd == self->fd && self->state != REQUEST_NONE && i < size; i++) {
         if (data[i] == '\0') {
             finish_attribute_name_or_value(self);
@@ -65,14 +71,22 @@ ssize_t queue_manager_write_without_status(const struct queue_manager *self, int
     if (queue_manager_on_write(self, fd, data, size) != OUTCOME_FAILED) {
         return 0;
     }
-    const size_t omitted = strnlen(data + sizeof name, size - sizeof name);
-    const size_t rest = sizeof name + omitted; /* the NUL that ends the status */
+
+    /* Change the report only if it goes on as expected. */
+    const size_t status_length = strnlen(data + sizeof name, size - sizeof name);
+    const size_t rest = sizeof name + status_length; /* the NUL that ends the status */
     if (rest == size || !begins_with_name(data + rest + 1, size - rest - 1, "diag_type")) {
         return 0;
     }
+
     /* NOLINTNEXTLINE(performance-no-int-to-ptr): writev() does not change it */
     void *after = (void *)(uintptr_t)(data + rest);
     const struct iovec parts[] = {{name, sizeof name}, {after, size - rest}};
     const ssize_t sent = writev(fd, parts, 2);
-    return sent < (ssize_t)sizeof name ? sent : sent + (ssize_t)omitted;
+    if (sent < (ssize_t)sizeof name) {
+        return sent;
+    }
+
+    /* For the caller, the omitted bytes were written, too. */
+    return sent + (ssize_t)status_length;
 }

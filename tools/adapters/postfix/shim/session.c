@@ -22,7 +22,7 @@ static struct session {
     bool is_used;         /* Postfix has read or written, so it was established */
     bool may_continue;    /* the session can go on through a socket to tlsproxy */
     bool is_encrypted;    /* the socket carries TLS records */
-    unsigned unseen;      /* writes of TLS records whose text the shim has not seen */
+    unsigned tls_writes;  /* writes of TLS records before the shim has seen MAIL FROM */
     bool sees_tls;        /* SSL_write() was called for it */
     unsigned allowed;     /* recipients that the watcher has counted */
     bool owes_quota;      /* the watcher must count the accepted ones before the content leaves */
@@ -33,11 +33,13 @@ static bool session_is_limited(void) {
     return session.verdict == VERDICT_GO || session.verdict == VERDICT_GO_RATED;
 }
 
+/* Tell the watcher both ends of the connection, so that it can ask the kernel about it. */
 static void report_socket_endpoints(int fd, const struct sockaddr *to) {
     struct sockaddr_storage storage = {0};
     struct sockaddr *from = (struct sockaddr *)&storage;
     char local[INET6_ADDRSTRLEN];
     char remote[INET6_ADDRSTRLEN];
+
     (void)getsockname(fd, from, &(socklen_t){sizeof storage});
     ip_format_address(to->sa_family, ip_bytes(from), local);
     ip_format_address(to->sa_family, ip_bytes(to), remote);
@@ -51,14 +53,17 @@ int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
         errno = EUSERS;
         return -1;
     }
+
     const int result = NEXT(connect)(fd, address, length);
     const int error = errno;
+
     if (verdict != VERDICT_UNCOUNTED) {
         session = (struct session){.fd = fd, .verdict = verdict, .may_continue = true};
         report_socket_endpoints(fd, to);
     } else if (session.fd < 0) { /* otherwise, this is a table that the session looks up */
         session.may_continue = false;
     }
+
     errno = error;
     return result;
 }
@@ -67,16 +72,21 @@ static bool starts_with(const char *data, size_t size, const char *text) {
     return size >= strlen(text) && memcmp(data, text, strlen(text)) == 0;
 }
 
-/* Does a session begin with this write to another descriptor? */
+/* Begin a session if this write to another descriptor is its first command. */
 static void detect_session_on_new_fd(int fd, const char *data, size_t size) {
+    /* The session goes on through tlsproxy, with the slot that its connect() has got. */
     if (starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ")) {
         const enum verdict verdict = session.may_continue ? session.verdict : VERDICT_UNCOUNTED;
         session = (struct session){.fd = fd, .verdict = verdict};
         if (session_is_limited()) {
             (void)watcher_send_request(-1, "alias %llu", socket_cookie(fd));
         }
-    } else if (session.fd < 0 &&
-               (starts_with(data, size, "RSET\r\n") || starts_with(data, size, "MAIL FROM:"))) {
+        return;
+    }
+
+    /* The socket comes from the connection cache. */
+    if (session.fd < 0 &&
+        (starts_with(data, size, "RSET\r\n") || starts_with(data, size, "MAIL FROM:"))) {
         session = (struct session){.fd = fd, .verdict = delivery_ask_to_reuse_connection(fd)};
     }
 }
@@ -86,7 +96,9 @@ static bool is_tracked_plaintext(int fd, enum layer layer) {
     return fd == session.fd && session_is_limited() && session.is_encrypted == (layer == LAYER_TLS);
 }
 
+/* Have the watcher count the message and the recipients that these commands would add. */
 static void count_attempt(const char *commands, size_t size) {
+    /* The write may still fail, so follow it on a copy. */
     struct dialogue after = session.dialogue;
     dialogue_on_write(&after, commands, size);
     const unsigned recipients = dialogue_recipients_to_count(&after);
@@ -94,11 +106,13 @@ static void count_attempt(const char *commands, size_t size) {
         return;
     }
 
-    /* Without PIPELINING they come one by one, and a limit could run out in between. */
-    const unsigned all = delivery_uncounted_recipients();
-    session.allowed = MAX(all, recipients);
+    /* Count all recipients at once. Without PIPELINING they come one by one, and a limit could run
+     * out in between. */
+    const unsigned announced = delivery_uncounted_recipients();
+    session.allowed = MAX(announced, recipients);
     const enum verdict verdict =
         delivery_ask_to_send(session.allowed, STAGE_ATTEMPT, session.verdict == VERDICT_GO_RATED);
+
     session.owes_quota |= verdict == VERDICT_GO_TO_CONTENT;
     if (verdict == VERDICT_DEFER) {
         session.verdict = VERDICT_DEFER;
@@ -112,8 +126,8 @@ static void count_accepted_recipients(void) {
     }
 
     session.owes_quota = false;
-    if (delivery_ask_to_send(accepted, STAGE_ACCEPTED, session.verdict == VERDICT_GO_RATED) ==
-        VERDICT_DEFER) {
+    const bool is_rated = session.verdict == VERDICT_GO_RATED;
+    if (delivery_ask_to_send(accepted, STAGE_ACCEPTED, is_rated) == VERDICT_DEFER) {
         session.verdict = VERDICT_DEFER;
         /* After a failed write of content, Postfix would wait minutes for an early reply. */
         (void)shutdown(session.fd, SHUT_RD);
@@ -128,11 +142,14 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
     if (fd != session.fd) {
         return true;
     }
+
     session.is_used = true;
     session.sees_tls |= layer == LAYER_TLS;
     if (layer == LAYER_SOCKET && !session.dialogue.has_mail) {
         session.is_encrypted |= starts_with(data, size, "\x16\x03"); /* a ClientHello */
-        session.unseen += session.is_encrypted;
+        if (session.is_encrypted) {
+            session.tls_writes++;
+        }
     }
 
     if (is_tracked_plaintext(fd, layer)) {
@@ -157,17 +174,23 @@ static void report_reply(const char *reply) {
 
 void session_after_read(int fd, enum layer layer, const char *data, ssize_t size) {
     session.is_used |= fd == session.fd;
-    if (size > 0 && is_tracked_plaintext(fd, layer)) {
+    if (size <= 0) {
+        return;
+    }
+
+    if (is_tracked_plaintext(fd, layer)) {
         dialogue_on_read(&session.dialogue, data, (size_t)size, report_reply);
-    } else if (size > 0 && fd != session.fd) {
+    } else if (fd != session.fd) {
         delivery_after_read(fd, data, (size_t)size);
     }
 }
 
 static enum ending classify_session_end(bool is_connected) {
-    if (session.unseen >= HANDSHAKE_WRITES && !session.sees_tls) {
+    /* More than a handshake has gone over TLS, but not through SSL_write(). */
+    if (session.tls_writes >= HANDSHAKE_WRITES && !session.sees_tls) {
         return ENDING_OPAQUE;
     }
+
     /* A near receiver can have closed already, and have answered our close_notify with a reset. */
     if (session.dialogue.has_quit) {
         return ENDING_QUIT;
@@ -175,16 +198,20 @@ static enum ending classify_session_end(bool is_connected) {
     if (!is_connected) {
         return session.is_used ? ENDING_OTHER : ENDING_FAILED;
     }
+
     const bool is_idle =
         session_is_limited() && !session.is_encrypted && dialogue_is_idle(&session.dialogue);
     return is_idle ? ENDING_IDLE : ENDING_OTHER;
 }
 
-/* smtp(8) passes a connection to tlsproxy after the reply to STARTTLS, or at once in wrapper mode.
- */
 static bool may_be_passed_to_proxy(void) {
-    return session.may_continue && session_is_limited() && !session.is_encrypted &&
-           !session.dialogue.may_begin_mail && session.dialogue.unanswered == 0;
+    if (!session.may_continue || !session_is_limited() || session.is_encrypted) {
+        return false;
+    }
+
+    /* smtp(8) passes a connection to tlsproxy after the reply to STARTTLS, or at once in wrapper
+     * mode. */
+    return !session.dialogue.may_begin_mail && session.dialogue.unanswered == 0;
 }
 
 /* Postfix closes without reading the reply to QUIT. The kernel would then reset the connection and
@@ -195,16 +222,22 @@ bool session_before_close(int fd) {
     if (fd != session.fd) {
         return false;
     }
-    const enum ending ending = classify_session_end(
-        getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0);
+
+    const bool is_connected =
+        getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0;
+    const enum ending ending = classify_session_end(is_connected);
+
     session.may_continue &= ending == ENDING_OTHER && !session.dialogue.has_mail;
     if (may_be_passed_to_proxy()) {
         (void)watcher_send_request(fd, "alias 0");
     }
+
     const bool is_orderly = ending == ENDING_QUIT || ending == ENDING_IDLE;
     if (session.verdict != VERDICT_UNCOUNTED) {
-        (void)watcher_send_request(is_orderly ? fd : -1, "left %s", session_ending_name(ending));
+        const int attached = is_orderly ? fd : -1;
+        (void)watcher_send_request(attached, "left %s", session_ending_name(ending));
     }
+
     session.fd = -1;
     return is_orderly && session_is_limited();
 }

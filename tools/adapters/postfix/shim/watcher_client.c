@@ -14,13 +14,13 @@
 #include "tools/adapters/postfix/shim/shim.h"
 
 enum {
-    ANSWER_MS = (WAIT_MAX_S + 60) * 1000,
-    START_MS = 30000,
-    STARTER_MS = 8000,
+    ANSWER_MS = (WAIT_MAX_S + 60) * 1000, /* a minute more than the watcher may take */
+    START_MS = 30000,  /* the wait for a watcher that the service of master.cf starts */
+    STARTER_MS = 8000, /* the same without that service */
     START_POLL_MS = 20,
 };
 
-static int watcher = -1;
+static int watcher = -1; /* the socket; -1: not connected */
 
 static void disconnect_from_watcher(void) {
     if (watcher >= 0) {
@@ -29,10 +29,11 @@ static void disconnect_from_watcher(void) {
     watcher = -1;
 }
 
-static int connect_to_watcher(int type, const char *path) {
+static int connect_to_unix_socket(int type, const char *path) {
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     (void)snprintf(address.sun_path, sizeof address.sun_path, "%s", path);
     const __CONST_SOCKADDR_ARG to = {.__sockaddr_un__ = &address};
+
     const int fd = socket(AF_UNIX, type | SOCK_CLOEXEC, 0);
     if (fd >= 0 && NEXT(connect)(fd, to, sizeof address) != 0) {
         (void)NEXT(close)(fd);
@@ -43,19 +44,22 @@ static int connect_to_watcher(int type, const char *path) {
 
 static bool connect_to_or_start_watcher(void) {
     disconnect_from_watcher();
-    watcher = connect_to_watcher(SOCK_SEQPACKET, WATCHER_SOCKET);
+    watcher = connect_to_unix_socket(SOCK_SEQPACKET, WATCHER_SOCKET);
     if (watcher >= 0 || access(WATCHER_OFF, F_OK) == 0) {
         return watcher >= 0;
     }
+
     /* The service of master.cf ends when a watcher listens. Without it, only the starter can
      * bring one up, which pauses between two watchers. */
-    struct pollfd service = {.fd = connect_to_watcher(SOCK_STREAM, WATCHER_SERVICE),
+    struct pollfd service = {.fd = connect_to_unix_socket(SOCK_STREAM, WATCHER_SERVICE),
                              .events = POLLIN};
     const int64_t deadline = clock_ms() + (service.fd >= 0 ? START_MS : STARTER_MS);
-    for (bool has_ended = false; watcher < 0 && !has_ended && clock_ms() < deadline;) {
-        has_ended = poll(&service, 1, START_POLL_MS) > 0;
-        watcher = connect_to_watcher(SOCK_SEQPACKET, WATCHER_SOCKET);
+    bool service_has_ended = false;
+    while (watcher < 0 && !service_has_ended && clock_ms() < deadline) {
+        service_has_ended = poll(&service, 1, START_POLL_MS) > 0;
+        watcher = connect_to_unix_socket(SOCK_SEQPACKET, WATCHER_SOCKET);
     }
+
     if (service.fd >= 0) {
         (void)NEXT(close)(service.fd);
     }
@@ -66,7 +70,9 @@ bool watcher_reconnect(void) {
     if (!connect_to_or_start_watcher()) {
         return false;
     }
-    const int log = connect_to_watcher(SOCK_DGRAM, "public/postlog");
+
+    /* The watcher's user may be unable to reach postlogd(8), so pass it a socket. */
+    const int log = connect_to_unix_socket(SOCK_DGRAM, "public/postlog");
     if (log >= 0) {
         (void)watcher_send_request(log, "log");
         (void)NEXT(close)(log);
@@ -81,10 +87,15 @@ bool watcher_send_request(int fd, const char *format, ...) {
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
+
     while (watcher >= 0) {
-        const ssize_t sent = fd >= 0
-                                 ? fd_passing_send(watcher, text, strlen(text), fd, MSG_NOSIGNAL)
-                                 : send(watcher, text, strlen(text), MSG_NOSIGNAL);
+        ssize_t sent;
+        if (fd >= 0) {
+            sent = fd_passing_send(watcher, text, strlen(text), fd, MSG_NOSIGNAL);
+        } else {
+            sent = send(watcher, text, strlen(text), MSG_NOSIGNAL);
+        }
+
         if (sent > 0) {
             return true;
         }
@@ -101,17 +112,20 @@ enum verdict watcher_await_answer(char reason[REASON_BYTES]) {
     if (watcher < 0) {
         return VERDICT_NONE;
     }
+
     struct pollfd answered = {.fd = watcher, .events = POLLIN};
     const int64_t deadline = clock_ms() + ANSWER_MS;
     int ready;
     do { /* Postfix's watchdog timer interrupts it */
-        const int64_t left = deadline - clock_ms();
-        ready = poll(&answered, 1, left > 0 ? (int)left : 0);
+        const int64_t left_ms = deadline - clock_ms();
+        ready = poll(&answered, 1, left_ms > 0 ? (int)left_ms : 0);
     } while (ready < 0 && errno == EINTR);
+
     if (ready <= 0 || recv(watcher, answer, sizeof answer - 1, 0) <= 0) {
         disconnect_from_watcher();
         return VERDICT_NONE;
     }
+
     memcpy(reason, answer + 1, REASON_BYTES);
     return (enum verdict)answer[0];
 }
