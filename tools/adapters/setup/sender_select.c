@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* `slotshare __select`: pick the queued messages that count for a sender, by the same names as the
+ * limits use. tools/slotshare/sender_select.h describes its input and its output. */
 #include "tools/slotshare/sender_select.h"
 
 #include <errno.h>
@@ -14,8 +16,10 @@
 #include "tools/adapters/postfix/lib/sender.h"
 #include "tools/slotshare/commands.h"
 
-/* A file that has moved has no sender, nor has one that Postfix has not yet marked as complete. */
-static bool read_sender(const char *path, const struct own_hops *own,
+/* Find the sender of a queue file. A file that has moved has none, nor has one that Postfix has not
+ * yet marked as complete with its execute bit.
+ * @return false and errno: the file cannot be read */
+static bool read_sender(const char *path, const struct own_hops *hops,
                         struct postfix_sender *sender) {
     struct stat file;
     const int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
@@ -24,12 +28,13 @@ static bool read_sender(const char *path, const struct own_hops *own,
     }
 
     if (fstat(fd, &file) == 0 && (file.st_mode & S_IXUSR) != 0) {
-        *sender = postfix_find_sender(fd, path, own);
+        *sender = postfix_find_sender(fd, path, hops);
     }
     (void)close(fd);
     return true;
 }
 
+/* Is `wanted` the sender, or a wildcard that covers it? This changes `sender`. */
 static bool matches(const char *wanted, char *sender) {
     while (strcmp(wanted, sender) != 0) {
         if (!name_widen_to_parent_wildcard(sender)) {
@@ -39,19 +44,29 @@ static bool matches(const char *wanted, char *sender) {
     return true;
 }
 
+static int refuse_sender(const char *operand, bool is_unknown_user) {
+    const char *advice = is_unknown_user
+                             ? "this host has no such user. For a deleted one, write uid:NUMBER"
+                             : "write a name or *@DOMAIN";
+    print_line(stderr, "--sender %s: %s", operand, advice);
+    return EX_USAGE;
+}
+
 int select_by_sender(int argc, char **argv) {
-    char wanted[SLOTSHARE_SENDER_MAX + 1], room[SLOTSHARE_SENDER_MAX + 1];
-    const char *name = sender_resolve_user(argv[0], room);
+    enum { SENDER, MAIL_OWNER, TRUST }; /* the operands */
+    char wanted[SLOTSHARE_SENDER_MAX + 1];
+    char buffer[SLOTSHARE_SENDER_MAX + 1];
+
+    const char *name = sender_resolve_user(argv[SENDER], buffer);
     if (name == NULL || name_normalize_listed_sender(name, wanted) <= 0) {
-        print_line(stderr, "--sender %s: %s", argv[0],
-                   name == NULL ? "this host has no such user. For a deleted one, write uid:NUMBER"
-                                : "write a name or *@DOMAIN");
-        return EX_USAGE;
+        return refuse_sender(argv[SENDER], name == NULL);
     }
 
-    struct own_hops own = {0};
+    struct own_hops hops = {0};
     if (argc > 1) {
-        own = (struct own_hops){(uid_t)strtoul(argv[1], NULL, 10), argv[2], header_rule_read()};
+        hops = (struct own_hops){.mail_owner = (uid_t)strtoul(argv[MAIL_OWNER], NULL, 10),
+                                 .trust = argv[TRUST],
+                                 .rule = header_rule_read()};
     }
 
     int status = EX_OK;
@@ -59,16 +74,20 @@ int select_by_sender(int argc, char **argv) {
     size_t size = 0;
     for (size_t i = 0; status == EX_OK && getdelim(&item, &size, '\0', stdin) > 0; i++) {
         struct postfix_sender sender = {.name = ""};
+
+        /* With one operand, each item is a sender. Otherwise, it is the path of a queue file. */
         if (argc == 1) {
             sender_normalize(item, sender.name);
-        } else if (!read_sender(item, &own, &sender)) {
+        } else if (!read_sender(item, &hops, &sender)) {
             print_line(stderr, "%s: %s", item, strerror(errno));
             status = EX_UNAVAILABLE;
         }
+
         if (matches(wanted, sender.name)) {
             printf("%zu\t%s\t%s\n", i, sender.host, sender.address);
         }
     }
+
     free(item);
     return command_flush_stdout("slotshare", status);
 }

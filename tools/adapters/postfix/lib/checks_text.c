@@ -1,36 +1,48 @@
 /* SPDX-License-Identifier: MIT */
+/* Search the parameters and the tables of Postfix's header_checks with regular expressions. The
+ * rules in a table are only matched as text, and are never evaluated. */
 #include "tools/adapters/postfix/lib/checks_text.h"
 
 #include <regex.h>
 #include <stdio.h>
 
 bool checks_next_match(const char **text, const char *pattern, char out[PATH_MAX]) {
+    enum { WHOLE = 0, WANTED = 2, GROUPS };
     regex_t compiled;
-    regmatch_t group[3];
+    regmatch_t group[GROUPS];
+
     if (regcomp(&compiled, pattern, REG_EXTENDED | REG_ICASE | REG_NEWLINE) != 0) {
         return false;
     }
 
-    const bool is_found = regexec(&compiled, *text, 3, group, 0) == 0;
+    const bool is_found = regexec(&compiled, *text, GROUPS, group, 0) == 0;
     regfree(&compiled);
-    if (is_found) {
-        (void)snprintf(out, PATH_MAX, "%.*s", (int)(group[2].rm_eo - group[2].rm_so),
-                       *text + group[2].rm_so);
-        *text += group[0].rm_eo;
+    if (!is_found) {
+        return false;
     }
-    return is_found;
+
+    const int length = (int)(group[WANTED].rm_eo - group[WANTED].rm_so);
+    (void)snprintf(out, PATH_MAX, "%.*s", length, *text + group[WANTED].rm_so);
+    *text += group[WHOLE].rm_eo;
+    return true;
 }
 
 bool checks_next_table(const char **checks, char table[PATH_MAX]) {
     return checks_next_match(checks, "(regexp|pcre):(/[^[:space:],]+|[{].*[}])", table);
 }
 
+/* Words by which a rule finds the Received header, but not X-Received or Received-SPF. */
 #define HEADER "[^#-](Received[^-]|Authenticated|ESMTP)"
+
+/* The actions that remove or replace a header. */
 #define CHANGE "[[:space:]]+(IGNORE|STRIP|REPLACE)\\b"
 
 bool checks_change_header(const char *rules) {
+    /* A rule continues on lines that begin with a blank. */
     static const char in_one_rule[] = "^[^#]*" HEADER "((.|\n[[:blank:]])*)" CHANGE;
+    /* An "if" names the header, and the action comes before the next "endif". */
     static const char before_endif[] = "^if [^#]*" HEADER "((.|\n+[^e])*)" CHANGE;
+
     char rest[PATH_MAX];
     return checks_next_match(&rules, in_one_rule, rest) ||
            checks_next_match(&rules, before_endif, rest);

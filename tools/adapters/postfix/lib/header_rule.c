@@ -1,14 +1,19 @@
 /* SPDX-License-Identifier: MIT */
+/* Read the starter's note on when a rule of header_checks could remove Received headers.
+ * header_rule.h has its format. */
 #include "tools/adapters/postfix/lib/header_rule.h"
 
 #include <fcntl.h>
 #include <stdlib.h>
 #include <unistd.h>
 
+enum { NOTE_VERSION = 1 };
+
 struct header_rule header_rule_parse(const char *text) {
     struct header_rule rule = {0};
     char *rest = NULL;
-    if (strtol(text, &rest, 10) == 1) {
+
+    if (strtol(text, &rest, 10) == NOTE_VERSION) {
         rule.since = (time_t)strtoll(rest, &rest, 10);
         rule.until = (time_t)strtoll(rest, NULL, 10);
     }
@@ -21,7 +26,7 @@ struct header_rule header_rule_read(void) {
         return (struct header_rule){0};
     }
 
-    char text[64] = "";
+    char text[64] = ""; /* only the first line is needed */
     const ssize_t length = pread(fd, text, sizeof text - 1, 0);
     (void)close(fd);
     return header_rule_parse(length > 0 ? text : "");

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Find the sender of a message in its queue file: read the records of the envelope, and then follow
+ * the Received headers through the operator's own hops. sender.h says which are believed. */
 #include "tools/adapters/postfix/lib/sender.h"
 
 #include <arpa/inet.h>
@@ -32,39 +34,59 @@ enum {
     RECORD_AFTER_MESSAGE = 'X',
     RECORD_POINTER = 'p' /* a milter's change is at the end of the file */
 };
-enum { RECORDS_MAX = 5000, HEAD_MAX = 5, TEXT_MAX = 2048 };
+
+enum {
+    RECORDS_MAX = 5000,
+    HEAD_MIN = 2, /* the bytes of a record's type and length */
+    HEAD_MAX = 5,
+    TEXT_MAX = 2048 /* so much of a record's text is read */
+};
 
 struct reader {
     int fd;
     off_t next;       /* the offset of the next record */
     unsigned records; /* how many were read; pointers could form a loop */
     unsigned char block[8192];
-    off_t block_start, block_end;
-    int type;                /* of the last record; 0: there are no more */
-    char text[TEXT_MAX + 1]; /* its beginning */
+    off_t block_start, block_end; /* the part of the file that is in `block` */
+    int type;                     /* of the last record; 0: there are no more */
+    char text[TEXT_MAX + 1];      /* its beginning */
 };
 
-/* Each record has a type, a length in groups of 7 bits, and its text. */
-static bool read_record(struct reader *in) {
-    enum { MORE = 0x80 };
+/* Read another block, unless this one has all that is needed of the next record. */
+static void fill_block(struct reader *in) {
     const bool has_end_of_file =
         in->block_end > 0 && in->block_end - in->block_start < (off_t)sizeof in->block;
-    if (in->next < in->block_start ||
-        (!has_end_of_file && in->next + HEAD_MAX + TEXT_MAX > in->block_end)) {
-        const ssize_t got = pread(in->fd, in->block, sizeof in->block, in->next);
+    const bool may_cut_record = !has_end_of_file && in->next + HEAD_MAX + TEXT_MAX > in->block_end;
+
+    if (in->next < in->block_start || may_cut_record) {
+        const ssize_t size = pread(in->fd, in->block, sizeof in->block, in->next);
         in->block_start = in->next;
-        in->block_end = in->next + MAX(got, 0);
+        in->block_end = in->next + MAX(size, 0);
     }
+}
+
+/* Each record has a type, a length and its text. The length is in groups of 7 bits, the lowest
+ * first.
+ * @return false: there are no more */
+static bool read_record(struct reader *in) {
+    enum { MORE = 0x80, GROUP_BITS = 7 }; /* MORE: another group follows */
+
+    fill_block(in);
     in->type = 0;
-    if (in->next + 2 > in->block_end || ++in->records > RECORDS_MAX) {
+    if (in->next + HEAD_MIN > in->block_end) {
+        return false;
+    }
+    in->records++;
+    if (in->records > RECORDS_MAX) {
         return false;
     }
 
     const unsigned char *record = in->block + (in->next - in->block_start);
     const size_t left = (size_t)(in->block_end - in->next);
-    size_t head = 1, length = 0;
+    size_t head = 1;
+    size_t length = 0;
     do {
-        length |= (size_t)(record[head] & (MORE - 1)) << (7 * (head - 1));
+        length |= (size_t)(record[head] & (MORE - 1)) << (GROUP_BITS * (head - 1));
         head++;
     } while ((record[head - 1] & MORE) != 0 && head < HEAD_MAX && head < left);
 
@@ -74,8 +96,16 @@ static bool read_record(struct reader *in) {
     in->text[kept] = '\0';
     in->type = record[0];
 
-    const off_t target = in->type == RECORD_POINTER ? strtol(in->text, NULL, 10) & INT32_MAX : 0;
-    in->next = target > 0 ? target : in->next + (off_t)(head + length);
+    /* A pointer record has the offset at which the file goes on, or 0 if it is unused. */
+    off_t target = 0;
+    if (in->type == RECORD_POINTER) {
+        target = strtol(in->text, NULL, 10) & INT32_MAX;
+    }
+    if (target > 0) {
+        in->next = target;
+    } else {
+        in->next += (off_t)(head + length);
+    }
     return true;
 }
 
@@ -83,12 +113,13 @@ static bool read_record(struct reader *in) {
 static void read_header_line(struct reader *in) {
     bool is_within_line = in->type == RECORD_PART_OF_LINE;
     while (read_record(in) && in->type != RECORD_AFTER_MESSAGE) {
-        if (in->type == RECORD_LINE || in->type == RECORD_PART_OF_LINE) {
-            if (!is_within_line) {
-                return;
-            }
-            is_within_line = in->type == RECORD_PART_OF_LINE;
+        if (in->type != RECORD_LINE && in->type != RECORD_PART_OF_LINE) {
+            continue;
         }
+        if (!is_within_line) {
+            return;
+        }
+        is_within_line = in->type == RECORD_PART_OF_LINE;
     }
     in->text[0] = '\0';
 }
@@ -110,11 +141,14 @@ static bool lists_number(const char *list, const char *prefix, long number) {
     return false;
 }
 
+/* word: begins with ADDRESS/BITS, or is another kind of word */
 static bool is_in_network(const char *address, const char *word) {
     const int family = strchr(address, ':') != NULL ? AF_INET6 : AF_INET;
     const size_t length = strcspn(word, "/+");
-    unsigned char client[16] = {0}, network[16] = {0};
+    unsigned char client[sizeof(struct in6_addr)] = {0};
+    unsigned char network[sizeof(struct in6_addr)] = {0};
     char text[INET6_ADDRSTRLEN] = "";
+
     memcpy(text, word, MIN(length, sizeof text - 1));
     if (word[length] != '/' || inet_pton(family, address, client) != 1 ||
         inet_pton(family, text, network) != 1) {
@@ -123,7 +157,8 @@ static bool is_in_network(const char *address, const char *word) {
 
     const unsigned long bits = strtoul(word + length + 1, NULL, 10);
     for (size_t i = 0; i < bits && i < 8 * sizeof client; i++) {
-        if (((client[i / 8] ^ network[i / 8]) & (0x80 >> (i % 8))) != 0) {
+        const int differing_bits = client[i / 8] ^ network[i / 8];
+        if ((differing_bits & (0x80 >> (i % 8))) != 0) {
             return false;
         }
     }
@@ -158,16 +193,29 @@ struct envelope {
 /* Find DOMAIN=USER in SRS0=HASH=TIME=DOMAIN=USER, or in SRS1=HASH=HOST==HASH=TIME=DOMAIN=USER.
  * The first separator can also be '+' or '-'. @return NULL: it is no such address */
 static const char *find_original_in_srs(const char *address) {
-    const bool is_first = strncasecmp(address, "SRS0", 4) == 0;
-    if ((!is_first && strncasecmp(address, "SRS1", 4) != 0) || strspn(address + 4, "=+-") == 0) {
+    enum { TAG_BYTES = sizeof "SRS0" - 1 };
+    const bool is_srs0 = strncasecmp(address, "SRS0", TAG_BYTES) == 0;
+    if (!is_srs0 && strncasecmp(address, "SRS1", TAG_BYTES) != 0) {
+        return NULL;
+    }
+    if (strspn(address + TAG_BYTES, "=+-") == 0) {
         return NULL;
     }
 
-    const char *at = address + 4;
-    for (int field = 0; field < (is_first ? 2 : 4) && at != NULL; field++) {
-        at = at[1] != '\0' ? strchr(at + 2, '=') : NULL;
+    /* Skip the fields before the domain. None is empty, so "==" is one separator. */
+    const int fields = is_srs0 ? 2 : 4;
+    const char *separator = address + TAG_BYTES;
+    for (int field = 0; field < fields && separator != NULL; field++) {
+        if (separator[1] == '\0') {
+            return NULL;
+        }
+        separator = strchr(separator + 2, '=');
     }
-    return at != NULL && strchr(at + 1, '=') != NULL ? at + 1 : NULL;
+
+    if (separator == NULL || strchr(separator + 1, '=') == NULL) {
+        return NULL;
+    }
+    return separator + 1;
 }
 
 /* Anybody can write any envelope sender, so that gets a prefix, and cannot use up a login's count.
@@ -180,22 +228,30 @@ static void name_envelope_sender(const char *address, bool has_own_srs,
     enum { USER_MAX = 64, DOMAIN_MAX = 255 };
     const char *original = find_original_in_srs(address);
     const char *at = strrchr(address, '@');
-    const char *user = address, *domain = at != NULL ? at + 1 : "";
+
+    const char *user = address;
+    const char *domain = at != NULL ? at + 1 : "";
     const char *suffix = "";
     size_t domain_length = strlen(domain);
     if (original != NULL) {
         domain = original;
         domain_length = strcspn(original, "=");
         user = original + domain_length + 1;
-        suffix = has_own_srs && address[strlen("SRS")] == '0' ? "" : ".srs";
+
+        const bool is_own_srs = has_own_srs && address[strlen("SRS")] == '0';
+        if (!is_own_srs) {
+            suffix = ".srs";
+        }
     }
 
     char name[512] = "";
-    const size_t fixed = strcspn(user, "+=@");
+    const size_t user_length = strcspn(user, "+=@");
     if (address[0] != '\0') {
-        (void)snprintf(name, sizeof name, "from:%.*s%s%.*s%s", (int)MIN(fixed, (size_t)USER_MAX),
-                       user, at != NULL ? "@" : "", (int)MIN(domain_length, (size_t)DOMAIN_MAX),
-                       domain, suffix);
+        const int user_bytes = (int)MIN(user_length, (size_t)USER_MAX);
+        const int domain_bytes = (int)MIN(domain_length, (size_t)DOMAIN_MAX);
+        const char *at_sign = at != NULL ? "@" : "";
+        (void)snprintf(name, sizeof name, "from:%.*s%s%.*s%s", user_bytes, user, at_sign,
+                       domain_bytes, domain, suffix);
     }
     sender_normalize(name, out);
 }
@@ -221,12 +277,14 @@ static void read_attribute(char *text, struct envelope *out) {
 
 /* Read up to the message's text. The recipients come last, and can be many, so they are skipped. */
 static void read_envelope(struct reader *in, struct envelope *out) {
-    off_t message = 0;
+    off_t message_offset = 0;
+
     while (read_record(in) && in->type != RECORD_MESSAGE) {
         if (in->type == RECORD_SIZES) {
+            /* Its first number is the size of the message, and the second its offset. */
             char *second = NULL;
             (void)strtol(in->text, &second, 10);
-            message = strtol(second, NULL, 10) & INT32_MAX;
+            message_offset = strtol(second, NULL, 10) & INT32_MAX;
         } else if (in->type == RECORD_TIME) {
             out->arrived_at = (time_t)strtoll(in->text, NULL, 10);
         } else if (in->type == RECORD_SENDER) {
@@ -234,8 +292,9 @@ static void read_envelope(struct reader *in, struct envelope *out) {
             out->has_from = true;
         } else if (in->type == RECORD_ATTRIBUTE) {
             read_attribute(in->text, out);
-        } else if ((in->type == RECORD_RECIPIENT || in->type == RECORD_DELIVERED) && message > 0) {
-            in->next = message;
+        } else if ((in->type == RECORD_RECIPIENT || in->type == RECORD_DELIVERED) &&
+                   message_offset > 0) {
+            in->next = message_offset;
             return;
         }
     }
@@ -260,6 +319,22 @@ struct hop {
     char id[ID_BYTES];                    /* "": it has none */
 };
 
+/* comment: "(NAME [ADDRESS])" or "([ADDRESS])", up to the end of the line */
+static void parse_client_address(const char *comment, struct hop *out) {
+    const char *bracket = strchr(comment, '[');
+    if (bracket == NULL || (bracket[-1] != ' ' && bracket[-1] != '(')) {
+        return;
+    }
+
+    const char *ipv6 = after_prefix(bracket, "[IPv6:");
+    const char *address = ipv6 != NULL ? ipv6 : bracket + 1;
+    const size_t length = strcspn(address, "]");
+    if (length < sizeof out->address && strcmp(address + length, "])") == 0) {
+        memcpy(out->address, address, length);
+        out->kind = bracket[-1] == '(' ? HOP_FILTER : HOP_CLIENT;
+    }
+}
+
 /* A client chooses its HELO, but Postfix replaces the spaces and parentheses in it. */
 static void parse_first_line(char *text, struct hop *out) {
     static const char before_user[] = ", from userid ";
@@ -270,27 +345,24 @@ static void parse_first_line(char *text, struct hop *out) {
 
     if (after_prefix(text, "by ") != NULL) {
         const char *user = strstr(comment, before_user);
-        out->kind = user != NULL ? HOP_USER : HOP_INTERNAL;
-        out->user = user != NULL ? strtol(user + strlen(before_user), NULL, 10) : -1;
+        if (user != NULL) {
+            out->kind = HOP_USER;
+            out->user = strtol(user + strlen(before_user), NULL, 10);
+        } else {
+            out->kind = HOP_INTERNAL;
+            out->user = -1;
+        }
 
         char *host = text + strlen("by ");
         sender_normalize(strsep(&host, " "), out->host);
         return;
     }
 
-    const char *bracket = strchr(comment, '[');
-    if (bracket != NULL && (bracket[-1] == ' ' || bracket[-1] == '(')) {
-        const char *ipv6 = after_prefix(bracket, "[IPv6:");
-        const char *address = ipv6 != NULL ? ipv6 : bracket + 1;
-        const size_t length = strcspn(address, "]");
-        if (length < sizeof out->address && strcmp(address + length, "])") == 0) {
-            memcpy(out->address, address, length);
-            out->kind = bracket[-1] == '(' ? HOP_FILTER : HOP_CLIENT;
-        }
-    }
+    parse_client_address(comment, out);
 }
 
-/* smtpd(8) writes it at the end of "by", and the other daemons at the beginning of a line. */
+/* smtpd(8) writes the queue ID at the end of the line "by", and the other daemons at the beginning
+ * of a line. */
 static void parse_queue_id(const char *text, struct hop *out) {
     const char *id = after_prefix(text, "\tid ");
     if (after_prefix(text, "\tby ") != NULL && strstr(text, " id ") != NULL) {
@@ -305,12 +377,13 @@ static void parse_queue_id(const char *text, struct hop *out) {
 static void parse_further_line(char *text, struct hop *out) {
     const char *login = after_prefix(text, "\t(Authenticated sender: ");
     const char *with = after_prefix(text, "\tby ") != NULL ? strstr(text, " with ") : NULL;
+
     if (login != NULL && out->kind != HOP_LOGIN) {
-        text[strlen(text) - 1] = '\0';
+        text[strlen(text) - 1] = '\0'; /* the closing parenthesis */
         sender_normalize(login, out->login);
         out->kind = HOP_LOGIN;
     } else if (with != NULL && (strstr(with, "SMTPA") != NULL || strstr(with, "SMTPSA") != NULL)) {
-        out->kind = HOP_LOGIN; /* RFC 3848 */
+        out->kind = HOP_LOGIN; /* RFC 3848: the final A means that the client has logged in */
     }
 }
 
@@ -318,6 +391,7 @@ static void parse_further_line(char *text, struct hop *out) {
 static struct hop read_hop(struct reader *in) {
     static const char name[] = "Received: ";
     struct hop hop = {.kind = HOP_UNKNOWN};
+
     while (in->text[0] != '\0' && after_prefix(in->text, name) == NULL) {
         read_header_line(in);
     }
@@ -326,9 +400,11 @@ static struct hop read_hop(struct reader *in) {
     }
 
     parse_first_line(in->text + strlen(name), &hop);
-    for (read_header_line(in); in->text[0] == '\t' || in->text[0] == ' '; read_header_line(in)) {
+    read_header_line(in);
+    while (in->text[0] == '\t' || in->text[0] == ' ') {
         parse_queue_id(in->text, &hop);
         parse_further_line(in->text, &hop);
+        read_header_line(in);
     }
 
     /* smtpd_hide_client_session gives a client's mail the same first line. */
@@ -363,6 +439,7 @@ static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
         return (struct hop){.kind = HOP_USER, .user = file.st_uid};
     }
 
+    /* An author cannot know the queue ID, so a header without it is not Postfix's own. */
     const struct hop hop = read_hop(in);
     if (strcmp(hop.id, envelope->queue_id) != 0 && !is_from_filter_port(envelope, own)) {
         return (struct hop){.kind = HOP_UNKNOWN};
@@ -370,7 +447,9 @@ static struct hop read_top_hop(struct reader *in, const struct own_hops *own,
     return hop;
 }
 
-/* Local programs also connect over loopback, so only one such client is taken for the filter: that
+/* Read the Received headers from the top, for as long as they show hops of the operator.
+ *
+ * Local programs also connect over loopback, so only one such client is taken for the filter: that
  * on the filter's port. Where Postfix has queued the message anew, the port is no longer known. */
 static struct trail follow_own_hops(struct reader *in, const struct own_hops *own,
                                     const struct envelope *envelope) {
@@ -386,17 +465,21 @@ static struct trail follow_own_hops(struct reader *in, const struct own_hops *ow
         const bool is_client = hop.kind == HOP_CLIENT || hop.kind == HOP_FILTER;
         const bool is_loopback = is_client && lists_address(LOOPBACK, hop.address);
         const bool may_be_filter = hop.kind == HOP_FILTER ? trail.has_passed_hop : expects_filter;
+
         trail.lacks_earlier_id &= strcmp(hop.id, envelope->earlier_id) != 0;
 
         if (hop.kind == HOP_INTERNAL || (hop.kind == HOP_USER && hop.user == own->mail_owner)) {
+            /* Postfix has queued the message anew: for an alias, a notice or `postsuper -r`. */
             expects_filter = has_filter;
         } else if ((hop.kind == HOP_USER && lists_number(own->trust, "uid:", hop.user)) ||
                    (is_client && lists_address(own->trust, hop.address)) ||
                    (is_loopback && may_be_filter)) {
+            /* A hop of the operator, so the next header is believed, too. */
             trail.has_passed_filter |= hop.kind == HOP_USER || (is_loopback && expects_filter);
             expects_filter = false;
             trail.has_passed_hop = true;
         } else {
+            /* Here the message has entered, and its author can have written all further headers. */
             trail.entry = hop;
             break;
         }
@@ -438,6 +521,8 @@ static enum loss find_loss(const struct trail *trail, const struct envelope *env
     return trail->entry.kind == HOP_CLIENT ? LOSS_NONE : LOSS_UNREADABLE;
 }
 
+/* Could a rule of header_checks have removed the real header before a filter, so that the entry is
+ * one that the author has written? */
 static bool entry_can_be_forged(const struct trail *trail, const struct envelope *envelope,
                                 const struct header_rule *rule) {
     const bool is_proven =
@@ -457,6 +542,7 @@ struct postfix_sender postfix_find_sender(int queue_file, const char *path,
     struct postfix_sender sender = {.loss = LOSS_NONE};
     struct reader in = {.fd = queue_file};
     struct envelope envelope = {.queue_id = slash != NULL ? slash + 1 : path, .port = -1};
+
     read_envelope(&in, &envelope);
     if (envelope.login[0] != '\0' || !envelope.has_from) {
         memcpy(sender.name, envelope.login, sizeof sender.name);
