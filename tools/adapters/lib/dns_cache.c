@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: MIT */
+/* Learn from DNS answers which domain and MX host an address stands for.
+ *
+ * The cache is a ring of entries. An MX record adds one whose key is the host. When the program
+ * then asks for that host's address, the entry's names are stored again, with the address as the
+ * key. */
 #include "tools/adapters/lib/dns_cache.h"
 
 #include <arpa/inet.h>
@@ -18,50 +23,68 @@ static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 /* Copy a name without a final dot. */
 static void copy_name(char out[NAME_BYTES], const char *name) {
     size_t length = strnlen(name, NAME_BYTES - 1);
-    length -= length > 0 && name[length - 1] == '.';
+    if (length > 0 && name[length - 1] == '.') {
+        length -= 1;
+    }
+
     memmove(out, name, length);
     out[length] = '\0';
 }
 
+/* The hash ignores the case of letters. It is never 0, which marks an unused row. */
 static uint32_t hash_key(const char *key) {
+    enum { LOWER_CASE_BIT = 0x20 };
     uint32_t hash = 0;
-    for (; *key != '\0'; key++) {
-        hash = hash * 31 + ((unsigned char)*key | 0x20U); /* the same in both cases */
+
+    for (const char *c = key; *c != '\0'; c++) {
+        hash = hash * 31 + ((unsigned char)*c | (uint32_t)LOWER_CASE_BIT);
     }
     return hash | 1U << 31;
 }
 
-/* Find the next older fact with this key.
- * @param age  0 at first; set to that of the fact, which is 1 for the newest of all
+/* Find the next older entry with this key.
+ * @param age  0 at first; set to that of the entry, which is 1 for the newest of all
  * @return its row; -1: there is none */
-static int find_next_older_entry(const struct dns_cache *facts, const char *key, unsigned *age) {
+static int find_next_older_entry(const struct dns_cache *cache, const char *key, unsigned *age) {
     const uint32_t hash = hash_key(key);
-    while (++*age <= NAMES_FACTS && *age <= facts->count) {
-        const int at = (int)((facts->count - *age) % NAMES_FACTS);
-        if (facts->hash[at] == hash && strcasecmp(facts->row[at].key, key) == 0) {
-            return at;
+
+    for (;;) {
+        (*age)++;
+        if (*age > NAMES_FACTS || *age > cache->count) {
+            return -1;
+        }
+
+        const int row = (int)((cache->count - *age) % NAMES_FACTS);
+        if (cache->hash[row] == hash && strcasecmp(cache->row[row].key, key) == 0) {
+            return row;
         }
     }
-    return -1;
 }
 
 /* Several MX hosts of a domain can have one address. Then the one that the domain prefers is the
  * first, because mail servers connect to that first. @return as dns_cache_find() */
-static size_t find_names_for_key(const struct dns_cache *facts, const char *key, struct names *out,
-                                 size_t room) {
+static size_t find_names_for_key(const struct dns_cache *cache, const char *key, struct names *out,
+                                 size_t capacity) {
     size_t count = 0;
     unsigned age = 0;
-    for (int at; (at = find_next_older_entry(facts, key, &age)) >= 0;) {
-        struct names names = facts->row[at].names;
+
+    for (;;) {
+        const int row = find_next_older_entry(cache, key, &age);
+        if (row < 0) {
+            break;
+        }
+
+        struct names names = cache->row[row].names;
         if (count > 0 && strcasecmp(names.domain, out->domain) == 0 &&
             names.preference < out->preference) {
             names = *out;
-            *out = facts->row[at].names;
+            *out = cache->row[row].names;
         }
-        if (count < room) {
+        if (count < capacity) {
             out[count++] = names;
         }
     }
+
     if (count == 0) {
         *out = (struct names){.preference = 0};
         copy_name(out->domain, key);
@@ -70,34 +93,54 @@ static size_t find_names_for_key(const struct dns_cache *facts, const char *key,
     return count;
 }
 
-/* A fact is there once, so that a repeated answer does not replace the others. */
-static void add_cache_entry(struct dns_cache *facts, const char *key, const struct names *names) {
-    struct dns_cache_entry fact = {.names = *names};
+static bool names_are_equal(const struct names *a, const struct names *b) {
+    return strcasecmp(a->host, b->host) == 0 && strcasecmp(a->domain, b->domain) == 0 &&
+           a->preference == b->preference;
+}
+
+/* Each entry is stored only once, so that a repeated answer does not evict the others. */
+static void add_cache_entry(struct dns_cache *cache, const char *key, const struct names *names) {
+    struct dns_cache_entry entry = {.names = *names};
     unsigned age = 0;
     bool is_newest = true;
+
     if (names->host[0] == '\0' || names->domain[0] == '\0') {
         return; /* the root of the DNS has no hosts */
     }
-    copy_name(fact.key, key);
-    for (int at; (at = find_next_older_entry(facts, fact.key, &age)) >= 0; is_newest = false) {
-        const struct names *old = &facts->row[at].names;
-        if (strcasecmp(old->host, names->host) == 0 &&
-            strcasecmp(old->domain, names->domain) == 0 && old->preference == names->preference) {
+    copy_name(entry.key, key);
+
+    /* An equal entry will do if it is the newest of its key, and not about to be evicted. Any other
+     * one is removed. */
+    for (;;) {
+        const int row = find_next_older_entry(cache, entry.key, &age);
+        if (row < 0) {
+            break;
+        }
+
+        if (names_are_equal(&cache->row[row].names, names)) {
             if (is_newest && age <= NAMES_FACTS / 2) {
                 return;
             }
-            facts->hash[at] = 0;
+            cache->hash[row] = 0;
         }
+        is_newest = false;
     }
-    facts->row[facts->count % NAMES_FACTS] = fact;
-    facts->hash[facts->count++ % NAMES_FACTS] = hash_key(fact.key);
+
+    cache->row[cache->count % NAMES_FACTS] = entry;
+    cache->hash[cache->count++ % NAMES_FACTS] = hash_key(entry.key);
 }
 
 /* Is this the header of an answer to one question? */
 static bool is_dns_answer(const unsigned char *data, size_t size) {
-    enum { KIND = 2, KIND_BITS = 0xf8, ANSWER = 0x80, QUESTIONS = 4 };
-    return size > NS_HFIXEDSZ && size <= NS_MAXMSG && (data[KIND] & KIND_BITS) == ANSWER &&
-           ns_get16(data + QUESTIONS) == 1;
+    /* RFC 1035, 4.1.1: a response to a standard query has QR = 1 and OPCODE = 0. */
+    enum { FLAGS_OFFSET = 2, QDCOUNT_OFFSET = 4 };
+    enum { QR_AND_OPCODE = 0xf8, STANDARD_RESPONSE = 0x80 };
+
+    if (size <= NS_HFIXEDSZ || size > NS_MAXMSG) {
+        return false;
+    }
+    return (data[FLAGS_OFFSET] & QR_AND_OPCODE) == STANDARD_RESPONSE &&
+           ns_get16(data + QDCOUNT_OFFSET) == 1;
 }
 
 const unsigned char *dns_find_answer(const unsigned char *data, size_t *size) {
@@ -110,10 +153,12 @@ const unsigned char *dns_find_answer(const unsigned char *data, size_t *size) {
 }
 
 /* Read a name in a record's data. @return false: there is none. */
-static bool read_name_from_record(const ns_msg *message, const ns_rr *record, size_t before,
+static bool read_name_from_record(const ns_msg *message, const ns_rr *record, size_t offset,
                                   char out[NS_MAXDNAME]) {
-    return ns_rr_rdlen(*record) > before &&
-           dn_expand(ns_msg_base(*message), ns_msg_end(*message), ns_rr_rdata(*record) + before,
+    if (ns_rr_rdlen(*record) <= offset) {
+        return false;
+    }
+    return dn_expand(ns_msg_base(*message), ns_msg_end(*message), ns_rr_rdata(*record) + offset,
                      out, NS_MAXDNAME) >= 0;
 }
 
@@ -124,30 +169,44 @@ static const char *domain_of_srv_name(const char *name) {
     const char *end = strchrnul(name, '.');
     const bool is_table = strncasecmp(name, "_ldap", strlen("_ldap")) == 0 ||
                           strncasecmp(name, "_kerberos", strlen("_kerberos")) == 0;
-    return !is_table && strncasecmp(end, tcp, strlen(tcp)) == 0 ? end + strlen(tcp) : NULL;
+
+    if (is_table || strncasecmp(end, tcp, strlen(tcp)) != 0) {
+        return NULL;
+    }
+    return end + strlen(tcp);
 }
 
 /* asked: what the question's name stands for. @return false: the record has no host or address. */
-static bool cache_dns_record(struct dns_cache *facts, const ns_msg *message, const ns_rr *record,
+static bool cache_dns_record(struct dns_cache *cache, const ns_msg *message, const ns_rr *record,
                              const struct names *asked) {
-    enum { SRV_HOST = 3 * NS_INT16SZ }; /* after priority, weight and port */
+    enum {
+        MX_HOST = NS_INT16SZ,     /* the host comes after the preference */
+        SRV_HOST = 3 * NS_INT16SZ /* or after priority, weight and port */
+    };
     char text[NS_MAXDNAME];
     const ns_type type = (ns_type)ns_rr_type(*record);
     const size_t size = ns_rr_rdlen(*record);
-    const char *domain = type == ns_t_mx    ? asked->host
-                         : type == ns_t_srv ? domain_of_srv_name(asked->host)
-                                            : NULL;
-    if (domain != NULL &&
-        read_name_from_record(message, record, type == ns_t_mx ? NS_INT16SZ : SRV_HOST, text)) {
+
+    const char *domain = NULL;
+    size_t host_offset = SRV_HOST;
+    if (type == ns_t_mx) {
+        domain = asked->host;
+        host_offset = MX_HOST;
+    } else if (type == ns_t_srv) {
+        domain = domain_of_srv_name(asked->host);
+    }
+
+    if (domain != NULL && read_name_from_record(message, record, host_offset, text)) {
         struct names names = {.preference = (uint16_t)ns_get16(ns_rr_rdata(*record))};
         copy_name(names.domain, domain);
         copy_name(names.host, text);
-        add_cache_entry(facts, text, &names);
+        add_cache_entry(cache, text, &names);
         return true;
     }
+
     if ((type == ns_t_a && size == NS_INADDRSZ) || (type == ns_t_aaaa && size == NS_IN6ADDRSZ)) {
         ip_format_address(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), text);
-        add_cache_entry(facts, text, asked);
+        add_cache_entry(cache, text, asked);
         return true;
     }
     return false;
@@ -159,17 +218,20 @@ static bool is_loopback_record(const ns_rr *record) {
 }
 
 /* An address also stands for the targets of the CNAME records that lead to it. */
-static void cache_cname_aliases(struct dns_cache *facts, ns_msg *message,
+static void cache_cname_aliases(struct dns_cache *cache, ns_msg *message,
                                 const struct names *asked) {
     enum { ALIASES_MAX = 4 };
     char target[NS_MAXDNAME];
     struct names alias[ALIASES_MAX];
     size_t count = 0;
     ns_rr record;
+
     for (int i = 0; ns_parserr(message, ns_s_an, i, &record) == 0; i++) {
         const ns_type type = (ns_type)ns_rr_type(record);
         if (type == ns_t_cname && read_name_from_record(message, &record, 0, target)) {
-            count -= count == ALIASES_MAX; /* keep the end of a long chain */
+            if (count == ALIASES_MAX) {
+                count -= 1; /* keep the end of a long chain */
+            }
             alias[count] = *asked;
             copy_name(alias[count].host, target);
             if (strcasecmp(asked->domain, asked->host) == 0) {
@@ -177,81 +239,97 @@ static void cache_cname_aliases(struct dns_cache *facts, ns_msg *message,
             }
             count++;
         }
-        for (size_t k = 0; k < count && (type == ns_t_a || type == ns_t_aaaa); k++) {
-            (void)(is_loopback_record(&record) ||
-                   cache_dns_record(facts, message, &record, &alias[k]));
+
+        const bool is_address = type == ns_t_a || type == ns_t_aaaa;
+        for (size_t k = 0; k < count && is_address; k++) {
+            if (!is_loopback_record(&record)) {
+                (void)cache_dns_record(cache, message, &record, &alias[k]);
+            }
         }
     }
 }
 
-static void cache_dns_answer(struct dns_cache *facts, const unsigned char *answer, int length,
-                             bool is_remote) {
+/* is_sniffed: as in dns_cache_store_sniffed_answer() */
+static void cache_dns_answer(struct dns_cache *cache, const unsigned char *answer, int length,
+                             bool is_sniffed) {
     ns_msg message;
     ns_rr record;
     struct names asked;
+
     if (ns_initparse(answer, length, &message) != 0 || ns_msg_count(message, ns_s_qd) != 1 ||
         ns_parserr(&message, ns_s_qd, 0, &record) != 0) {
         return;
     }
+
     (void)pthread_mutex_lock(&mutex);
-    (void)find_names_for_key(facts, ns_rr_name(record), &asked, 1);
-    if (is_remote) {
-        cache_cname_aliases(facts, &message,
-                            &asked); /* first, so that the asked name is the newest */
+    (void)find_names_for_key(cache, ns_rr_name(record), &asked, 1);
+
+    /* The aliases come first, so that the name that was asked for is the newest. */
+    if (is_sniffed) {
+        cache_cname_aliases(cache, &message, &asked);
     }
+
     char target[NS_MAXDNAME] = "";
-    bool learned = false;
+    bool has_host_or_address = false;
     for (int i = 0; ns_parserr(&message, ns_s_an, i, &record) == 0; i++) {
-        learned = (is_remote && is_loopback_record(&record)) ||
-                  cache_dns_record(facts, &message, &record, &asked) || learned;
+        const bool is_ignored = is_sniffed && is_loopback_record(&record);
+        if (is_ignored || cache_dns_record(cache, &message, &record, &asked)) {
+            has_host_or_address = true;
+        }
         if (ns_rr_type(record) == ns_t_cname &&
             !read_name_from_record(&message, &record, 0, target)) {
             break;
         }
     }
-    if (!learned && target[0] != '\0') {
-        add_cache_entry(facts, target, &asked); /* because the program will ask for the target */
+
+    /* After an answer with only a CNAME record, the program will ask for its target. */
+    if (!has_host_or_address && target[0] != '\0') {
+        add_cache_entry(cache, target, &asked);
     }
     (void)pthread_mutex_unlock(&mutex);
 }
 
-void dns_cache_store_answer(struct dns_cache *facts, const unsigned char *answer, int length) {
-    cache_dns_answer(facts, answer, length, false);
+void dns_cache_store_answer(struct dns_cache *cache, const unsigned char *answer, int length) {
+    cache_dns_answer(cache, answer, length, false);
 }
 
-void dns_cache_store_sniffed_answer(struct dns_cache *facts, const unsigned char *answer,
+void dns_cache_store_sniffed_answer(struct dns_cache *cache, const unsigned char *answer,
                                     int length) {
-    cache_dns_answer(facts, answer, length, true);
+    cache_dns_answer(cache, answer, length, true);
 }
 
-void dns_cache_store_host_address(struct dns_cache *facts, const char *host, int family,
+void dns_cache_store_host_address(struct dns_cache *cache, const char *host, int family,
                                   const void *address) {
-    const int why = errno;
+    const int saved_errno = errno;
     char text[INET6_ADDRSTRLEN];
     struct names names;
     ip_format_address(family, address, text);
+
     (void)pthread_mutex_lock(&mutex);
-    (void)find_names_for_key(facts, host, &names, 1);
-    add_cache_entry(facts, text, &names);
+    (void)find_names_for_key(cache, host, &names, 1);
+    add_cache_entry(cache, text, &names);
     (void)pthread_mutex_unlock(&mutex);
-    errno = why;
+
+    errno = saved_errno;
 }
 
-void dns_cache_refresh_entry(struct dns_cache *facts, const struct sockaddr *address,
+void dns_cache_refresh_entry(struct dns_cache *cache, const struct sockaddr *address,
                              const struct names *names) {
     char text[INET6_ADDRSTRLEN];
     ip_format_address(address->sa_family, ip_bytes(address), text);
+
     (void)pthread_mutex_lock(&mutex);
-    add_cache_entry(facts, text, names);
+    add_cache_entry(cache, text, names);
     (void)pthread_mutex_unlock(&mutex);
 }
 
-size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *address,
-                      struct names *out, size_t room) {
+size_t dns_cache_find(const struct dns_cache *cache, const struct sockaddr *address,
+                      struct names *out, size_t capacity) {
     char text[INET6_ADDRSTRLEN];
     ip_format_address(address->sa_family, ip_bytes(address), text);
+
     (void)pthread_mutex_lock(&mutex);
-    const size_t found = find_names_for_key(facts, text, out, room);
+    const size_t found = find_names_for_key(cache, text, out, capacity);
     (void)pthread_mutex_unlock(&mutex);
     return found;
 }
@@ -266,16 +344,20 @@ static bool contains_names(const struct names *all, size_t count, const struct n
     return false;
 }
 
-size_t dns_cache_add_other_domains(const struct dns_cache *facts, struct names *names, size_t count,
-                                   size_t room) {
+size_t dns_cache_add_other_domains(const struct dns_cache *cache, struct names *names, size_t count,
+                                   size_t capacity) {
     const size_t given = count;
+
     (void)pthread_mutex_lock(&mutex);
     for (size_t i = 0; i < given; i++) {
         unsigned age = 0;
-        for (int at;
-             count < room && (at = find_next_older_entry(facts, names[i].host, &age)) >= 0;) {
-            if (!contains_names(names, count, &facts->row[at].names)) {
-                names[count++] = facts->row[at].names;
+        while (count < capacity) {
+            const int row = find_next_older_entry(cache, names[i].host, &age);
+            if (row < 0) {
+                break;
+            }
+            if (!contains_names(names, count, &cache->row[row].names)) {
+                names[count++] = cache->row[row].names;
             }
         }
     }

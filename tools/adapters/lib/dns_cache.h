@@ -42,32 +42,32 @@ struct dns_cache {
 const unsigned char *dns_find_answer(const unsigned char *data, size_t *size);
 
 /** Store the names in a DNS answer, which can have any content. */
-void dns_cache_store_answer(struct dns_cache *facts, const unsigned char *answer, int length);
+void dns_cache_store_answer(struct dns_cache *cache, const unsigned char *answer, int length);
 
 /** As dns_cache_store_answer(), for a caller that sees all answers of a host and chooses among
  * several names. It also stores the targets of CNAME records, but no addresses in 127/8, which
  * block lists answer with. */
-void dns_cache_store_sniffed_answer(struct dns_cache *facts, const unsigned char *answer,
+void dns_cache_store_sniffed_answer(struct dns_cache *cache, const unsigned char *answer,
                                     int length);
 
 /** Store the address of a host. */
-void dns_cache_store_host_address(struct dns_cache *facts, const char *host, int family,
+void dns_cache_store_host_address(struct dns_cache *cache, const char *host, int family,
                                   const void *address);
 
 /** Store the names of an address again, so that they are the last to be replaced. */
-void dns_cache_refresh_entry(struct dns_cache *facts, const struct sockaddr *address,
+void dns_cache_refresh_entry(struct dns_cache *cache, const struct sockaddr *address,
                              const struct names *names);
 
 /**
  * Find the names for a connection to this address. Those of the newest answers are the first.
- * @param room  of out, at least 1
+ * @param capacity  of out, at least 1
  * @return how many; 0: there are none, and the first has the address as both names
  */
-size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *address,
-                      struct names *out, size_t room);
+size_t dns_cache_find(const struct dns_cache *cache, const struct sockaddr *address,
+                      struct names *out, size_t capacity);
 
 /** Add the other domains of these names' hosts, the newest first. An address is stored with only
  * the newest domain of its host, which can be the wrong one if the lookups of programs overlap.
- * @return the new count, at most `room` */
-size_t dns_cache_add_other_domains(const struct dns_cache *facts, struct names *names, size_t count,
-                                   size_t room);
+ * @return the new count, at most `capacity` */
+size_t dns_cache_add_other_domains(const struct dns_cache *cache, struct names *names, size_t count,
+                                   size_t capacity);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Count the recipients of each message and domain, in a ring in which the newest rows replace the
+ * oldest. */
 #include "tools/adapters/lib/recipient_count.h"
 
 #include <string.h>
@@ -8,15 +10,21 @@
 
 static uint64_t hash_message_and_domain(const char *message, const char *domain) {
     const uint64_t seed = message != NULL ? XXH3_64bits(message, strlen(message)) : 0;
-    return domain != NULL ? XXH3_64bits_withSeed(domain, strlen(domain), seed) : seed;
+    if (domain == NULL) {
+        return seed;
+    }
+    return XXH3_64bits_withSeed(domain, strlen(domain), seed);
 }
 
 /* Search from the latest row back, until an empty one. @return NULL: there is none */
 static struct recipient_count *find_recipient_count(struct recipient_counts *counts, uint64_t key) {
-    for (uint32_t i = 1; i <= RECIPIENT_COUNTS_MAX; i++) {
-        struct recipient_count *row = &counts->row[(counts->next - i) % RECIPIENT_COUNTS_MAX];
-        if (row->count == 0 || row->key == key) {
-            return row->count != 0 ? row : NULL;
+    for (uint32_t age = 1; age <= RECIPIENT_COUNTS_MAX; age++) {
+        struct recipient_count *row = &counts->row[(counts->next - age) % RECIPIENT_COUNTS_MAX];
+        if (row->count == 0) {
+            return NULL;
+        }
+        if (row->key == key) {
+            return row;
         }
     }
     return NULL;
@@ -26,8 +34,10 @@ void recipient_count_add(struct recipient_counts *counts, const char *message, c
                          pid_t process) {
     const uint64_t key = hash_message_and_domain(message, domain);
     struct recipient_count *row = find_recipient_count(counts, key);
+
     if (row == NULL || row->process != process) {
-        row = &counts->row[counts->next++ % RECIPIENT_COUNTS_MAX];
+        row = &counts->row[counts->next % RECIPIENT_COUNTS_MAX];
+        counts->next++;
         *row = (struct recipient_count){.key = key, .process = process};
     }
     row->count++;
@@ -35,7 +45,8 @@ void recipient_count_add(struct recipient_counts *counts, const char *message, c
 
 unsigned recipient_count_get(struct recipient_counts *counts, const char *message,
                              const char *domain) {
-    const struct recipient_count *row =
-        find_recipient_count(counts, hash_message_and_domain(message, domain));
+    const uint64_t key = hash_message_and_domain(message, domain);
+    const struct recipient_count *row = find_recipient_count(counts, key);
+
     return row != NULL ? row->count : 0;
 }

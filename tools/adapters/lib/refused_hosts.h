@@ -24,14 +24,14 @@ struct refusals {
 };
 
 /** Return the next refusal of a message after `last`. NULL: there are no more. */
-struct refusal *refused_hosts_next(struct refusals *all, const char *message,
+struct refusal *refused_hosts_next(struct refusals *table, const char *message,
                                    const struct refusal *last);
 
 /** Return the refusal after which mail of this recipient waits. NULL: none, or no recipient. */
-struct refusal *refused_hosts_find_awaited(struct refusals *all, const char *message,
+struct refusal *refused_hosts_find_awaited(struct refusals *table, const char *message,
                                            const char *recipient);
 
 /** Add a refusal. If the recipient's mail waits for no host yet, it waits for this one.
  * @param message, recipient, host  can be NULL; without a message, nothing is stored */
-void refused_hosts_record(struct refusals *all, const char *message, const char *recipient,
+void refused_hosts_record(struct refusals *table, const char *message, const char *recipient,
                           const char *host, int seconds);

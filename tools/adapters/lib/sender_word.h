@@ -7,9 +7,9 @@
 /**
  * Join a binding and such a word.
  * @param word  NULL: there is no sender
- * @param room  for the result
+ * @param buffer  for the result
  * @return the identity for struct slotshare_connection; `binding` if there is no sender, or if the
  *         binding is too long to carry one
  */
 const char *sender_word_join(const char *binding, const char *word,
-                             char room[SLOTSHARE_BINDING_MAX + 1]);
+                             char buffer[SLOTSHARE_BINDING_MAX + 1]);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Ask the kernel about TCP connections: any of this network namespace by its two ends (sock_diag),
+ * or those of this process by their descriptors. */
 #include "tools/adapters/lib/tcp_state.h"
 
 #include <arpa/inet.h>
@@ -16,26 +18,33 @@
 
 /* Read "ADDRESS PORT". @return its length; 0: another format */
 static size_t parse_endpoint(const char *text, int family, void *address, in_port_t *port) {
-    char word[INET6_ADDRSTRLEN]; /* 46 */
-    char digits[6];
+    char word[INET6_ADDRSTRLEN]; /* 45 characters and a NUL, as in the format below */
+    char digits[sizeof "65535"];
     int length = 0;
+
     if (sscanf(text, "%45[^ ,]%*[ ,]%5[0-9]%n", word, digits, &length) != 2 ||
         inet_pton(family, word, address) != 1) {
         return 0;
     }
+
     const unsigned long number = strtoul(digits, NULL, 10);
     *port = htons((uint16_t)number);
-    return number > 0 && number <= UINT16_MAX ? (size_t)length : 0;
+    if (number == 0 || number > UINT16_MAX) {
+        return 0;
+    }
+    return (size_t)length;
 }
 
 bool connection_parse_endpoints(struct connection_ends *out, const char *text) {
     struct inet_diag_sockid *id = &out->id;
     *out = (struct connection_ends){.family = ip_family(text),
                                     .id.idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}};
-    const size_t local = parse_endpoint(text, out->family, id->idiag_src, &id->idiag_sport);
-    text += local + strspn(text + local, " ,");
-    const size_t remote = parse_endpoint(text, out->family, id->idiag_dst, &id->idiag_dport);
-    return local > 0 && remote > 0 && text[remote] == '\0';
+
+    const size_t local_length = parse_endpoint(text, out->family, id->idiag_src, &id->idiag_sport);
+    text += local_length + strspn(text + local_length, " ,");
+    const size_t remote_length = parse_endpoint(text, out->family, id->idiag_dst, &id->idiag_dport);
+
+    return local_length > 0 && remote_length > 0 && text[remote_length] == '\0';
 }
 
 /* If the connection does not exist, the kernel may return a listening socket instead. */
@@ -48,8 +57,13 @@ int connection_tcp_state(const struct connection_ends *ends) {
     int state = TCP_STATE_GONE;
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
-    if (ends->family != AF_UNSPEC && !sock_diag_query(&wanted, false, store_tcp_state, &state) &&
-        errno != ENOENT) {
+
+    if (ends->family == AF_UNSPEC) {
+        return state;
+    }
+
+    /* ENOENT only means that there is no such connection. */
+    if (!sock_diag_query(&wanted, false, store_tcp_state, &state) && errno != ENOENT) {
         return TCP_STATE_UNKNOWN;
     }
     return state;
@@ -76,21 +90,25 @@ bool process_has_connection_to(const char *remote) {
     const int family = ip_family(remote);
     struct in6_addr address;
     in_port_t port;
-    bool found = false;
-    const bool valid = parse_endpoint(remote, family, &address, &port) > 0;
-    /* One call finds the open descriptors, because a slot may be unused meanwhile. If it fails, all
-     * count as open. */
+    const bool is_valid = parse_endpoint(remote, family, &address, &port) > 0;
+
+    /* A slot may be unused while this runs, so one poll() finds the open descriptors, instead of a
+     * call for each. If it fails, all count as open. */
     struct pollfd all[DESCRIPTORS];
     for (int fd = 0; fd < DESCRIPTORS; fd++) {
         all[fd] = (struct pollfd){.fd = fd};
     }
     (void)poll(all, DESCRIPTORS, 0);
-    for (int fd = 0; valid && !found && fd < DESCRIPTORS; fd++) {
+
+    bool found = false;
+    for (int fd = 0; is_valid && !found && fd < DESCRIPTORS; fd++) {
         struct sockaddr_in6 peer = {0}; /* IPv4 has the family and the port at the same places */
         socklen_t size = sizeof peer;
-        found = all[fd].revents != POLLNVAL &&
-                getpeername(fd, (struct sockaddr *)&peer, &size) == 0 &&
-                peer.sin6_family == family && peer.sin6_port == port &&
+        if (all[fd].revents == POLLNVAL || getpeername(fd, (struct sockaddr *)&peer, &size) != 0) {
+            continue;
+        }
+
+        found = peer.sin6_family == family && peer.sin6_port == port &&
                 memcmp(ip_bytes((struct sockaddr *)&peer), &address, ip_size(family)) == 0;
     }
     return found;

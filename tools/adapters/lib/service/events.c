@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* The event loop of a service, on epoll and a plain list of timers. */
 #include "tools/adapters/lib/service/events.h"
 
 #include <unistd.h>
@@ -32,7 +33,7 @@ bool events_add(int fd, uint32_t events, struct event_source *source) {
 
 void events_close(int *fd) {
     if (*fd >= 0) {
-        /* close() would not remove it, while another process has the same socket. */
+        /* close() would leave it in the epoll set while another process has the same socket. */
         (void)epoll_ctl(epoll, EPOLL_CTL_DEL, *fd, NULL);
         (void)close(*fd);
     }
@@ -47,7 +48,9 @@ void events_set_timer(struct event_timer *timer, int delay_ms) {
 }
 
 static struct event_timer *find_next_timer(void) {
-    struct event_timer *timer, *next = NULL;
+    struct event_timer *next = NULL;
+
+    struct event_timer *timer;
     LIST_FOREACH(timer, &timers, link) {
         if (next == NULL || timer->due_at < next->due_at) {
             next = timer;
@@ -56,30 +59,52 @@ static struct event_timer *find_next_timer(void) {
     return next;
 }
 
+/* Fetch one event at a time, because its handler can close or free the source of the next one. */
 static void handle_descriptors(int timeout_ms) {
-    enum { BATCH = 64 };
+    enum { BATCH = 64 }; /* after so many events, the timers get their turn */
     struct epoll_event event;
+
     int ready = loop_clock.wait(epoll, &event, timeout_ms);
     for (int count = 1; ready == 1; count++) {
         struct event_source *source = event.data.ptr;
         now = loop_clock.read_ms();
         source->handle(source);
-        ready = count < BATCH ? epoll_wait(epoll, &event, 1, 0) : 0;
+
+        if (count >= BATCH) {
+            break;
+        }
+        ready = epoll_wait(epoll, &event, 1, 0);
     }
 }
 
-void events_run(void) {
-    /* The time since `now` is not deducted, so a service whose work outlasts its timer still rests.
-     */
-    struct event_timer *timer = find_next_timer();
-    handle_descriptors(timer != NULL ? (int)MAX(timer->due_at - now, 0) : -1);
+/* The time since `now` is not deducted, so a service whose work outlasts its timer still rests.
+ * @return -1: no timer is set */
+static int ms_until_next_timer(void) {
+    const struct event_timer *timer = find_next_timer();
+    if (timer == NULL) {
+        return -1;
+    }
+    return (int)MAX(timer->due_at - now, 0);
+}
 
-    now = loop_clock.read_ms();
-    while ((timer = find_next_timer()) != NULL && timer->due_at <= now) {
+static void handle_due_timers(void) {
+    for (;;) {
+        struct event_timer *timer = find_next_timer();
+        if (timer == NULL || timer->due_at > now) {
+            return;
+        }
+
         LIST_REMOVE(timer, link);
         timer->due_at = 0;
         if (timer->handle != NULL) {
             timer->handle(timer);
         }
     }
+}
+
+void events_run(void) {
+    handle_descriptors(ms_until_next_timer());
+
+    now = loop_clock.read_ms();
+    handle_due_timers();
 }

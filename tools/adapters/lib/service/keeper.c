@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Start and stop the keeper, the process that holds a service's slots after the service has ended,
+ * and pass those slots through systemd's descriptor store. keeper.h explains both. */
 #include "tools/adapters/lib/service/keeper.h"
 
 #include <errno.h>
@@ -19,11 +21,13 @@
 /* ---- the process ---- */
 
 pid_t keeper_fork(struct keeper *keeper) {
-    int ends[2];
+    int ends[2]; /* of the lifeline: the holder's, and the keeper's */
+
     keeper_stop(keeper);
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) {
         return -1;
     }
+
     const pid_t pid = fork();
     const int error = errno;
     if (pid == 0) {
@@ -36,6 +40,7 @@ pid_t keeper_fork(struct keeper *keeper) {
         keeper->lifeline = ends[1];
         return 0;
     }
+
     (void)close(ends[1]);
     if (pid > 0) {
         *keeper = (struct keeper){pid, ends[0]};
@@ -47,10 +52,11 @@ pid_t keeper_fork(struct keeper *keeper) {
 }
 
 bool keeper_wait_for_lifeline_close(const struct keeper *keeper, int timeout_ms) {
-    struct pollfd other = {.fd = keeper->lifeline, .events = POLLIN};
+    struct pollfd lifeline = {.fd = keeper->lifeline, .events = POLLIN};
     int ready;
+
     do {
-        ready = poll(&other, 1, timeout_ms);
+        ready = poll(&lifeline, 1, timeout_ms);
     } while (ready < 0 && errno == EINTR);
     return ready > 0;
 }
@@ -78,16 +84,18 @@ void keeper_stop(struct keeper *keeper) {
 
 /* ---- its descriptors ---- */
 
+/* If the kernel lacks close_range(), the descriptors are closed one by one. */
 static void close_fd_range(int first, int last) {
     if (first <= last && syscall(SYS_close_range, first, last, 0) != 0) {
-        const long most = sysconf(_SC_OPEN_MAX);
-        for (int fd = first; fd <= last && fd < most; fd++) {
+        const long fd_limit = sysconf(_SC_OPEN_MAX);
+        for (int fd = first; fd <= last && fd < fd_limit; fd++) {
             (void)close(fd);
         }
     }
 }
 
 void close_other_descriptors(const int *kept, size_t count) {
+    /* `kept` is not sorted. Find the next higher one each time, and close the gap below it. */
     for (int last = STDERR_FILENO; last < INT_MAX;) {
         int next = INT_MAX;
         for (size_t i = 0; i < count; i++) {
@@ -95,6 +103,7 @@ void close_other_descriptors(const int *kept, size_t count) {
                 next = kept[i];
             }
         }
+
         close_fd_range(last + 1, next - 1);
         last = next;
     }
@@ -121,9 +130,15 @@ void fd_store_replace(int fd) {
 
 int fd_store_inherit(void) {
     enum { FIRST_PASSED = 3 }; /* sd_listen_fds(3) */
-    const char *pid = getenv("LISTEN_PID"), *names = getenv("LISTEN_FDNAMES");
-    const bool is_passed = pid != NULL && strtol(pid, NULL, 10) == getpid() && names != NULL &&
-                           strcmp(names, STORED_NAME) == 0;
+    const char *pid = getenv("LISTEN_PID");
+    const char *names = getenv("LISTEN_FDNAMES");
+
+    const bool is_for_this_process = pid != NULL && strtol(pid, NULL, 10) == getpid();
+    const bool is_passed = is_for_this_process && names != NULL && strcmp(names, STORED_NAME) == 0;
     (void)unsetenv("LISTEN_PID"); /* this process can start itself again */
-    return is_passed && fcntl(FIRST_PASSED, F_SETFD, FD_CLOEXEC) == 0 ? FIRST_PASSED : -1;
+
+    if (!is_passed || fcntl(FIRST_PASSED, F_SETFD, FD_CLOEXEC) != 0) {
+        return -1;
+    }
+    return FIRST_PASSED;
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep the open receipts of this process, and the refunds to senders that wait for a retry.
+ * receipt.h has the rules. */
 #include "tools/adapters/lib/service/receipt.h"
 
 #include <utlist.h>
@@ -9,13 +11,17 @@
 
 enum { POSTPONED_MAX = 8192 };
 
-static struct receipt *receipts;
-static struct refund {
-    uint64_t mail, serial;
+/* Events that are to be taken out of one quota. */
+struct refund {
+    uint64_t mail;   /* as in receipt_refund() */
+    uint64_t serial; /* of the handle that has counted them */
     struct counted_events events;
-} postponed[POSTPONED_MAX];
+};
+
+static struct receipt *receipts; /* the list of open ones */
+static struct refund postponed[POSTPONED_MAX];
 static size_t postponed_count;
-static int64_t ticked_at;
+static int64_t ticked_at; /* the time of the last receipts_tick() that was due */
 
 void receipt_open(struct receipt *receipt, slotshare *handle) {
     receipt_close(receipt);
@@ -40,6 +46,8 @@ static void renumber(struct counted_events *events, uint64_t serial, const struc
 
 static void refund_now(slotshare *handle, struct refund refund) {
     slotshare_private_refund(handle, refund.serial, refund.events);
+
+    /* The refund has renumbered older events, to which other receipts and refunds refer. */
     for (struct receipt *other = receipts; other != NULL; other = other->next) {
         for (uint32_t i = 0; i < other->counted.quotas; i++) {
             renumber(&other->counted.in[i], other->counted.handle, &refund);
@@ -52,35 +60,39 @@ static void refund_now(slotshare *handle, struct refund refund) {
 
 /* Deleted mail is never retried, so a full table must drop refunds. Their events stay counted. */
 static void postpone(struct refund refund) {
-    static size_t turn;
+    static size_t next_to_drop;
+
     if (postponed_count < POSTPONED_MAX) {
         postponed[postponed_count++] = refund;
     } else {
-        postponed[turn++ % POSTPONED_MAX] = refund;
+        postponed[next_to_drop++ % POSTPONED_MAX] = refund;
     }
 }
 
 static int64_t seconds_since_first_deferral(uint64_t mail) {
-    static struct cached
-        deferrals[8 * POSTPONED_MAX]; /* sparse, or retries would evict each other */
+    /* The table is sparse, or retries would evict each other. */
+    static struct cached deferrals[8 * POSTPONED_MAX];
+
     struct cached *first = CACHE_PLACE(deferrals, mail);
     if (first->key != mail) {
-        *first = (struct cached){mail, ticked_at};
+        *first = (struct cached){.key = mail, .used_at = ticked_at};
     }
     return (ticked_at - first->used_at) / 1000;
 }
 
 void receipt_refund(struct receipt *receipt, slotshare *handle, unsigned kept, uint64_t mail) {
     for (uint32_t i = 0; i < receipt->counted.quotas; i++) {
-        struct refund refund = {mail, receipt->counted.handle, receipt->counted.in[i]};
-        const uint32_t window = receipt->counted.sender_seconds[i];
-        if (refund.events.count <= kept || (window != 0 && mail == REFUND_SENDER_NEVER)) {
+        struct refund refund = {
+            .mail = mail, .serial = receipt->counted.handle, .events = receipt->counted.in[i]};
+        const uint32_t window_s = receipt->counted.sender_seconds[i];
+        const bool is_for_sender = window_s != 0;
+        if (refund.events.count <= kept || (is_for_sender && mail == REFUND_SENDER_NEVER)) {
             continue;
         }
 
         refund.events.count -= kept;
-        if (window == 0 || mail == REFUND_SENDER_NOW ||
-            seconds_since_first_deferral(mail) >= window) {
+        if (!is_for_sender || mail == REFUND_SENDER_NOW ||
+            seconds_since_first_deferral(mail) >= window_s) {
             refund_now(handle, refund);
         } else {
             postpone(refund);
@@ -102,14 +114,16 @@ void receipts_note_retry(slotshare *handle, uint64_t mail) {
     for (size_t i = postponed_count; i-- > 0;) {
         if (postponed[i].mail == mail) {
             refund_now(handle, postponed[i]);
-            postponed[i] = postponed[--postponed_count];
+            postponed_count--;
+            postponed[i] = postponed[postponed_count];
         }
     }
 }
 
 void receipts_refund_postponed(slotshare *handle) {
     while (postponed_count > 0) {
-        refund_now(handle, postponed[--postponed_count]);
+        postponed_count--;
+        refund_now(handle, postponed[postponed_count]);
     }
 }
 

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* The log of a service, its last warning, and its limit on open files. */
 #include "tools/adapters/lib/service/service.h"
 
 #include <pthread.h>
@@ -10,18 +11,21 @@
 #include "shm/system/clock.h"
 #include "shm/util/text.h"
 
+/* The last warning, for the service's report. */
 static struct {
     pthread_mutex_t lock;
     char text[SERVICE_WARNING_BYTES];
-    int64_t until;
+    int64_t until; /* it is shown until this time of clock_ms() */
 } warning = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static void log_line(bool is_warning, const char *format, va_list arguments) {
-    enum { SHOWN_MS = 600000 };
+    enum { SHOWN_MS = 10 * 60 * 1000 };
     char line[4096];
+
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): the caller has started it */
     (void)vsnprintf(line, sizeof line, format, arguments);
     fprintf(stderr, "%s: %s\n", service_program, text_make_printable(line));
+
     if (is_warning) {
         (void)pthread_mutex_lock(&warning.lock);
         (void)snprintf(warning.text, sizeof warning.text, "%.*s", SERVICE_WARNING_BYTES - 1, line);
@@ -54,8 +58,8 @@ void service_end_warning(const char *start) {
 
 void service_recent_warning(char out[SERVICE_WARNING_BYTES]) {
     (void)pthread_mutex_lock(&warning.lock);
-    (void)snprintf(out, SERVICE_WARNING_BYTES, "%s",
-                   clock_ms() < warning.until ? warning.text : "");
+    const bool is_recent = clock_ms() < warning.until;
+    (void)snprintf(out, SERVICE_WARNING_BYTES, "%s", is_recent ? warning.text : "");
     (void)pthread_mutex_unlock(&warning.lock);
 }
 
@@ -64,6 +68,7 @@ uint64_t service_raise_fd_limit(void) {
     if (getrlimit(RLIMIT_NOFILE, &files) != 0) {
         return 0;
     }
+
     files.rlim_cur = files.rlim_max;
     (void)setrlimit(RLIMIT_NOFILE, &files);
     return files.rlim_max;
