@@ -17,25 +17,33 @@
 
 /* ---- calls of the library ---- */
 
-static int root = -1; /* the root directory at the start */
-static atomic_bool is_confined;
+static int root = -1;           /* the root directory at the start */
+static atomic_bool is_confined; /* the program has called chroot() */
 _Thread_local bool must_not_move;
 
 /* Call the library where it can find its files. A daemon that changes its root directory has no
  * path to files outside, but a working directory outside still reaches them. */
 static int call_outside_chroot(struct call *call, int (*function)(struct call *)) {
-    const bool outside = atomic_load(&is_confined) && !must_not_move;
-    const int back = outside ? open(".", O_PATH | O_DIRECTORY | O_CLOEXEC) : -1;
+    int working_directory = -1;
+    if (atomic_load(&is_confined) && !must_not_move) {
+        working_directory = open(".", O_PATH | O_DIRECTORY | O_CLOEXEC);
+    }
+
     /* Change the directory only if it can be restored. */
-    const bool there = back >= 0 && fchdir(back) == 0 && fchdir(root) == 0;
+    bool has_moved = false;
+    if (working_directory >= 0 && fchdir(working_directory) == 0) {
+        has_moved = fchdir(root) == 0;
+    }
+
     call->place = &settings.place;
     const int result = safe_call(call, function);
-    const int why = errno;
-    if (there && fchdir(back) != 0) {
+    const int saved_errno = errno;
+
+    if (has_moved && fchdir(working_directory) != 0) {
         log_line("cannot return to the working directory");
     }
-    (void)close(back);
-    errno = why;
+    (void)close(working_directory);
+    errno = saved_errno;
     return result;
 }
 
@@ -54,9 +62,11 @@ void segment_open_at_start(void) {
 
 void segment_prepare_for_chroot(void) {
     if (!atomic_exchange(&is_confined, true)) {
-        settings.place.directory++; /* relative to the root directory */
-        settings.place.config += settings.place.config != NULL;
+        /* Drop the leading '/', so that the paths are relative to the earlier root directory. */
+        settings.place.directory++;
+        settings.place.config += settings.place.config != NULL; /* NULL stays NULL */
     }
+
     if (fcntl(root, F_GETFD) >= 0) { /* the program has not closed it */
         safe_call_close();
         open_segment_early();
@@ -69,9 +79,11 @@ void segment_prepare_for_chroot(void) {
  * lasts, a later process logs it again. */
 static void describe_failure(const char *reason, int result, char out[REASON_BYTES]) {
     char line[REASON_BYTES + TEXT_BYTES];
+
     /* A path at the beginning can be relative to the root directory. */
-    const bool relative = reason[0] != '/' && strcspn(reason, "/") < strcspn(reason, ": ");
-    (void)snprintf(out, REASON_BYTES, "%s%s", relative ? "/" : "", reason);
+    const bool is_relative = reason[0] != '/' && strcspn(reason, "/") < strcspn(reason, ": ");
+    (void)snprintf(out, REASON_BYTES, "%s%s", is_relative ? "/" : "", reason);
+
     if (is_first_to_log("trouble")) {
         (void)snprintf(line, sizeof line, "%s; until this is fixed, mail is %s", out,
                        describe_effect_on_mail(result, settings.hold != 0));
@@ -81,7 +93,10 @@ static void describe_failure(const char *reason, int result, char out[REASON_BYT
 
 /* Is a connection or message allowed after this result? */
 static bool result_allows_mail(int result) {
-    return !slotshare_must_hold(result) && (result != SLOTSHARE_ENOSEGMENT || !settings.hold);
+    if (slotshare_must_hold(result)) {
+        return false;
+    }
+    return result != SLOTSHARE_ENOSEGMENT || !settings.hold;
 }
 
 /* ---- waiting ---- */
@@ -99,11 +114,12 @@ static int acquire_with_timeout(struct call *call, int wait_ms) {
 
 /* Is waiting in vain? Then the limit that is to blame is the reason of the refusal. */
 static bool waiting_is_futile(struct call *call) {
-    struct call look = {.connection = call->connection};
-    (void)call_outside_chroot(&look, call_explain);
-    const struct bound *futile = limits_find_futile(&look.limits, settings.wait_ms);
+    struct call explanation = {.connection = call->connection};
+    (void)call_outside_chroot(&explanation, call_explain);
+
+    const struct bound *futile = limits_find_futile(&explanation.limits, settings.wait_ms);
     if (futile != NULL) {
-        call->why.counter[0] = look.why.counter[futile->index];
+        call->why.counter[0] = explanation.why.counter[futile->index];
     }
     return futile != NULL;
 }
@@ -113,12 +129,18 @@ static bool waiting_is_futile(struct call *call) {
 static int acquire_unless_self_deadlocked(struct call *call, bool *stalled) {
     int wait_ms = (int)settings.wait_ms;
     int result = SLOTSHARE_FULL;
+
     while (result == SLOTSHARE_FULL && wait_ms > 0) {
-        const bool alone = count_connections_with_slots(stalled) == 0;
+        const bool has_no_slots = count_connections_with_slots(stalled) == 0;
         if (*stalled) {
             break;
         }
-        const int part_ms = alone || wait_ms < STALL_MS / 2 ? wait_ms : STALL_MS / 2;
+
+        /* While this process has other connections, wait in parts, and look at those in between. */
+        int part_ms = wait_ms;
+        if (!has_no_slots && wait_ms >= STALL_MS / 2) {
+            part_ms = STALL_MS / 2;
+        }
         result = acquire_with_timeout(call, part_ms);
         wait_ms -= part_ms;
     }
@@ -128,14 +150,20 @@ static int acquire_unless_self_deadlocked(struct call *call, bool *stalled) {
 /* After an upgrade, wait until the processes of the earlier version have ended, and the bridge has
  * replaced the segment. This takes seconds, while deferred mail is tried again after minutes. */
 static int wait_for_new_segment(struct call *call, int result) {
-    enum { PAUSE_MS = 500, BRIDGE_MS = 10000 };
+    enum {
+        PAUSE_MS = 500,
+        BRIDGE_MS = 10000 /* the longest wait once the old segment is gone */
+    };
     char reason[REASON_BYTES];
     describe_failure(call->reason, result, reason);
-    int left = (int)settings.wait_ms;
-    while ((result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE) && left > 0) {
+
+    int left_ms = (int)settings.wait_ms;
+    while ((result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE) && left_ms > 0) {
         (void)poll(NULL, 0, PAUSE_MS);
-        left = result == SLOTSHARE_EGONE && left > BRIDGE_MS ? BRIDGE_MS : left;
-        left -= PAUSE_MS;
+        if (result == SLOTSHARE_EGONE && left_ms > BRIDGE_MS) {
+            left_ms = BRIDGE_MS;
+        }
+        left_ms -= PAUSE_MS;
         result = acquire_with_timeout(call, 0);
     }
     return result;
@@ -154,14 +182,19 @@ static void warn_if_host_has_no_name(const struct connection *connection) {
     const char *host = connection->names.host;
     struct in6_addr address;
     char text[REASON_BYTES];
-    if ((inet_pton(AF_INET, host, &address) != 1 && inet_pton(AF_INET6, host, &address) != 1) ||
-        strcmp(host, "127.0.0.1") == 0 || strcmp(host, "::1") == 0) {
+
+    const bool is_address =
+        inet_pton(AF_INET, host, &address) == 1 || inet_pton(AF_INET6, host, &address) == 1;
+    if (!is_address || strcmp(host, "127.0.0.1") == 0 || strcmp(host, "::1") == 0) {
         return;
     }
+
     struct call call = {.connection = connection_names(connection)};
-    const bool named =
-        call_outside_chroot(&call, call_explain_detail) != SLOTSHARE_OK || call.names_host;
-    if (!named && is_first_to_log("address")) {
+    if (call_outside_chroot(&call, call_explain_detail) != SLOTSHARE_OK || call.names_host) {
+        return;
+    }
+
+    if (is_first_to_log("address")) {
         (void)snprintf(text, sizeof text,
                        "%s connects to %s without looking up a name, so no limit for a name "
                        "applies: give the program the name of that host, or add [host \"%s\"]",
@@ -170,40 +203,55 @@ static void warn_if_host_has_no_name(const struct connection *connection) {
     }
 }
 
+/* A confined process has not seen the lookups of this connection, so its limits are unknown. That
+ * is an error, unless the library has one of its own, such as a missing segment. */
+static int fail_for_unknown_names(struct call *call, const struct connection *connection) {
+    const int result = call_outside_chroot(call, call_explain);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+
+    (void)snprintf(call->reason, sizeof call->reason,
+                   "%s looks up names in another process, so slotshare cannot know the "
+                   "limits of %s: use another way to take slots, see docs/mta/other-programs.md",
+                   settings.program, connection->names.host);
+    return SLOTSHARE_ENAME;
+}
+
+static void describe_full_limit(const struct slotshare_limit *limit, const char *host,
+                                char why[REASON_BYTES]) {
+    char when[TEXT_BYTES] = "later";
+    if (limit->seconds != 0 && limit->retry_ms != UINT64_MAX) {
+        const uint64_t retry_s = (limit->retry_ms + 999) / 1000;
+        (void)snprintf(when, sizeof when, "in %" PRIu64 " s", retry_s);
+    }
+
+    (void)snprintf(why, REASON_BYTES, "no slot for %s is free, try again %s", host, when);
+}
+
 bool segment_acquire_slot(struct connection *connection, bool known, char why[REASON_BYTES]) {
     struct call call = {.connection = connection_names(connection)};
+
     int result;
     if (known || !atomic_load(&is_confined)) {
         result = acquire_with_timeout(&call, 0);
     } else {
-        result = call_outside_chroot(&call, call_explain);
-        if (result == SLOTSHARE_OK) {
-            result = SLOTSHARE_ENAME;
-            (void)snprintf(
-                call.reason, sizeof call.reason,
-                "%s looks up names in another process, so slotshare cannot know the "
-                "limits of %s: use another way to take slots, see docs/mta/other-programs.md",
-                settings.program, connection->names.host);
-        }
+        result = fail_for_unknown_names(&call, connection);
     }
+
     if (caller_may_block() && (result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE)) {
         result = wait_for_new_segment(&call, result);
     }
     if (caller_may_block() && result == SLOTSHARE_FULL && !waiting_is_futile(&call)) {
         result = acquire_unless_self_deadlocked(&call, &connection->stalls);
     }
+
     if (result == SLOTSHARE_OK) {
         connection->held = call.held;
         open_segment_early(); /* the thread that releases the slot may be unable to */
         warn_if_host_has_no_name(connection);
     } else if (result == SLOTSHARE_FULL) {
-        const struct slotshare_limit *limit = &call.why.counter[0];
-        char when[TEXT_BYTES] = "later";
-        if (limit->seconds != 0 && limit->retry_ms != UINT64_MAX) {
-            (void)snprintf(when, sizeof when, "in %" PRIu64 " s", (limit->retry_ms + 999) / 1000);
-        }
-        (void)snprintf(why, REASON_BYTES, "no slot for %s is free, try again %s",
-                       connection->names.host, when);
+        describe_full_limit(&call.why.counter[0], connection->names.host, why);
     } else {
         describe_failure(call.reason, result, why);
     }

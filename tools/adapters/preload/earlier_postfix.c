@@ -19,33 +19,43 @@
 #define SHIM "libslotshare-postfix.so"
 
 static bool path_beside_library(const char *name, char out[PATH_MAX]) {
-    char own[PATH_MAX];
+    char directory[PATH_MAX];
     Dl_info library;
-    if (dladdr(&settings, &library) == 0 || realpath(library.dli_fname, own) == NULL) {
+    if (dladdr(&settings, &library) == 0 || realpath(library.dli_fname, directory) == NULL) {
         return false;
     }
-    *strrchr(own, '/') = '\0';
-    return snprintf(out, PATH_MAX, "%s/%s", own, name) < PATH_MAX && access(out, R_OK) == 0;
+
+    *strrchr(directory, '/') = '\0';
+    return snprintf(out, PATH_MAX, "%s/%s", directory, name) < PATH_MAX && access(out, R_OK) == 0;
 }
 
 /* @return the age in seconds of a process of smtp(8); -1: it is another program, or has ended */
 static long long smtp_process_age(long pid) {
-    enum { START_TIME_FIELD = 22 };
+    enum { NAME_FIELD = 2, START_TIME_FIELD = 22 }; /* in /proc/PID/stat */
     char text[1024];
     struct timespec uptime;
+
     (void)snprintf(text, sizeof text, "/proc/%ld/stat", pid);
     FILE *file = fopen(text, "re");
     if (file == NULL) {
         return -1;
     }
-    const char *field = fgets(text, sizeof text, file) != NULL ? strstr(text, "(smtp) ") : NULL;
+
+    const char *field = NULL;
+    if (fgets(text, sizeof text, file) != NULL) {
+        field = strstr(text, "(smtp) ");
+    }
     (void)fclose(file);
-    for (int number = 2; field != NULL && number < START_TIME_FIELD; number++) {
+
+    for (int number = NAME_FIELD; field != NULL && number < START_TIME_FIELD; number++) {
         field = strchr(field + 1, ' ');
     }
-    return field != NULL && clock_gettime(CLOCK_BOOTTIME, &uptime) == 0
-               ? uptime.tv_sec - strtoll(field, NULL, 10) / sysconf(_SC_CLK_TCK)
-               : -1;
+    if (field == NULL || clock_gettime(CLOCK_BOOTTIME, &uptime) != 0) {
+        return -1;
+    }
+
+    /* The start time is in clock ticks since the boot. */
+    return uptime.tv_sec - strtoll(field, NULL, 10) / sysconf(_SC_CLK_TCK);
 }
 
 /* Has master(8) an smtp process from before this library was installed? */
@@ -57,19 +67,21 @@ static bool pre_upgrade_smtp_is_running(void) {
     if (dladdr(&settings, &library) == 0 || stat(library.dli_fname, &installed) != 0) {
         return false;
     }
-    const long long library_age = time(NULL) - installed.st_ctime;
+
+    const long long library_age_s = time(NULL) - installed.st_ctime;
     (void)snprintf(text, sizeof text, "/proc/%d/task/%d/children", getppid(), getppid());
     FILE *children = fopen(text, "re");
     if (children == NULL) {
         return false;
     }
-    bool runs = false;
-    while (!runs && fscanf(children, "%63s", text) == 1) {
-        const long long age = smtp_process_age(strtol(text, NULL, 10));
-        runs = age >= 0 && age + ROUNDING_S >= library_age;
+
+    bool is_running = false;
+    while (!is_running && fscanf(children, "%63s", text) == 1) {
+        const long long age_s = smtp_process_age(strtol(text, NULL, 10));
+        is_running = age_s >= 0 && age_s + ROUNDING_S >= library_age_s;
     }
     (void)fclose(children);
-    return runs;
+    return is_running;
 }
 
 /* An earlier process takes a connection from the cache without telling the watcher, which would
@@ -78,18 +90,22 @@ static bool pre_upgrade_smtp_is_running(void) {
 static void reexec_with_shim(char **argv) {
     static char *const no_cache[] = {"-o", "smtp_connection_cache_on_demand=no", "-o",
                                      "smtp_connection_cache_destinations=", NULL};
+
     size_t count = 0;
     while (argv[count] != NULL) {
         count++;
     }
+
     char **arguments = calloc(1, count * sizeof *argv + sizeof no_cache);
     if (arguments == NULL) {
         return;
     }
+
     memcpy(arguments, argv, count * sizeof *argv);
     if (pre_upgrade_smtp_is_running()) {
         memcpy(arguments + count, no_cache, sizeof no_cache);
     }
+
     /* NOLINTNEXTLINE(performance-no-int-to-ptr): the kernel passes the path so */
     (void)execv((const char *)getauxval(AT_EXECFN), arguments);
     free(arguments);
@@ -98,7 +114,7 @@ static void reexec_with_shim(char **argv) {
 void postfix_start_watcher(void) {
     char path[PATH_MAX];
     if (path_beside_library(SHIM, path)) {
-        (void)dlopen(path, RTLD_LAZY | RTLD_LOCAL); /* its constructor does that */
+        (void)dlopen(path, RTLD_LAZY | RTLD_LOCAL); /* the shim's constructor starts it */
     }
 }
 
@@ -109,12 +125,14 @@ void postfix_load_shim(char **argv) {
     if (loaded != NULL && strstr(loaded, SHIM) != NULL) {
         return;
     }
+
     if (path_beside_library(SHIM, path)) {
         (void)snprintf(libraries, sizeof libraries, "%s:%s", path, loaded != NULL ? loaded : "");
         if (setenv("LD_PRELOAD", libraries, 1) == 0) {
             reexec_with_shim(argv);
         }
     }
+
     log_line("smtp cannot load " SHIM ", so mail is deferred: install slotshare again");
     _exit(EX_UNAVAILABLE);
 }
@@ -125,11 +143,19 @@ static void end_cached_connection(int fd) {
     static const char quit[] = "QUIT\r\n";
     const int64_t deadline = clock_ms() + CLOSE_MS;
     struct pollfd closed = {.fd = fd, .events = POLLRDHUP};
+
     (void)send(fd, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
-    for (int64_t left = CLOSE_MS; left > 0 && poll(&closed, 1, (int)left) < 0 && errno == EINTR;) {
-        left = deadline - clock_ms();
+
+    int64_t left_ms = CLOSE_MS;
+    while (left_ms > 0 && poll(&closed, 1, (int)left_ms) < 0 && errno == EINTR) {
+        left_ms = deadline - clock_ms();
     }
     (void)shutdown(fd, SHUT_RDWR);
+}
+
+static bool expects_one_descriptor(const struct msghdr *message) {
+    return message->msg_control != NULL && message->msg_controllen >= CMSG_LEN(sizeof(int)) &&
+           message->msg_controllen <= CMSG_SPACE(sizeof(int));
 }
 
 /* Daemons that still run the earlier library attach two descriptors to each connection that they
@@ -138,19 +164,21 @@ static void end_cached_connection(int fd) {
  * that; a cached connection would have none, so it ends here, before its slot. */
 ssize_t postfix_recvmsg_drop_legacy_fds(int from, struct msghdr *message, int flags) {
     int fds[FD_PASSING_MAX];
-    if (message->msg_control == NULL || message->msg_controllen < CMSG_LEN(sizeof *fds) ||
-        message->msg_controllen > CMSG_SPACE(sizeof *fds)) {
-        return NEXT(recvmsg)(from, message, flags); /* it expects another kind of message */
+    if (!expects_one_descriptor(message)) {
+        return NEXT(recvmsg)(from, message, flags);
     }
+
+    /* Receive into a larger buffer, which has room for the two further descriptors. */
     union fd_passing_buffer control = {{0}};
-    struct msghdr more = *message;
-    more.msg_control = control.bytes;
-    more.msg_controllen = CMSG_LEN(sizeof fds);
-    const ssize_t result = NEXT(recvmsg)(from, &more, flags);
-    message->msg_namelen = more.msg_namelen;
-    message->msg_flags = more.msg_flags;
+    struct msghdr larger = *message;
+    larger.msg_control = control.bytes;
+    larger.msg_controllen = CMSG_LEN(sizeof fds);
+    const ssize_t result = NEXT(recvmsg)(from, &larger, flags);
+    message->msg_namelen = larger.msg_namelen;
+    message->msg_flags = larger.msg_flags;
     message->msg_controllen = 0;
-    struct cmsghdr *header = result < 0 ? NULL : CMSG_FIRSTHDR(&more);
+
+    struct cmsghdr *header = result < 0 ? NULL : CMSG_FIRSTHDR(&larger);
     if (header == NULL || header->cmsg_len < CMSG_LEN(sizeof *fds)) {
         return result;
     }
@@ -162,6 +190,8 @@ ssize_t postfix_recvmsg_drop_legacy_fds(int from, struct msghdr *message, int fl
         (void)NEXT(close)(fds[1]);
         (void)NEXT(close)(fds[2]);
     }
+
+    /* Hand Postfix only the first descriptor. */
     header->cmsg_len = CMSG_LEN(sizeof *fds);
     memcpy(message->msg_control, header, CMSG_LEN(sizeof *fds));
     message->msg_controllen = CMSG_LEN(sizeof *fds);

@@ -10,29 +10,45 @@
 #include "shm/system/smtp_ports.h"
 #include "tools/adapters/preload/preload.h"
 
-enum { TEXT_MAX = 400 }; /* because a line of SMTP has at most 512 */
+enum { TEXT_MAX = 400 }; /* of the reason, because a line of SMTP has at most 512 bytes */
 
-/* Write all answers at the start. A client reads one after each of its lines, and sends several
- * lines at once only if the server offers that. An event loop takes it for an error if more than
- * one answer arrives at once. So refuse in the greeting. */
+/* Write all replies of the conversation at once. A client reads one after each of its commands, and
+ * sends several commands at a time only if the server offers that.
+ * @param in_greeting  refuse with the first reply. An event loop needs that, because it takes it
+ * for an error if more than one reply arrives at once */
 static bool write_fake_smtp_refusal(int fd, const char *why, bool in_greeting) {
     char text[2 * TEXT_MAX];
-    const int length = snprintf(text, sizeof text,
-                                in_greeting ? "421 " REFUSAL_MARK "%.*s\r\n"
-                                            : "220 slotshare ESMTP\r\n250 slotshare\r\n"
-                                              "451 " REFUSAL_MARK "%.*s\r\n"
-                                              "250 2.0.0 Ok\r\n221 2.0.0 Bye\r\n",
-                                TEXT_MAX, why);
-    return write(fd, text, (size_t)length) == length &&
-           (!in_greeting || shutdown(fd, SHUT_WR) == 0);
+    int length;
+
+    if (in_greeting) {
+        length = snprintf(text, sizeof text, "421 " REFUSAL_MARK "%.*s\r\n", TEXT_MAX, why);
+    } else {
+        length = snprintf(text, sizeof text,
+                          "220 slotshare ESMTP\r\n250 slotshare\r\n"
+                          "451 " REFUSAL_MARK "%.*s\r\n"
+                          "250 2.0.0 Ok\r\n221 2.0.0 Bye\r\n",
+                          TEXT_MAX, why);
+    }
+
+    if (write(fd, text, (size_t)length) != length) {
+        return false;
+    }
+    return !in_greeting || shutdown(fd, SHUT_WR) == 0;
 }
 
-static bool replace_socket(int fd, int by) {
-    const int status = fcntl(fd, F_GETFL);
-    const int flags = fcntl(fd, F_GETFD);
-    return status >= 0 && flags >= 0 &&
-           NEXT(dup3)(by, fd, (flags & FD_CLOEXEC) != 0 ? O_CLOEXEC : 0) >= 0 &&
-           fcntl(fd, F_SETFL, status) == 0;
+/* Make `fd` a copy of `replacement`, with the flags that the program has set on it. */
+static bool replace_socket(int fd, int replacement) {
+    const int status_flags = fcntl(fd, F_GETFL);
+    const int fd_flags = fcntl(fd, F_GETFD);
+    if (status_flags < 0 || fd_flags < 0) {
+        return false;
+    }
+
+    const int dup_flags = (fd_flags & FD_CLOEXEC) != 0 ? O_CLOEXEC : 0;
+    if (NEXT(dup3)(replacement, fd, dup_flags) < 0) {
+        return false;
+    }
+    return fcntl(fd, F_SETFL, status_flags) == 0;
 }
 
 /* msmtp has a status for mail to be tried again (75) only if it cannot connect. */
@@ -41,8 +57,10 @@ static bool is_msmtp(void) {
 }
 
 bool refuse(int fd, uint16_t port, struct connection *connection, const char *why) {
-    int pair[2];
-    if (is_msmtp() || port == PORT_SUBMISSIONS) { /* there, TLS begins at once */
+    int pair[2]; /* our end, and the program's */
+
+    /* On port 465, TLS begins at once, so the program would not understand plain replies. */
+    if (is_msmtp() || port == PORT_SUBMISSIONS) {
         log_line(why);
         errno = EAGAIN;
         return false;
@@ -50,11 +68,14 @@ bool refuse(int fd, uint16_t port, struct connection *connection, const char *wh
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) != 0) {
         return false;
     }
+
     connection->refusal = pair[0];
-    const bool done = write_fake_smtp_refusal(pair[0], why, in_event_loop || connection->stalls) &&
-                      replace_socket(fd, pair[1]);
-    const int saved = errno;
+    const bool in_greeting = in_event_loop || connection->stalls;
+    const bool is_replaced =
+        write_fake_smtp_refusal(pair[0], why, in_greeting) && replace_socket(fd, pair[1]);
+
+    const int saved_errno = errno;
     (void)close(pair[1]);
-    errno = saved;
-    return done;
+    errno = saved_errno;
+    return is_replaced;
 }

@@ -19,8 +19,8 @@
 
 enum { DESCRIPTORS = 65536 };
 
-static struct connection *table[DESCRIPTORS];
-static int highest = -1; /* descriptor that was ever followed */
+static struct connection *table[DESCRIPTORS]; /* by descriptor; NULL: it is not followed */
+static int highest = -1;                      /* the highest descriptor that was ever followed */
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 
 static ino_t inode_of(int fd) {
@@ -46,20 +46,26 @@ static void track_descriptor(int fd, struct connection *connection) {
     (void)pthread_mutex_lock(&mutex);
     table[fd] = connection;
     connection->copies++;
-    highest = fd > highest ? fd : highest;
+    if (fd > highest) {
+        highest = fd;
+    }
     (void)pthread_mutex_unlock(&mutex);
 }
 
 struct connection *connection_add(int fd, const struct names *names) {
-    struct connection *connection =
-        fd >= 0 && fd < DESCRIPTORS ? calloc(1, sizeof *connection) : NULL;
+    struct connection *connection = NULL;
+    if (fd >= 0 && fd < DESCRIPTORS) {
+        connection = calloc(1, sizeof *connection);
+    }
     if (connection == NULL) {
         errno = ENOMEM;
         return NULL;
     }
+
     connection->inode = inode_of(fd);
     connection->names = *names;
-    connection->held.keep = connection->refusal = -1;
+    connection->refusal = -1;
+    connection->held.keep = -1;
     track_descriptor(fd, connection);
     return connection;
 }
@@ -74,7 +80,20 @@ bool connection_is_known(int fd) {
 }
 
 bool connection_has_slot(const struct connection *connection) {
-    return !connection->passed && (connection->held.keep >= 0 || connection->held.handle != NULL);
+    if (connection->passed) {
+        return false;
+    }
+    return connection->held.keep >= 0 || connection->held.handle != NULL;
+}
+
+/* Report the line that the program has just read to its end, if it is a refusal. */
+static void end_reply_line(struct connection *connection) {
+    connection->reply[connection->length] = '\0';
+    connection->length = 0;
+
+    if (connection->reply[0] == '4' || connection->reply[0] == '5') {
+        segment_report_smtp_reply(connection, connection->reply);
+    }
 }
 
 void connection_after_read(int fd, const char *data, size_t size) {
@@ -82,38 +101,43 @@ void connection_after_read(int fd, const char *data, size_t size) {
     if (connection == NULL || !connection_has_slot(connection)) {
         return;
     }
+
     for (size_t i = 0; i < size; i++) {
-        if (data[i] != '\n') {
-            if (connection->length < REPLY_BYTES - 1) {
-                connection->reply[connection->length++] = data[i];
-            }
-            continue;
-        }
-        connection->reply[connection->length] = '\0';
-        connection->length = 0;
-        if (connection->reply[0] == '4' || connection->reply[0] == '5') {
-            segment_report_smtp_reply(connection, connection->reply);
+        if (data[i] == '\n') {
+            end_reply_line(connection);
+        } else if (connection->length < REPLY_BYTES - 1) {
+            connection->reply[connection->length++] = data[i];
         }
     }
 }
 
-/* Has the receiver waited for the program for STALL_MS? On port 465, the program sends first. */
+/* Has the receiver waited for the program for STALL_MS? */
 static bool receiver_is_waiting_for_program(int fd) {
     struct tcp_info info = {0};
     struct sockaddr_in6 peer = {0}; /* IPv4 has its port at the same offset */
-    socklen_t size = sizeof info;
-    socklen_t length = sizeof peer;
+    socklen_t info_size = sizeof info;
+    socklen_t peer_size = sizeof peer;
     int unread = 0;
-    return getpeername(fd, (struct sockaddr *)&peer, &length) == 0 &&
-           getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 &&
-           info.tcpi_last_data_recv >= STALL_MS && ioctl(fd, FIONREAD, &unread) == 0 &&
-           (unread > 0 ||
-            (ntohs(peer.sin6_port) == PORT_SUBMISSIONS && info.tcpi_data_segs_out == 0));
+
+    if (getpeername(fd, (struct sockaddr *)&peer, &peer_size) != 0 ||
+        getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &info_size) != 0) {
+        return false;
+    }
+    if (info.tcpi_last_data_recv < STALL_MS || ioctl(fd, FIONREAD, &unread) != 0) {
+        return false;
+    }
+    if (unread > 0) {
+        return true;
+    }
+
+    /* On port 465, the program sends first. */
+    return ntohs(peer.sin6_port) == PORT_SUBMISSIONS && info.tcpi_data_segs_out == 0;
 }
 
 int count_connections_with_slots(bool *stalled) {
     int count = 0;
     *stalled = false;
+
     (void)pthread_mutex_lock(&mutex);
     for (int fd = next_tracked_descriptor(-1); fd >= 0 && !*stalled;
          fd = next_tracked_descriptor(fd)) {
@@ -130,36 +154,42 @@ struct connection *connection_remove(int fd) {
     if (connection_of_fd(fd) == NULL) {
         return NULL; /* no lock is needed, because the descriptor belongs to the caller */
     }
+
     (void)pthread_mutex_lock(&mutex);
     struct connection *connection = table[fd];
     table[fd] = NULL;
-    if (connection != NULL && --connection->copies > 0) {
-        connection = NULL;
+    if (connection != NULL) {
+        connection->copies--;
+        if (connection->copies > 0) {
+            connection = NULL; /* another descriptor still has it */
+        }
     }
     (void)pthread_mutex_unlock(&mutex);
     return connection;
 }
 
 void connection_end(struct connection *connection) {
-    const int why = errno;
+    const int saved_errno = errno;
     if (connection == NULL) {
         return;
     }
+
     /* A slot without a descriptor stays if another process may have the connection. */
     if (connection_has_slot(connection) || connection->held.keep >= 0) {
         segment_release_slot(connection);
     }
+
     (void)close(connection->refusal);
     free(connection);
-    errno = why;
+    errno = saved_errno;
 }
 
 /* After execve(), the new program has the descriptor that keeps the slot, if it has the
  * connection. */
 static void keep_slot_across_exec(int fd) {
-    const int keep = table[fd]->held.keep;
-    if (keep >= 0 && (fcntl(fd, F_GETFD) & FD_CLOEXEC) == 0) {
-        (void)fcntl(keep, F_SETFD, 0);
+    const int slot_fd = table[fd]->held.keep;
+    if (slot_fd >= 0 && (fcntl(fd, F_GETFD) & FD_CLOEXEC) == 0) {
+        (void)fcntl(slot_fd, F_SETFD, 0);
     }
 }
 
@@ -167,6 +197,7 @@ void connection_after_dup(int from, int to) {
     if (from == to) {
         return;
     }
+
     connection_end(connection_remove(to));
     if (connection_of_fd(from) != NULL && to >= 0 && to < DESCRIPTORS) {
         track_descriptor(to, table[from]);

@@ -13,15 +13,16 @@
 #include "shm/system/clock.h"
 #include "tools/adapters/preload/preload.h"
 
-static atomic_int threads;
+static atomic_int threads; /* those that wait for a receiver */
 
 /* Return when the other end is closed, too, or after CLOSE_MS. */
 static void wait_for_receiver_to_close(int fd) {
-    const int64_t end = clock_ms() + CLOSE_MS;
-    char rest[512];
-    for (int64_t left = CLOSE_MS; left > 0; left = end - clock_ms()) {
-        struct pollfd look = {.fd = fd, .events = POLLIN};
-        if (poll(&look, 1, (int)left) > 0 && read(fd, rest, sizeof rest) <= 0) {
+    const int64_t deadline = clock_ms() + CLOSE_MS;
+    char discarded[512];
+
+    for (int64_t left_ms = CLOSE_MS; left_ms > 0; left_ms = deadline - clock_ms()) {
+        struct pollfd readable = {.fd = fd, .events = POLLIN};
+        if (poll(&readable, 1, (int)left_ms) > 0 && read(fd, discarded, sizeof discarded) <= 0) {
             return;
         }
     }
@@ -30,8 +31,11 @@ static void wait_for_receiver_to_close(int fd) {
 static void *run_thread(void *arg) {
     struct connection *connection = arg;
     (void)pthread_detach(pthread_self());
-    /* Its own working directory: see acquire.c. Docker allows that only with CAP_SYS_ADMIN. */
+
+    /* call_outside_chroot() may change the working directory, so this thread needs its own. Docker
+     * allows that only with CAP_SYS_ADMIN. */
     must_not_move = unshare(CLONE_FS) != 0;
+
     wait_for_receiver_to_close(connection->copy);
     (void)close(connection->copy);
     connection_end(connection);
@@ -41,23 +45,29 @@ static void *run_thread(void *arg) {
 
 static bool start_thread(struct connection *connection) {
     pthread_t thread;
-    sigset_t all;
-    sigset_t before;
-    (void)sigfillset(&all); /* signals are for the program's own threads */
-    (void)pthread_sigmask(SIG_SETMASK, &all, &before);
+    sigset_t all_signals;
+    sigset_t old_mask;
+
+    (void)sigfillset(&all_signals); /* signals are for the program's own threads */
+    (void)pthread_sigmask(SIG_SETMASK, &all_signals, &old_mask);
+
     atomic_fetch_add(&threads, 1);
     const bool started = pthread_create(&thread, NULL, run_thread, connection) == 0;
     atomic_fetch_sub(&threads, started ? 0 : 1);
-    (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
+
+    (void)pthread_sigmask(SIG_SETMASK, &old_mask, NULL);
     return started;
 }
 
-/* The program can also want to reset the connection. */
+/* A program that sets SO_LINGER with a time of 0 wants close() to reset the connection. */
 static bool closes_without_reset(int fd) {
     struct linger linger = {0};
     socklen_t size = sizeof linger;
-    return getsockopt(fd, SOL_SOCKET, SO_LINGER, &linger, &size) == 0 &&
-           (linger.l_onoff == 0 || linger.l_linger != 0);
+
+    if (getsockopt(fd, SOL_SOCKET, SO_LINGER, &linger, &size) != 0) {
+        return false;
+    }
+    return linger.l_onoff == 0 || linger.l_linger != 0;
 }
 
 int connection_close(int fd) {
@@ -65,26 +75,32 @@ int connection_close(int fd) {
     if (connection == NULL) {
         return NEXT(close)(fd);
     }
+
     const bool lingers = connection_has_slot(connection) && closes_without_reset(fd) &&
                          connection_is_limited(connection);
     connection->copy = lingers ? NEXT(fcntl)(fd, F_DUPFD_CLOEXEC, OUT_OF_THE_WAY) : -1;
+
     const int result = NEXT(close)(fd);
-    const int why = errno;
-    /* shutdown() fails if it was not connected. */
+    const int saved_errno = errno;
+
+    /* The copy keeps the connection open, so send the FIN that close() would have sent. That fails
+     * if the socket was not connected. Without a thread, the slot is released at once. */
     if (connection->copy < 0 || shutdown(connection->copy, SHUT_WR) != 0 ||
         !start_thread(connection)) {
         (void)close(connection->copy);
         connection_end(connection);
     }
-    errno = why;
+
+    errno = saved_errno;
     return result;
 }
 
 /* A program can end right after its last connection. Its slots would be free at once then. */
 __attribute__((destructor)) static void linger_wait_at_exit(void) {
     enum { PAUSE_MS = 5 };
-    const int64_t end = clock_ms() + CLOSE_MS;
-    while (atomic_load(&threads) > 0 && clock_ms() < end) {
+    const int64_t deadline = clock_ms() + CLOSE_MS;
+
+    while (atomic_load(&threads) > 0 && clock_ms() < deadline) {
         (void)poll(NULL, 0, PAUSE_MS);
     }
 }
