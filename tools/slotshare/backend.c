@@ -33,42 +33,67 @@ bool connection_has_any_name(const struct slotshare_connection *connection) {
 }
 
 const char *user_name(void) {
-    static char number[24];
-    const char *name = getlogin(); /* whatever su and sudo have changed since */
+    static char uid_text[24];
+
+    /* The login name stays the same after su and sudo. */
+    const char *name = getlogin();
     if (name == NULL && getuid() == 0) {
         name = getenv("SUDO_USER");
     }
-    const struct passwd *entry = is_nonempty(name) ? NULL : getpwuid(getuid());
-    (void)snprintf(number, sizeof number, "%u", (unsigned)getuid());
-    return is_nonempty(name) ? name : entry != NULL ? entry->pw_name : number;
+
+    const struct passwd *entry = NULL;
+    if (!is_nonempty(name)) {
+        entry = getpwuid(getuid());
+    }
+    (void)snprintf(uid_text, sizeof uid_text, "%u", (unsigned)getuid());
+
+    if (is_nonempty(name)) {
+        return name;
+    }
+    return entry != NULL ? entry->pw_name : uid_text;
 }
 
 int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
     char error[4096] = "";
     const struct segment_location place = {ask->name, ask->directory, .read_only = read_only};
+
     const int result = open_segment_at(&place, out, error, sizeof error);
-    return result == SLOTSHARE_OK ? EX_OK
-                                  : command_print_library_error(ask->program, result, error);
+    if (result != SLOTSHARE_OK) {
+        return command_print_library_error(ask->program, result, error);
+    }
+    return EX_OK;
 }
 
 /* ---- a configuration file ---- */
 
 /* Set the owner first, because that may clear bits of the mode. */
+static bool copy_owner_and_mode(int fd, const struct stat *like) {
+    if (like == NULL) {
+        return fchmod(fd, 0644) == 0;
+    }
+    return fchown(fd, like->st_uid, like->st_gid) == 0 && fchmod(fd, like->st_mode & ALLPERMS) == 0;
+}
+
+static bool write_and_sync(int fd, const char *text) {
+    return dprintf(fd, "%s", text) >= 0 && fsync(fd) == 0;
+}
+
 bool replace_file(const char *path, const char *text, const struct stat *like) {
-    char draft[PATH_MAX + sizeof ".XXXXXX"];
-    (void)snprintf(draft, sizeof draft, "%s.XXXXXX", path);
-    const int fd = mkostemp(draft, O_CLOEXEC);
+    char temporary[PATH_MAX + sizeof ".XXXXXX"];
+    (void)snprintf(temporary, sizeof temporary, "%s.XXXXXX", path);
+    const int fd = mkostemp(temporary, O_CLOEXEC);
     if (fd < 0) {
         return false;
     }
-    const bool done = (like == NULL || fchown(fd, like->st_uid, like->st_gid) == 0) &&
-                      fchmod(fd, like != NULL ? like->st_mode & 07777 : 0644) == 0 &&
-                      dprintf(fd, "%s", text) >= 0 && fsync(fd) == 0 && rename(draft, path) == 0;
-    const int why = errno;
+
+    const bool is_replaced =
+        copy_owner_and_mode(fd, like) && write_and_sync(fd, text) && rename(temporary, path) == 0;
+
+    const int saved_errno = errno;
     close(fd);
-    (void)unlink(draft);
-    errno = why;
-    return done;
+    (void)unlink(temporary);
+    errno = saved_errno;
+    return is_replaced;
 }
 
 bool read_segment_stat(const char *name, const char *directory,
@@ -79,26 +104,41 @@ bool read_segment_stat(const char *name, const char *directory,
     return result == SLOTSHARE_OK;
 }
 
-/* Only a bridge remembers across a boot what the host has sent. Some options of [node] imply that a
- * bridge runs. */
-static void warn_if_quota_needs_bridge(const struct conf *conf) {
+/* Return the quota with the longest window; NULL: the file has no quota. */
+static const struct conf_limit *find_longest_quota(const struct conf *conf) {
     const struct conf_limit *longest = NULL;
-    struct slotshare_segment_stat stat;
-    char where[4096];
     for (size_t i = 0; i < conf->limits; i++) {
-        if (conf->limit[i].seconds > (longest != NULL ? longest->seconds : CONF_SECONDS_STORED)) {
+        const uint32_t longest_seconds = longest != NULL ? longest->seconds : CONF_SECONDS_STORED;
+        if (conf->limit[i].seconds > longest_seconds) {
             longest = &conf->limit[i];
         }
     }
-    if (longest != NULL && !conf->clustered && conf->http[0] == '\0' && !conf->follow &&
-        !(read_segment_stat(conf->segment, conf->directory, &stat) && stat.bridge_alive)) {
-        conf_format_position(conf->file, conf->files, longest->line, where, sizeof where);
-        fprintf(stderr,
-                "warning: %s: after each boot, nothing is sent there for %u s, unless "
-                "slotshare-bridge runs on this host. 'slotshare postfix on' starts it, and so does "
-                "'systemctl start slotshare-bridge'\n",
-                where, longest->seconds);
+    return longest;
+}
+
+static bool config_implies_bridge(const struct conf *conf) {
+    return conf->clustered || conf->http[0] != '\0' || conf->follow;
+}
+
+/* Only a bridge remembers across a boot what the host has sent. */
+static void warn_if_quota_needs_bridge(const struct conf *conf) {
+    const struct conf_limit *longest = find_longest_quota(conf);
+    if (longest == NULL || config_implies_bridge(conf)) {
+        return;
     }
+
+    struct slotshare_segment_stat stat;
+    if (read_segment_stat(conf->segment, conf->directory, &stat) && stat.bridge_alive) {
+        return;
+    }
+
+    char position[4096];
+    conf_format_position(conf->file, conf->files, longest->line, position, sizeof position);
+    fprintf(stderr,
+            "warning: %s: after each boot, nothing is sent there for %u s, unless "
+            "slotshare-bridge runs on this host. 'slotshare postfix on' starts it, and so does "
+            "'systemctl start slotshare-bridge'\n",
+            position, longest->seconds);
 }
 
 void print_conf_warnings(const struct conf *conf) {
@@ -108,6 +148,7 @@ void print_conf_warnings(const struct conf *conf) {
         fprintf(stderr, "warning: %s\n", warnings->line[i]);
     }
     conf_free(live);
+
     warn_if_quota_needs_bridge(conf);
 }
 
@@ -132,6 +173,7 @@ int load_rules(const char *program, const char *file, struct ruleset *out) {
         status = EX_OSERR;
     }
     out->base = block;
+
     print_conf_errors(&errors);
     conf_free(conf);
     return status;
@@ -148,6 +190,7 @@ static void explain_matched_limits(const struct ruleset *rules,
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
         struct slotshare_limit *limit = &out->counter[out->count++];
+
         limit->option = conf_option_name(match->option);
         limit->scope = match->scope;
         limit->limit = match->limit;
@@ -155,6 +198,7 @@ static void explain_matched_limits(const struct ruleset *rules,
         limit->observed = match->observed;
         memcpy(limit->counter, match->counter, (size_t)match->length + 1);
         ruleset_format_section_header(rules, match, limit->section);
+
         struct slotshare_detail detail;
         ruleset_get_limit_details(rules, match, &detail);
         describe_limit_source(&detail, limit->source, sizeof limit->source);
@@ -172,12 +216,14 @@ int limits_open(const struct command *self, const char *config, const struct ask
     if (config != NULL) {
         return load_rules(self->program, config, &out->rules);
     }
+
     struct slotshare_segment_stat stat;
     out->source = (struct segment_reader){.name = ask->name, .directory = ask->directory};
     const int result = segment_reader_stat(&out->source, &stat);
-    return result == SLOTSHARE_OK
-               ? EX_OK
-               : command_print_library_error(self->program, result, out->source.error);
+    if (result != SLOTSHARE_OK) {
+        return command_print_library_error(self->program, result, out->source.error);
+    }
+    return EX_OK;
 }
 
 void limits_free(struct limits *limits) {
@@ -189,18 +235,28 @@ int limits_explain(const struct limits *limits, const struct slotshare_connectio
                    const char *counter, struct slotshare_explanation *out) {
     const struct ruleset *rules = &limits->rules;
     struct ruleset_matches matches = {.count = 1};
+
     if (limits->source.handle != NULL) {
-        return *counter != '\0' ? slotshare_explain_counter(limits->source.handle, counter, out)
-                                : slotshare_explain_for(limits->source.handle, connection,
-                                                        limits->recipients, out);
+        if (*counter != '\0') {
+            return slotshare_explain_counter(limits->source.handle, counter, out);
+        }
+        return slotshare_explain_for(limits->source.handle, connection, limits->recipients, out);
     }
+
     memset(out, 0, sizeof *out);
-    int result = *counter != '\0' ? ruleset_resolve_counter(rules, counter, &matches.match[0])
-                                  : ruleset_resolve(rules, connection, false, &matches);
-    if (result == SLOTSHARE_OK) {
-        explain_matched_limits(rules, &matches, out);
+    int result;
+    if (*counter != '\0') {
+        result = ruleset_resolve_counter(rules, counter, &matches.match[0]);
+    } else {
+        result = ruleset_resolve(rules, connection, false, &matches);
     }
-    if (result == SLOTSHARE_OK && *counter == '\0') {
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    explain_matched_limits(rules, &matches, out);
+
+    /* A connection also has the limits of its messages. */
+    if (*counter == '\0') {
         result = ruleset_resolve(rules, connection, true, &matches);
         explain_matched_limits(rules, &matches, out);
     }
@@ -211,6 +267,7 @@ void limits_get_details(const struct limits *limits, const char *counter, const 
                         struct slotshare_detail *out) {
     struct ruleset_match match;
     *out = (struct slotshare_detail){0};
+
     if (limits->source.handle != NULL) {
         (void)slotshare_explain_detail(limits->source.handle, counter, binding, out, sizeof *out);
     } else if (ruleset_resolve_counter(&limits->rules, counter, &match) == SLOTSHARE_OK) {
@@ -221,11 +278,13 @@ void limits_get_details(const struct limits *limits, const char *counter, const 
 void find_active_config_path(const struct ask *ask, char *path, size_t size) {
     struct segment_reader source = {.name = ask->name, .directory = ask->directory};
     struct slotshare_segment_stat stat;
+
     path[0] = '\0';
     if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK) {
         (void)slotshare_file(source.handle, path, size);
     }
     segment_reader_close(&source);
+
     if (path[0] != '/') { /* there is no segment yet */
         json_t *status = ask_bridge_status_quietly(ask);
         (void)snprintf(path, size, "%s", field_text(status, "file"));
@@ -249,7 +308,8 @@ struct conf *load_active_config_file(const struct ask *ask) {
 
 enum { POLL_MS = 100 };
 
-/* Without --name and the usual segment, mean the one of the usual file, if that exists. */
+/* If no segment is named and the default one does not exist, use the segment that the usual
+ * configuration file names, provided that it exists. */
 static void choose_segment_of_usual_file(struct ask *ask) {
     static char name[SLOTSHARE_NAME_MAX + 1];
     struct slotshare_segment_stat stat;
@@ -285,6 +345,7 @@ bool single_host_lacks_bridge(const struct ask *ask) {
         stat.bridge_alive) {
         return false;
     }
+
     fprintf(stderr,
             "%s: only the bridge records this, and none runs on this host.\n"
             "'slotshare postfix on' starts it, as do 'exim on' and 'haraka on'. Or run:\n"
@@ -293,20 +354,27 @@ bool single_host_lacks_bridge(const struct ask *ask) {
     return true;
 }
 
-static int ask_bridge_with_timeout(const struct ask *ask, int ms, json_t *question,
+static void print_bridge_error(const json_t *error) {
+    const char *text = json_is_string(error) ? json_string_value(error) : "?";
+    const bool is_old_bridge = strcmp(text, "no such command") == 0; /* what 0.1.0 answers */
+    const char *hint =
+        is_old_bridge ? ": slotshare-bridge is of an earlier version; restart it" : "";
+
+    print_line(stderr, "%s%s", text, hint);
+}
+
+static int ask_bridge_with_timeout(const struct ask *ask, int timeout_ms, json_t *question,
                                    json_t **answer) {
     char error[1024] = "";
     size_t i;
     json_t *line;
-    switch (bridge_ask(ask->path, question, ms, answer, error, sizeof error)) {
+
+    switch (bridge_ask(ask->path, question, timeout_ms, answer, error, sizeof error)) {
     case BRIDGE_ANSWERED:
         return EX_OK;
     case BRIDGE_REFUSED:
         json_array_foreach(json_object_get(*answer, "errors"), i, line) {
-            const char *text = json_is_string(line) ? json_string_value(line) : "?";
-            const bool old = strcmp(text, "no such command") == 0; /* what 0.1.0 answers */
-            print_line(stderr, "%s%s", text,
-                       old ? ": slotshare-bridge is of an earlier version; restart it" : "");
+            print_bridge_error(line);
         }
         json_decref(*answer);
         *answer = NULL;
@@ -321,12 +389,13 @@ int ask_bridge(const struct ask *ask, json_t *question, json_t **answer) {
     return ask_bridge_with_timeout(ask, BRIDGE_ANSWER_MS, question, answer);
 }
 
-/* Return how long to wait for an answer, of a command that has so much time left. A change makes
- * the bridge write to its disk, which can stall it. */
+/* Return how long to wait for an answer if the command has left_ms to run. That can be longer than
+ * usual, because a change makes the bridge write to its disk, which can stall it. */
 static int bridge_answer_timeout_ms(int64_t left_ms) {
-    return left_ms < BRIDGE_ANSWER_MS ? BRIDGE_ANSWER_MS
-           : left_ms < INT_MAX        ? (int)left_ms
-                                      : INT_MAX;
+    if (left_ms < BRIDGE_ANSWER_MS) {
+        return BRIDGE_ANSWER_MS;
+    }
+    return left_ms < INT_MAX ? (int)left_ms : INT_MAX;
 }
 
 int ask_bridge_status(const struct ask *ask, json_t **answer) {
@@ -334,20 +403,26 @@ int ask_bridge_status(const struct ask *ask, json_t **answer) {
 }
 
 json_t *ask_bridge_status_quietly(const struct ask *ask) {
-    return cluster_bridge_has_run(ask)
-               ? bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "status"))
-               : NULL;
+    if (!cluster_bridge_has_run(ask)) {
+        return NULL;
+    }
+    return bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "status"));
 }
 
-/* Say that all members have this configuration. Only scripts need its number. */
-static void print_config_is_committed(const char *before, const char *state, const json_t *answer) {
-    if (terminal_width(stdout) > 0) {
-        print_line(stdout, "%s%s%s on all hosts", before, *before != '\0' ? ": " : "", state);
+/* Say that all members have this configuration. Only scripts need its epoch. file: "": none */
+static void print_config_is_committed(const char *file, const char *state, const json_t *answer) {
+    const bool is_terminal = terminal_width(stdout) > 0;
+    const char *separator = *file != '\0' ? ": " : "";
+
+    if (is_terminal) {
+        print_line(stdout, "%s%s%s on all hosts", file, separator, state);
     } else {
-        print_line(stdout, "%s%s%s: epoch %" PRId64, before, *before != '\0' ? ": " : "", state,
+        print_line(stdout, "%s%s%s: epoch %" PRId64, file, separator, state,
                    field_number(answer, "epoch"));
     }
 }
+
+enum { UNDECIDED = -1 }; /* in place of an exit status: the change is not committed yet */
 
 /* A change that the bridge has accepted, to be committed. */
 struct accepted_change {
@@ -364,17 +439,20 @@ static bool reload_is_postponed(const json_t *status, const struct accepted_chan
 }
 
 void print_what_change_waits_for(const json_t *pending) {
-    const char *waits = field_text(pending, "waits_for");
-    size_t i;
-    json_t *item;
-    print_wrapped(LABEL_WIDTH, "  waits for  %s", *waits != '\0' ? waits : "the coordinator");
+    const char *waits_for = field_text(pending, "waits_for");
+    print_wrapped(LABEL_WIDTH, "  waits for  %s",
+                  *waits_for != '\0' ? waits_for : "the coordinator");
+
     if (field_is_true(pending, "raised")) {
         puts("  raised     the other members use the higher limits already,\n"
              "             except what is set aside of a quota");
     }
-    json_array_foreach(json_object_get(pending, "drains"), i, item) {
-        print_line(stdout, "  drains     %s, %" PRId64 " in use here", field_text(item, "counter"),
-                   field_number(item, "in_use"));
+
+    size_t i;
+    json_t *drain;
+    json_array_foreach(json_object_get(pending, "drains"), i, drain) {
+        print_line(stdout, "  drains     %s, %" PRId64 " in use here", field_text(drain, "counter"),
+                   field_number(drain, "in_use"));
     }
 }
 
@@ -390,40 +468,47 @@ static bool some_member_lacks_config(const json_t *status, const char *digest) {
     return false;
 }
 
+static void print_stage_of_change(const json_t *pending) {
+    const bool is_promised = field_number(pending, "promised") != 0;
+
+    if (terminal_width(stdout) <= 0) {
+        puts(is_promised ? "promised" : "proposed");
+    } else if (is_promised) {
+        puts("promised: the hosts agree, and some are finishing their open connections");
+    } else {
+        puts("proposed: not all hosts have agreed yet");
+    }
+}
+
 static int print_uncommitted_change(const json_t *status, const struct accepted_change *accepted) {
     const json_t *pending = json_object_get(status, "pending");
     if (reload_is_postponed(status, accepted)) {
         puts("later: another change is promised already, and comes first; the file is read again "
              "after it. That one is");
     }
-    const bool is_promised = field_number(pending, "promised") != 0;
-    if (terminal_width(stdout) > 0) {
-        puts(is_promised
-                 ? "promised: the hosts agree, and some are finishing their open connections"
-                 : "proposed: not all hosts have agreed yet");
-    } else {
-        puts(is_promised ? "promised" : "proposed");
-    }
+    print_stage_of_change(pending);
     print_what_change_waits_for(pending);
-    if (accepted->version == 0 && !accepted->pushed && terminal_width(stdout) > 0 &&
-        field_number(pending, "promised") == 0 &&
-        some_member_lacks_config(status, accepted->digest)) {
-        puts("Load the same limits on the other members, or add --all to send them this file.");
+
+    const bool is_local_file = accepted->version == 0 && !accepted->pushed;
+    if (is_local_file && terminal_width(stdout) > 0) {
+        const bool is_only_proposed = field_number(pending, "promised") == 0;
+        if (is_only_proposed && some_member_lacks_config(status, accepted->digest)) {
+            puts("Load the same limits on the other members, or add --all to send them this file.");
+        }
     }
     return EX_TEMPFAIL;
 }
 
-/* If another operator has replaced the change before its commit, print that. @return true: it was
- * replaced. */
+/* Return whether another operator has replaced the change before its commit, and if so, say it. */
 static bool print_if_superseded(const json_t *changes, int64_t version) {
     size_t i;
-    json_t *item;
-    json_array_foreach(json_object_get(changes, "lost"), i, item) {
-        if (field_number(item, "version") == version) {
+    json_t *lost;
+    json_array_foreach(json_object_get(changes, "lost"), i, lost) {
+        if (field_number(lost, "version") == version) {
             print_line(stdout,
                        "lost: another operator changed the same at the same time, on %s, and that "
                        "counts; 'slotshare override list' and 'slotshare status' show it",
-                       field_text(item, "by"));
+                       field_text(lost, "by"));
             return true;
         }
     }
@@ -432,87 +517,123 @@ static bool print_if_superseded(const json_t *changes, int64_t version) {
 
 /* Print the state of a change if it is decided. A commit may also contain changes of other
  * operators.
- * @return the exit status; -1: not committed yet */
+ * @return the exit status, or UNDECIDED */
 static int print_outcome_of_change(const json_t *status, const struct accepted_change *accepted) {
     const json_t *changes = json_object_get(status, "changes");
-    const char *pending = field_text(json_object_get(status, "pending"), "digest");
+    const char *pending_digest = field_text(json_object_get(status, "pending"), "digest");
     const bool is_file = accepted->version == 0;
+
     if (!is_file && print_if_superseded(changes, accepted->version)) {
         return EXIT_LOST;
     }
     if (reload_is_postponed(status, accepted)) {
-        return -1;
+        return UNDECIDED;
     }
-    if (is_file ? field_equals(status, "digest", accepted->digest)
-                : field_number(changes, "committed") >= accepted->version) {
+
+    bool is_committed;
+    if (is_file) {
+        is_committed = field_equals(status, "digest", accepted->digest);
+    } else {
+        is_committed = field_number(changes, "committed") >= accepted->version;
+    }
+    if (is_committed) {
         print_config_is_committed("", "committed", status);
         return EX_OK;
     }
-    if (is_file && strcmp(pending, accepted->digest) != 0) {
+
+    if (is_file && strcmp(pending_digest, accepted->digest) != 0) {
         puts("another file has replaced it");
         return EX_TEMPFAIL;
     }
-    return -1;
+    return UNDECIDED;
 }
 
 /* Wait until the change is committed, and print the result.
  * @return EX_OK; EX_TEMPFAIL: not committed yet, or a file that was replaced; EXIT_LOST;
  * EX_UNAVAILABLE */
 static int wait_until_committed(const struct ask *ask, const struct accepted_change *accepted) {
-    const int64_t end = clock_ms() + ask->wait_ms;
+    const int64_t deadline = clock_ms() + ask->wait_ms;
+
     for (;;) {
         json_t *status = NULL;
-        int result = ask_bridge_with_timeout(ask, bridge_answer_timeout_ms(end - clock_ms()),
+        const int timeout_ms = bridge_answer_timeout_ms(deadline - clock_ms());
+        int result = ask_bridge_with_timeout(ask, timeout_ms,
                                              json_pack("{s:s}", "command", "status"), &status);
         if (result != EX_OK) {
             return result;
         }
+
         result = print_outcome_of_change(status, accepted);
-        if (result < 0 && clock_ms() >= end) {
+        if (result < 0 && clock_ms() >= deadline) {
             result = print_uncommitted_change(status, accepted);
         }
         json_decref(status);
         if (result >= 0) {
             return result;
         }
+
         (void)poll(NULL, 0, POLL_MS);
     }
+}
+
+/* from: the limit before the override; NULL: unknown */
+static const char *effect_of_lower_limit(const struct conf_override *override, const json_t *from) {
+    if (override->limit == 0) {
+        return "mail is stopped";
+    }
+    return from != NULL ? "the new limit applies" : "if the limit is lower, it applies";
 }
 
 /* Say what applies until an override is committed. from: the limit before it; NULL: unknown */
 static void print_limit_until_commit(const struct ask *ask, const struct conf_override *override,
                                      const json_t *from) {
-    const int64_t before = from != NULL ? json_integer_value(from) : SLOTSHARE_UNLIMITED;
-    const bool rises = before >= 0 && (override->limit < 0 || override->limit > before);
-    json_t *status = rises ? ask_bridge_status_quietly(ask) : NULL;
-    const bool raised = field_is_true(json_object_get(status, "pending"), "raised");
+    const int64_t old_limit = from != NULL ? json_integer_value(from) : SLOTSHARE_UNLIMITED;
+    const bool rises = old_limit >= 0 && (override->limit < 0 || override->limit > old_limit);
+
+    json_t *status = NULL;
+    if (rises) {
+        status = ask_bridge_status_quietly(ask);
+    }
+    const bool has_risen = field_is_true(json_object_get(status, "pending"), "raised");
     json_decref(status);
-    if (raised) {
+
+    if (has_risen) {
         print_line(stdout,
                    "the limit is %s already on the hosts that run; the commit waits for the others",
                    text_format_limit(override->limit).text);
     } else if (rises) {
         print_line(stdout, "the limit rises from %s to %s when the members have agreed",
-                   text_format_limit(before).text, text_format_limit(override->limit).text);
+                   text_format_limit(old_limit).text, text_format_limit(override->limit).text);
     } else if (override->limit >= 0) {
         print_line(stdout, "%s until %s on each host that is in contact with this one",
-                   override->limit == 0 ? "mail is stopped"
-                   : from != NULL       ? "the new limit applies"
-                                        : "if the limit is lower, it applies",
+                   effect_of_lower_limit(override, from),
                    text_day_and_time((int64_t) override->until).text);
     }
+}
+
+static bool is_shared_rate_limit(const struct conf_limit *limit) {
+    return limit->seconds > 0 && !conf_is_per_node(limit->option);
+}
+
+/* Return whether the cluster shares a rate limit, and has a quota. A witness has no part in them.
+ */
+static bool node_has_part_of_quota(const struct conf *conf, const char *node) {
+    bool shares_rate = false;
+    for (size_t i = 0; i < conf->limits; i++) {
+        shares_rate = shares_rate || is_shared_rate_limit(&conf->limit[i]);
+    }
+
+    const struct conf_member *member = conf_member_find(conf, node);
+    if (!shares_rate || conf_longest_window(conf) <= CONF_SECONDS_STORED) {
+        return false;
+    }
+    return member == NULL || !member->witness;
 }
 
 /* Say what a change of the members costs. What a node has sent still counts against rate limits. */
 static void warn_of_member_change_cost(const struct ask *ask, const char *node) {
     struct conf *conf = load_active_config_file(ask);
-    bool shared = false;
-    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
-        shared = shared || (conf->limit[i].seconds > 0 && !conf_is_per_node(conf->limit[i].option));
-    }
-    const struct conf_member *member = conf != NULL ? conf_member_find(conf, node) : NULL;
-    if (shared && conf_longest_window(conf) > CONF_SECONDS_STORED &&
-        (member == NULL || !member->witness)) {
+    if (conf != NULL && node_has_part_of_quota(conf, node)) {
         print_line(stdout,
                    "if a member is down or has lately lost its state, the cluster cannot use %s's "
                    "part of each rate limit for up to %s",
@@ -521,38 +642,63 @@ static void warn_of_member_change_cost(const struct ask *ask, const char *node) 
     conf_free(conf);
 }
 
-/* Print a list of conf_describe_differences(). A terminal gets a line for each. */
+static bool comma_continues_difference(const char *comma) {
+    return strncmp(comma, ", or ", 5) == 0 || strncmp(comma, ", so ", 5) == 0;
+}
+
+/* Return the comma that ends the first difference of a list; NULL: it is the last one. */
+static const char *find_end_of_difference(const char *list) {
+    const char *comma = strstr(list, ", ");
+    while (comma != NULL && comma_continues_difference(comma)) {
+        comma = strstr(comma + 1, ", ");
+    }
+    return comma;
+}
+
+/* Print a list from conf_describe_differences(). A terminal gets a line for each difference. */
 static void print_differences(const char *list) {
     char line[4096];
     if (terminal_width(stdout) == 0) {
         print_line(stdout, "%s", list);
         return;
     }
-    for (const char *next; *list != '\0'; list = next) {
-        const char *end = strstr(list, ", ");
-        while (end != NULL && (strncmp(end, ", or ", 5) == 0 || strncmp(end, ", so ", 5) == 0)) {
-            end = strstr(end + 1, ", ");
-        }
-        next = end != NULL ? end + 2 : strchr(list, '\0');
-        (void)snprintf(line, sizeof line, "%.*s ", (int)((end != NULL ? end : next) - list), list);
-        char *none = strstr(line, " -1 ");
+
+    while (*list != '\0') {
+        const char *comma = find_end_of_difference(list);
+        const char *next = comma != NULL ? comma + 2 : strchr(list, '\0');
+        const char *end = comma != NULL ? comma : next;
+
+        /* Print "unlimited" in place of -1. The added space lets this find a final -1, too. */
+        (void)snprintf(line, sizeof line, "%.*s ", (int)(end - list), list);
+        char *number = strstr(line, " -1 ");
         line[strlen(line) - 1] = '\0';
-        if (none != NULL) {
-            *none = '\0';
+        if (number != NULL) {
+            *number = '\0';
         }
-        print_wrapped(4, "  %s%s%s", line, none != NULL ? " unlimited" : "",
-                      none != NULL ? none + strlen(" -1") : "");
+        const char *word = number != NULL ? " unlimited" : "";
+        const char *rest = number != NULL ? number + strlen(" -1") : "";
+        print_wrapped(4, "  %s%s%s", line, word, rest);
+
+        list = next;
     }
 }
 
-int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, bool all) {
-    const bool node = new->nodes > 0;
+/* Return whether the result of a change means that there is nothing to commit. */
+static bool needs_no_commit(const char *result) {
+    return strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0;
+}
+
+int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *change, bool all) {
+    const bool is_of_node = change->nodes > 0;
     json_t *answer = NULL;
-    new->version = 1;
-    *(node ? &new->node->last : &new->override->last) = (struct conf_stamp){1, "slotshare"};
-    conf_set_user_and_reason(node ? &new->node->note : &new->override->note, user_name(),
-                             ask->reason);
-    char *text = conf_changes_serialize(new, true);
+
+    change->version = 1;
+    struct conf_stamp *stamp = is_of_node ? &change->node->last : &change->override->last;
+    *stamp = (struct conf_stamp){1, "slotshare"};
+    struct conf_note *note = is_of_node ? &change->node->note : &change->override->note;
+    conf_set_user_and_reason(note, user_name(), ask->reason);
+
+    char *text = conf_changes_serialize(change, true);
     json_t *question =
         json_pack("{s:s, s:s, s:b}", "command", "change", "changes", text, "all", all);
     free(text);
@@ -560,25 +706,27 @@ int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, 
         fprintf(stderr, "%s: a name or the reason is not plain text (UTF-8)\n", ask->program);
         return EX_USAGE;
     }
+
     int status =
         ask_bridge_with_timeout(ask, bridge_answer_timeout_ms(ask->wait_ms), question, &answer);
     if (status != EX_OK) {
         return status;
     }
-    const char *result = field_text(answer, "result");
-    if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
+
+    if (needs_no_commit(field_text(answer, "result"))) {
         print_config_is_committed("", "in force", answer);
     } else {
         print_differences(field_text(answer, "changes"));
         const struct accepted_change accepted = {.digest = field_text(answer, "digest"),
                                                  .version = field_number(answer, "version")};
-        if (node && new->node->listed != CONF_LISTED_WITNESS) {
-            warn_of_member_change_cost(ask, new->node->name);
+        if (is_of_node && change->node->listed != CONF_LISTED_WITNESS) {
+            warn_of_member_change_cost(ask, change->node->name);
         }
         status = wait_until_committed(ask, &accepted);
     }
-    if (status == EX_TEMPFAIL && !node && !new->override->over) {
-        print_limit_until_commit(ask, new->override, json_object_get(answer, "from"));
+
+    if (status == EX_TEMPFAIL && !is_of_node && !change->override->over) {
+        print_limit_until_commit(ask, change->override, json_object_get(answer, "from"));
     }
     json_decref(answer);
     return status;
@@ -593,46 +741,70 @@ void print_config_differences(const char *file, const char *changes, bool differ
     }
 }
 
-/* Print what a file changes in a cluster, and its warnings. */
-static void print_proposed_config(const json_t *answer) {
-    const json_t *warnings = json_object_get(answer, "warnings"); /* since 0.3.0 */
-    struct conf *conf = warnings == NULL ? load_file(field_text(answer, "file")) : NULL;
+static void print_warnings_of_proposal(const json_t *answer) {
+    const json_t *warnings = json_object_get(answer, "warnings");
+
+    /* A bridge before 0.3.0 sends no warnings, so find them in its file. */
+    struct conf *conf = NULL;
+    if (warnings == NULL) {
+        conf = load_file(field_text(answer, "file"));
+    }
     if (conf != NULL) {
         print_conf_warnings(conf);
     }
     conf_free(conf);
+
     for (size_t i = 0; i < json_array_size(warnings); i++) {
         const char *line = json_string_value(json_array_get(warnings, i));
         print_line(stderr, "warning: %s", line != NULL ? line : "?");
     }
+}
+
+static bool proposal_differs(const json_t *answer, const char *changes) {
+    if (json_object_get(answer, "differences") == NULL) {
+        return strcmp(changes, "nothing") != 0; /* a bridge before 0.3.0 sends only the text */
+    }
+    return field_number(answer, "differences") > 0 || *changes == '\0';
+}
+
+/* Print what a file changes in a cluster, and its warnings. */
+static void print_proposed_config(const json_t *answer) {
+    print_warnings_of_proposal(answer);
+
     const char *changes = field_text(answer, "changes");
-    /* A bridge before 0.3.0 has only the text. */
-    const bool differs = json_object_get(answer, "differences") != NULL
-                             ? field_number(answer, "differences") > 0 || *changes == '\0'
-                             : strcmp(changes, "nothing") != 0;
-    print_config_differences(field_text(answer, "file"),
-                             *changes != '\0' ? changes
-                             : field_number(answer, "epoch") != 0
-                                 ? "as it is in force now"
-                                 : "the cluster's first configuration",
-                             differs);
+    const bool differs = proposal_differs(answer, changes);
+    const char *file = field_text(answer, "file");
+    if (*changes == '\0') {
+        const bool is_first = field_number(answer, "epoch") == 0;
+        changes = is_first ? "the cluster's first configuration" : "as it is in force now";
+    }
+    print_config_differences(file, changes, differs);
+}
+
+static json_t *reload_request(const struct ask *ask, bool dry_run, bool no_limits, bool all,
+                              bool force) {
+    /* A dry run is a command of its own, because an earlier bridge would ignore a new argument, and
+     * reload. */
+    const char *command = dry_run ? "reload-dry-run" : "reload";
+    json_t *user = text_to_json_string(user_name());
+    json_t *reason = text_to_json_string(ask->reason != NULL ? ask->reason : "");
+
+    return json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command", command, "no_limits", no_limits, "all",
+                     all, "force", force, "user", user, "reason", reason);
 }
 
 int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all,
                          bool force) {
     json_t *answer = NULL;
-    /* A command of its own, because an earlier bridge would ignore a new argument, and reload. */
-    int status = ask_bridge_with_timeout(
-        ask, bridge_answer_timeout_ms(ask->wait_ms),
-        json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command", dry_run ? "reload-dry-run" : "reload",
-                  "no_limits", no_limits, "all", all, "force", force, "user",
-                  text_to_json_string(user_name()), "reason",
-                  text_to_json_string(ask->reason != NULL ? ask->reason : "")),
-        &answer);
+    const int timeout_ms = bridge_answer_timeout_ms(ask->wait_ms);
+    json_t *request = reload_request(ask, dry_run, no_limits, all, force);
+    int status = ask_bridge_with_timeout(ask, timeout_ms, request, &answer);
     if (status != EX_OK) {
         return status;
     }
     const char *result = field_text(answer, "result");
+
+    /* Another member may have replaced this host's file by 'reload --all'. */
     if (json_object_get(answer, "reverts") != NULL && !all) {
         print_line(stderr,
                    "warning: %s: is outdated, and undoes what another member has sent: %s. "
@@ -645,20 +817,21 @@ int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bo
                    "To use it, change it, or add --all",
                    field_text(answer, "file"));
     }
+
     if (dry_run) {
         print_proposed_config(answer);
         print_line(stdout, "%s: " NOT_LOADED, field_text(answer, "file"));
-    } else if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
-        print_config_is_committed(field_text(answer, "file"),
-                                  strcmp(result, CHANGE_IN_FORCE) == 0
-                                      ? "in force already"
-                                      : "what was proposed is withdrawn",
-                                  answer);
+    } else if (needs_no_commit(result)) {
+        const char *file = field_text(answer, "file");
+        const bool is_in_force = strcmp(result, CHANGE_IN_FORCE) == 0;
+        const char *state = is_in_force ? "in force already" : "what was proposed is withdrawn";
+        print_config_is_committed(file, state, answer);
     } else {
         print_proposed_config(answer);
         status = wait_until_committed(
             ask, &(struct accepted_change){.digest = field_text(answer, "digest"), .pushed = all});
     }
+
     if (field_equals(answer, "certificates", "new")) {
         puts("certificates: new ones, for new connections");
     } else if (field_equals(answer, "certificates", "refused")) {
@@ -666,6 +839,7 @@ int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bo
                 field_text(answer, "certificates_error"));
         status = EX_CONFIG;
     }
+
     json_decref(answer);
     return status;
 }

@@ -1,24 +1,31 @@
 /* SPDX-License-Identifier: MIT */
+/* Write a pause directly into the segment of a member, for when no bridge can propose it. */
 #include "tools/slotshare/member_pause.h"
 
 #include <sysexits.h>
 
-/* @return NULL: this is no member, or its bridge runs */
+enum { NOT_HANDLED = -1 }; /* nothing has changed, so the caller must ask the bridge */
+
+/* Open the segment for a change by this user. @return NULL: this is no member, or its bridge runs
+ */
 static slotshare *open_member_without_bridge(const struct ask *ask) {
     struct slotshare_segment_stat stat;
     slotshare *handle = NULL;
-    if (read_segment_stat(ask->name, ask->directory, &stat) && stat.clustered &&
-        !stat.bridge_alive && open_segment(ask, false, &handle) == EX_OK) {
+
+    const bool is_member = read_segment_stat(ask->name, ask->directory, &stat) && stat.clustered;
+    if (is_member && !stat.bridge_alive && open_segment(ask, false, &handle) == EX_OK) {
         (void)slotshare_sign(handle, user_name(), ask->reason);
     }
     return handle;
 }
 
+/* Say what the change has done. result: that of the library's call */
 static int close_and_report(slotshare *handle, int result, bool pauses) {
     slotshare_close(handle);
     if (result != SLOTSHARE_OK) {
-        return -1;
+        return NOT_HANDLED;
     }
+
     if (!pauses) {
         puts("this host's own pause has ended. What the cluster has set stays: the bridge is down");
         return EX_OK;
@@ -34,10 +41,12 @@ int member_pause_override(const struct ask *ask, const struct slotshare_section 
                           const struct conf_override *override) {
     slotshare *handle = open_member_without_bridge(ask);
     if (handle == NULL) {
-        return -1;
+        return NOT_HANDLED;
     }
+
     if (override->over) {
-        return close_and_report(handle, slotshare_override_clear(handle, section, NULL, 0), false);
+        const int result = slotshare_override_clear(handle, section, NULL, 0);
+        return close_and_report(handle, result, false);
     }
 
     const unsigned seconds = (unsigned)(override->ms / 1000);
@@ -48,7 +57,9 @@ int member_pause_override(const struct ask *ask, const struct slotshare_section 
 int member_pause_drain(const struct ask *ask, bool drain) {
     slotshare *handle = open_member_without_bridge(ask);
     if (handle == NULL) {
-        return -1;
+        return NOT_HANDLED;
     }
-    return close_and_report(handle, slotshare_drain(handle, drain, NULL, 0), drain);
+
+    const int result = slotshare_drain(handle, drain, NULL, 0);
+    return close_and_report(handle, result, drain);
 }

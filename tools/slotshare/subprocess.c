@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Run a program or a function in a child process, whose standard output is a pipe to the caller. */
 #include "tools/slotshare/subprocess.h"
 
 #include <fcntl.h>
@@ -10,9 +11,11 @@
 static int exec_from_path_or_sbin(const void *data) {
     char *const *arguments = data;
     char path[PATH_MAX];
-    const int nothing = open("/dev/null", O_RDWR | O_CLOEXEC);
-    (void)dup2(nothing, STDIN_FILENO);
-    (void)dup2(nothing, STDERR_FILENO);
+
+    const int dev_null = open("/dev/null", O_RDWR | O_CLOEXEC);
+    (void)dup2(dev_null, STDIN_FILENO);
+    (void)dup2(dev_null, STDERR_FILENO);
+
     (void)snprintf(path, sizeof path, "/usr/sbin/%s", arguments[0]);
     (void)execvp(arguments[0], arguments);
     (void)execv(path, arguments);
@@ -24,19 +27,24 @@ FILE *subprocess_open(const char *const *arguments, pid_t *child) {
 }
 
 FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child) {
-    int ends[2];
-    if (fflush(stdout) != 0 || pipe2(ends, O_CLOEXEC) != 0) {
+    int pipe_fds[2];
+
+    /* Flush first, or the child would inherit the buffered output, and could write it into the
+     * pipe. */
+    if (fflush(stdout) != 0 || pipe2(pipe_fds, O_CLOEXEC) != 0) {
         return NULL;
     }
+
     *child = fork();
     if (*child == 0) {
-        (void)close(ends[0]);
-        _exit(dup2(ends[1], STDOUT_FILENO) >= 0 ? run(data) : EXIT_FAILURE);
+        (void)close(pipe_fds[0]);
+        _exit(dup2(pipe_fds[1], STDOUT_FILENO) >= 0 ? run(data) : EXIT_FAILURE);
     }
-    (void)close(ends[1]);
-    FILE *output = *child > 0 ? fdopen(ends[0], "r") : NULL;
+
+    (void)close(pipe_fds[1]);
+    FILE *output = *child > 0 ? fdopen(pipe_fds[0], "r") : NULL;
     if (output == NULL) {
-        (void)close(ends[0]);
+        (void)close(pipe_fds[0]);
     }
     return output;
 }
