@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Find limits and overrides that a relay or a tighter setting defeats, and warn of them. */
 #include "tools/slotshare/ineffective.h"
 
 #include <stdlib.h>
@@ -29,20 +30,23 @@ static bool find_postfix_relay(struct relay *out) {
     return out->name[0] != '\0';
 }
 
-/* name: NULL: any receiver */
-static bool covers(const struct conf *conf, const struct conf_limit *limit, const char *name) {
+/* Return whether a limit applies to mail that has this name as its domain and as its MX host. With
+ * NULL, return whether it applies to any receiver. */
+static bool covers_receiver(const struct conf *conf, const struct conf_limit *limit,
+                            const char *name) {
     return section_matches_name(conf, limit, DOMAIN, name) &&
            section_matches_name(conf, limit, HOST, name);
 }
 
-/* Without brackets, the relay has MX hosts, which any of the operator's own sections may name. */
+/* Return whether a limit does not apply to the mail through a relay. A relay without brackets has
+ * MX hosts, which any of the operator's own sections may name. */
 static bool misses_relay(const struct conf *conf, const struct conf_limit *limit,
                          const struct relay *relay) {
-    if (covers(conf, limit, NULL)) {
+    if (covers_receiver(conf, limit, NULL)) {
         return false;
     }
     if (relay->is_host || conf_line_is_in_provider_list(conf, limit->line)) {
-        return !covers(conf, limit, relay->name);
+        return !covers_receiver(conf, limit, relay->name);
     }
     return !section_matches_name(conf, limit, DOMAIN, relay->name);
 }
@@ -55,16 +59,23 @@ static void suggest_limit_for_relay(const char *option, const char *names) {
     fputs("    connections = 5\n", stderr);
 }
 
-static void warn_of_relay(const struct conf *conf, const struct relay *relay, const char *what) {
+static bool is_limit_for_relay(const struct conf *conf, const struct conf_limit *limit,
+                               const struct relay *relay) {
+    return limit->limit >= 0 && !covers_receiver(conf, limit, NULL) &&
+           covers_receiver(conf, limit, relay->name);
+}
+
+/* Warn that the limit which `example` names does not apply, and say how to limit the relay. */
+static void warn_of_relay(const struct conf *conf, const struct relay *relay, const char *example) {
     char header[CONF_SECTION_TEXT];
     print_line(stderr,
                "warning: Postfix sends %s through %s. Limits of recipients' domains and MX hosts, "
                "such as %s, do not apply to that mail.",
-               relay->is_certain ? "all mail" : "mail without another route", relay->name, what);
+               relay->is_certain ? "all mail" : "mail without another route", relay->name, example);
 
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
-        if (limit->limit >= 0 && !covers(conf, limit, NULL) && covers(conf, limit, relay->name)) {
+        if (is_limit_for_relay(conf, limit, relay)) {
             print_line(stderr, "  The limit for the relay is %s.",
                        section_format_header(limit, header));
             return;
@@ -88,20 +99,26 @@ static bool limits_connections_of_host(const struct conf *conf, const char *host
     return false;
 }
 
-static void warn_of_unlimited_smarthosts(const struct conf *conf) {
-    enum { MOST = 5 }; /* Exim's hosts_max_try */
-    bool has_providers = false;
+static bool has_provider_limits(const struct conf *conf) {
+    bool found = false;
     for (size_t i = 0; i < conf->limits; i++) {
-        has_providers |= conf_line_is_in_provider_list(conf, conf->limit[i].line);
+        if (conf_line_is_in_provider_list(conf, conf->limit[i].line)) {
+            found = true;
+        }
     }
-    if (!has_providers) {
+    return found;
+}
+
+static void warn_of_unlimited_smarthosts(const struct conf *conf) {
+    enum { SMARTHOSTS_MAX = 5 }; /* Exim's hosts_max_try */
+    if (!has_provider_limits(conf)) {
         return;
     }
 
-    struct relay relays[MOST];
-    char names[MOST * (sizeof relays[0].name + sizeof ", ")] = "";
+    struct relay relays[SMARTHOSTS_MAX];
+    char names[SMARTHOSTS_MAX * (sizeof relays[0].name + sizeof ", ")] = "";
     char *end = names;
-    const size_t count = query_exim_smarthosts(relays, MOST);
+    const size_t count = query_exim_smarthosts(relays, SMARTHOSTS_MAX);
     for (size_t i = 0; i < count; i++) {
         if (!limits_connections_of_host(conf, relays[i].name)) {
             end = stpcpy(end, end > names ? ", " : "");
@@ -117,9 +134,11 @@ static void warn_of_unlimited_smarthosts(const struct conf *conf) {
     }
 }
 
+/* The limits that apply to a next hop in Postfix's tables, and so have an effect despite the relay.
+ */
 struct other_routes {
     const struct conf *conf;
-    bool *reaches; /* for each of its limits: a table has a next hop to which that applies */
+    bool *reaches; /* for each limit of `conf`: it applies to some next hop */
 };
 
 static void note_next_hop(const struct relay *hop, void *data) {
@@ -162,6 +181,20 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
     }
 }
 
+/* Return the file's [limit] that an override names, or else the override's own section. */
+static const struct conf_limit *find_overridden_limit(const struct conf *conf,
+                                                      const struct conf_limit *section,
+                                                      const struct slotshare_section *names) {
+    const struct conf_limit *limit = section;
+    for (size_t i = 0; names->limit != NULL && i < conf->limits; i++) {
+        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
+            strcmp(conf->limit[i].binding, section->binding) == 0) {
+            limit = &conf->limit[i];
+        }
+    }
+    return limit;
+}
+
 void warn_of_ineffective_override(const struct conf *conf, const struct conf_override *override,
                                   const struct slotshare_section *names) {
     struct relay relay;
@@ -170,14 +203,7 @@ void warn_of_ineffective_override(const struct conf *conf, const struct conf_ove
     }
 
     const struct conf_limit section = conf_override_to_limit(override);
-    const struct conf_limit *limit = &section;
-    for (size_t i = 0; names->limit != NULL && i < conf->limits; i++) {
-        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
-            strcmp(conf->limit[i].binding, section.binding) == 0) {
-            limit = &conf->limit[i];
-        }
-    }
-
+    const struct conf_limit *limit = find_overridden_limit(conf, &section, names);
     const bool is_other_counter =
         names->limit != NULL && names->domain != NULL && strcasecmp(names->domain, relay.name) != 0;
     if (!is_other_counter && !misses_relay(conf, limit, &relay)) {
@@ -198,15 +224,27 @@ void warn_of_ineffective_override(const struct conf *conf, const struct conf_ove
 static bool has_own_scope(const struct conf *conf, const char *name) {
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
-        if (limit->scope < SLOTSHARE_SCOPE_GLOBAL && limit->option == CONF_OPEN &&
-            *limit->name != '\0' && covers(conf, limit, name)) {
+        const bool precedes_global =
+            limit->scope < SLOTSHARE_SCOPE_GLOBAL && limit->option == CONF_OPEN;
+        if (precedes_global && *limit->name != '\0' && covers_receiver(conf, limit, name)) {
             return true;
         }
     }
     return false;
 }
 
-/* A [limit] counts besides [global], which surprises if the operator has not written that. */
+static void print_how_to_lift_default(const struct conf_limit *limit,
+                                      const struct conf_limit *global, const char *host) {
+    print_line(stderr,
+               "warning: [limit \"%s\"] allows %d connections, but [global] of the providers "
+               "allows only %d to any one domain. To lift that, add for each of its hosts:",
+               limit->binding, (int)limit->limit, (int)global->limit);
+    print_line(stderr, "    [host \"%s\"]", host);
+    fputs("    connections = -1\n", stderr);
+}
+
+/* A [limit] applies in addition to [global]. That is a surprise if [global] comes from the list of
+ * providers, and the operator has not written it. */
 static void warn_of_limit_above_default(const struct conf *conf) {
     const struct conf_limit wanted = {.scope = SLOTSHARE_SCOPE_GLOBAL, .option = CONF_OPEN};
     const struct conf_limit *global = section_find(conf, conf->limits, &wanted);
@@ -220,13 +258,7 @@ static void warn_of_limit_above_default(const struct conf *conf) {
         for (uint32_t i = 0; is_higher && i < limit->selectors; i++) {
             const struct conf_selector *listed = &conf->selector[limit->selector + i];
             if (listed->part == CONF_PART_HOST && !has_own_scope(conf, listed->name)) {
-                print_line(
-                    stderr,
-                    "warning: [limit \"%s\"] allows %d connections, but [global] of the providers "
-                    "allows only %d to any one domain. To lift that, add for each of its hosts:",
-                    limit->binding, (int)limit->limit, (int)global->limit);
-                print_line(stderr, "    [host \"%s\"]", listed->name);
-                fputs("    connections = -1\n", stderr);
+                print_how_to_lift_default(limit, global, listed->name);
                 return;
             }
         }
@@ -249,7 +281,7 @@ void warn_of_ineffective_limits(const struct conf *conf) {
 }
 
 void warn_of_rate_delays(void) {
-    static const char ending[] = "_rate_delay = ";
+    static const char suffix[] = "_rate_delay = ";
     if (!concerns_mail_server()) {
         return;
     }
@@ -262,8 +294,8 @@ void warn_of_rate_delays(void) {
 
     char line[1024];
     while (fgets(line, sizeof line, settings) != NULL) {
-        const char *found = strstr(line, ending);
-        if (found != NULL && strtol(found + strlen(ending), NULL, 10) > 0) {
+        const char *match = strstr(line, suffix);
+        if (match != NULL && strtol(match + strlen(suffix), NULL, 10) > 0) {
             print_line(stderr,
                        "warning: Postfix has %.*s. It also waits that long after each message that "
                        "a limit defers, so held mail delays other mail. If that transport sends by "

@@ -1,25 +1,46 @@
 /* SPDX-License-Identifier: MIT */
+/* Extract a receiver's reply and its MX host from a line of a mail log, by heuristics. */
 #include "tools/slotshare/log_line.h"
 
 #include <ctype.h>
 #include <stdio.h>
 #include <string.h>
 
-static bool is_error_code(const char *at) {
-    const bool is_port = strncmp(at, "465", 3) == 0 || strncmp(at, "587", 3) == 0;
-    return (*at == '4' || *at == '5') && isdigit((unsigned char)at[1]) &&
-           isdigit((unsigned char)at[2]) && (at[3] == ' ' || at[3] == '-') && !is_port;
+#include "base/macros.h"
+
+/* Return whether the text begins with a 4xx or 5xx reply code. 465 and 587 are taken for ports. */
+static bool is_error_code(const char *text) {
+    const bool is_port = strncmp(text, "465", 3) == 0 || strncmp(text, "587", 3) == 0;
+    if (text[0] != '4' && text[0] != '5') {
+        return false;
+    }
+    if (!isdigit((unsigned char)text[1]) || !isdigit((unsigned char)text[2])) {
+        return false;
+    }
+    return (text[3] == ' ' || text[3] == '-') && !is_port;
+}
+
+static bool follows_address(const char *line, const char *position) {
+    return position > line + 1 && strncmp(position - 2, "]:", 2) == 0;
+}
+
+/* A reply begins the line, or follows one of ":;(" and at most one space. */
+static bool can_begin_reply(const char *line, const char *position) {
+    if (position == line) {
+        return true;
+    }
+
+    const bool follows_space = position > line + 1 && position[-1] == ' ';
+    const char *previous = follows_space ? position - 2 : position - 1;
+    return strchr(":;(", *previous) != NULL;
 }
 
 /* Find the code in "host H said: 421 ...", but not the port in "[192.0.2.1]:425 ".
  * @return NULL: there is none */
 static const char *find_smtp_reply_code(const char *line) {
-    for (const char *at = line; *at != '\0'; at++) {
-        if (!is_error_code(at) || (at > line + 1 && strncmp(at - 2, "]:", 2) == 0)) {
-            continue;
-        }
-        if (at == line || strchr(":;(", at[at > line + 1 && at[-1] == ' ' ? -2 : -1]) != NULL) {
-            return at;
+    for (const char *code = line; *code != '\0'; code++) {
+        if (is_error_code(code) && !follows_address(line, code) && can_begin_reply(line, code)) {
+            return code;
         }
     }
     return NULL;
@@ -27,16 +48,18 @@ static const char *find_smtp_reply_code(const char *line) {
 
 /* Return the text after the last `mark` before `end`; NULL: there is none. */
 static const char *text_after_last_marker(const char *line, const char *end, const char *mark) {
-    const char *found = NULL;
     const size_t length = strlen(mark);
-    for (const char *at = line; (at = memmem(at, (size_t)(end - at), mark, length)) != NULL;) {
-        at += length;
-        found = at;
+    const char *found = NULL;
+    const char *rest = line;
+
+    while ((rest = memmem(rest, (size_t)(end - rest), mark, length)) != NULL) {
+        rest += length;
+        found = rest;
     }
     return found;
 }
 
-/* Is the reply at `code` no new answer of a receiver? */
+/* Return whether the text at `code` only looks like a new reply of a receiver. */
 static bool reply_was_generated_locally(const char *line, const char *code) {
     static const char *const marks[] = {/* Postfix refuses a client */
                                         "/smtpd[", "/postscreen[", "reject: ", "reject_warning: ",
@@ -47,39 +70,47 @@ static bool reply_was_generated_locally(const char *line, const char *code) {
                                         "delivery temporarily suspended",
                                         /* a number in the reply to a message that was accepted */
                                         "status=sent ", " C=\"2"};
-    bool found = strstr(code, " slotshare") != NULL; /* an adapter stands in for the receiver */
-    for (size_t i = 0; i < sizeof marks / sizeof *marks && !found; i++) {
-        found = text_after_last_marker(line, code, marks[i]) != NULL;
+
+    if (strstr(code, " slotshare") != NULL) {
+        return true; /* an adapter stands in for the receiver */
     }
-    return found;
+    for (size_t i = 0; i < ARRAY_SIZE(marks); i++) {
+        if (text_after_last_marker(line, code, marks[i]) != NULL) {
+            return true;
+        }
+    }
+    return false;
 }
 
+/* Exim names the MX host after "H=", and Postfix after "host " or "relay=". */
 static void copy_host(const char *line, const char *code, struct log_line *out) {
-    const char *host =
-        text_after_last_marker(line, code, "H="); /* Exim; the others are Postfix's */
+    const char *host = text_after_last_marker(line, code, "H=");
     if (host == NULL) {
         host = text_after_last_marker(line, code, "host ");
     }
     if (host == NULL) {
         host = text_after_last_marker(line, code, "relay=");
     }
+
     if (host != NULL) {
         (void)snprintf(out->host, sizeof out->host, "%.*s", (int)strcspn(host, " [,:"), host);
     }
 }
 
-/* Exim writes a line feed as \n. */
+/* Copy the reply, and restore the line feeds that Exim has logged as \n. */
 static void copy_reply(const char *code, struct log_line *out) {
     for (size_t i = 0; i < REPLY_READ && *code != '\0'; i++) {
         const bool is_line_feed = strncmp(code, "\\n", 2) == 0;
+        const int length = is_line_feed ? 2 : 1;
         out->reply[i] = (char)(is_line_feed ? '\n' : *code);
-        code += is_line_feed ? 2 : 1;
+        code += length;
     }
 }
 
 void log_line_parse(const char *line, struct log_line *out) {
     const char *code = find_smtp_reply_code(line);
     *out = (struct log_line){.text = code != NULL ? code : line};
+
     if (code != NULL && !reply_was_generated_locally(line, code)) {
         copy_host(line, code, out);
         copy_reply(code, out);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Find the relays of Postfix and Exim by running postconf, postmap and exim4, and parsing their
+ * output. */
 #include "tools/slotshare/relay.h"
 
 #include <fnmatch.h>
@@ -15,8 +17,10 @@ enum { LINE_BYTES = 1024 };
 /* line: "name", "name:port", "[name]" or "[name]:port", or a list of these */
 static void parse_relayhost(char *line, struct relay *out) {
     out->is_host = line[0] == '[';
-    char *name = line + out->is_host;
-    name[strcspn(name, out->is_host ? "]" : ":, \n")] = '\0';
+    char *name = out->is_host ? line + 1 : line;
+    const char *terminators = out->is_host ? "]" : ":, \n";
+    name[strcspn(name, terminators)] = '\0';
+
     if (name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) <= 0) {
         out->name[0] = '\0';
     }
@@ -35,13 +39,17 @@ bool query_postfix_relayhost(struct relay *out) {
     if (values == NULL) {
         return false;
     }
+
     if (fgets(line, sizeof line, values) != NULL) {
         parse_relayhost(line, out);
     }
+
+    /* The other lines name the tables that can choose another route. */
     out->is_certain = out->name[0] != '\0';
     while (fgets(line, sizeof line, values) != NULL) {
         out->is_certain &= line[0] == '\n';
     }
+
     (void)subprocess_close(values, child);
     return out->name[0] != '\0';
 }
@@ -62,11 +70,13 @@ static char *take_item(char **list) {
     return item;
 }
 
-/* list: "name::port:name/MX options". Limits know a name with MX hosts only if it is alone. */
-static size_t parse_smarthosts(char *list, struct relay *out, size_t most) {
+/* Parse a list of Exim, such as "name::port:name/MX options". A name with "/MX" is skipped unless
+ * it is the only item, because only then do the limits know it. */
+static size_t parse_smarthosts(char *list, struct relay *out, size_t capacity) {
     size_t count = 0;
     list[strcspn(list, " \n")] = '\0';
-    for (bool is_first = true; list != NULL && count < most; is_first = false) {
+
+    for (bool is_first = true; list != NULL && count < capacity; is_first = false) {
         char *item = take_item(&list);
         if (is_first && list == NULL) {
             item[strcspn(item, "/")] = '\0';
@@ -74,13 +84,15 @@ static size_t parse_smarthosts(char *list, struct relay *out, size_t most) {
         if (strchr(item, '/') == NULL) {
             out[count] = (struct relay){.is_of_exim = true};
             parse_relayhost(item, &out[count]);
-            count += out[count].name[0] != '\0';
+            if (out[count].name[0] != '\0') {
+                count++;
+            }
         }
     }
     return count;
 }
 
-size_t query_exim_smarthosts(struct relay *out, size_t most) {
+size_t query_exim_smarthosts(struct relay *out, size_t capacity) {
     static const char route[] = "route_list = * ";
     char line[LINE_BYTES];
     size_t count = 0;
@@ -91,9 +103,10 @@ size_t query_exim_smarthosts(struct relay *out, size_t most) {
     if (options == NULL) {
         return 0;
     }
+
     while (fgets(line, sizeof line, options) != NULL) {
         if (strncmp(line, route, strlen(route)) == 0) {
-            count = parse_smarthosts(line + strlen(route), out, most);
+            count = parse_smarthosts(line + strlen(route), out, capacity);
         }
     }
     (void)subprocess_close(options, child);
@@ -105,7 +118,8 @@ bool query_exim_smarthost(struct relay *out) {
     return query_exim_smarthosts(out, 1) > 0;
 }
 
-/* @return false: the program has failed, or printed nothing */
+/* Run a program, and read the first line of its output. @return false: it has failed, or printed
+ * nothing */
 static bool read_first_line(const char *const *arguments, char line[LINE_BYTES]) {
     pid_t child;
     FILE *output = subprocess_open(arguments, &child);
@@ -128,7 +142,7 @@ static bool look_up(const char *map, const char *key, char value[LINE_BYTES]) {
     return read_first_line((const char *const[]){"postmap", "-q", key, map, NULL}, value);
 }
 
-/* The keys are those of transport(5), in its order. */
+/* Look a domain up in transport_maps, with the keys of transport(5) in their order. */
 static bool find_transport(const char *domain, char value[LINE_BYTES]) {
     char map[2 * LINE_BYTES], address[LINE_BYTES];
     if (!read_setting("transport_maps", value)) {
@@ -148,18 +162,26 @@ static bool find_transport(const char *domain, char value[LINE_BYTES]) {
     return look_up(map, "*", value);
 }
 
-/* entry: "transport:nexthop". Other agents than smtp(8) take a text or a path there. */
+static bool looks_like_host(const char *next_hop) {
+    return next_hop[0] == '[' || next_hop[strcspn(next_hop, ".: ")] == '.';
+}
+
+/* entry: "transport:nexthop" */
 static struct relay parse_transport(char *entry) {
     struct relay hop = {.name = ""};
     (void)snprintf(hop.transport, sizeof hop.transport, "%s", strsep(&entry, ":,"));
-    if (entry != NULL && fnmatch("@(error|retry|discard|lmtp)", hop.transport, FNM_EXTMATCH) != 0 &&
-        (entry[0] == '[' || entry[strcspn(entry, ".: ")] == '.')) {
+
+    /* Other agents than smtp(8) take a text or a path in place of a next hop. */
+    const bool has_next_hop =
+        entry != NULL && fnmatch("@(error|retry|discard|lmtp)", hop.transport, FNM_EXTMATCH) != 0;
+    if (has_next_hop && looks_like_host(entry)) {
         parse_relayhost(entry, &hop);
     }
     return hop;
 }
 
-/* The keys are those of postconf(5), in its order. DUNNO ends the search. */
+/* Look a sender up in the tables of a setting, with the keys of postconf(5) in their order. The
+ * entry DUNNO ends the search without a result. */
 static bool find_entry_of_sender(const char *setting, const char *address, char value[LINE_BYTES]) {
     const char *domain = strrchr(address, '@');
     if (domain == NULL || !read_setting(setting, value)) {
@@ -177,12 +199,12 @@ static void follow_route_of_sender(const char *address, struct relay *route) {
 
     /* A transport without a next hop leaves that to the relayhost. */
     if (find_entry_of_sender("sender_dependent_default_transport_maps", address, entry)) {
-        const struct relay own = parse_transport(entry);
-        if (own.name[0] != '\0') {
-            *route = own;
+        const struct relay of_sender = parse_transport(entry);
+        if (of_sender.name[0] != '\0') {
+            *route = of_sender;
             return;
         }
-        memcpy(route->transport, own.transport, sizeof route->transport);
+        memcpy(route->transport, of_sender.transport, sizeof route->transport);
     }
     if (find_entry_of_sender("sender_dependent_relayhost_maps", address, entry)) {
         parse_relayhost(entry, route);
@@ -204,11 +226,11 @@ void query_postfix_route(const char *domain, const char *sender, struct relay *o
         return;
     }
 
-    const struct relay usual = parse_transport(entry);
-    if (usual.name[0] != '\0') {
-        *out = usual;
+    const struct relay by_default = parse_transport(entry);
+    if (by_default.name[0] != '\0') {
+        *out = by_default;
     } else {
-        memcpy(out->transport, usual.transport, sizeof out->transport);
+        memcpy(out->transport, by_default.transport, sizeof out->transport);
     }
 }
 
@@ -218,8 +240,10 @@ void query_postfix_route(const char *domain, const char *sender, struct relay *o
 static char *take_table(char **list) {
     char *table = *list + strspn(*list, ", ");
     char *end = table;
-    for (int depth = 0; *end != '\0' && (depth > 0 || strchr(", ", *end) == NULL); end++) {
+    int depth = 0;
+    while (*end != '\0' && (depth > 0 || strchr(", ", *end) == NULL)) {
         depth += (*end == '{') - (*end == '}');
+        end++;
     }
 
     *list = *end != '\0' ? end + 1 : NULL;
@@ -231,6 +255,7 @@ static char *take_table(char **list) {
 static struct relay parse_route_of_domain(char *key, char *entry) {
     const char *colon = strchr(entry, ':');
     const bool is_direct = colon != NULL && colon != entry && colon[1] == '\0';
+
     struct relay hop = parse_transport(entry);
     if (is_direct) {
         parse_relayhost(key, &hop);

@@ -17,8 +17,8 @@ struct relay {
 /** @return false: there is no Postfix, or it has no relay */
 bool query_postfix_relayhost(struct relay *out);
 
-/** Find the smarthosts of Debian's router for Exim. @return how many, at most `most` */
-size_t query_exim_smarthosts(struct relay *out, size_t most);
+/** Find the smarthosts of Debian's router for Exim. @return how many, at most `capacity` */
+size_t query_exim_smarthosts(struct relay *out, size_t capacity);
 
 /** Find the first of them. @return false: there is none */
 bool query_exim_smarthost(struct relay *out);
