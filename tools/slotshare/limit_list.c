@@ -11,14 +11,16 @@ enum { WEEK_MINUTES = 7 * 24 * 60 };
 /* Return the longest time for which its hours close a limit within the next two weeks. */
 static uint32_t longest_closure_minutes(const struct conf *conf, const struct conf_limit *limit) {
     const uint32_t end = conf->changes.minute + 2 * WEEK_MINUTES;
+    uint32_t minute = conf->changes.minute;
     uint32_t longest = 0;
-    for (uint32_t minute = conf->changes.minute, next; limit->hours != 0 && minute < end;
-         minute = next) {
+
+    while (limit->hours != 0 && minute < end) {
         int32_t utc_offset_min;
-        next = hours_next_open_or_close(conf, limit, minute, &utc_offset_min);
+        const uint32_t next = hours_next_open_or_close(conf, limit, minute, &utc_offset_min);
         if (!hours_are_open(conf, limit, minute) && next - minute > longest) {
             longest = next - minute;
         }
+        minute = next;
     }
     return longest;
 }
@@ -26,9 +28,11 @@ static uint32_t longest_closure_minutes(const struct conf *conf, const struct co
 /* Return the hosts that a limit names without a wildcard. */
 static json_t *list_exact_hosts(const struct conf *conf, const struct conf_limit *limit) {
     json_t *hosts = json_array();
-    const char *own = limit->scope != SLOTSHARE_SCOPE_LIMIT ? conf_limit_names(limit).host : NULL;
-    if (own != NULL && *own != '\0' && *own != '*') {
-        (void)json_array_append_new(hosts, text_to_json_string(own));
+
+    const char *header_host =
+        limit->scope != SLOTSHARE_SCOPE_LIMIT ? conf_limit_names(limit).host : NULL;
+    if (header_host != NULL && *header_host != '\0' && *header_host != '*') {
+        (void)json_array_append_new(hosts, text_to_json_string(header_host));
     }
 
     for (uint32_t i = 0; i < limit->selectors; i++) {
@@ -40,13 +44,38 @@ static json_t *list_exact_hosts(const struct conf *conf, const struct conf_limit
     return hosts;
 }
 
-/* Does it keep Exim from sending several domains to a smarthost in one message? */
+/* Return whether the limit keeps Exim from sending several domains to a smarthost in one message.
+ */
 static bool tells_domains_apart(const struct conf_limit *limit) {
     if (limit->scope == SLOTSHARE_SCOPE_GLOBAL && !conf_counts_messages(limit->option)) {
         return false;
     }
-    return ((limit->parts | limit->listed) & (CONF_PART_DOMAIN | CONF_PART_NOT_DOMAIN)) != 0 ||
-           *conf_limit_names(limit).domain != '\0';
+
+    const unsigned parts = limit->parts | limit->listed;
+    const bool counts_or_lists_domains = (parts & (CONF_PART_DOMAIN | CONF_PART_NOT_DOMAIN)) != 0;
+    return counts_or_lists_domains || *conf_limit_names(limit).domain != '\0';
+}
+
+static void append_limit_if_enforced(json_t *list, const struct conf *conf,
+                                     const struct conf_limit *limit) {
+    char header[CONF_SECTION_TEXT];
+    const int32_t value = conf_limit_during_open_hours(conf, limit);
+    if (value < 0 || limit->observed) {
+        return;
+    }
+
+    json_t *section = text_to_json_string(conf_format_section_and_option(limit, header));
+    const bool counts_recipients = conf_counts_recipients(limit->option);
+    const bool is_by_sender = conf_is_by_sender(limit);
+    const json_int_t window_s = limit->seconds;
+    const json_int_t closed_s = (json_int_t)60 * longest_closure_minutes(conf, limit);
+    json_t *hosts = list_exact_hosts(conf, limit);
+
+    json_t *entry =
+        json_pack("{s:o, s:i, s:b, s:b, s:I, s:I, s:o, s:b}", "section", section, "limit", value,
+                  "recipients", counts_recipients, "senders", is_by_sender, "window_s", window_s,
+                  "closed_s", closed_s, "hosts", hosts, "domains", tells_domains_apart(limit));
+    (void)json_array_append_new(list, entry);
 }
 
 int list_limits(const char *path) {
@@ -54,23 +83,12 @@ int list_limits(const char *path) {
     if (conf == NULL) {
         return EX_CONFIG;
     }
+
     json_t *list = json_array();
     for (size_t i = 0; i < conf->limits; i++) {
-        const struct conf_limit *limit = &conf->limit[i];
-        const int32_t value = conf_limit_during_open_hours(conf, limit);
-        char section[CONF_SECTION_TEXT];
-        if (value >= 0 && !limit->observed) {
-            (void)json_array_append_new(
-                list,
-                json_pack("{s:o, s:i, s:b, s:b, s:I, s:I, s:o, s:b}", "section",
-                          text_to_json_string(conf_format_section_and_option(limit, section)),
-                          "limit", value, "recipients", conf_counts_recipients(limit->option),
-                          "senders", conf_is_by_sender(limit), "window_s",
-                          (json_int_t)limit->seconds, "closed_s",
-                          (json_int_t)60 * longest_closure_minutes(conf, limit), "hosts",
-                          list_exact_hosts(conf, limit), "domains", tells_domains_apart(limit)));
-        }
+        append_limit_if_enforced(list, conf, &conf->limit[i]);
     }
+
     const int status = json_dumpf(list, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;
     json_decref(list);
     conf_free(conf);

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: MIT */
+/* Describe limits in English, such as '[limit "google"]: at most 5 connections at once'. */
 #include "tools/slotshare/limit_words.h"
 
 #include <stdlib.h>
 
+#include "base/macros.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
@@ -11,58 +13,73 @@
 enum { NAMES_SHOWN = 4 };
 
 /* Write "at most 5 connections at once". */
-static void write_limit_value_in_words(FILE *out, const struct conf_limit *limit, int32_t most) {
+static void write_limit_value_in_words(FILE *out, const struct conf_limit *limit, int32_t value) {
     const bool is_rate = conf_is_rate_limit(limit->option);
     const char *unit = is_rate ? name_option[limit->option].unit : "connections";
-    if (most < 0) {
+    if (value < 0) {
         fprintf(out, "no limit for %s%s", is_rate ? "the rate of " : "", unit);
-    } else if (most == 0) {
+        return;
+    }
+    if (value == 0) {
         fputs("no connections, so mail waits", out);
+        return;
+    }
+
+    const int dropped_letters = value == 1 ? 1 : 0; /* the "s" of the plural */
+    fprintf(out, "at most %d %.*s", (int)value, (int)strlen(unit) - dropped_letters, unit);
+
+    if (is_rate) {
+        fprintf(out, " per %s", value_format_window(limit->seconds).text);
     } else {
-        fprintf(out, "at most %d %.*s", (int)most, (int)strlen(unit) - (most == 1), unit);
-        if (is_rate) {
-            fprintf(out, " per %s", value_format_window(limit->seconds).text);
-        } else {
-            fputs(" at once", out);
-        }
+        fputs(" at once", out);
     }
 }
 
 /* Write what has a counter of its own, besides the names in the header. */
 static void write_count_per_in_words(FILE *out, const struct conf_limit *limit) {
-    static const char *const names[] = {"binding", "domain", "MX host"}; /* as enum conf_part */
-    unsigned named = section_default_count_per(limit->scope);
+    static const char *const part_names[] = {"binding", "domain",
+                                             "MX host"}; /* as enum conf_part */
+
+    unsigned parts_in_header = section_default_count_per(limit->scope);
     if (limit->scope == SLOTSHARE_SCOPE_GLOBAL || limit->each) {
-        named &= ~(unsigned)CONF_PART_RECEIVER;
+        parts_in_header &= ~(unsigned)CONF_PART_RECEIVER;
     }
-    const char *before = ", for each";
+
+    const char *prefix = ", for each";
     if (conf_counts_per_sender(limit)) {
-        fprintf(out, "%s %s", before,
-                (limit->parts & CONF_PART_SENDER_DOMAIN) != 0 ? "domain of senders" : "sender");
-        before = " and";
+        const bool is_per_domain = (limit->parts & CONF_PART_SENDER_DOMAIN) != 0;
+        fprintf(out, "%s %s", prefix, is_per_domain ? "domain of senders" : "sender");
+        prefix = " and";
     }
     if (conf_counts_per_address(limit)) {
-        fprintf(out, "%s source address", before);
-        before = " and";
+        fprintf(out, "%s source address", prefix);
+        prefix = " and";
     }
-    for (unsigned i = 0; i < sizeof names / sizeof *names; i++) {
-        if ((limit->parts & ~named & 1u << i) != 0) {
-            fprintf(out, "%s %s", before, names[i]);
-            before = " and";
+    for (unsigned i = 0; i < ARRAY_SIZE(part_names); i++) {
+        const unsigned other_parts = limit->parts & ~parts_in_header;
+        if ((other_parts & (1u << i)) != 0) {
+            fprintf(out, "%s %s", prefix, part_names[i]);
+            prefix = " and";
         }
     }
 }
 
 /* Write the names of one kind that a [limit] lists. parts: enum conf_part bits */
 static void write_names(FILE *out, const struct conf *conf, const struct conf_limit *limit,
-                        unsigned parts, const char *before) {
+                        unsigned parts, const char *prefix) {
     unsigned count = 0;
     for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
-        if ((conf->selector[i].part & parts) != 0 && !conf->selector[i].is_alias &&
-            ++count <= NAMES_SHOWN) {
-            fprintf(out, "%s %s", count == 1 ? before : "", conf->selector[i].name);
+        const struct conf_selector *selector = &conf->selector[i];
+        if ((selector->part & parts) == 0 || selector->is_alias) {
+            continue;
+        }
+
+        count++;
+        if (count <= NAMES_SHOWN) {
+            fprintf(out, "%s %s", count == 1 ? prefix : "", selector->name);
         }
     }
+
     if (count > NAMES_SHOWN) {
         fprintf(out, " and %u more", count - NAMES_SHOWN);
     }
@@ -70,15 +87,17 @@ static void write_names(FILE *out, const struct conf *conf, const struct conf_li
 
 static void write_limit(FILE *out, const struct conf *conf, const struct conf_limit *limit) {
     char header[CONF_SECTION_TEXT];
-    const int32_t most = conf_limit_during_open_hours(conf, limit);
+    const int32_t value = conf_limit_during_open_hours(conf, limit);
+
     fprintf(out, "%s: ", section_format_header(limit, header));
-    write_limit_value_in_words(out, limit, most);
+    write_limit_value_in_words(out, limit, value);
     if (conf_is_per_node(limit->option)) {
         fputs(" on each host by itself", out);
     } else if (conf->clustered) {
         fputs(" in the whole cluster", out);
     }
     write_count_per_in_words(out, limit);
+
     write_names(out, conf, limit, CONF_PART_BINDING | CONF_PART_PREFIX, ", from the bindings");
     write_names(out, conf, limit, CONF_PART_SENDER, ", from the senders");
     write_names(out, conf, limit, CONF_PART_NOT_SENDER, ", not from the senders");
@@ -86,7 +105,8 @@ static void write_limit(FILE *out, const struct conf *conf, const struct conf_li
     write_names(out, conf, limit, CONF_PART_NOT_DOMAIN, ", not to the domains");
     write_names(out, conf, limit, CONF_PART_HOST, ", to the MX hosts");
     write_names(out, conf, limit, CONF_PART_NOT_HOST, ", not to the MX hosts");
-    if (conf_has_warm_up(&limit->warm_up) && (uint32_t)most < limit->warm_up.last) {
+
+    if (conf_has_warm_up(&limit->warm_up) && (uint32_t)value < limit->warm_up.last) {
         fprintf(out, ", rising daily to %u", limit->warm_up.last);
     }
     if (limit->hours != 0) {
@@ -101,34 +121,39 @@ void print_limit_in_words(const char *before, const struct conf *conf,
                           const struct conf_limit *limit) {
     char text[4096] = "";
     FILE *out = fmemopen(text, sizeof text - 1, "w");
-    if (out != NULL) {
-        write_limit(out, conf, limit);
-        (void)fclose(out);
-        print_wrapped(4, "%s%s", before, text);
+    if (out == NULL) {
+        return;
     }
+
+    write_limit(out, conf, limit);
+    (void)fclose(out);
+    print_wrapped(4, "%s%s", before, text);
 }
 
-static int compare_by_line(const void *one, const void *other) {
-    const uint32_t a = (*(const struct conf_limit *const *)one)->line;
-    const uint32_t b = (*(const struct conf_limit *const *)other)->line;
+static int compare_by_line(const void *left, const void *right) {
+    const uint32_t a = (*(const struct conf_limit *const *)left)->line;
+    const uint32_t b = (*(const struct conf_limit *const *)right)->line;
     return (a > b) - (a < b);
 }
 
 void print_limits_in_words(const struct conf *conf) {
-    const struct conf_limit **order = calloc(conf->limits + 1, sizeof(void *));
-    if (order == NULL) {
+    const struct conf_limit **sorted = calloc(conf->limits + 1, sizeof(void *));
+    if (sorted == NULL) {
         return;
     }
+
     for (size_t i = 0; i < conf->limits; i++) {
-        order[i] = &conf->limit[i];
+        sorted[i] = &conf->limit[i];
     }
-    qsort(order, conf->limits, sizeof(void *), compare_by_line);
+    qsort(sorted, conf->limits, sizeof(void *), compare_by_line);
+
     for (size_t i = 0; i < conf->limits; i++) {
-        print_limit_in_words("", conf, order[i]);
+        print_limit_in_words("", conf, sorted[i]);
     }
+
     if (conf_depends_on_sender(conf)) {
         print_wrapped(4, "Senders are not known for mail of the gate and the preloaded "
                          "library, so that mail passes their limits.");
     }
-    free(order);
+    free(sorted);
 }

@@ -6,6 +6,7 @@
 
 #include <slotshare/stat.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/format/override_json.h"
@@ -15,6 +16,7 @@ static json_t *runtime_changes_to_json(const struct conf_changes *changes) {
     json_t *overrides = json_array();
     json_t *drained = json_array();
     json_t *drained_by = json_object();
+
     for (uint32_t i = 0; i < changes->overrides; i++) {
         (void)json_array_append_new(overrides, override_json(&changes->override[i]));
     }
@@ -24,19 +26,26 @@ static json_t *runtime_changes_to_json(const struct conf_changes *changes) {
         (void)json_object_set_new(drained_by, node->name,
                                   override_user_and_reason_json(&node->note));
     }
+
     return json_pack("{s:i, s:o, s:o, s:o}", "format", 1, "overrides", overrides, "drained",
                      drained, "drained_by", drained_by);
 }
 
-/* Does the list have this override, or this node? */
+static bool is_same_override(const json_t *override, const json_t *other) {
+    return field_equals(override, "of", field_text(other, "of")) &&
+           field_number(override, "limit") == field_number(other, "limit") &&
+           field_number(override, "until") == field_number(other, "until");
+}
+
+/* Return whether a list of overrides or of nodes' names has this one. */
 static bool list_has_change(const json_t *list, const json_t *wanted) {
     size_t i;
     json_t *item;
     json_array_foreach(list, i, item) {
-        if (json_equal(item, wanted) ||
-            (json_is_object(item) && field_equals(item, "of", field_text(wanted, "of")) &&
-             field_number(item, "limit") == field_number(wanted, "limit") &&
-             field_number(item, "until") == field_number(wanted, "until"))) {
+        if (json_equal(item, wanted)) {
+            return true;
+        }
+        if (json_is_object(item) && is_same_override(item, wanted)) {
             return true;
         }
     }
@@ -46,43 +55,52 @@ static bool list_has_change(const json_t *list, const json_t *wanted) {
 /* Add what the bridge knows and the cluster has not committed yet. */
 static void add_uncommitted_changes(json_t *list, const json_t *status) {
     const json_t *changes = json_object_get(status, "changes");
-    const char *pending = field_text(json_object_get(status, "pending"), "waits_for");
-    json_t *waits = json_string(*pending != '\0' ? pending : "the coordinator");
+    const char *awaited = field_text(json_object_get(status, "pending"), "waits_for");
+    json_t *waits_for = json_string(*awaited != '\0' ? awaited : "the coordinator");
     json_t *overrides = json_object_get(list, "overrides");
     json_t *drained = json_object_get(list, "drained");
+
+    /* The override of a single counter needs no commit. */
     size_t i;
     json_t *item;
     json_array_foreach(json_object_get(changes, "overrides"), i, item) {
         if (!list_has_change(overrides, item) && json_object_get(item, "counter") == NULL) {
             json_t *copy = json_copy(item);
-            (void)json_object_set(copy, "waits_for", waits);
+            (void)json_object_set(copy, "waits_for", waits_for);
             (void)json_array_append_new(overrides, copy);
         }
     }
+
     json_array_foreach(json_object_get(changes, "drained"), i, item) {
         const char *node = json_string_value(item);
         if (node != NULL && !list_has_change(drained, item)) {
             json_t *copy = json_copy(json_object_get(json_object_get(changes, "drained_by"), node));
-            (void)json_object_set(copy, "waits_for", waits);
+            (void)json_object_set(copy, "waits_for", waits_for);
             (void)json_array_append(drained, item);
             (void)json_object_set_new(json_object_get(list, "drained_by"), node, copy);
         }
     }
-    json_decref(waits);
+
+    json_decref(waits_for);
 }
 
 int changes_read(slotshare *handle, struct conf_changes *out) {
     enum { TEXT_BYTES = 4 * 1024 * 1024 }; /* always enough: see slotshare_changes() */
     char *text = malloc(TEXT_BYTES);
-    int result = text != NULL ? slotshare_changes(handle, text, TEXT_BYTES) : SLOTSHARE_ESYSTEM;
+
+    int result = SLOTSHARE_ESYSTEM;
+    if (text != NULL) {
+        result = slotshare_changes(handle, text, TEXT_BYTES);
+    }
     if (result == SLOTSHARE_OK && conf_changes_parse(text, strlen(text), out) != 0) {
         result = SLOTSHARE_EDAMAGED;
     }
+
     free(text);
     return result;
 }
 
-/* @return NULL: this host knows none */
+/* Describe the mail that the receiver has refused last. @return NULL: this host knows of none */
 static json_t *last_refused_stream(const struct slotshare_pace_stat *pace) {
     const struct identity from = identity_split(pace->binding);
     if (pace->domain[0] == '\0') {
@@ -90,6 +108,16 @@ static json_t *last_refused_stream(const struct slotshare_pace_stat *pace) {
     }
     return json_pack("{s:s, s:s, s:s, s:s}", "binding", from.binding, "address", from.address,
                      "sender", from.sender, "domain", pace->domain);
+}
+
+static json_t *pace_to_json(const struct slotshare_pace_stat *pace) {
+    const json_int_t per_minute = (json_int_t)pace->per_minute;
+    json_t *paused_until = pace->paused_until != 0 ? json_integer(pace->paused_until) : NULL;
+
+    return json_pack("{s:s, s:s, s:s, s:I, s:o?, s:s, s:I, s:o?}", "name", pace->name, "counter",
+                     pace->counter, "host", pace->host, "per_minute", per_minute, "paused_until",
+                     paused_until, "reply", pace->reply, "streams", (json_int_t)pace->streams,
+                     "last_refused", last_refused_stream(pace));
 }
 
 static int add_pace(const struct slotshare_pace_stat *pace, void *list) {
@@ -100,13 +128,8 @@ static int add_pace(const struct slotshare_pace_stat *pace, void *list) {
     if (json_object_get(list, "paces") == NULL) {
         (void)json_object_set_new(list, "paces", json_array());
     }
-    return json_array_append_new(
-        json_object_get(list, "paces"),
-        json_pack("{s:s, s:s, s:s, s:I, s:o?, s:s, s:I, s:o?}", "name", pace->name, "counter",
-                  pace->counter, "host", pace->host, "per_minute", (json_int_t)pace->per_minute,
-                  "paused_until", pace->paused_until != 0 ? json_integer(pace->paused_until) : NULL,
-                  "reply", pace->reply, "streams", (json_int_t)pace->streams, "last_refused",
-                  last_refused_stream(pace)));
+    json_t *paces = json_object_get(list, "paces");
+    return json_array_append_new(paces, pace_to_json(pace));
 }
 
 int changes_list(slotshare *handle, const json_t *status, json_t **out) {
@@ -121,39 +144,49 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
     return result;
 }
 
-enum { NUMBER_WIDTH = 10, CHANGE_TEXT = 2048 };
+/* ---- as text ---- */
 
-/* Print why a reply of a receiver has set a throttle. NULL: print nothing. */
-static void print_throttle_cause(FILE *out, const char *before, const json_t *lowered) {
-    if (lowered != NULL) {
-        print_line(out, "%s%s %s; at %s a receiver replied to %s: %s", before,
-                   field_is_true(lowered, "climbs") ? "climbs back to" : "was",
-                   text_format_limit(field_number(lowered, "from")).text,
-                   text_day_and_time(field_number(lowered, "at")).text, field_text(lowered, "node"),
-                   field_text(lowered, "reply"));
+enum { NUMBER_WIDTH = 10, INDENT_MAX = 40, CHANGE_TEXT_MAX = 2048 };
+
+/* Print the receiver's reply that has caused a throttle. lowered: NULL: an operator has set it */
+static void print_throttle_cause(FILE *out, const char *indent, const json_t *lowered) {
+    if (lowered == NULL) {
+        return;
     }
+
+    const char *verb = field_is_true(lowered, "climbs") ? "climbs back to" : "was";
+    print_line(out, "%s%s %s; at %s a receiver replied to %s: %s", indent, verb,
+               text_format_limit(field_number(lowered, "from")).text,
+               text_day_and_time(field_number(lowered, "at")).text, field_text(lowered, "node"),
+               field_text(lowered, "reply"));
 }
 
 /* Print a change with its user and reason, and the members that have not confirmed it. */
-static void print_change(FILE *out, const char *what, const json_t *change, const char *below) {
+static void print_change(FILE *out, const char *what, const json_t *change, const char *indent) {
     const char *user = field_text(change, "user");
     const char *reason = field_text(change, "reason");
-    const char *waits = field_text(change, "waits_for");
+    const char *waits_for = field_text(change, "waits_for");
+
     if (*user != '\0' || *reason != '\0') {
-        print_line(out, "%s, by %s%s%s", what, *user != '\0' ? user : "an operator",
-                   *reason != '\0' ? ": " : "", reason);
+        const char *author = *user != '\0' ? user : "an operator";
+        const char *separator = *reason != '\0' ? ": " : "";
+        print_line(out, "%s, by %s%s%s", what, author, separator, reason);
     } else {
         print_line(out, "%s", what);
     }
-    if (*waits != '\0') {
-        print_line(out, "%snot yet confirmed by %s", below, waits);
+
+    if (*waits_for != '\0') {
+        print_line(out, "%snot yet confirmed by %s", indent, waits_for);
     }
 }
 
 void print_override(FILE *out, const char *before, const json_t *override) {
-    char below[40], until[128] = " " DESCRIBE_OVERDUE, what[CHANGE_TEXT];
+    char indent[INDENT_MAX];
+    char until[128] = " " DESCRIBE_OVERDUE;
+    char what[CHANGE_TEXT_MAX];
     const int64_t end = field_number(override, "until");
-    (void)snprintf(below, sizeof below, "%*s", (int)strlen(before) + NUMBER_WIDTH, "");
+
+    (void)snprintf(indent, sizeof indent, "%*s", (int)strlen(before) + NUMBER_WIDTH, "");
     if (end > time(NULL)) {
         (void)snprintf(until, sizeof until, " until %s, %s left", text_day_and_time(end).text,
                        text_duration_seconds(end - time(NULL)).text);
@@ -162,15 +195,17 @@ void print_override(FILE *out, const char *before, const json_t *override) {
     (void)snprintf(what, sizeof what, "%s%-9s %s%s", before,
                    text_format_limit(field_number(override, "limit")).text,
                    field_text(override, "of"), until);
-    print_change(out, what, override, below);
-    print_throttle_cause(out, below, json_object_get(override, "lowered"));
+    print_change(out, what, override, indent);
+    print_throttle_cause(out, indent, json_object_get(override, "lowered"));
 }
 
 void write_whom_pace_holds(FILE *out, const json_t *pace) {
+    enum { FIELD, LABEL };
     static const char *const parts[][2] = {{"domain", ", the last to"},
                                            {"sender", ", sender"},
                                            {"binding", ", binding"},
                                            {"address", ", address"}};
+
     const long long streams = field_number(pace, "streams");
     if (streams == 0) {
         fputs("that holds no mail on this host, until the receiver refuses some here", out);
@@ -180,10 +215,10 @@ void write_whom_pace_holds(FILE *out, const json_t *pace) {
     fprintf(out, "that holds only refused senders and domains: %lld stream%s on this host", streams,
             streams == 1 ? "" : "s");
 
-    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++) {
-        const char *name = field_text(json_object_get(pace, "last_refused"), parts[i][0]);
+    for (size_t i = 0; i < ARRAY_SIZE(parts); i++) {
+        const char *name = field_text(json_object_get(pace, "last_refused"), parts[i][FIELD]);
         if (*name != '\0') {
-            fprintf(out, "%s %s", parts[i][1], name);
+            fprintf(out, "%s %s", parts[i][LABEL], name);
         }
     }
 }
@@ -195,8 +230,10 @@ static void print_pace(const char *before, const json_t *pace) {
     const int64_t until = json_integer_value(json_object_get(pace, "paused_until"));
     describe_pace((unsigned)field_number(pace, "per_minute"), until, text_day_and_time(until).text,
                   field_text(pace, "reply"), text);
-    print_line(stdout, "%space      %.*s: %s", before, suffix != NULL ? (int)(suffix - name) : 0,
-               name, text);
+
+    const int name_length = suffix != NULL ? (int)(suffix - name) : 0;
+    print_line(stdout, "%space      %.*s: %s", before, name_length, name, text);
+
     printf("%s          ", before);
     write_whom_pace_holds(stdout, pace);
     putchar('\n');
@@ -206,22 +243,24 @@ bool print_changes(const char *before, const json_t *changes) {
     const json_t *overrides = json_object_get(changes, "overrides");
     const json_t *drained = json_object_get(changes, "drained");
     const json_t *paces = json_object_get(changes, "paces");
-    char below[40];
+    char indent[INDENT_MAX];
+    (void)snprintf(indent, sizeof indent, "%*s", (int)strlen(before) + NUMBER_WIDTH, "");
+
     size_t i;
     json_t *item;
-    (void)snprintf(below, sizeof below, "%*s", (int)strlen(before) + NUMBER_WIDTH, "");
     json_array_foreach(overrides, i, item) {
         print_override(stdout, before, item);
     }
     json_array_foreach(drained, i, item) {
         const char *node = json_is_string(item) ? json_string_value(item) : "?";
-        char what[CHANGE_TEXT];
+        char what[CHANGE_TEXT_MAX];
         (void)snprintf(what, sizeof what, "%sdrained   %s", before, node);
         print_change(stdout, what, json_object_get(json_object_get(changes, "drained_by"), node),
-                     below);
+                     indent);
     }
     json_array_foreach(paces, i, item) {
         print_pace(before, item);
     }
+
     return json_array_size(overrides) + json_array_size(paces) + json_array_size(drained) > 0;
 }

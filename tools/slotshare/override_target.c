@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Resolve the NAME of `slotshare override` to a section of the file in force, and print what the
+ * operator should know about that section. */
 #include "tools/slotshare/override_target.h"
 
 #include <stdlib.h>
@@ -13,19 +15,19 @@
 #include "tools/slotshare/mx_lookup.h"
 
 enum { BINDING, DOMAIN, HOST }; /* the parts of section_matches_name() */
-enum { SHOWN = 10 };
+enum { CANDIDATES_MAX = 10 };
 
 /* ---- the section of a name ---- */
 
 /* The different sections that a name can mean. */
 struct candidates {
-    const struct conf_limit *limit[SHOWN];
+    const struct conf_limit *limit[CANDIDATES_MAX];
     size_t count;
 };
 
-static bool is_same_section(const struct conf_limit *one, const struct conf_limit *other) {
-    return one->scope == other->scope && strcmp(one->binding, other->binding) == 0 &&
-           strcmp(one->name, other->name) == 0;
+static bool is_same_section(const struct conf_limit *limit, const struct conf_limit *other) {
+    return limit->scope == other->scope && strcmp(limit->binding, other->binding) == 0 &&
+           strcmp(limit->name, other->name) == 0;
 }
 
 static void add_candidate(struct candidates *found, const struct conf_limit *limit) {
@@ -34,7 +36,8 @@ static void add_candidate(struct candidates *found, const struct conf_limit *lim
             return;
         }
     }
-    if (found->count < SHOWN) {
+
+    if (found->count < CANDIDATES_MAX) {
         found->limit[found->count++] = limit;
     }
 }
@@ -45,7 +48,7 @@ static void print_candidates(const struct candidates *found) {
         fprintf(stderr, "%s %s", i > 0 ? "," : "",
                 text_make_printable((char *)section_format_header(found->limit[i], header)));
     }
-    fputs(found->count == SHOWN ? ", ...\n" : "\n", stderr);
+    fputs(found->count == CANDIDATES_MAX ? ", ...\n" : "\n", stderr);
 }
 
 /* Add the sections whose header has just this name. A host is left to
@@ -63,43 +66,68 @@ static void add_sections_of_name(const struct conf *conf, const char *name,
     }
 }
 
-/* Add the sections that name this receiver, for any binding. Of scopes, only the one that applies
- * counts. An override of a rate needs that rate. */
+/* Return whether an override with this option could be meant for the limit. Limits for senders and
+ * unlimited sections are left out, and an override of a rate needs that rate. */
+static bool is_overridable_limit_of_receiver(const struct conf *conf,
+                                             const struct conf_limit *limit,
+                                             enum conf_option option) {
+    const bool names_receiver = limit->name[0] != '\0' || (limit->listed & CONF_PART_RECEIVER) != 0;
+    if (!names_receiver || conf_is_by_sender(limit)) {
+        return false;
+    }
+    if (conf_limit_during_open_hours(conf, limit) < 0) {
+        return false;
+    }
+    return option == CONF_OPEN || limit->option == option;
+}
+
+static bool matches_receiver_for_any_binding(const struct conf *conf,
+                                             const struct conf_limit *limit, const char *domain,
+                                             const char *host) {
+    return section_matches_name(conf, limit, BINDING, NULL) &&
+           section_matches_name(conf, limit, DOMAIN, domain) &&
+           section_matches_name(conf, limit, HOST, host);
+}
+
+/* Within a scope, a pattern gives way to a name or pattern that is at least as long. */
+static bool is_more_specific(const struct conf_limit *limit, const struct conf_limit *other) {
+    return other->scope == limit->scope && name_is_pattern(other->name) &&
+           strlen(limit->name) >= strlen(other->name);
+}
+
+/* Add the sections that name this receiver: each [limit], and of the scopes only the one that
+ * applies. */
 static void add_sections_matching_receiver(const struct conf *conf, const char *domain,
                                            const char *host, enum conf_option option,
                                            struct candidates *found) {
-    const struct conf_limit *scope = NULL;
+    const struct conf_limit *winning_scope = NULL;
+
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        const bool names_receiver =
-            limit->name[0] != '\0' || (limit->listed & CONF_PART_RECEIVER) != 0;
-        if (!names_receiver || conf_is_by_sender(limit) ||
-            conf_limit_during_open_hours(conf, limit) < 0 ||
-            (option != CONF_OPEN && limit->option != option) ||
-            !section_matches_name(conf, limit, BINDING, NULL) ||
-            !section_matches_name(conf, limit, DOMAIN, domain) ||
-            !section_matches_name(conf, limit, HOST, host)) {
+        if (!is_overridable_limit_of_receiver(conf, limit, option) ||
+            !matches_receiver_for_any_binding(conf, limit, domain, host)) {
             continue;
         }
+
         if (limit->scope == SLOTSHARE_SCOPE_LIMIT) {
             add_candidate(found, limit);
-        } else if (scope == NULL || (scope->scope == limit->scope && name_is_pattern(scope->name) &&
-                                     strlen(limit->name) >= strlen(scope->name))) {
-            scope = limit;
+        } else if (winning_scope == NULL || is_more_specific(limit, winning_scope)) {
+            winning_scope = limit;
         }
     }
-    if (scope != NULL) {
-        add_candidate(found, scope);
+
+    if (winning_scope != NULL) {
+        add_candidate(found, winning_scope);
     }
 }
 
 static bool has_limits_by_host(const struct conf *conf) {
-    bool any = false;
-    for (size_t i = 0; i < conf->limits && !any; i++) {
-        any = conf->limit[i].scope == SLOTSHARE_SCOPE_HOST ||
-              (conf->limit[i].listed & CONF_PART_HOST) != 0;
+    bool found = false;
+    for (size_t i = 0; i < conf->limits && !found; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        found = limit->scope == SLOTSHARE_SCOPE_HOST || (limit->listed & CONF_PART_HOST) != 0;
     }
-    return any;
+    return found;
 }
 
 /* Add the sections of a domain's best MX hosts. A name without any can be a host itself. */
@@ -110,12 +138,14 @@ static void add_sections_of_best_mx_hosts(const char *program, const struct conf
     if (has_limits_by_host(conf)) {
         (void)mx_look_up(program, name, server, &mx);
     }
+
     for (size_t i = 0; i < mx.count && mx.host[i].preference == mx.host[0].preference; i++) {
         add_sections_matching_receiver(conf, name, mx.host[i].name, option, found);
     }
     if (mx.count == 0) {
         add_sections_matching_receiver(conf, name, name, option, found);
     }
+
     if (found->count == 0) {
         fputs(mx.error, stderr);
     }
@@ -129,6 +159,7 @@ static void print_named_limits(const char *program, const struct conf *conf, con
             add_candidate(&all, &conf->limit[i]);
         }
     }
+
     fprintf(stderr, "%s: there is no limit \"%s\"%s", program, name,
             all.count > 0 ? ". The file has" : ": name a domain, or a section by its options");
     print_candidates(&all);
@@ -145,6 +176,7 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
                 ask->program);
         return EX_UNAVAILABLE;
     }
+
     *out = (struct conf_limit){.scope = SLOTSHARE_SCOPE_DOMAIN};
     const bool is_receiver = strchr(name, '.') != NULL &&
                              name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
@@ -152,6 +184,7 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
     if (found.count == 0 && is_receiver) {
         add_sections_of_best_mx_hosts(ask->program, conf, out->name, server, option, &found);
     }
+
     int status = EX_OK;
     if (found.count == 1) {
         *out = *found.limit[0];
@@ -164,6 +197,7 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
         print_named_limits(ask->program, conf, name);
         status = EX_CONFIG;
     }
+
     conf_free(conf);
     return status;
 }
@@ -171,12 +205,18 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
 /* ---- what to tell the operator ---- */
 
 void override_print_change(const struct ask *ask, const struct conf_override *override) {
-    char text[CONF_SECTION_TEXT];
+    char header[CONF_SECTION_TEXT];
     const struct conf_limit section = conf_override_to_limit(override);
+
     struct conf *conf = load_active_config_file(ask);
-    const struct conf_limit *old = conf != NULL ? section_find(conf, conf->limits, &section) : NULL;
-    print_line(stdout, "%s: %s%s%s until %s", conf_format_section_and_option(&section, text),
-               old != NULL ? text_format_limit(old->limit).text : "", old != NULL ? " -> " : "",
+    const struct conf_limit *old = NULL;
+    if (conf != NULL) {
+        old = section_find(conf, conf->limits, &section);
+    }
+
+    const char *arrow = old != NULL ? " -> " : "";
+    print_line(stdout, "%s: %s%s%s until %s", conf_format_section_and_option(&section, header),
+               old != NULL ? text_format_limit(old->limit).text : "", arrow,
                text_format_limit(override->limit).text,
                text_day_and_time((int64_t) override->until).text);
     conf_free(conf);
@@ -188,6 +228,7 @@ void override_suggest_limits(const struct ask *ask, const char *name) {
     if (conf == NULL) {
         return;
     }
+
     add_sections_of_name(conf, name, &found);
     if (found.count == 0) {
         print_named_limits(ask->program, conf, name);
@@ -197,14 +238,15 @@ void override_suggest_limits(const struct ask *ask, const char *name) {
 
 struct binding_search {
     const char *wanted;
-    bool any, found;
+    bool has_any_binding; /* some counter has a binding in its name */
+    bool found;           /* a counter has the wanted one */
 };
 
 static int note_binding(const struct slotshare_counter_stat *counter, void *arg) {
     struct binding_search *search = arg;
     struct name_parts parts;
     if (name_split_counter(counter->name, &parts) && parts.connection.binding != NULL) {
-        search->any |= *identity_split(parts.connection.binding).binding != '\0';
+        search->has_any_binding |= *identity_split(parts.connection.binding).binding != '\0';
         search->found = strcasecmp(parts.connection.binding, search->wanted) == 0;
     }
     return search->found;
@@ -222,19 +264,33 @@ static bool file_names_binding(const struct conf *conf, const char *binding) {
 void override_warn_of_unknown_name(const struct ask *ask, const char *identity) {
     const bool is_sender = *identity == ',';
     struct binding_search search = {.wanted = identity};
+
     struct segment_reader source = {.name = ask->name, .directory = ask->directory};
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK) {
         (void)slotshare_stat_counters(source.handle, note_binding, &search);
     }
     segment_reader_close(&source);
-    struct conf *conf =
-        search.any && !search.found && !is_sender ? load_active_config_file(ask) : NULL;
-    if (is_sender ? !search.found : conf != NULL && !file_names_binding(conf, identity)) {
+
+    struct conf *conf = NULL;
+    if (search.has_any_binding && !search.found && !is_sender) {
+        conf = load_active_config_file(ask);
+    }
+
+    bool is_unknown;
+    if (is_sender) {
+        is_unknown = !search.found;
+    } else {
+        is_unknown = conf != NULL && !file_names_binding(conf, identity);
+    }
+
+    if (is_unknown) {
+        const char *kind = is_sender ? "sender" : "binding";
+        const char *name = is_sender ? identity + 1 : identity;
         print_line(stderr,
                    "warning: no mail has been counted here for a %s \"%s\". 'shmstat --idle' "
                    "lists those that have",
-                   is_sender ? "sender" : "binding", is_sender ? identity + 1 : identity);
+                   kind, name);
     }
     conf_free(conf);
 }

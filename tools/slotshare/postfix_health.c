@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Run `slotshare postfix __problems` and `slotshare exim __problems`, and merge their JSON into the
+ * list of problems. */
 #include "tools/slotshare/postfix_health.h"
 
 #include <limits.h>
@@ -12,21 +14,25 @@
 
 /* @return NULL: the command has failed */
 static json_t *run_mta_problems_subcommand(const char *server) {
-    char self[PATH_MAX] = "";
+    char own_path[PATH_MAX] = "";
     pid_t child;
-    if (readlink("/proc/self/exe", self, sizeof self - 1) <= 0) {
+    if (readlink("/proc/self/exe", own_path, sizeof own_path - 1) <= 0) {
         return NULL;
     }
-    FILE *output = subprocess_open((const char *const[]){self, server, "__problems", NULL}, &child);
+
+    FILE *output =
+        subprocess_open((const char *const[]){own_path, server, "__problems", NULL}, &child);
     if (output == NULL) {
         return NULL;
     }
+
     json_t *answer = json_loadf(output, 0, NULL);
     (void)subprocess_close(output, child);
     return answer;
 }
 
-/* The watcher's report has its warnings, too, unless it cannot open the segment. */
+/* Return whether the list has this warning of the watcher. The watcher reports its warnings itself,
+ * unless it cannot open the segment. */
 static bool problem_is_already_reported(const struct problem_list *problems, const char *warning) {
     for (size_t i = 0; i < problems->count; i++) {
         const struct problem *row = &problems->row[i];
@@ -38,46 +44,61 @@ static bool problem_is_already_reported(const struct problem_list *problems, con
     return false;
 }
 
-/* Without a segment, a mail server holds all mail, or sends it without limits. */
+/* Without a segment, a mail server delays all mail, or sends it without limits. */
+static enum problem_level level_of_entry(const json_t *entry, bool lacks_segment) {
+    if (lacks_segment || field_is_true(entry, "is_critical")) {
+        return PROBLEM_CRITICAL;
+    }
+    return PROBLEM_WARNING;
+}
+
+/* Return whether the list has the problem of this entry, or its cause. */
+static bool is_redundant(const json_t *entry, const struct problem_list *problems) {
+    const bool has_known_cause =
+        field_is_true(entry, "is_stuck") &&
+        problem_list_find(problems, "holder", problems->node, "queue-runs") != NULL;
+    return has_known_cause || problem_is_already_reported(problems, field_text(entry, "what"));
+}
+
 static void add_problems_of_mail_server(const char *server, bool lacks_segment,
                                         struct problem_list *out) {
-    json_t *found = run_mta_problems_subcommand(server);
-    bool is_added = false;
-    json_t *entry;
-    size_t i;
+    json_t *entries = run_mta_problems_subcommand(server);
+
+    /* As root, the subcommand has asked the holder, so its answer replaces the one in the list. */
     const bool is_on = problem_list_find(out, server, out->node, PROBLEM_NOT_ON) == NULL;
-    if (found != NULL && is_on &&
-        geteuid() == 0) { /* it has asked the holder, and so knows better */
+    if (entries != NULL && is_on && geteuid() == 0) {
         problem_remove(out, problem_list_find(out, server, out->node, NULL));
     }
 
-    json_array_foreach(found, i, entry) {
-        const struct problem_facts facts = {
-            .kind = field_is_true(entry, "is_stuck") ? "stuck" : server,
-            .level = lacks_segment || field_is_true(entry, "is_critical") ? PROBLEM_CRITICAL
-                                                                          : PROBLEM_WARNING,
-            .about = field_text(entry, "about"),
-            .cost = field_text(entry, "cost"),
-            .advice = field_text(entry, "advice"),
-            .command = field_text(entry, "command")};
-        const bool has_known_cause =
-            field_is_true(entry, "is_stuck") &&
-            problem_list_find(out, "holder", out->node, "queue-runs") != NULL;
-        if (!has_known_cause && !problem_is_already_reported(out, field_text(entry, "what"))) {
+    bool has_added = false;
+    size_t i;
+    json_t *entry;
+    json_array_foreach(entries, i, entry) {
+        const struct problem_facts facts = {.kind =
+                                                field_is_true(entry, "is_stuck") ? "stuck" : server,
+                                            .level = level_of_entry(entry, lacks_segment),
+                                            .about = field_text(entry, "about"),
+                                            .cost = field_text(entry, "cost"),
+                                            .advice = field_text(entry, "advice"),
+                                            .command = field_text(entry, "command")};
+        if (!is_redundant(entry, out)) {
             problem_add(out, &facts, "%s", field_text(entry, "what"));
-            is_added = true;
+            has_added = true;
         }
     }
-    if (is_added && strcmp(server, "postfix") == 0) { /* the watcher can only suspect this */
+
+    /* The watcher's problem "presence" is only a suspicion, which these problems replace. */
+    if (has_added && strcmp(server, "postfix") == 0) {
         problem_remove(out, problem_list_find(out, "holder", out->node, "presence"));
     }
-    json_decref(found);
+    json_decref(entries);
 }
 
 void postfix_health_add_problems(bool lacks_segment, struct problem_list *out) {
     if (out->directory != NULL || getenv("SLOTSHARE_DIR") != NULL) {
         return;
     }
+
     if (getenv("MAIL_CONFIG") != NULL || access("/etc/postfix", F_OK) == 0) {
         add_problems_of_mail_server("postfix", lacks_segment, out);
     }

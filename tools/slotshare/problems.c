@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: MIT */
+/* Build the list of problems for `status` and `explain` from the segment, the bridge's status file
+ * and checks of this host. */
 #include "tools/slotshare/problems.h"
 
 #include <poll.h>
 #include <time.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/clock_jump.h"
 #include "shm/monitor/health/host.h"
@@ -12,10 +15,17 @@
 
 enum { WATCH_MS = 1000 /* between two readings of the segment */ };
 
+/* Return whether a counter is full and has refused, although no process waits for it. */
+static bool refuses_without_waiters(const struct slotshare_counter_stat *stat) {
+    if (stat->refusals <= 0 || stat->waiting != 0) {
+        return false;
+    }
+    return stat->share >= 0 && stat->in_use >= stat->share;
+}
+
 static void detect_refusing_counter(const struct slotshare_counter_stat *stat, void *arg) {
     bool *found = arg;
-    *found = *found || (stat->refusals > 0 && stat->waiting == 0 && stat->share >= 0 &&
-                        stat->in_use >= stat->share);
+    *found = *found || refuses_without_waiters(stat);
 }
 
 /* A mail server that defers its mail leaves no waiting process, and only a growing number of
@@ -24,6 +34,7 @@ int problems_read_segment(struct segment_reader *source, struct snapshot *out) {
     bool refuses = false;
     const struct snapshot_choice choice = {
         .problem = true, .visit = detect_refusing_counter, .arg = &refuses};
+
     int result = snapshot_read(source, &choice, out);
     if (result == SLOTSHARE_OK && refuses && out->status_file == NULL) {
         (void)poll(NULL, 0, WATCH_MS);
@@ -37,18 +48,20 @@ static bool bypassing_process_is_unknown(const json_t *found) {
     return field_number(found, "count") > 0 && field_number(first, "pid") == 0;
 }
 
-/* Look for connections without a slot if the bridge does not do it, or if it may not see whose they
- * are, and this process may. */
+/* Look for connections without a slot if the bridge does not. Also look if the bridge could not see
+ * whose they are, and this process is root. */
 static void find_bypassing_connections(const struct ask *ask, json_t *status) {
     const json_t *known = json_object_get(status, "without_slot");
-    const bool some = bypassing_process_is_unknown(known) ||
-                      bypassing_process_is_unknown(json_object_get(known, "idle"));
-    if (known != NULL && (!some || geteuid() != 0)) {
+    const bool lacks_process = bypassing_process_is_unknown(known) ||
+                               bypassing_process_is_unknown(json_object_get(known, "idle"));
+    if (known != NULL && (!lacks_process || geteuid() != 0)) {
         return;
     }
+
     struct conf *conf = load_active_config_file(ask);
     json_t *found = bypass_detect_once(ask->name, ask->directory, conf);
     conf_free(conf);
+
     if (known == NULL || bypass_connection_count(found) > 0 ||
         json_object_get(found, "idle") != NULL) {
         (void)json_object_set(status, "without_slot", found);
@@ -72,13 +85,14 @@ static void warn_if_file_has_cluster(const struct ask *ask, struct problem_list 
     conf_free(file);
 }
 
-/* The bridge makes the same checks, but after a change or a repair, the operator looks at once. */
+/* Repeat the bridge's checks of this host, because an operator looks at once after a change or a
+ * repair, before the bridge has checked again. */
 static void repeat_host_checks(const struct ask *ask, const struct snapshot *snapshot,
                                struct problem_list *out) {
     static const char *const kinds[] = {"stopped", "postfix", "exim", "two-files"};
 
-    /* Other users can see less than the bridge. */
-    for (size_t i = 0; i < sizeof kinds / sizeof *kinds && geteuid() == 0; i++) {
+    /* Only root's results replace the bridge's, because other users can see less than it. */
+    for (size_t i = 0; i < ARRAY_SIZE(kinds) && geteuid() == 0; i++) {
         problem_remove(out, problem_list_find(out, kinds[i], out->node, NULL));
     }
     host_check_mail_servers(ask->path, snapshot, out);
@@ -94,8 +108,9 @@ static void repeat_host_checks(const struct ask *ask, const struct snapshot *sna
 /* Add the overrides whose mail has not had a counter yet, as a bridge would. */
 static void add_override_notes(slotshare *handle, struct problem_list *out) {
     struct conf_changes changes = {0};
-    const bool known = changes_read(handle, &changes) == SLOTSHARE_OK;
-    for (size_t i = 0; known && i < changes.overrides && i < PROBLEMS_MAX; i++) {
+    const bool is_read = changes_read(handle, &changes) == SLOTSHARE_OK;
+
+    for (size_t i = 0; is_read && i < changes.overrides && i < PROBLEMS_MAX; i++) {
         const struct conf_override *override = &changes.override[i];
         if (override->counter[0] == '\0' && (int64_t) override->until > time(NULL)) {
             problem_add_section_override_note(out, override);
@@ -112,12 +127,16 @@ void problems_collect(const struct ask *ask, struct snapshot *snapshot, int read
         snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
     }
 
-    /* The bridge has updated it for the request. One that has no segment yet says why. */
+    /* Read the status file again, because the bridge has updated it for the request. A bridge that
+     * has no segment yet says there why. */
     json_decref(snapshot->status_file);
     snapshot->status_file = status_file_read(ask->path);
+
     problems_detect(snapshot, PROBLEM_WAIT_MS, out);
     repeat_host_checks(ask, snapshot, out);
-    postfix_health_add_problems(reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE, out);
+
+    const bool lacks_segment = reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE;
+    postfix_health_add_problems(lacks_segment, out);
     if (has_segment && ask->single && snapshot->status_file == NULL) {
         add_override_notes(snapshot->handle, out);
     }
@@ -130,13 +149,15 @@ void problems_collect_quickly(const struct ask *ask, const struct conf *conf, js
     struct snapshot snapshot = {0};
     const int reading = snapshot_read(&source, &choice, &snapshot);
 
-    json_t *of_single_host = NULL;
+    /* With a status, problems_collect() takes the time to look for connections without a slot. */
+    json_t *empty_status = NULL;
     if (ask->single && bypass_is_suspected(ask->name, ask->directory, conf)) {
-        status = of_single_host = json_object();
+        empty_status = json_object();
+        status = empty_status;
     }
     problems_collect(ask, &snapshot, reading, status, out);
 
-    json_decref(of_single_host);
+    json_decref(empty_status);
     snapshot_free(&snapshot);
     segment_reader_close(&source);
 }

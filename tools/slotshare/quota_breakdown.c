@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Ask the bridge what the usage of a quota consists of, and put its answer into words. */
 #include "tools/slotshare/quota_breakdown.h"
 
 #include <inttypes.h>
@@ -15,6 +16,7 @@ static bool ask_bridge_for_field(const struct ask *ask, json_t *request, const c
                                  json_t **out) {
     json_t *answer = bridge_ask_quietly(ask->path, request);
     const bool answered = answer != NULL;
+
     *out = json_incref(json_object_get(answer, field));
     json_decref(answer);
     return answered;
@@ -27,17 +29,27 @@ void quota_write_set_used_command(FILE *out, const struct ask *ask, const char *
     write_segment_options(out, ask->name, ask->directory);
 }
 
-void quota_add_suggested_command(const struct ask *ask, json_t *quota) {
+/* 'quota set-used' helps against each reason except a reserve, which it does not free. */
+static bool set_used_would_help(const json_t *quota) {
     bool helps = false;
-    char *text = NULL;
-    size_t size = 0;
     size_t i;
     json_t *reason;
     json_array_foreach(json_object_get(quota, "reasons"), i, reason) {
-        /* It does not free a reserve. */
-        helps = helps || !field_equals(reason, "cause", "reserve");
+        if (!helps && !field_equals(reason, "cause", "reserve")) {
+            helps = true;
+        }
     }
-    FILE *out = helps && field_is_true(quota, "stored") ? open_memstream(&text, &size) : NULL;
+    return helps && field_is_true(quota, "stored");
+}
+
+void quota_add_suggested_command(const struct ask *ask, json_t *quota) {
+    char *text = NULL;
+    size_t size = 0;
+    if (!set_used_would_help(quota)) {
+        return;
+    }
+
+    FILE *out = open_memstream(&text, &size);
     if (out == NULL) {
         return;
     }
@@ -52,6 +64,7 @@ bool quota_fetch_breakdown(const struct ask *ask, const char *counter, json_t **
     json_t *request =
         json_pack("{s:s, s:o}", "command", "nodes", "counter", text_to_json_string(counter));
     const bool answered = ask_bridge_for_field(ask, request, "quota", out);
+
     quota_add_suggested_command(ask, *out);
     return answered;
 }
@@ -59,27 +72,36 @@ bool quota_fetch_breakdown(const struct ask *ask, const char *counter, json_t **
 json_t *quota_fetch_breakdowns(const struct ask *ask) {
     json_t *list = NULL;
     (void)ask_bridge_for_field(ask, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
+
     for (size_t i = 0; i < json_array_size(list); i++) {
         quota_add_suggested_command(ask, json_array_get(list, i));
     }
     return list;
 }
 
+/* Write the first few reasons of one kind, and how many more there are. */
 static void write_reasons(FILE *out, const json_t *quota, const char *kind) {
-    size_t named = 0;
+    size_t count = 0;
     size_t i;
     json_t *reason;
     json_array_foreach(json_object_get(quota, "reasons"), i, reason) {
         const int64_t until = field_number(reason, "until");
-        if (field_equals(reason, "kind", kind) && named++ < REASONS_NAMED) {
-            fprintf(out, "%s%s", named > 1 ? ", and " : ", because ", field_text(reason, "why"));
+        if (!field_equals(reason, "kind", kind)) {
+            continue;
+        }
+
+        const bool is_named = count < REASONS_NAMED;
+        count++;
+        if (is_named) {
+            fprintf(out, "%s%s", count > 1 ? ", and " : ", because ", field_text(reason, "why"));
             if (until != 0) {
                 fprintf(out, " (until %s at most)", text_day_and_time(until).text);
             }
         }
     }
-    if (named > REASONS_NAMED) {
-        fprintf(out, ", and likewise %zu more", named - REASONS_NAMED);
+
+    if (count > REASONS_NAMED) {
+        fprintf(out, ", and likewise %zu more", count - REASONS_NAMED);
     }
 }
 
@@ -89,6 +111,7 @@ void quota_write_breakdown(FILE *out, const json_t *quota) {
     if (assumed == 0 && set_aside == 0) {
         return;
     }
+
     fprintf(out, "\nknown to be sent: %" PRId64, field_number(quota, "sent"));
     if (assumed > 0) {
         fprintf(out, "\nonly assumed: %" PRId64, assumed);
@@ -114,13 +137,17 @@ static void print_quota(const json_t *quota) {
     if (out == NULL) {
         return;
     }
+
     fprintf(out, "quota        %s, with a limit of %" PRId64, field_text(quota, "counter"),
             field_number(quota, "limit"));
     quota_write_breakdown(out, quota);
     quota_write_command_suggestion(out, quota, ' ');
+
     char *rest = fclose(out) == 0 ? text : NULL;
-    for (const char *line = NULL; (line = strsep(&rest, "\n")) != NULL;) {
-        print_line(stdout, "%s%s", line == text ? "" : "  ", line);
+    const char *line;
+    while ((line = strsep(&rest, "\n")) != NULL) {
+        const char *indent = line == text ? "" : "  ";
+        print_line(stdout, "%s%s", indent, line);
     }
     free(text);
 }

@@ -3,6 +3,7 @@
  * It is private to limit_gaps.py, which compares this with the mail that a server can have. */
 #include <sysexits.h>
 
+#include "base/macros.h"
 #include "conf/base/parser.h"
 #include "tools/slotshare/commands.h"
 
@@ -11,9 +12,9 @@ enum { BINDINGS, DOMAINS, HOSTS, SENDERS }; /* the parts of section_name() */
 /* Return the names and patterns of one part, without its exceptions. */
 static json_t *list_names(const struct conf *conf, const struct conf_limit *limit, int part) {
     json_t *names = json_array();
-    const char *own = section_name(limit, part);
-    if (*own != '\0') {
-        (void)json_array_append_new(names, text_to_json_string(own));
+    const char *header_name = section_name(limit, part);
+    if (*header_name != '\0') {
+        (void)json_array_append_new(names, text_to_json_string(header_name));
     }
 
     for (uint32_t i = 0; i < limit->selectors; i++) {
@@ -28,15 +29,19 @@ static json_t *list_names(const struct conf *conf, const struct conf_limit *limi
 /* Append the words of a line, each of which follows a space. Text before the first is skipped. */
 static void append_words(json_t *words, const char *line) {
     char word[SLOTSHARE_DOMAIN_MAX + 1];
-    for (const char *at = line + strcspn(line, " \n"); *at == ' ';) {
-        const size_t length = strcspn(++at, " \n");
-        (void)snprintf(word, sizeof word, "%.*s", (int)length, at);
+    const char *rest = line + strcspn(line, " \n");
+
+    while (*rest == ' ') {
+        rest++;
+        const size_t length = strcspn(rest, " \n");
+        (void)snprintf(word, sizeof word, "%.*s", (int)length, rest);
         (void)json_array_append_new(words, text_to_json_string(word));
-        at += length;
+        rest += length;
     }
 }
 
-/* first: as conf_limit.first */
+/* Return the names that go first. first: the offset of their list in conf->first, plus 1; 0: none
+ */
 static json_t *list_priority_names(const struct conf *conf, uint32_t first) {
     json_t *names = json_array();
     if (first != 0) {
@@ -48,8 +53,11 @@ static json_t *list_priority_names(const struct conf *conf, uint32_t first) {
 /* Return the names after the "for" of all lines of source_address. */
 static json_t *list_source_names(const struct conf *conf) {
     json_t *names = json_array();
-    for (const char *at = conf->source_addresses; (at = strchr(at, '\n')) != NULL;) {
-        append_words(names, ++at);
+    const char *line = conf->source_addresses;
+
+    while ((line = strchr(line, '\n')) != NULL) {
+        line++;
+        append_words(names, line);
     }
     return names;
 }
@@ -77,7 +85,7 @@ static json_t *describe_limit(const struct conf *conf, const struct conf_limit *
     };
 
     json_t *object = json_object();
-    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
+    for (size_t i = 0; i < ARRAY_SIZE(fields); i++) {
         (void)json_object_set_new(object, fields[i].key, fields[i].value);
     }
     return object;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Handle the options --sender and --address, and find the limit that an override of one sender
+ * should change. */
 #include "tools/slotshare/sender_option.h"
 
 #include <limits.h>
@@ -19,27 +21,37 @@
 enum { SENDER = 3 }; /* the part of section_matches_name() */
 
 /* Return the name under which mail servers pass a sender that was typed.
- * @param warns  say if that is probably not what the operator means */
-static const char *resolve_sender(const char *typed, bool warns,
-                                  char room[SLOTSHARE_SENDER_MAX + 1]) {
-    const char *resolved = sender_resolve_user(typed, room);
-    const char *mistake = warns ? sender_find_mistake(typed) : NULL;
+ * @param should_warn  say if that is probably not what the operator means */
+static const char *resolve_sender(const char *typed, bool should_warn,
+                                  char buffer[SLOTSHARE_SENDER_MAX + 1]) {
+    const char *resolved = sender_resolve_user(typed, buffer);
+
+    const char *mistake = should_warn ? sender_find_mistake(typed) : NULL;
     if (mistake != NULL) {
         print_line(stderr, "warning: the sender \"%s\" %s", typed, mistake);
-    } else if (warns && sender_find_user(typed) >= 0) {
+    } else if (should_warn && sender_find_user(typed) >= 0) {
         print_line(stderr, "note: \"%s\" means the SMTP login. For the local user: --sender uid:%s",
                    typed, typed);
     }
+
     return resolved != NULL ? resolved : typed;
 }
 
 int sender_join_options(const struct command *self, const char *binding, const char *sender,
                         char out[SLOTSHARE_BINDING_MAX + 1]) {
-    char room[SLOTSHARE_SENDER_MAX + 1];
-    const bool warns = strcmp(command_name(self), "run") != 0; /* which is itself the mail server */
-    const int result = slotshare_with_sender(
-        out, binding, sender != NULL ? resolve_sender(sender, warns, room) : NULL);
-    return result == SLOTSHARE_OK ? EX_OK : command_print_library_error(self->program, result, "");
+    char buffer[SLOTSHARE_SENDER_MAX + 1];
+
+    /* With `slotshare run`, the caller is itself the mail server, so its name is no mistake. */
+    const bool should_warn = strcmp(command_name(self), "run") != 0;
+    if (sender != NULL) {
+        sender = resolve_sender(sender, should_warn, buffer);
+    }
+
+    const int result = slotshare_with_sender(out, binding, sender);
+    if (result != SLOTSHARE_OK) {
+        return command_print_library_error(self->program, result, "");
+    }
+    return EX_OK;
 }
 
 int address_join_options(const struct command *self, const char *binding, const char *address,
@@ -51,6 +63,7 @@ int address_join_options(const struct command *self, const char *binding, const 
     if (name_normalize_binding(binding, out, SLOTSHARE_BINDING_MAX) < 0) {
         return command_print_library_error(self->program, SLOTSHARE_ENAME, "");
     }
+
     identity_join_binding_address(out, binding != NULL ? binding : "", name);
     return EX_OK;
 }
@@ -59,25 +72,39 @@ static bool is_unset_or_equal(const char *wanted, const char *name) {
     return wanted == NULL || strcmp(wanted, name) == 0;
 }
 
+/* Return whether the limit agrees with the options --limit and --rate. */
+static bool limit_fits_options(const struct conf_limit *limit,
+                               const struct slotshare_section *names) {
+    return is_unset_or_equal(names->limit, limit->binding) &&
+           is_unset_or_equal(names->rate, name_option[limit->option].unit);
+}
+
 /* Does the limit count per sender, and fit the names that the operator has given? */
 static bool limit_fits_names(const struct conf_limit *limit, const char *identity,
                              const struct slotshare_section *names) {
     const bool is_domain = identity[1] == '*';
-    const unsigned receiver = (names->host != NULL ? CONF_PART_HOST : 0U) |
-                              (names->domain != NULL ? CONF_PART_DOMAIN : 0U);
-    return conf_counts_per_sender(limit) && limit->limit >= 0 &&
-           (!is_domain || (limit->parts & CONF_PART_SENDER_DOMAIN) != 0) &&
-           (limit->parts & CONF_PART_RECEIVER) == receiver &&
-           is_unset_or_equal(names->limit, limit->binding) &&
-           is_unset_or_equal(names->rate, name_option[limit->option].unit);
+    const unsigned host_part = names->host != NULL ? CONF_PART_HOST : 0U;
+    const unsigned domain_part = names->domain != NULL ? CONF_PART_DOMAIN : 0U;
+
+    if (!conf_counts_per_sender(limit) || limit->limit < 0) {
+        return false;
+    }
+    if (is_domain && (limit->parts & CONF_PART_SENDER_DOMAIN) == 0) {
+        return false;
+    }
+    if ((limit->parts & CONF_PART_RECEIVER) != (host_part | domain_part)) {
+        return false;
+    }
+    return limit_fits_options(limit, names);
 }
 
-/* Does it count a sender's mail whatever its binding and receiver? */
+/* Does the limit count a sender's mail whatever its binding and receiver? */
 static bool limit_covers_all_senders_mail(const struct conf_limit *limit) {
     return (limit->listed & ~CONF_PART_SENDERS) == 0;
 }
 
-/* Of *@DOMAIN, a limit can list only some senders, or except some. Does it name one of them? */
+/* Return whether the limit lists or excepts, as `part` says, a sender within the pattern *@DOMAIN.
+ */
 static bool limit_names_sender_within(const struct conf *conf, const struct conf_limit *limit,
                                       uint8_t part, const char *pattern) {
     for (uint32_t i = 0; *pattern == '*' && i < limit->selectors; i++) {
@@ -92,13 +119,18 @@ static bool limit_names_sender_within(const struct conf *conf, const struct conf
 
 static bool limit_lists_only(const struct conf *conf, const struct conf_limit *limit,
                              const char *sender) {
-    unsigned names = 0;
+    unsigned name_count = 0;
     bool is_listed = false;
+
     for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
-        names += !conf->selector[i].is_alias;
-        is_listed |= strcmp(conf->selector[i].name, sender) == 0;
+        if (!conf->selector[i].is_alias) {
+            name_count++;
+        }
+        if (strcmp(conf->selector[i].name, sender) == 0) {
+            is_listed = true;
+        }
     }
-    return names == 1 && is_listed;
+    return name_count == 1 && is_listed;
 }
 
 static bool limit_counts_some_mail_of(const struct conf *conf, const struct conf_limit *limit,
@@ -115,12 +147,17 @@ static bool limit_counts_all_mail_of(const struct conf *conf, const struct conf_
            !limit_names_sender_within(conf, limit, CONF_PART_NOT_SENDER, sender);
 }
 
-/* A limit that covers all mail is the best choice, then one with an override, then the cluster's.
- * But `clear` looks for the override. */
+/* A limit that covers all mail is the best choice, then one with an override, then one of the whole
+ * cluster. For `clear`, the override matters most. */
 static int rank_limit(const struct conf_limit *limit, bool covers_all, bool is_overridden,
                       enum sender_action action) {
-    return (action == SENDER_CLEAR ? 8 : 2) * is_overridden + 4 * covers_all +
-           !conf_is_per_node(limit->option);
+    enum { OF_CLUSTER = 1, OVERRIDDEN = 2, COVERS_ALL = 4, OVERRIDDEN_FOR_CLEAR = 8 };
+    const int override_weight = action == SENDER_CLEAR ? OVERRIDDEN_FOR_CLEAR : OVERRIDDEN;
+    const int for_override = override_weight * is_overridden;
+    const int for_coverage = COVERS_ALL * covers_all;
+    const int for_cluster = conf_is_per_node(limit->option) ? 0 : OF_CLUSTER;
+
+    return for_override + for_coverage + for_cluster;
 }
 
 static bool counter_has_override(const struct conf_changes *changes, const char *counter) {
@@ -136,48 +173,61 @@ static bool counter_has_override(const struct conf_changes *changes, const char 
 static void format_sender_counter_name(const struct conf_limit *limit, const char *identity,
                                        const struct slotshare_section *names, char *out,
                                        size_t size) {
-    char name[SLOTSHARE_DOMAIN_MAX + 1] = "";
+    char receiver[SLOTSHARE_DOMAIN_MAX + 1] = "";
     char tail[SLOTSHARE_COUNTER_MAX + 1];
-    const bool host = names->host != NULL;
-    (void)name_normalize_domain(host ? names->host : names->domain, name, SLOTSHARE_DOMAIN_MAX);
-    counter_name_of_section(host ? SLOTSHARE_SCOPE_HOST : SLOTSHARE_SCOPE_DOMAIN, identity, name,
-                            limit->option, tail);
+    const bool is_host = names->host != NULL;
+    const enum slotshare_scope scope = is_host ? SLOTSHARE_SCOPE_HOST : SLOTSHARE_SCOPE_DOMAIN;
+
+    (void)name_normalize_domain(is_host ? names->host : names->domain, receiver,
+                                SLOTSHARE_DOMAIN_MAX);
+    counter_name_of_section(scope, identity, receiver, limit->option, tail);
     (void)snprintf(out, size, "limit:%s,%s", limit->binding, tail);
 }
 
-/* @return how many limits count the sender by itself. best: one of them */
+/* Return how many limits count the sender by itself, and set *best to the one with the highest
+ * rank. */
 static unsigned find_per_sender_limits(slotshare *handle, const struct conf *conf,
                                        const char *identity, const struct slotshare_section *names,
                                        enum sender_action action, const struct conf_limit **best) {
+    const char *sender = identity + 1;
     struct conf_changes changes = {0};
     unsigned count = 0;
     int best_rank = -1;
+
     (void)changes_read(handle, &changes);
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
         char counter[2 * SLOTSHARE_COUNTER_MAX];
         struct slotshare_detail detail;
+
         format_sender_counter_name(limit, identity, names, counter, sizeof counter);
-        if (!limit_fits_names(limit, identity, names) ||
-            (action != SENDER_CLEAR && !limit_counts_some_mail_of(conf, limit, identity + 1)) ||
-            slotshare_explain_detail(handle, counter, NULL, &detail, sizeof detail) !=
-                SLOTSHARE_OK) {
+        if (!limit_fits_names(limit, identity, names)) {
             continue;
         }
-        const int rank = rank_limit(limit, limit_counts_all_mail_of(conf, limit, identity + 1),
-                                    counter_has_override(&changes, counter), action);
+        if (action != SENDER_CLEAR && !limit_counts_some_mail_of(conf, limit, sender)) {
+            continue;
+        }
+        if (slotshare_explain_detail(handle, counter, NULL, &detail, sizeof detail) !=
+            SLOTSHARE_OK) {
+            continue;
+        }
+
+        const bool covers_all = limit_counts_all_mail_of(conf, limit, sender);
+        const bool is_overridden = counter_has_override(&changes, counter);
+        const int rank = rank_limit(limit, covers_all, is_overridden, action);
         count++;
         if (rank > best_rank) {
             best_rank = rank;
             *best = limit;
         }
     }
+
     conf_changes_free(&changes);
     return count;
 }
 
-/* Find a limit with one count that has all mail of the sender.
- * @param alone  it must have no other sender's */
+/* Find a limit that lists the sender, and has all its mail in a single count.
+ * @param alone  the limit must list no other sender */
 static const struct conf_limit *find_section_covering_sender(const struct conf *conf,
                                                              const char *sender,
                                                              const struct slotshare_section *names,
@@ -186,24 +236,32 @@ static const struct conf_limit *find_section_covering_sender(const struct conf *
          limit++) {
         const bool lists_sender = (limit->listed & CONF_PART_SENDER) != 0 &&
                                   section_matches_name(conf, limit, SENDER, sender);
-        if (lists_sender && limit_covers_all_senders_mail(limit) &&
-            !conf_counts_per_sender(limit) && !conf_is_per_node(limit->option) &&
-            is_unset_or_equal(names->limit, limit->binding) &&
-            is_unset_or_equal(names->rate, name_option[limit->option].unit) &&
-            (!alone || limit_lists_only(conf, limit, sender))) {
+        if (!lists_sender || !limit_covers_all_senders_mail(limit)) {
+            continue;
+        }
+
+        const bool has_one_count =
+            !conf_counts_per_sender(limit) && !conf_is_per_node(limit->option);
+        if (!has_one_count || !limit_fits_options(limit, names)) {
+            continue;
+        }
+        if (!alone || limit_lists_only(conf, limit, sender)) {
             return limit;
         }
     }
     return NULL;
 }
 
-/* The rate delays nobody, and is no quota that must be stored. */
+/* Suggest a [limit] that counts each sender. Its rate delays nobody, and its window is too short
+ * for a quota that must be stored. */
 static void print_limit_to_add(const struct ask *ask, const struct conf *conf, const char *sender) {
-    const char *each = *sender == '*' ? "sender_domain" : "sender";
+    const char *count_per = *sender == '*' ? "sender_domain" : "sender";
     char path[PATH_MAX];
     char reload[PROBLEM_PART_MAX];
+
     find_active_config_path(ask, path, sizeof path);
     problem_write_reload_command(path, reload);
+
     fprintf(stderr,
             "To stop or slow all mail of any one sender, add these lines to the file:\n"
             "    [limit \"each_%s\"]\n"
@@ -211,7 +269,7 @@ static void print_limit_to_add(const struct ask *ask, const struct conf *conf, c
             "    message_rate = 10000/1s\n"
             "Load it, and then repeat this command:\n"
             "    %s",
-            each, each, conf->clustered ? "slotshare reload --all" : reload);
+            count_per, count_per, conf->clustered ? "slotshare reload --all" : reload);
     if (conf->clustered) {
         write_segment_options(stderr, ask->name, ask->directory);
     }
@@ -222,6 +280,7 @@ static void print_how_to_stop_sender(const struct ask *ask, const struct conf *c
                                      const char *sender) {
     const struct conf_limit *shared =
         find_section_covering_sender(conf, sender, &(struct slotshare_section){0}, false);
+
     print_limit_to_add(ask, conf, sender);
     if (shared != NULL) {
         print_line(stderr, "Or stop it now, together with the other senders of [limit \"%s\"]:",
@@ -234,46 +293,56 @@ static void print_how_to_stop_sender(const struct ask *ask, const struct conf *c
     }
 }
 
-/* Mail that has lost its login or local user in Postfix passes a stop. */
+/* Pass on the warnings of `slotshare postfix`: a stop does not catch mail that has lost its login
+ * or local user within Postfix. */
 static void warn_of_lost_logins(const struct ask *ask) {
-    char self[PATH_MAX] = "";
-    if (ask->directory != NULL || getenv("SLOTSHARE_DIR") != NULL ||
-        access("/etc/postfix", F_OK) != 0 ||
-        readlink("/proc/self/exe", self, sizeof self - 1) <= 0) {
+    char own_path[PATH_MAX] = "";
+    const bool is_private_segment = ask->directory != NULL || getenv("SLOTSHARE_DIR") != NULL;
+    if (is_private_segment || access("/etc/postfix", F_OK) != 0) {
+        return;
+    }
+    if (readlink("/proc/self/exe", own_path, sizeof own_path - 1) <= 0) {
         return;
     }
 
     pid_t child;
     FILE *output =
-        subprocess_open((const char *const[]){self, "postfix", "__lost_logins", NULL}, &child);
-    if (output != NULL) {
-        for (char line[256]; fgets(line, sizeof line, output) != NULL;) {
-            fputs(line, stderr);
-        }
-        (void)subprocess_close(output, child);
+        subprocess_open((const char *const[]){own_path, "postfix", "__lost_logins", NULL}, &child);
+    if (output == NULL) {
+        return;
     }
+
+    for (char line[256]; fgets(line, sizeof line, output) != NULL;) {
+        fputs(line, stderr);
+    }
+    (void)subprocess_close(output, child);
 }
 
+/* Choose between the limits that count each sender, and a section that lists only this sender. */
 static int choose_limit(const struct ask *ask, slotshare *handle, const struct conf *conf,
                         enum sender_action action, struct slotshare_section *names,
                         struct sender_counter *found) {
     const char *sender = found->identity + 1;
     const bool is_free_choice =
         names->limit == NULL && names->domain == NULL && names->host == NULL;
+
     const struct conf_limit *best = NULL;
-    const struct conf_limit *own = names->domain == NULL && names->host == NULL
-                                       ? find_section_covering_sender(conf, sender, names, true)
-                                       : NULL;
-    const unsigned count =
+    const struct conf_limit *dedicated = NULL;
+    if (names->domain == NULL && names->host == NULL) {
+        dedicated = find_section_covering_sender(conf, sender, names, true);
+    }
+    const unsigned per_sender_count =
         find_per_sender_limits(handle, conf, found->identity, names, action, &best);
-    if (count + (own != NULL) > 1 && action == SENDER_SLOW) {
+    const unsigned dedicated_count = dedicated != NULL ? 1 : 0;
+    if (per_sender_count + dedicated_count > 1 && action == SENDER_SLOW) {
         print_line(stderr, "%s: %s: several limits count this sender: choose by --limit and --rate",
                    ask->program, sender);
         return EX_CONFIG;
     }
-    if (own != NULL && (best == NULL || !limit_counts_all_mail_of(conf, best, sender))) {
-        best = own;
-        names->binding = NULL;
+
+    if (dedicated != NULL && (best == NULL || !limit_counts_all_mail_of(conf, best, sender))) {
+        best = dedicated;
+        names->binding = NULL; /* override the whole section, and not a counter */
     }
     if (best == NULL) {
         print_line(stderr, "%s: %s: no limit counts this sender by itself, so nothing has changed",
@@ -283,6 +352,8 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
         }
         return EX_CONFIG;
     }
+
+    /* Warn if some of the sender's mail escapes a stop. */
     if (action == SENDER_STOP && is_free_choice && !limit_counts_all_mail_of(conf, best, sender)) {
         print_line(stderr,
                    "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
@@ -292,6 +363,7 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
     if (action == SENDER_STOP && strncmp(sender, "from:", strlen("from:")) != 0) {
         warn_of_lost_logins(ask);
     }
+
     memcpy(found->limit, best->binding, sizeof found->limit);
     names->limit = found->limit;
     names->rate = name_option[best->option].unit;
@@ -302,16 +374,22 @@ int sender_find_counter(const struct command *self, const struct ask *ask, const
                         enum sender_action action, struct slotshare_section *names,
                         struct sender_counter *found) {
     slotshare *handle = NULL;
-    char room[SLOTSHARE_SENDER_MAX + 1];
-    sender = resolve_sender(sender, action != SENDER_CLEAR, room);
-    found->identity[0] = ',';
+    char buffer[SLOTSHARE_SENDER_MAX + 1];
+
+    sender = resolve_sender(sender, action != SENDER_CLEAR, buffer);
+    found->identity[0] = ','; /* an identity without a binding */
     if (names->binding != NULL || name_normalize_listed_sender(sender, found->identity + 1) <= 0) {
         return command_print_usage_error(self,
                                          "--sender takes a name or *@DOMAIN, and no --binding");
     }
     names->binding = found->identity;
+
     int status = open_segment(ask, true, &handle);
-    struct conf *conf = status == EX_OK ? load_active_config_file(ask) : NULL;
+    struct conf *conf = NULL;
+    if (status == EX_OK) {
+        conf = load_active_config_file(ask);
+    }
+
     if (conf != NULL) {
         status = choose_limit(ask, handle, conf, action, names, found);
     } else if (status == EX_OK && (names->limit == NULL || names->rate == NULL)) {
@@ -319,6 +397,7 @@ int sender_find_counter(const struct command *self, const struct ask *ask, const
                    self->program, found->identity + 1);
         status = EX_CONFIG;
     }
+
     conf_free(conf);
     slotshare_close(handle);
     return status;

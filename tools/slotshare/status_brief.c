@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Print the short form of `slotshare status`: a verdict, the table of mail, the problems and the
+ * overrides. */
 #include "tools/slotshare/status_brief.h"
 
 #include <inttypes.h>
@@ -15,15 +17,16 @@ static bool members_have_same_limits(const json_t *status) {
     size_t i;
     json_t *member;
     json_array_foreach(json_object_get(status, "members"), i, member) {
-        if (field_is_true(member, "member_now") && !field_is_true(member, "self") &&
-            !field_equals(member, "digest", field_text(status, "digest"))) {
+        const bool is_other_member =
+            field_is_true(member, "member_now") && !field_is_true(member, "self");
+        if (is_other_member && !field_equals(member, "digest", field_text(status, "digest"))) {
             return false;
         }
     }
     return json_object_get(status, "pending") == NULL;
 }
 
-/* The details of a problem follow below the table. */
+/* Print "OK", or name the worst problem. Its details follow below the table. */
 static void print_verdict(const struct problem_list *problems) {
     if (problem_worst_level(problems) == PROBLEM_NOTE) {
         fputs("OK. ", stdout);
@@ -37,53 +40,62 @@ static void print_verdict(const struct problem_list *problems) {
 
 static void print_hosts(const json_t *status, const struct snapshot *snapshot) {
     const json_t *nodes = json_object_get(snapshot->status_file, "cluster");
-    const size_t all = json_array_size(nodes);
+    const size_t total = json_array_size(nodes);
+
     size_t up = 0;
     size_t i;
     json_t *node;
     json_array_foreach(nodes, i, node) {
-        up += !field_equals(node, "state", "down");
+        if (!field_equals(node, "state", "down")) {
+            up++;
+        }
     }
+
     if (!snapshot->segment.stat.clustered) {
         fputs("Single host.", stdout);
-    } else if (all <= 1) {
-        printf("Member of a cluster%s.", all == 1 ? " of one host" : "");
+    } else if (total <= 1) {
+        printf("Member of a cluster%s.", total == 1 ? " of one host" : "");
     } else {
-        printf("%zu of %zu hosts %s up%s.", up, all, up == 1 ? "is" : "are",
-               up == all && members_have_same_limits(status) ? ", with the same limits" : "");
+        const bool all_agree = up == total && members_have_same_limits(status);
+        printf("%zu of %zu hosts %s up%s.", up, total, up == 1 ? "is" : "are",
+               all_agree ? ", with the same limits" : "");
     }
 }
 
 static void print_mail_servers(const struct snapshot *snapshot) {
-    const char *last = "";
+    const char *last_server = "";
     for (size_t i = 0; i < snapshot->reports.count; i++) {
         const struct mail_report *report = snapshot->reports.report[i];
-        if (report->is_listed && strcmp(report->server, last) != 0) {
-            last = report->server;
+        if (report->is_listed && strcmp(report->server, last_server) != 0) {
+            last_server = report->server;
             putchar(' ');
-            print_text(last);
+            print_text(last_server);
             fputs(": on.", stdout);
         }
     }
+
     fputs(snapshot->gate.state == GATE_RUNS ? " Gate: on." : "", stdout);
 }
 
-/* Connections without a slot are in the list of problems instead. */
-static void print_counted_connections(const json_t *found) {
-    const int64_t open = field_number(found, "connections");
-    if (bypass_connection_count(found) == 0 && open > 0) {
-        printf("\nEach open SMTP connection is counted (%" PRId64 " on this host).", open);
+/* Say so if each connection has a slot. Those without one are in the list of problems. */
+static void print_counted_connections(const json_t *without_slot) {
+    const int64_t connections = field_number(without_slot, "connections");
+    if (bypass_connection_count(without_slot) == 0 && connections > 0) {
+        printf("\nEach open SMTP connection is counted (%" PRId64 " on this host).", connections);
     }
 }
 
-/* Leave out the notes that say what the table has said. */
+/* Return whether a problem only notes that mail waits, which the table of mail shows already. */
+static bool repeats_table(const json_t *mail, const struct problem *problem) {
+    return problem->level == PROBLEM_NOTE && strcmp(problem->kind, PROBLEM_WAITS) == 0 &&
+           field_number(mail_table_find_row(mail, problem->about), "queued") > 0;
+}
+
 static void print_problems(const json_t *mail, const struct problem_list *problems) {
     struct problem_list shown = *problems;
     for (size_t i = shown.count; i-- > 0;) {
-        const struct problem *row = &shown.row[i];
-        if (row->level == PROBLEM_NOTE && strcmp(row->kind, PROBLEM_WAITS) == 0 &&
-            field_number(mail_table_find_row(mail, row->about), "queued") > 0) {
-            problem_remove(&shown, row);
+        if (repeats_table(mail, &shown.row[i])) {
+            problem_remove(&shown, &shown.row[i]);
         }
     }
 
@@ -93,19 +105,26 @@ static void print_problems(const json_t *mail, const struct problem_list *proble
     }
 }
 
+static bool mail_waits_for(const char *counter, const json_t *mail,
+                           const struct problem_list *problems) {
+    if (problem_list_find(problems, PROBLEM_WAITS, NULL, counter) != NULL) {
+        return true;
+    }
+    return mail_row_sender(counter) == NULL &&
+           field_number(mail_table_find_row(mail, counter), "queued") > 0;
+}
+
 static void print_quotas_with_waiting_mail(const json_t *quotas, const json_t *mail,
                                            const struct problem_list *problems) {
     json_t *shown = json_array();
     size_t i;
     json_t *quota;
     json_array_foreach(quotas, i, quota) {
-        const char *counter = field_text(quota, "counter");
-        if (problem_list_find(problems, PROBLEM_WAITS, NULL, counter) != NULL ||
-            (mail_row_sender(counter) == NULL &&
-             field_number(mail_table_find_row(mail, counter), "queued") > 0)) {
+        if (mail_waits_for(field_text(quota, "counter"), mail, problems)) {
             (void)json_array_append(shown, quota);
         }
     }
+
     quota_print_list(shown);
     json_decref(shown);
 }
@@ -122,6 +141,7 @@ static void print_origin_of_limits(const json_t *status) {
 void status_print_brief(const json_t *status, const struct snapshot *snapshot,
                         const struct problem_list *problems) {
     const json_t *pending = json_object_get(status, "pending");
+
     print_verdict(problems);
     print_hosts(status, snapshot);
     if (problem_worst_level(problems) == PROBLEM_NOTE && !snapshot->segment.stat.clustered) {
@@ -130,8 +150,10 @@ void status_print_brief(const json_t *status, const struct snapshot *snapshot,
     print_origin_of_limits(status);
     print_counted_connections(json_object_get(status, "without_slot"));
     fputs("\n\n", stdout);
+
     mail_table_print(stdout, snapshot->mail);
     print_problems(snapshot->mail, problems);
+
     if (pending != NULL) {
         print_wrapped(LABEL_WIDTH, "pending      %s", field_text(pending, "changes"));
         print_what_change_waits_for(pending);
