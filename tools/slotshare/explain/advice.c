@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* slotshare explain: choose the command that helps against a full limit, and write it with its
+ * options. */
 #include "tools/slotshare/explain/advice.h"
 
 #include "conf/base/sender.h"
@@ -11,34 +13,43 @@ void append_segment_options(FILE *line, const struct found *found) {
     write_segment_options(line, found->ask->name, found->ask->directory);
 }
 
-/* Add the options of slotshare override that name a limit.
- * @param counter  name its counter, and not all that the section counts */
+/* Write the options of slotshare override that name a limit.
+ * @param names_counter  name only its counter, and not the whole section */
 static void write_override_options(FILE *line, const struct found *found,
-                                   const struct slotshare_limit *limit, bool counter) {
+                                   const struct slotshare_limit *limit, bool names_counter) {
     struct name_parts name;
     const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
-    struct slotshare_section of = {detail->section.binding, detail->section.domain,
-                                   detail->section.host, .limit = detail->section.limit};
-    if (counter && name_split_counter(limit->counter, &name)) {
-        of = (struct slotshare_section){name.connection.binding, name.connection.domain,
-                                        name.connection.host, .limit = name.limit};
+    struct slotshare_section section = {detail->section.binding, detail->section.domain,
+                                        detail->section.host, .limit = detail->section.limit};
+
+    if (names_counter && name_split_counter(limit->counter, &name)) {
+        section = (struct slotshare_section){name.connection.binding, name.connection.domain,
+                                             name.connection.host, .limit = name.limit};
     } else if (limit->scope == SLOTSHARE_SCOPE_GLOBAL) {
         write_shell_quoted_option(line, "scope", "global");
     }
+
     if (limit->seconds != 0) {
-        of.rate = name_option[find_limit_option_by_name(limit->option)].unit;
+        section.rate = name_option[find_limit_option_by_name(limit->option)].unit;
     }
-    write_section_options(line, &of);
+    write_section_options(line, &section);
 }
 
 /* Return whether an override with the names of the counter raises it, and leaves the other counters
- * of its section alone. Such an override makes a section, which must come before this one. */
+ * of its section alone. Such an override creates a section, which must take precedence over the
+ * present one. */
 static bool counter_can_be_raised_alone(const struct slotshare_limit *limit) {
-    struct conf_override own = {.scope = SLOTSHARE_SCOPE_NONE};
-    return limit->seconds == 0 && limit->scope != SLOTSHARE_SCOPE_LIMIT &&
-           conf_override_set_counter(&own, limit->counter) && own.scope != SLOTSHARE_SCOPE_NONE &&
-           own.scope != SLOTSHARE_SCOPE_GLOBAL && own.scope <= limit->scope &&
-           !name_is_pattern(own.name);
+    struct conf_override override = {.scope = SLOTSHARE_SCOPE_NONE};
+    if (limit->seconds != 0 || limit->scope == SLOTSHARE_SCOPE_LIMIT) {
+        return false;
+    }
+    if (!conf_override_set_counter(&override, limit->counter)) {
+        return false;
+    }
+    if (override.scope == SLOTSHARE_SCOPE_NONE || override.scope == SLOTSHARE_SCOPE_GLOBAL) {
+        return false;
+    }
+    return override.scope <= limit->scope && !name_is_pattern(override.name);
 }
 
 /* Return whether a member that is down or has left may have used the rest of a quota. It may then
@@ -70,13 +81,15 @@ static void write_command_to_stop_sender(FILE *line, const struct found *found,
     append_segment_options(line, found);
 }
 
-/* More connections to a receiver that hangs would hang, too. */
+/* Return whether mail has waited for a while, and the open connections deliver none. More
+ * connections to a receiver that hangs would hang, too. */
 static bool connections_deliver_nothing(const struct found *found,
                                         const struct slotshare_limit *limit) {
     enum { DELIVERY_MS = 20000 };
     const json_t *row = mail_table_find_row(found->snapshot.mail, limit->counter);
-    return limit->seconds == 0 && limit->in_use > 0 &&
-           field_number(row, "oldest_ms") >= DELIVERY_MS &&
+
+    const bool has_connections = limit->seconds == 0 && limit->in_use > 0;
+    return has_connections && field_number(row, "oldest_ms") >= DELIVERY_MS &&
            field_number(row, "sent_per_minute") == 0;
 }
 
@@ -101,34 +114,76 @@ static void write_command_to_raise_limit(FILE *line, const struct found *found,
     }
 }
 
+static bool limit_refuses_nothing(const struct slotshare_limit *limit) {
+    return limit->limit < 0 || (limit->seconds == 0 && limit->in_use < limit->share);
+}
+
+/* Return whether the cause is a state of the bridge or the cluster, which `status` explains. */
+static bool cause_is_in_status(const struct found *found, const struct slotshare_limit *limit,
+                               const json_t *override) {
+    if (found->why.clustered && !found->why.session) {
+        return true;
+    }
+    if ((explain_details_of_limit(found, limit)->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
+        return true;
+    }
+    return !override_is_in_force(override, limit);
+}
+
+/* Neither the override of one counter nor a limit of one node needs the other members. */
+static bool raise_needs_commit(const struct slotshare_limit *limit, const json_t *override) {
+    return json_object_get(override, "counter") == NULL && !limit_is_per_node(limit);
+}
+
+static bool override_is_no_raise(const struct found *found, const struct slotshare_limit *limit,
+                                 const json_t *override) {
+    return override != NULL &&
+           !limit_is_lower(limit_without_override(found, limit, override), limit->limit);
+}
+
+static void write_command_to_clear_override(FILE *line, const struct found *found,
+                                            const struct slotshare_limit *limit,
+                                            const json_t *override) {
+    fprintf(line, "\nend that:\tslotshare override clear");
+    const bool names_counter = json_object_get(override, "counter") != NULL ||
+                               override_creates_new_section(override, limit);
+    write_override_options(line, found, limit, names_counter);
+    append_segment_options(line, found);
+}
+
+/* For a rate limit that counts nothing: is it a single host's quota that stays closed for a known
+ * time? */
+static bool quota_is_assumed_used(const struct found *found, const struct slotshare_limit *limit) {
+    if (found->why.clustered || limit->seconds <= CONF_SECONDS_STORED || limit->limit <= 0) {
+        return false;
+    }
+    return limit->retry_ms > 1000 && limit->retry_ms < RETRY_MS_UNKNOWN;
+}
+
 void write_suggested_command(FILE *line, const struct found *found,
                              const struct slotshare_limit *limit, const json_t *override) {
-    const struct problem *differs = problem_list_find(&found->problems, "files-differ", NULL, NULL);
+    const struct problem *files_differ =
+        problem_list_find(&found->problems, "files-differ", NULL, NULL);
     if (found->snapshot.segment.stat.drained) {
         fprintf(line, "\nend that:\tslotshare resume");
         append_segment_options(line, found);
-    } else if (limit->limit < 0 || (limit->seconds == 0 && limit->in_use < limit->share)) {
-        return; /* this limit refuses nothing */
-    } else if ((found->why.clustered && !found->why.session) ||
-               (explain_details_of_limit(found, limit)->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0 ||
-               !override_is_in_force(override, limit)) {
+        return;
+    }
+    if (limit_refuses_nothing(limit)) {
+        return;
+    }
+
+    if (cause_is_in_status(found, limit, override)) {
         fprintf(line, "\nwhy:\tslotshare status");
         append_segment_options(line, found);
-    } else if (differs != NULL && json_object_get(override, "counter") == NULL &&
-               !limit_is_per_node(limit)) {
-        fprintf(line, "\nno limit can rise while %s:\tslotshare status", differs->what);
+    } else if (files_differ != NULL && raise_needs_commit(limit, override)) {
+        fprintf(line, "\nno limit can rise while %s:\tslotshare status", files_differ->what);
         append_segment_options(line, found);
-    } else if (override != NULL &&
-               !limit_is_lower(limit_without_override(found, limit, override), limit->limit)) {
-        fprintf(line, "\nend that:\tslotshare override clear");
-        write_override_options(line, found, limit,
-                               json_object_get(override, "counter") != NULL ||
-                                   override_creates_new_section(override, limit));
-        append_segment_options(line, found);
+    } else if (override_is_no_raise(found, limit, override)) {
+        write_command_to_clear_override(line, found, limit, override);
     } else if (limit->seconds == 0 || limit->in_use > 0) { /* else, a higher one would not help */
         write_command_to_raise_limit(line, found, limit);
-    } else if (!found->why.clustered && limit->seconds > CONF_SECONDS_STORED && limit->limit > 0 &&
-               limit->retry_ms > 1000 && limit->retry_ms < INT64_MAX / 2) {
+    } else if (quota_is_assumed_used(found, limit)) {
         fputs("\nif you know how much is used:\t", line);
         quota_write_set_used_command(line, found->ask, limit->counter);
     }

@@ -11,12 +11,15 @@
 
 enum { LIMITS_SHOWN = 5, INDENT = 2 };
 
+/* Print a clause, and on a line of its own the command that can follow its tab. */
 static void print_clause(char *clause, int indent) {
     char *command = clause;
     char *words = strsep(&command, "\t");
     char *line = explain_join_clauses(words);
+
     lines_print(stdout, line != NULL ? line : words, indent, 2 * INDENT);
     free(line);
+
     if (command != NULL) {
         lines_print_command(stdout, command, 2 * INDENT);
     }
@@ -41,6 +44,7 @@ void explain_show_answer(const struct found *found) {
 static void print_limit(const struct slotshare_limit *limit) {
     const char *unit = name_option[find_limit_option_by_name(limit->option)].unit;
     char what[96];
+
     if (limit->seconds != 0) {
         (void)snprintf(what, sizeof what, "%d %s in %s", limit->limit, unit,
                        text_duration_seconds(limit->seconds).text);
@@ -48,6 +52,7 @@ static void print_limit(const struct slotshare_limit *limit) {
         (void)snprintf(what, sizeof what, "%d open connection%s", limit->limit,
                        limit->limit == 1 ? "" : "s");
     }
+
     lines_printf(stdout, 2 * INDENT, "%*s%-28s %s%s", INDENT, "", what, limit->counter,
                  limit->observed ? " (only observed)" : "");
 }
@@ -55,14 +60,22 @@ static void print_limit(const struct slotshare_limit *limit) {
 static void print_limits(const struct found *found) {
     const struct slotshare_explanation *why = &found->why;
     uint32_t count = 0;
+
     for (uint32_t i = 0; i < why->count; i++) {
-        /* Begin with the decisive one. */
+        /* Begin with the decisive limit. */
         const struct slotshare_limit *limit = &why->counter[(why->decisive + i) % why->count];
-        if (limit->limit >= 0 && count++ < LIMITS_SHOWN) {
+        if (limit->limit < 0) {
+            continue;
+        }
+
+        const bool is_shown = count < LIMITS_SHOWN;
+        count++;
+        if (is_shown) {
             fputs(count == 1 ? "\nLimits:\n" : "", stdout);
             print_limit(limit);
         }
     }
+
     if (count > LIMITS_SHOWN) {
         printf("%*sand %u more\n", INDENT, "", count - LIMITS_SHOWN);
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* slotshare explain: find all limits that the mail in question can be under, and select the
+ * problems and the failed attempts that belong to them. */
 #include "tools/slotshare/explain/concern.h"
 
 #include <string.h>
@@ -10,11 +12,13 @@
 #include "shm/monitor/mail/table.h"
 #include "tools/slotshare/explain/waiting.h"
 
+/* The mail that the operator asks about. */
 struct question {
     const struct limits *limits;
     const struct found *found;
     struct identity from; /* only the parts that the operator has named */
-    /* The limits of its mail, by their counters. false: other receivers' mail is under it, too. */
+    /* A key for each counter of this mail. Its value is false if other receivers' mail shares the
+     * counter. */
     json_t *counters;
 };
 
@@ -22,19 +26,19 @@ static bool has_receiver(const struct found *found) {
     return *found->connection.domain != '\0' || *found->connection.host != '\0';
 }
 
-static bool is_of_counter(const struct found *found) {
+static bool asks_about_counter(const struct found *found) {
     return *found->target.counter != '\0';
 }
 
-static const char *text_or(const char *text, const char *other) {
-    return text != NULL && *text != '\0' ? text : other;
+static const char *text_or(const char *text, const char *fallback) {
+    return text != NULL && *text != '\0' ? text : fallback;
 }
 
 /* ---- the limits of the mail ---- */
 
-/* @return no counters, if the names are invalid */
-static void look_up(const struct question *question, struct slotshare_connection to,
-                    struct slotshare_explanation *why) {
+/* Find the limits of a connection. Invalid names have none. */
+static void find_limits(const struct question *question, struct slotshare_connection to,
+                        struct slotshare_explanation *why) {
     if (limits_explain(question->limits, &to, "", why) != SLOTSHARE_OK) {
         why->count = 0;
     }
@@ -50,18 +54,19 @@ static bool has_counter(const struct slotshare_explanation *why, const char *cou
 }
 
 /* Add the counters of a connection.
- * @param other        mail from which the question differs
- * @param adds_shared  also those that count the other mail */
+ * @param other        unrelated mail, for comparison
+ * @param adds_shared  also add the counters that the two have in common */
 static void add_counters(struct question *question, struct slotshare_connection to,
                          struct slotshare_connection other, bool adds_shared) {
-    struct slotshare_explanation own, common;
-    look_up(question, to, &own);
-    look_up(question, other, &common);
-    for (uint32_t i = 0; i < own.count; i++) {
-        const bool is_own = !has_counter(&common, own.counter[i].counter);
-        if (is_own || adds_shared) {
-            (void)json_object_set_new_nocheck(question->counters, own.counter[i].counter,
-                                              json_boolean(is_own));
+    struct slotshare_explanation of_connection, of_other;
+    find_limits(question, to, &of_connection);
+    find_limits(question, other, &of_other);
+
+    for (uint32_t i = 0; i < of_connection.count; i++) {
+        const bool is_exclusive = !has_counter(&of_other, of_connection.counter[i].counter);
+        if (is_exclusive || adds_shared) {
+            (void)json_object_set_new_nocheck(question->counters, of_connection.counter[i].counter,
+                                              json_boolean(is_exclusive));
         }
     }
 }
@@ -79,38 +84,42 @@ static void add_counters_of_each_host(struct question *question, const char *ide
     }
 }
 
-/* Fill in the parts that the question leaves open from another identity. */
+/* Add the counters of the question's identity, with the parts that it leaves open taken from
+ * another identity. */
 static void add_counters_of_identity(struct question *question, const char *other,
                                      bool adds_shared) {
     const struct identity *from = &question->from;
-    const struct identity more = identity_split(other);
+    const struct identity defaults = identity_split(other);
     const char *transport = question->found->target.relay.transport;
-    char located[SLOTSHARE_BINDING_MAX + 1], identity[SLOTSHARE_BINDING_MAX + 1];
+    char without_sender[SLOTSHARE_BINDING_MAX + 1], identity[SLOTSHARE_BINDING_MAX + 1];
 
-    identity_join_binding_address(located, text_or(from->binding, text_or(transport, more.binding)),
-                                  text_or(from->address, more.address));
-    if (slotshare_with_sender(identity, located, text_or(from->sender, more.sender)) ==
-        SLOTSHARE_OK) {
+    const char *binding = text_or(from->binding, text_or(transport, defaults.binding));
+    const char *address = text_or(from->address, defaults.address);
+    identity_join_binding_address(without_sender, binding, address);
+
+    const char *sender = text_or(from->sender, defaults.sender);
+    if (slotshare_with_sender(identity, without_sender, sender) == SLOTSHARE_OK) {
         add_counters_of_each_host(question, identity, adds_shared);
     }
 }
 
+/* Mail to a receiver can have any identity, so try each that the file or a problem names. */
 static void add_counters_of_receiver(struct question *question, const struct problem_list *all) {
-    json_t *others = json_object();
-    waiting_add_bindings_of_file(question->found->conf, others);
+    json_t *identities = json_object();
+    waiting_add_bindings_of_file(question->found->conf, identities);
     for (size_t i = 0; i < all->count; i++) {
         struct name_parts name;
         if (name_split_counter(all->row[i].about, &name) && name.connection.binding != NULL) {
-            (void)json_object_set_new_nocheck(others, name.connection.binding, json_true());
+            (void)json_object_set_new_nocheck(identities, name.connection.binding, json_true());
         }
     }
 
-    const char *other;
+    const char *identity;
     json_t *unused;
-    json_object_foreach(others, other, unused) {
-        add_counters_of_identity(question, other, false);
+    json_object_foreach(identities, identity, unused) {
+        add_counters_of_identity(question, identity, false);
     }
-    json_decref(others);
+    json_decref(identities);
 
     add_counters_of_identity(question, "", true);
     add_counters_of_each_host(question, question->found->connection.binding, true);
@@ -133,7 +142,8 @@ static void find_counters(struct question *question, const struct problem_list *
     }
 }
 
-/* Unless the question names a source address, it is about all of them. */
+/* Return whether two counters are of the same limit and source address. Unless the question names
+ * an address, it is about all of them. */
 static bool is_same_row(const struct question *question, const char *counter, const char *other) {
     struct name_parts name;
     if (!mail_table_joins(counter, other) || !name_split_counter(other, &name)) {
@@ -151,14 +161,17 @@ static bool is_same_row(const struct question *question, const char *counter, co
 /* Return whether the mail of these names is under the counter that was asked for, and other mail
  * is not. */
 static bool leads_to_counter(const struct question *question, struct slotshare_connection to) {
-    struct slotshare_explanation own, common;
+    struct slotshare_explanation of_connection, of_any_mail;
     const char *counter = question->found->target.counter;
-    look_up(question, to, &own);
-    look_up(question, (struct slotshare_connection){"", ANY_RECEIVER, ANY_RECEIVER}, &common);
-    return has_counter(&own, counter) && !has_counter(&common, counter);
+
+    find_limits(question, to, &of_connection);
+    find_limits(question, (struct slotshare_connection){"", ANY_RECEIVER, ANY_RECEIVER},
+                &of_any_mail);
+    return has_counter(&of_connection, counter) && !has_counter(&of_any_mail, counter);
 }
 
-/* The name of a limit stands for each of its counters. */
+/* Return whether a counter has some mail of the counter that was asked for. The name of a [limit]
+ * stands for each of its counters. */
 static bool is_part_of_counter(const struct question *question, const struct name_parts *name) {
     const struct target *target = &question->found->target;
     struct name_parts asked = {.limit = target->text};
@@ -179,6 +192,15 @@ static bool is_named(const char *asked, const char *name) {
     return *asked != '\0' && strcmp(asked, name) == 0;
 }
 
+static bool selector_names_identity(const struct conf_selector *selector,
+                                    const struct identity *from) {
+    if (selector->part == CONF_PART_BINDING && is_named(from->binding, selector->name)) {
+        return true;
+    }
+    return selector->part == CONF_PART_SENDER && is_named(from->sender, selector->name);
+}
+
+/* Return whether the [limit] of this name lists the binding or the sender. */
 static bool lists_identity(const struct conf *conf, const char *section,
                            const struct identity *from) {
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
@@ -187,9 +209,7 @@ static bool lists_identity(const struct conf *conf, const char *section,
             continue;
         }
         for (uint32_t k = limit->selector; k < limit->selector + limit->selectors; k++) {
-            const struct conf_selector *selector = &conf->selector[k];
-            if ((selector->part == CONF_PART_BINDING && is_named(from->binding, selector->name)) ||
-                (selector->part == CONF_PART_SENDER && is_named(from->sender, selector->name))) {
+            if (selector_names_identity(&conf->selector[k], from)) {
                 return true;
             }
         }
@@ -201,12 +221,12 @@ static bool lists_identity(const struct conf *conf, const char *section,
  */
 static bool names_identity(const struct question *question, const struct name_parts *name) {
     const struct identity *from = &question->from;
-    const struct identity its = identity_split(name->connection.binding);
+    const struct identity of_counter = identity_split(name->connection.binding);
     if (name->connection.binding == NULL) {
         return name->limit != NULL && lists_identity(question->found->conf, name->limit, from);
     }
-    return is_named(from->binding, its.binding) || is_named(from->address, its.address) ||
-           is_named(from->sender, its.sender);
+    return is_named(from->binding, of_counter.binding) ||
+           is_named(from->address, of_counter.address) || is_named(from->sender, of_counter.sender);
 }
 
 /* Return whether a limit that is not in question->counters has a part of the mail. */
@@ -215,7 +235,7 @@ static bool has_part_of_mail(const struct question *question, const char *counte
     if (!name_split_counter(counter, &name)) {
         return false;
     }
-    if (is_of_counter(question->found)) {
+    if (asks_about_counter(question->found)) {
         return is_part_of_counter(question, &name);
     }
     return !has_receiver(question->found) && names_identity(question, &name);
@@ -228,11 +248,17 @@ bool explain_is_about_limit(const struct found *found, const struct slotshare_li
     counter_name_of_section(limit->scope, text_or(detail->section.limit, detail->section.binding),
                             text_or(detail->section.host, detail->section.domain),
                             find_limit_option_by_name(limit->option), section);
-    return strcmp(about, limit->counter) == 0 ||
-           (*limit->section != '\0' &&
-            (strcmp(about, section) == 0 || strcmp(about, limit->section) == 0));
+
+    if (strcmp(about, limit->counter) == 0) {
+        return true;
+    }
+    if (*limit->section == '\0') {
+        return false;
+    }
+    return strcmp(about, section) == 0 || strcmp(about, limit->section) == 0;
 }
 
+/* Return whether some of the mail is under the counter or section that a problem is about. */
 static bool is_under_limit(const struct question *question, const char *about) {
     const struct found *found = question->found;
     for (uint32_t i = 0; i < found->why.count; i++) {
@@ -257,13 +283,15 @@ static bool is_under_limit(const struct question *question, const char *about) {
 
 /* ---- its receiver ---- */
 
+/* Return whether a problem's receiver is this host or domain, or the group of hosts that it belongs
+ * to. */
 static bool is_name_of(const char *receiver, const char *name) {
-    char usual[SLOTSHARE_DOMAIN_MAX + 1], family[NAME_RECEIVER_SIZE];
-    if (name_normalize_domain(name, usual, SLOTSHARE_DOMAIN_MAX) <= 0) {
+    char normalized[SLOTSHARE_DOMAIN_MAX + 1], family[NAME_RECEIVER_SIZE];
+    if (name_normalize_domain(name, normalized, SLOTSHARE_DOMAIN_MAX) <= 0) {
         return false;
     }
-    name_of_receiver(usual, NULL, family);
-    return strcmp(receiver, usual) == 0 || strcmp(receiver, family) == 0;
+    name_of_receiver(normalized, NULL, family);
+    return strcmp(receiver, normalized) == 0 || strcmp(receiver, family) == 0;
 }
 
 bool explain_goes_to(const struct found *found, const char *receiver) {
@@ -289,7 +317,7 @@ static bool is_for_receiver(const struct question *question, const char *about) 
         return is_under_limit(question, about);
     }
     return explain_goes_to(question->found, about) ||
-           (is_of_counter(question->found) &&
+           (asks_about_counter(question->found) &&
             leads_to_counter(question, (struct slotshare_connection){"", about, about}));
 }
 
@@ -309,12 +337,12 @@ static bool may_take_relay(const struct question *question, const char *relay) {
         return true;
     }
 
-    if (is_of_counter(found)) {
+    if (asks_about_counter(found)) {
         struct name_parts name;
         struct slotshare_explanation why;
         (void)name_split_counter(found->target.counter, &name);
-        look_up(question, (struct slotshare_connection){name.connection.binding, relay, relay},
-                &why);
+        find_limits(question, (struct slotshare_connection){name.connection.binding, relay, relay},
+                    &why);
         return has_counter(&why, found->target.counter);
     }
     if (!has_receiver(found)) {
@@ -327,12 +355,14 @@ static bool may_take_relay(const struct question *question, const char *relay) {
     return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
 }
 
+/* Return whether none of the mail's limits names its receiver. */
 static bool is_for_other_domain(const struct question *question) {
     const struct found *found = question->found;
     struct slotshare_explanation common;
-    look_up(question,
-            (struct slotshare_connection){found->connection.binding, ANY_RECEIVER, ANY_RECEIVER},
-            &common);
+    find_limits(
+        question,
+        (struct slotshare_connection){found->connection.binding, ANY_RECEIVER, ANY_RECEIVER},
+        &common);
 
     for (uint32_t i = 0; i < found->why.count; i++) {
         if (limit_names_receiver(&found->why.counter[i], &common)) {
@@ -353,7 +383,8 @@ static bool has_quota(const struct found *found) {
     return false;
 }
 
-/* Without the file, any limit may have one. */
+/* Return whether a limit of the mail has hours or a warm-up. Without the file, assume that it has.
+ */
 static bool has_schedule(const struct found *found) {
     const struct conf *conf = found->conf;
     if (conf == NULL) {
@@ -406,15 +437,23 @@ int64_t explain_failed_percent(const json_t *row) {
            field_number(row, "unreachable_percent");
 }
 
-enum kinship { OF_OTHER_MAIL, SHARED, OWN, KINSHIPS };
+/* How a row of the table of mail relates to the mail in question. */
+enum relation {
+    OF_OTHER_MAIL, /* the row has none of it */
+    SHARED,        /* the row also has other mail */
+    EXCLUSIVE,     /* the row has only this mail */
+    RELATIONS
+};
 
-/* The table adds up all source addresses, and all senders. */
-static enum kinship kinship_of_row(const struct question *question, const json_t *row) {
+/* The table adds up all source addresses, and all senders, so such a sum is not exclusive to one of
+ * them. */
+static enum relation relation_of_row(const struct question *question, const json_t *row) {
     const char *name = field_text(row, "name");
-    enum kinship kinship = has_part_of_mail(question, name) ? OWN : OF_OTHER_MAIL;
+    enum relation relation = has_part_of_mail(question, name) ? EXCLUSIVE : OF_OTHER_MAIL;
+
     const char *counter;
-    json_t *is_own;
-    json_object_foreach(question->counters, counter, is_own) {
+    json_t *is_exclusive;
+    json_object_foreach(question->counters, counter, is_exclusive) {
         if (mail_table_find_row(question->found->snapshot.mail, counter) != row) {
             continue;
         }
@@ -423,41 +462,54 @@ static enum kinship kinship_of_row(const struct question *question, const json_t
         mail_row_name(counter, exact);
         const bool is_sum = strcmp(exact, name) != 0 &&
                             (*question->from.address != '\0' || counter_is_of_sender(counter));
-        if (json_is_true(is_own) && !is_sum) {
-            return OWN;
+        if (json_is_true(is_exclusive) && !is_sum) {
+            return EXCLUSIVE;
         }
-        kinship = kinship == OWN ? OWN : SHARED;
+        if (relation != EXCLUSIVE) {
+            relation = SHARED;
+        }
     }
-    return kinship;
+    return relation;
+}
+
+static bool is_alarm_of_other_receiver(const struct question *question,
+                                       const struct problem_list *all, size_t index) {
+    const struct problem *problem = &all->row[index];
+    return problem_is_of_receiver(problem) && problem->level > PROBLEM_NOTE &&
+           !concerns(question, problem);
 }
 
 /* Mail is in the row of its tightest limit, which can be any of its limits. The failures of a row
  * that other mail shares count only if nothing shows whose they are. */
 static void find_failing_row(const struct question *question, const struct problem_list *all,
                              struct found *found) {
-    const json_t *worst[KINSHIPS] = {NULL};
+    const json_t *worst[RELATIONS] = {NULL};
     size_t i;
     const json_t *row;
     json_array_foreach(json_object_get(found->snapshot.mail, "limits"), i, row) {
         if (!json_is_integer(json_object_get(row, "deferred_percent"))) {
             continue; /* it has had no attempts */
         }
-        const json_t **of_kind = &worst[kinship_of_row(question, row)];
-        if (*of_kind == NULL || explain_failed_percent(row) > explain_failed_percent(*of_kind)) {
-            *of_kind = row;
+        const json_t **worst_of_relation = &worst[relation_of_row(question, row)];
+        if (*worst_of_relation == NULL ||
+            explain_failed_percent(row) > explain_failed_percent(*worst_of_relation)) {
+            *worst_of_relation = row;
         }
     }
 
-    bool has_culprit = explain_failed_percent(worst[OF_OTHER_MAIL]) > 0 &&
-                       json_equal(json_object_get(worst[OF_OTHER_MAIL], "last_reply"),
-                                  json_object_get(worst[SHARED], "last_reply"));
+    /* Other mail explains the failures of a shared row if it fails with the same reply, or if
+     * another receiver has a problem. */
+    bool is_fault_of_others = explain_failed_percent(worst[OF_OTHER_MAIL]) > 0 &&
+                              json_equal(json_object_get(worst[OF_OTHER_MAIL], "last_reply"),
+                                         json_object_get(worst[SHARED], "last_reply"));
     for (i = 0; i < all->count; i++) {
-        has_culprit |= problem_is_of_receiver(&all->row[i]) && all->row[i].level > PROBLEM_NOTE &&
-                       !concerns(question, &all->row[i]);
+        if (is_alarm_of_other_receiver(question, all, i)) {
+            is_fault_of_others = true;
+        }
     }
 
-    found->failing = worst[OWN];
-    if (worst[OWN] == NULL && !has_culprit) {
+    found->failing = worst[EXCLUSIVE];
+    if (worst[EXCLUSIVE] == NULL && !is_fault_of_others) {
         found->failing = worst[SHARED];
         found->failing_is_shared = true;
     }

@@ -14,6 +14,9 @@
 /** Stands between a verdict and its cause: a new line on a terminal, and otherwise a colon. */
 #define CAUSE "\v"
 
+/** A retry_ms from here on is no time: limits or shares must change first. */
+#define RETRY_MS_UNKNOWN (INT64_MAX / 2)
+
 struct found {
     const struct ask *ask; /* says which segment to read */
     struct target target;
@@ -72,9 +75,9 @@ static inline bool limit_is_per_node(const struct slotshare_limit *limit) {
 const struct slotshare_limit *explain_limit_of_winning_scope(const struct found *found);
 
 /** Return the next override of the limit, that of its counter first; NULL: there are no more.
- * @param at  0 at first */
+ * @param cursor  0 at first */
 const json_t *explain_next_override_of_limit(const struct found *found,
-                                             const struct slotshare_limit *limit, size_t *at);
+                                             const struct slotshare_limit *limit, size_t *cursor);
 
 /** Return the row of the table of mail whose limit for senders is full, and counts mail to this
  * receiver. NULL: there is none, or the connection has a sender already. */

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* slotshare explain: put into words why the decisive limit refuses mail, and who holds its slots.
+ */
 #include "tools/slotshare/explain/full_limit.h"
 
 #include <stdlib.h>
@@ -18,9 +20,9 @@ struct holder {
     int slots;
 };
 
-static int compare_by_slots_held(const void *one, const void *other) {
-    const struct holder *a = one;
-    const struct holder *b = other;
+static int compare_by_slots_held(const void *left, const void *right) {
+    const struct holder *a = left;
+    const struct holder *b = right;
     return (a->slots < b->slots) - (a->slots > b->slots);
 }
 
@@ -43,9 +45,11 @@ static const char *name_of_program(const char *command, bool is_brief) {
     return strcmp(command, "slotshare-socke") == 0 ? "slotshare-socket" : command;
 }
 
-void write_slot_holders(FILE *line, const struct found *found) {
+/* Add up the slots of each node, or without nodes, of each program. The most come first. */
+static void count_slots_by_holder(const struct found *found,
+                                  struct holder holder[CONF_MEMBERS_MAX]) {
     const struct snapshot *snapshot = &found->snapshot;
-    struct holder holder[CONF_MEMBERS_MAX] = {{0}};
+
     for (size_t i = 0; i < snapshot->nodes; i++) {
         add_slots_to_holder(holder, field_text(snapshot->node[i], "name"),
                             (int)field_number(snapshot->node[i], "in_use"));
@@ -54,55 +58,97 @@ void write_slot_holders(FILE *line, const struct found *found) {
         add_slots_to_holder(holder, name_of_program(snapshot->slot[i].command, found->brief), 1);
     }
     qsort(holder, CONF_MEMBERS_MAX, sizeof *holder, compare_by_slots_held);
+}
+
+/* @param state          of the node, as this host's bridge sees it
+ * @param cluster_state  as the status file has it; "": unknown */
+static const char *describe_unreachable_node(const char *state, const char *cluster_state) {
+    if (*cluster_state == '\0') {
+        return state;
+    }
+    return strcmp(cluster_state, "down") == 0 ? "down" : "behind a cut link";
+}
+
+/* Write e.g. " (mta1 3, mta2 2, mta3 down)", or nothing if the list is empty. */
+void write_slot_holders(FILE *line, const struct found *found) {
+    const struct snapshot *snapshot = &found->snapshot;
+    struct holder holder[CONF_MEMBERS_MAX] = {{0}};
+    count_slots_by_holder(found, holder);
+
     for (size_t i = 0; i < HOLDERS_NAMED && holder[i].name != NULL; i++) {
         fprintf(line, "%s%s %d", i == 0 ? " (" : ", ", holder[i].name, holder[i].slots);
     }
-    bool open = holder[0].name != NULL;
-    fprintf(line, "%s", open && holder[HOLDERS_NAMED].name != NULL ? " and others" : "");
+    bool in_parentheses = holder[0].name != NULL;
+    const bool has_more = in_parentheses && holder[HOLDERS_NAMED].name != NULL;
+    fprintf(line, "%s", has_more ? " and others" : "");
+
     for (size_t i = 0; i < snapshot->nodes; i++) {
         const char *name = field_text(snapshot->node[i], "name");
         const char *state = field_text(snapshot->node[i], "state");
-        const char *posted =
+        const char *cluster_state =
             field_text(status_file_find_node(snapshot->status_file, name), "state");
         if (node_is_unreachable(snapshot->node[i]) &&
             !field_equals(snapshot->node[i], "role", "witness")) {
-            fprintf(line, "%s%s %s", open ? ", " : " (", name,
-                    *posted == '\0'               ? state
-                    : strcmp(posted, "down") == 0 ? "down"
-                                                  : "behind a cut link");
-            open = true;
+            fprintf(line, "%s%s %s", in_parentheses ? ", " : " (", name,
+                    describe_unreachable_node(state, cluster_state));
+            in_parentheses = true;
         }
     }
-    fprintf(line, "%s", open ? ")" : "");
+    fprintf(line, "%s", in_parentheses ? ")" : "");
 }
 
 /* ---- the reason ---- */
 
+static bool share_is_used_up(const struct slotshare_limit *limit) {
+    return limit->in_use > 0 && limit->in_use >= limit->share;
+}
+
+/* Return whether this is an exhausted rate limit of which it is known when it admits the message.
+ */
+static bool has_retry_time(const struct found *found, const struct slotshare_limit *limit,
+                           const struct slotshare_detail *detail) {
+    const bool counts_as_one = detail->unit != SLOTSHARE_UNIT_RECIPIENTS || found->recipients <= 1;
+    if (limit->seconds == 0 || limit->limit <= 0 || !counts_as_one) {
+        return false;
+    }
+    if (limit->retry_ms == 0 || limit->retry_ms >= RETRY_MS_UNKNOWN) {
+        return false;
+    }
+    return !found->snapshot.segment.stat.drained;
+}
+
+/* Without a session, a member keeps to its reserve of the connections that the cluster shares. */
+static bool is_limited_to_reserve(const struct found *found, const struct slotshare_limit *limit) {
+    if (!found->why.clustered || found->why.session) {
+        return false;
+    }
+    return limit->seconds == 0 && limit->limit > 0 && !limit_is_per_node(limit);
+}
+
 void explain_format_reason(const struct found *found, char *out, size_t size) {
     const struct slotshare_limit *limit = explain_decisive_limit(found);
     const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
-    const bool one = detail->unit != SLOTSHARE_UNIT_RECIPIENTS || found->recipients <= 1;
-    const bool timed = limit->seconds != 0 && limit->limit > 0 && one && limit->retry_ms > 0 &&
-                       limit->retry_ms < INT64_MAX / 2 && !found->snapshot.segment.stat.drained;
+    const bool is_timed = has_retry_time(found, limit, detail);
+
     if ((detail->flags & SLOTSHARE_DETAIL_PACE) != 0) {
         (void)snprintf(out, size, "%s", limit->source);
-    } else if (timed && limit->in_use > 0 && limit->in_use >= limit->share) {
+    } else if (is_timed && share_is_used_up(limit)) {
+        const char *prefix =
+            limit->observed ? "only observed (enforce = no), so nothing is refused: " : "";
         (void)snprintf(out, size, "%s%d of %d used on this host within %u s: the next can begin %s",
-                       limit->observed ? "only observed (enforce = no), so nothing is refused: "
-                                       : "",
-                       limit->in_use, limit->share, limit->seconds,
+                       prefix, limit->in_use, limit->share, limit->seconds,
                        text_time_from_now((int64_t)limit->retry_ms).text);
-    } else if (timed && !limit->observed && (detail->flags & SLOTSHARE_DETAIL_NOT_STORED) == 0) {
+    } else if (is_timed && !limit->observed && (detail->flags & SLOTSHARE_DETAIL_NOT_STORED) == 0) {
         (void)snprintf(out, size,
                        "this host does not know what it sent before its last start: the "
                        "next can begin %s",
                        text_time_from_now((int64_t)limit->retry_ms).text);
-    } else if (found->brief && found->why.clustered && !found->why.session && limit->seconds == 0 &&
-               limit->limit > 0 && !limit_is_per_node(limit)) {
-        (void)snprintf(
-            out, size, "this host cannot reach the cluster, so it sends with %d connection%s%s",
-            limit->reserve, limit->reserve == 1 ? "" : "s",
-            limit->share < limit->reserve ? ", as soon as the others have surely stopped" : "");
+    } else if (found->brief && is_limited_to_reserve(found, limit)) {
+        const char *condition =
+            limit->share < limit->reserve ? ", as soon as the others have surely stopped" : "";
+        (void)snprintf(out, size,
+                       "this host cannot reach the cluster, so it sends with %d connection%s%s",
+                       limit->reserve, limit->reserve == 1 ? "" : "s", condition);
     } else {
         (void)snprintf(out, size, "%s", found->why.reason);
     }
@@ -110,8 +156,8 @@ void explain_format_reason(const struct found *found, char *out, size_t size) {
 
 const char *verb_for_rate_limit_usage(const struct found *found,
                                       const struct slotshare_limit *limit) {
-    return field_number(explain_quota_breakdown_of(found, limit), "assumed") > 0 ? "counted"
-                                                                                 : "used";
+    const int64_t assumed = field_number(explain_quota_breakdown_of(found, limit), "assumed");
+    return assumed > 0 ? "counted" : "used";
 }
 
 static void write_slots_kept_for_down_nodes(FILE *line, const struct found *found,
@@ -123,22 +169,50 @@ static void write_slots_kept_for_down_nodes(FILE *line, const struct found *foun
     fputs(limit_is_per_node(limit) ? "" : kept, line);
 }
 
+/* @param stat          of the decisive counter; NULL: it does not exist
+ * @param wait_problem  the problem that mail waits for this limit; NULL: none */
+static bool mail_is_waiting(const struct found *found, const struct slotshare_limit *limit,
+                            const struct slotshare_counter_stat *stat,
+                            const struct problem *wait_problem) {
+    if (limit->waiting > 0 || wait_problem != NULL || found->queue != NULL) {
+        return true;
+    }
+    return stat != NULL && found->snapshot.counter[0].held_since != 0;
+}
+
+static bool all_connections_are_in_use(const struct slotshare_limit *limit) {
+    return limit->seconds == 0 && limit->limit > 0 && limit->cluster_in_use >= limit->limit;
+}
+
+static bool rate_has_no_share_here(const struct slotshare_limit *limit) {
+    return limit->seconds != 0 && limit->retry_ms == UINT64_MAX && limit->share == 0;
+}
+
+static void write_when_rate_admits(FILE *line, const struct slotshare_limit *limit) {
+    if (limit->retry_ms < RETRY_MS_UNKNOWN) {
+        problem_write_when_rate_admits(line, (int64_t)limit->retry_ms,
+                                       limit->limit - limit->cluster_in_use);
+    }
+}
+
 void write_why_mail_waits(FILE *line, const struct found *found) {
     const struct slotshare_limit *limit = explain_decisive_limit(found);
     const struct slotshare_counter_stat *stat =
         found->snapshot.counters > 0 ? &found->snapshot.counter[0].stat : NULL;
-    const bool drained = found->snapshot.segment.stat.drained != 0;
+    const bool is_drained = found->snapshot.segment.stat.drained != 0;
     const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
-    bool first = limit->limit > 0 && (detail->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0;
-    const struct problem *posted =
+    bool mentions_priority = limit->limit > 0 && (detail->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0;
+    const struct problem *wait_problem =
         problem_list_find(&found->problems, PROBLEM_WAITS, NULL, limit->counter);
-    const bool waits = limit->waiting > 0 || posted != NULL || found->queue != NULL ||
-                       (stat != NULL && found->snapshot.counter[0].held_since != 0);
-    fputs(found->brief && !waits ? "new mail would WAIT" : "mail WAITS", line);
-    if (stat != NULL && stat->longest_wait_ms >= 0 && (!found->brief || found->queue == NULL)) {
+
+    const bool is_waiting = mail_is_waiting(found, limit, stat, wait_problem);
+    fputs(found->brief && !is_waiting ? "new mail would WAIT" : "mail WAITS", line);
+    const bool has_wait_time = stat != NULL && stat->longest_wait_ms >= 0;
+    if (has_wait_time && (!found->brief || found->queue == NULL)) {
         fprintf(line, " for %s", text_duration_ms(stat->longest_wait_ms).text);
     }
-    if (drained) {
+
+    if (is_drained) {
         fprintf(line, CAUSE "this host is drained, and gets no new slots");
     } else if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
         char closed[DESCRIBE_CAUSE_TEXT];
@@ -147,37 +221,34 @@ void write_why_mail_waits(FILE *line, const struct found *found) {
         return;
     } else if (limit->limit == 0) {
         fprintf(line, CAUSE "%s is closed: its limit is 0", display_name_of_limit(found, limit));
-    } else if (limit->seconds == 0 && limit->limit > 0 && limit->cluster_in_use >= limit->limit) {
+    } else if (all_connections_are_in_use(limit)) {
         fprintf(line, CAUSE "%s is full: %d of %d in use", display_name_of_limit(found, limit),
                 limit->cluster_in_use, limit->limit);
         write_slot_holders(line, found);
-    } else if (limit->seconds != 0 && limit->in_use > 0 && limit->in_use >= limit->share) {
-        fprintf(line, CAUSE "%s is used up%s: %d of %d %s within %s",
-                display_name_of_limit(found, limit),
-                limit->cluster_in_use < limit->limit ? " here" : "", limit->cluster_in_use,
-                limit->limit, verb_for_rate_limit_usage(found, limit),
+    } else if (limit->seconds != 0 && share_is_used_up(limit)) {
+        const char *name = display_name_of_limit(found, limit);
+        const char *where = limit->cluster_in_use < limit->limit ? " here" : "";
+        fprintf(line, CAUSE "%s is used up%s: %d of %d %s within %s", name, where,
+                limit->cluster_in_use, limit->limit, verb_for_rate_limit_usage(found, limit),
                 text_duration_seconds(limit->seconds).text);
         write_slot_holders(line, found);
         write_slots_kept_for_down_nodes(line, found, limit);
-        if (limit->retry_ms < INT64_MAX / 2) {
-            problem_write_when_rate_admits(line, (int64_t)limit->retry_ms,
-                                           limit->limit - limit->cluster_in_use);
-        }
-    } else if (limit->seconds != 0 && limit->retry_ms == UINT64_MAX && limit->share == 0 &&
-               posted != NULL) {
+        write_when_rate_admits(line, limit);
+    } else if (rate_has_no_share_here(limit) && wait_problem != NULL) {
         /* Only the nodes that have sent the mail know when it leaves the window. */
         fprintf(line, CAUSE "%s is exhausted here: %s", display_name_of_limit(found, limit),
-                posted->cost);
+                wait_problem->cost);
     } else {
         char reason[PROBLEM_PART_MAX];
         explain_format_reason(found, reason, sizeof reason);
         fprintf(line, CAUSE "%s: %s", display_name_of_limit(found, limit), reason);
         write_slot_holders(line, found);
         write_slots_kept_for_down_nodes(line, found, limit);
-        first = false; /* the reason has it */
+        mentions_priority = false; /* the reason has mentioned it */
     }
-    fputs(first ? "\nthis binding goes first" : "", line);
-    if (!drained) {
+
+    fputs(mentions_priority ? "\nthis binding goes first" : "", line);
+    if (!is_drained) {
         write_override_clause(line, found, limit);
     }
     quota_write_breakdown(line, explain_quota_breakdown_of(found, limit));

@@ -14,10 +14,11 @@
 
 enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
 
+/* What shows that a sender is in use, from the weakest to the strongest. */
 enum evidence { UNKNOWN, IS_COUNTED, IS_LISTED, HAS_QUEUE };
 
-static enum evidence find_sender(const struct snapshot *snapshot, const struct conf *conf,
-                                 const char *sender) {
+static enum evidence evidence_of_sender(const struct snapshot *snapshot, const struct conf *conf,
+                                        const char *sender) {
     size_t i;
     const json_t *row;
     json_array_foreach(json_object_get(snapshot->mail, "limits"), i, row) {
@@ -25,11 +26,13 @@ static enum evidence find_sender(const struct snapshot *snapshot, const struct c
             return HAS_QUEUE;
         }
     }
+
     for (i = 0; conf != NULL && i < conf->selectors; i++) {
         if (strcmp(conf->selector[i].name, sender) == 0) {
             return IS_LISTED;
         }
     }
+
     for (i = 0; i < snapshot->counters; i++) {
         if (counter_name_has_part(snapshot->counter[i].stat.name, sender)) {
             return IS_COUNTED;
@@ -45,43 +48,56 @@ void explain_choose_sender(const struct snapshot *snapshot, const struct conf *c
         return;
     }
 
-    char prefixed[2 * SLOTSHARE_SENDER_MAX], room[SLOTSHARE_SENDER_MAX + 1];
     login++;
-    (void)snprintf(prefixed, sizeof prefixed, "%s:%s", strchr(login, '@') != NULL ? "from" : "uid",
-                   login);
-    const char *other = sender_resolve_user(prefixed, room);
-    if (other != NULL && find_sender(snapshot, conf, other) > find_sender(snapshot, conf, login)) {
+
+    /* The name can also be an envelope sender if it has an '@', or else a local user. */
+    char prefixed[2 * SLOTSHARE_SENDER_MAX];
+    char buffer[SLOTSHARE_SENDER_MAX + 1];
+    const char *prefix = strchr(login, '@') != NULL ? "from" : "uid";
+    (void)snprintf(prefixed, sizeof prefixed, "%s:%s", prefix, login);
+    const char *other = sender_resolve_user(prefixed, buffer);
+
+    if (other != NULL &&
+        evidence_of_sender(snapshot, conf, other) > evidence_of_sender(snapshot, conf, login)) {
         lines_printf(stderr, 2, "note: this explains the sender %s, and not the login %s", other,
                      login);
         (void)snprintf(login, SLOTSHARE_BINDING_MAX + 1 - (size_t)(login - identity), "%s", other);
     }
 }
 
-static bool limit_applies_to_receiver(const struct found *found, const struct conf_limit *limit) {
-    const struct slotshare_connection *to = &found->connection;
-    return section_matches_name(found->conf, limit, DOMAIN,
-                                *to->domain != '\0' ? to->domain : NULL) &&
-           section_matches_name(found->conf, limit, HOST, *to->host != '\0' ? to->host : NULL);
+static const char *nonempty_or_null(const char *name) {
+    return *name != '\0' ? name : NULL;
 }
 
-/* A sender's limit can be full on another host, which only its queued mail shows here. */
-static bool row_shows_limit_is_full(const struct found *found, const json_t *entry,
+static bool limit_applies_to_receiver(const struct found *found, const struct conf_limit *limit) {
+    const struct slotshare_connection *to = &found->connection;
+    return section_matches_name(found->conf, limit, DOMAIN, nonempty_or_null(to->domain)) &&
+           section_matches_name(found->conf, limit, HOST, nonempty_or_null(to->host));
+}
+
+/* Return whether a row of the table of mail belongs to this limit, and is full. */
+static bool row_shows_limit_is_full(const struct found *found, const json_t *row,
                                     const struct conf_limit *limit, slotshare *handle) {
-    const char *row = field_text(entry, "name");
+    const char *name = field_text(row, "name");
     char counter[2 * SLOTSHARE_COUNTER_MAX];
-    struct slotshare_explanation why;
     const size_t length = (size_t)snprintf(counter, sizeof counter, "limit:%s", limit->binding);
     const bool is_per_sender = conf_counts_per_sender(limit);
-    if (strncmp(row, counter, length) != 0 || row[length] != (is_per_sender ? ',' : '\0')) {
+    const char after_limit = is_per_sender ? ',' : '\0';
+    if (strncmp(name, counter, length) != 0 || name[length] != after_limit) {
         return false;
     }
-    if ((is_per_sender || found->own.held_by_senders > 0) && field_number(entry, "queued") > 0) {
+
+    /* A sender's limit can be full on another host, which only its queued mail shows here. */
+    if ((is_per_sender || found->own.held_by_senders > 0) && field_number(row, "queued") > 0) {
         return true;
     }
-    (void)snprintf(counter, sizeof counter, "%s%s", row, name_option[limit->option].suffix);
+
+    struct slotshare_explanation why;
+    (void)snprintf(counter, sizeof counter, "%s%s", name, name_option[limit->option].suffix);
     if (slotshare_explain_counter(handle, counter, &why) != SLOTSHARE_OK || why.would_admit) {
         return false;
     }
+
     /* Below its share, a quota refuses only until the bridge has stored it. */
     return why.counter[why.decisive].in_use >= why.counter[why.decisive].share;
 }
@@ -99,30 +115,42 @@ struct mail_figures explain_mail_of_this_host(const struct found *found, const c
     return sum;
 }
 
-/* Only this host's reports tell that, and only of a receiver that has a limit. */
+/* Return whether it is certain that none of a sender's queued mail is for this receiver. Only this
+ * host's reports tell that, and only if the receiver has a limit. */
 static bool has_no_mail_for_receiver(const struct found *found, const json_t *sender) {
     bool has_limit = false;
     for (uint32_t i = 0; i < found->why.count; i++) {
-        has_limit |= found->why.counter[i].limit >= 0 && !found->why.counter[i].observed;
+        const struct slotshare_limit *limit = &found->why.counter[i];
+        if (limit->limit >= 0 && !limit->observed) {
+            has_limit = true;
+        }
     }
+
     return has_limit && explain_mail_of_this_host(found, field_text(sender, "name")).queued > 0 &&
            found->own.held_by_senders == 0;
 }
 
+static bool limit_delays_mail_of_row(const struct found *found, const struct conf_limit *limit,
+                                     const json_t *row, slotshare *handle) {
+    if (!conf_is_by_sender(limit) || !limit_applies_to_receiver(found, limit)) {
+        return false;
+    }
+    return row_shows_limit_is_full(found, row, limit, handle) &&
+           !has_no_mail_for_receiver(found, row);
+}
+
 const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle) {
-    size_t i;
-    const json_t *row;
     if (found->conf == NULL || found->target.counter[0] != '\0' ||
         identity_split(found->connection.binding).sender[0] != '\0') {
         return NULL;
     }
+
+    size_t i;
+    const json_t *row;
     json_array_foreach(json_object_get(found->snapshot.mail, "limits"), i, row) {
         for (size_t k = 0; !field_equals(row, "state", MAIL_EMPTY) && k < found->conf->limits;
              k++) {
-            const struct conf_limit *limit = &found->conf->limit[k];
-            if (conf_is_by_sender(limit) && limit_applies_to_receiver(found, limit) &&
-                row_shows_limit_is_full(found, row, limit, handle) &&
-                !has_no_mail_for_receiver(found, row)) {
+            if (limit_delays_mail_of_row(found, &found->conf->limit[k], row, handle)) {
                 return row;
             }
         }
@@ -135,11 +163,13 @@ void explain_write_sender_at_limit(FILE *line, const struct found *found) {
     if (row == NULL) {
         return;
     }
-    fprintf(line, "\n%s%s is full",
-            found->own.held_by_senders > 0 ? "" : "perhaps unrelated: ", field_text(row, "name"));
+
+    const char *caveat = found->own.held_by_senders > 0 ? "" : "perhaps unrelated: ";
+    fprintf(line, "\n%s%s is full", caveat, field_text(row, "name"));
     if (field_number(row, "queued") > 0) {
         fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));
     }
+
     fputs("\nall such senders:\tslotshare status", line);
     write_segment_options(line, found->ask->name, found->ask->directory);
 }

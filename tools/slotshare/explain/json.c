@@ -12,28 +12,53 @@ static json_t *line_number_json(unsigned line) {
     return line != 0 ? json_integer(line) : json_null();
 }
 
+static json_t *text_or_null_json(const char *text) {
+    return *text != '\0' ? text_to_json_string(text) : json_null();
+}
+
+/* Say where a scope's limit is set: by a line number for a file, and by a text for a segment. */
+static json_t *position_of_step_json(const struct found *found, size_t index) {
+    const struct slotshare_step *step = &found->step[index];
+    if (!step->set) {
+        return json_null();
+    }
+    if (found->file != NULL) {
+        return line_number_json(found->step_line[index]);
+    }
+    return text_to_json_string(step->source);
+}
+
+static json_t *scope_json(const struct found *found, size_t index) {
+    const struct slotshare_step *step = &found->step[index];
+    json_t *position = position_of_step_json(found, index);
+
+    /* clang-format off */
+    return json_pack("{s:s, s:b, s:b, s:o, s:b, s:o}",
+                     "scope", slotshare_scope_name(step->scope),
+                     "applies", step->applies,
+                     "set", step->set,
+                     "limit", step->set ? json_integer(step->limit) : json_null(),
+                     "observed", step->set && step->observed,
+                     found->file != NULL ? "line" : "source", position);
+    /* clang-format on */
+}
+
+/* The list is empty if a counter is explained, and not a connection. */
 static json_t *scopes_json(const struct found *found) {
     json_t *list = json_array();
 
     for (size_t i = 0; found->target.counter[0] == '\0' && i < SLOTSHARE_STEPS; i++) {
-        const struct slotshare_step *step = &found->step[i];
-        json_t *place = !step->set            ? json_null()
-                        : found->file != NULL ? line_number_json(found->step_line[i])
-                                              : text_to_json_string(step->source);
-        (void)json_array_append_new(
-            list,
-            json_pack("{s:s, s:b, s:b, s:o, s:b, s:o}", "scope", slotshare_scope_name(step->scope),
-                      "applies", step->applies, "set", step->set, "limit",
-                      step->set ? json_integer(step->limit) : json_null(), "observed",
-                      step->set && step->observed, found->file != NULL ? "line" : "source", place));
+        (void)json_array_append_new(list, scope_json(found, i));
     }
     return list;
 }
 
 /* Fields that only a limit in force has. */
 static json_t *limit_usage_json(const struct found *found, const struct slotshare_limit *limit) {
-    size_t at = 0;
-    json_t *lowered = json_object_get(explain_next_override_of_limit(found, limit, &at), "lowered");
+    size_t cursor = 0;
+    const json_t *override = explain_next_override_of_limit(found, limit, &cursor);
+    json_t *lowered = json_object_get(override, "lowered");
+
     return json_pack("{s:i, s:i, s:i, s:b, s:O*}", "share", limit->share, "in_use", limit->in_use,
                      "cluster_in_use", limit->cluster_in_use, "would_admit", limit->would_admit,
                      "lowered", lowered);
@@ -41,31 +66,40 @@ static json_t *limit_usage_json(const struct found *found, const struct slotshar
 
 /* Fields that only a rate limit has. */
 static json_t *rate_json(const struct found *found, const struct slotshare_limit *limit) {
-    json_t *retry = found->file != NULL || limit->would_admit || limit->retry_ms == UINT64_MAX
-                        ? json_null()
-                        : json_integer((json_int_t)limit->retry_ms);
+    const bool has_retry_time =
+        found->file == NULL && !limit->would_admit && limit->retry_ms != UINT64_MAX;
+    json_t *retry = has_retry_time ? json_integer((json_int_t)limit->retry_ms) : json_null();
+
     return json_pack("{s:I, s:o, s:O*}", "seconds", (json_int_t)limit->seconds, "retry_ms", retry,
                      "quota", explain_quota_breakdown_of(found, limit));
 }
 
 static json_t *limit_json(const struct found *found, const struct slotshare_limit *limit) {
     const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
-    const char *file = detail->file;
-    json_t *json =
-        json_pack("{s:o, s:s, s:i, s:b, s:i, s:s, s:o, s:o, s:o, s:o}", "counter",
-                  text_to_json_string(limit->counter), "scope", slotshare_scope_name(limit->scope),
-                  "limit", limit->limit, "observed", limit->observed, "reserve", limit->reserve,
-                  "option", limit->option, "section",
-                  *limit->section != '\0' ? text_to_json_string(limit->section) : json_null(),
-                  "file", *file != '\0' ? text_to_json_string(file) : json_null(), "line",
-                  line_number_json(detail->line), "source", text_to_json_string(limit->source));
 
-    (void)json_object_update_new(
-        json, json_pack("{s:s, s:I, s:i}", "cause", describe_cause_name(detail->cause), "until",
-                        (json_int_t)detail->until, "base_limit", detail->base_limit));
-    (void)json_object_update_new(json, found->file != NULL
-                                           ? json_pack("{s:i}", "opening_share", limit->share)
-                                           : limit_usage_json(found, limit));
+    /* clang-format off */
+    json_t *json = json_pack("{s:o, s:s, s:i, s:b, s:i, s:s, s:o, s:o, s:o, s:o}",
+                             "counter", text_to_json_string(limit->counter),
+                             "scope", slotshare_scope_name(limit->scope),
+                             "limit", limit->limit,
+                             "observed", limit->observed,
+                             "reserve", limit->reserve,
+                             "option", limit->option,
+                             "section", text_or_null_json(limit->section),
+                             "file", text_or_null_json(detail->file),
+                             "line", line_number_json(detail->line),
+                             "source", text_to_json_string(limit->source));
+    /* clang-format on */
+
+    json_t *cause = json_pack("{s:s, s:I, s:i}", "cause", describe_cause_name(detail->cause),
+                              "until", (json_int_t)detail->until, "base_limit", detail->base_limit);
+    (void)json_object_update_new(json, cause);
+
+    if (found->file != NULL) {
+        (void)json_object_update_new(json, json_pack("{s:i}", "opening_share", limit->share));
+    } else {
+        (void)json_object_update_new(json, limit_usage_json(found, limit));
+    }
     if (limit->seconds != 0) {
         (void)json_object_update_new(json, rate_json(found, limit));
     }
@@ -89,32 +123,44 @@ static json_t *details_json(const struct found *found) {
     if (found->file != NULL) {
         return json_pack("{s:s, s:o}", "from", "config", "file", text_to_json_string(found->file));
     }
-    return json_pack(
-        "{s:s, s:b, s:b, s:o, s:o, s:o, s:b, s:o, s:o}", "from", "segment", "session", why->session,
-        "would_admit", why->would_admit, "reason", text_to_json_string(why->reason), "decided_by",
-        text_to_json_string(explain_decisive_limit(found)->counter), "holders",
-        snapshot_rows_json(&found->snapshot, VIEW_SLOTS), "answered", (int)found->snapshot.answered,
-        "nodes", snapshot_rows_json(&found->snapshot, VIEW_NODES), "waits",
-        waits != NULL ? json_incref(waits) : json_array());
+
+    /* clang-format off */
+    return json_pack("{s:s, s:b, s:b, s:o, s:o, s:o, s:b, s:o, s:o}",
+                     "from", "segment",
+                     "session", why->session,
+                     "would_admit", why->would_admit,
+                     "reason", text_to_json_string(why->reason),
+                     "decided_by", text_to_json_string(explain_decisive_limit(found)->counter),
+                     "holders", snapshot_rows_json(&found->snapshot, VIEW_SLOTS),
+                     "answered", (int)found->snapshot.answered,
+                     "nodes", snapshot_rows_json(&found->snapshot, VIEW_NODES),
+                     "waits", waits != NULL ? json_incref(waits) : json_array());
+    /* clang-format on */
 }
 
-/* The winning scope's limit, and all limits as `counters`. */
 json_t *explain_json(const struct found *found) {
     const struct slotshare_connection *connection = &found->connection;
     const struct slotshare_limit *winner = explain_limit_of_winning_scope(found);
     const struct identity from = identity_split(connection->binding);
     char *answer = explain_summary_line(found);
-    json_t *root =
-        json_pack("{s:i, s:o, s:o, s:o, s:o, s:o, s:b, s:o, s:o}", "format", FORMAT_VERSION,
-                  "answer", text_to_json_string(answer != NULL ? answer : ""), "binding",
-                  text_to_json_string(from.binding), "sender", text_to_json_string(from.sender),
-                  "domain", text_to_json_string(connection->domain), "host",
-                  text_to_json_string(connection->host), "clustered", found->why.clustered,
-                  "scopes", scopes_json(found), "counters", limits_json(found));
 
+    /* clang-format off */
+    json_t *root = json_pack("{s:i, s:o, s:o, s:o, s:o, s:o, s:b, s:o, s:o}",
+                             "format", FORMAT_VERSION,
+                             "answer", text_to_json_string(answer != NULL ? answer : ""),
+                             "binding", text_to_json_string(from.binding),
+                             "sender", text_to_json_string(from.sender),
+                             "domain", text_to_json_string(connection->domain),
+                             "host", text_to_json_string(connection->host),
+                             "clustered", found->why.clustered,
+                             "scopes", scopes_json(found),
+                             "counters", limits_json(found));
+    /* clang-format on */
     free(answer);
-    (void)json_object_update_new(
-        root, limit_json(found, winner != NULL ? winner : explain_decisive_limit(found)));
+
+    /* The fields of one limit are repeated at the top level. */
+    const struct slotshare_limit *limit = winner != NULL ? winner : explain_decisive_limit(found);
+    (void)json_object_update_new(root, limit_json(found, limit));
     (void)json_object_update_new(root, details_json(found));
     return root;
 }

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* slotshare explain: break text and shell commands into lines that fit the terminal. */
 #include "tools/slotshare/explain/lines.h"
 
 #include <limits.h>
@@ -10,25 +11,28 @@
 
 enum { TEXT_BYTES = 4096 };
 
+/* Return the width of the terminal, or for other output a width that no line reaches. */
 static int columns_of(FILE *out) {
     const int columns = terminal_width(out);
     return columns > 0 ? columns : INT_MAX / 2;
 }
 
+/* Return whether this is a continuation byte of UTF-8. */
 static bool continues_character(char byte) {
     return ((unsigned char)byte & 0xc0) == 0x80;
 }
 
-/* Widths are counted in bytes, because no character needs more columns than bytes. A counter's name
- * breaks best after one of its parts. */
-static size_t length_of_line(const char *text, int room) {
-    size_t length = text_wrap_position(text, room);
-    if (length <= (size_t)room) {
+/* Return how much of the text goes on the first line. Widths are counted in bytes, because no
+ * character needs more columns than bytes. */
+static size_t length_of_line(const char *text, int width) {
+    size_t length = text_wrap_position(text, width);
+    if (length <= (size_t)width) {
         return length;
     }
 
-    const char *comma = memrchr(text, ',', (size_t)room);
-    length = comma != NULL ? (size_t)(comma + 1 - text) : (size_t)room;
+    /* One word is too long. A counter's name breaks best after one of its parts. */
+    const char *comma = memrchr(text, ',', (size_t)width);
+    length = comma != NULL ? (size_t)(comma + 1 - text) : (size_t)width;
     while (length > 1 && continues_character(text[length])) {
         length--;
     }
@@ -61,22 +65,22 @@ void lines_printf(FILE *out, int rest, const char *format, ...) {
 /* ---- commands, as text_shell_quote() writes their words ---- */
 
 /* Return the length of the smallest piece that no line break may divide.
- * @param quote  what has opened the present quotation; "": there is none. It is updated */
-static size_t next_piece(const char *at, const char **quote) {
-    if (**quote == '\0' && strncmp(at, "$'", 2) == 0) {
+ * @param quote  the opening of the present quotation, ' or $'; "": there is none. It is updated */
+static size_t next_piece(const char *text, const char **quote) {
+    if (**quote == '\0' && strncmp(text, "$'", 2) == 0) {
         *quote = "$'";
         return 2;
     }
-    if (*at == '\'') {
+    if (*text == '\'') {
         *quote = **quote == '\0' ? "'" : "";
         return 1;
     }
-    if (*at == '\\' && **quote != '\'') {
-        return strnlen(at, **quote == '$' ? strlen("\\377") : strlen("\\'"));
+    if (*text == '\\' && **quote != '\'') {
+        return strnlen(text, **quote == '$' ? strlen("\\377") : strlen("\\'"));
     }
 
     size_t length = 1;
-    while (continues_character(at[length])) {
+    while (continues_character(text[length])) {
         length++;
     }
     return length;
@@ -84,50 +88,58 @@ static size_t next_piece(const char *at, const char **quote) {
 
 static size_t length_of_word(const char *word) {
     const char *quote = "";
-    const char *at = word;
-    while (*at != '\0' && (*at != ' ' || *quote != '\0')) {
-        at += next_piece(at, &quote);
+    const char *next = word;
+    while (*next != '\0' && (*next != ' ' || *quote != '\0')) {
+        next += next_piece(next, &quote);
     }
-    return (size_t)(at - word);
+    return (size_t)(next - word);
 }
 
-/* Within a word, an indent would begin a new one. @return the column after it */
-static size_t print_word(FILE *out, const char *word, size_t length, size_t column, size_t room) {
+/* Print a word, and continue it on further lines if it is too long. These have no indent, which the
+ * shell would take for the end of the word. @return the column after the word */
+static size_t print_word(FILE *out, const char *word, size_t length, size_t column, size_t width) {
     const char *quote = "";
-    for (const char *at = word; at < word + length;) {
-        const char *before = quote;
-        const size_t piece = next_piece(at, &quote);
-        if (column + piece > room) {
-            fprintf(out, "%s\\\n%s", *before != '\0' ? "'" : "", before);
-            column = strlen(before);
+    for (const char *next = word; next < word + length;) {
+        const char *open_quote = quote;
+        const size_t piece = next_piece(next, &quote);
+        if (column + piece > width) {
+            /* A backslash does not continue a line within quotes, so close and reopen them. */
+            fprintf(out, "%s\\\n%s", *open_quote != '\0' ? "'" : "", open_quote);
+            column = strlen(open_quote);
         }
-        fprintf(out, "%.*s", (int)piece, at);
+
+        fprintf(out, "%.*s", (int)piece, next);
         column += piece;
-        at += piece;
+        next += piece;
     }
     return column;
 }
 
 void lines_print_command(FILE *out, const char *command, int indent) {
-    enum { MARK = 2 /* the backslash, after a space or a quote */, DEEPER = 2 };
+    enum {
+        CONTINUATION_WIDTH = 2, /* the backslash, after a space or a quote */
+        CONTINUATION_INDENT = 2,
+    };
     const size_t columns = (size_t)columns_of(out);
     char text[TEXT_BYTES];
     (void)snprintf(text, sizeof text, "%s", command);
     (void)text_make_printable(text);
 
     size_t column = (size_t)indent;
-    const size_t room = column + strlen(text) <= columns ? columns : columns - MARK;
+    const bool fits_one_line = column + strlen(text) <= columns;
+    const size_t width = fits_one_line ? columns : columns - CONTINUATION_WIDTH;
+
     fprintf(out, "%*s", indent, "");
     for (const char *word = text; *word != '\0'; word += strspn(word, " ")) {
         const size_t length = length_of_word(word);
-        if (word != text && column + 1 + length > room) {
-            column = (size_t)indent + DEEPER;
+        if (word != text && column + 1 + length > width) {
+            column = (size_t)indent + CONTINUATION_INDENT;
             fprintf(out, " \\\n%*s", (int)column, "");
         } else if (word != text) {
             fputc(' ', out);
             column++;
         }
-        column = print_word(out, word, length, column, room);
+        column = print_word(out, word, length, column, width);
         word += length;
     }
     fputc('\n', out);

@@ -7,32 +7,34 @@
 
 enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
 
-/* Return whether a limit asks for such a name, and has this one. */
-static bool names(const struct conf *conf, const struct conf_limit *limit, int part,
-                  const char *name) {
+/* Return whether a limit selects by this part, and matches this name. */
+static bool lists_name(const struct conf *conf, const struct conf_limit *limit, int part,
+                       const char *name) {
     return *name != '\0' && !section_matches_name(conf, limit, part, NULL) &&
            section_matches_name(conf, limit, part, name);
 }
 
 /* Return whether a limit has "*.NAME", but not NAME. */
-static bool names_only_below(const struct conf *conf, const struct conf_limit *limit, int part,
-                             const char *name) {
-    char below[SLOTSHARE_DOMAIN_MAX + 3];
-    (void)snprintf(below, sizeof below, "*.%s", name);
-    return *name != '\0' && names(conf, limit, part, below) && !names(conf, limit, part, name);
+static bool lists_only_subdomains(const struct conf *conf, const struct conf_limit *limit, int part,
+                                  const char *name) {
+    char pattern[SLOTSHARE_DOMAIN_MAX + 3];
+    (void)snprintf(pattern, sizeof pattern, "*.%s", name);
+    return *name != '\0' && lists_name(conf, limit, part, pattern) &&
+           !lists_name(conf, limit, part, name);
 }
 
-static bool names_an_mx_host(const struct found *found, const struct conf_limit *limit, int part,
+static bool lists_an_mx_host(const struct found *found, const struct conf_limit *limit, int part,
                              const char *host) {
     for (size_t i = 0; i < found->target.mx.count; i++) {
-        if (names(found->conf, limit, part, found->target.mx.host[i].name)) {
+        if (lists_name(found->conf, limit, part, found->target.mx.host[i].name)) {
             return true;
         }
     }
-    return names(found->conf, limit, part, host);
+    return lists_name(found->conf, limit, part, host);
 }
 
-/* @return NULL: the limit applies, or is about other mail */
+/* Return what is wrong with a limit that has the receiver's name in the wrong place. NULL: the
+ * limit applies, or is about other mail. */
 static const char *find_mistake(const struct found *found, const struct conf_limit *limit,
                                 const char *domain, const char *host) {
     const struct conf *conf = found->conf;
@@ -40,21 +42,22 @@ static const char *find_mistake(const struct found *found, const struct conf_lim
         return NULL; /* it leaves names out on purpose */
     }
 
-    if (*host != '\0' && !names_an_mx_host(found, limit, HOST, host)) {
-        if (names_only_below(conf, limit, HOST, host)) {
+    if (*host != '\0' && !lists_an_mx_host(found, limit, HOST, host)) {
+        if (lists_only_subdomains(conf, limit, HOST, host)) {
             return "its pattern matches only names below this MX host";
         }
-        if (names(conf, limit, HOST, domain) || names_only_below(conf, limit, HOST, domain)) {
+        if (lists_name(conf, limit, HOST, domain) ||
+            lists_only_subdomains(conf, limit, HOST, domain)) {
             return "it has this domain as an MX host, but a domain belongs under 'domains' or in "
                    "[domain]";
         }
     }
 
-    if (*domain != '\0' && !names(conf, limit, DOMAIN, domain)) {
-        if (names_only_below(conf, limit, DOMAIN, domain)) {
+    if (*domain != '\0' && !lists_name(conf, limit, DOMAIN, domain)) {
+        if (lists_only_subdomains(conf, limit, DOMAIN, domain)) {
             return "its pattern matches only subdomains of this domain";
         }
-        if (names_an_mx_host(found, limit, DOMAIN, host)) {
+        if (lists_an_mx_host(found, limit, DOMAIN, host)) {
             return "it has the MX host as a domain, but an MX host belongs under 'hosts' or in "
                    "[host]";
         }
@@ -63,9 +66,13 @@ static const char *find_mistake(const struct found *found, const struct conf_lim
 }
 
 void explain_write_near_miss(FILE *line, const struct found *found) {
-    char domain[SLOTSHARE_DOMAIN_MAX + 1] = "", host[SLOTSHARE_DOMAIN_MAX + 1] = "";
-    if (found->conf == NULL || found->target.counter[0] != '\0' ||
-        name_normalize_domain(found->connection.domain, domain, SLOTSHARE_DOMAIN_MAX) < 0 ||
+    char domain[SLOTSHARE_DOMAIN_MAX + 1] = "";
+    char host[SLOTSHARE_DOMAIN_MAX + 1] = "";
+
+    if (found->conf == NULL || found->target.counter[0] != '\0') {
+        return;
+    }
+    if (name_normalize_domain(found->connection.domain, domain, SLOTSHARE_DOMAIN_MAX) < 0 ||
         name_normalize_domain(found->connection.host, host, SLOTSHARE_DOMAIN_MAX) < 0) {
         return;
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* slotshare explain: choose the problem that best explains why mail does not arrive, and name the
+ * others without repeating the answer. */
 #include "tools/slotshare/explain/obstacles.h"
 
 #include <string.h>
@@ -20,33 +22,42 @@ static bool stops_mail(const struct problem *problem) {
            is_kind(problem, "blocked") || is_kind(problem, "stuck");
 }
 
-/* The higher, the more a problem says about why mail does not arrive. */
+/* Rank problems by their level, and within a level by how much they say about why mail does not
+ * arrive. */
 static int rank_of_obstacle(const struct problem *problem) {
     enum { SYMPTOM, OF_HOST, OF_RECEIVER, RANKS };
-    const int rank = problem_is_of_receiver(problem) ? OF_RECEIVER
-                     : is_kind(problem, "stuck")     ? SYMPTOM
-                                                     : OF_HOST;
+
+    int rank = OF_HOST;
+    if (problem_is_of_receiver(problem)) {
+        rank = OF_RECEIVER;
+    } else if (is_kind(problem, "stuck")) {
+        rank = SYMPTOM;
+    }
     return RANKS * (int)problem->level + rank;
 }
 
 const struct problem *explain_find_obstacle(const struct found *found) {
     const struct problem_list *problems = &found->problems;
     const struct problem *obstacle = NULL;
+
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (is_of_this_host(found, row) && stops_mail(row) &&
-            (obstacle == NULL || rank_of_obstacle(row) > rank_of_obstacle(obstacle))) {
+        if (!is_of_this_host(found, row) || !stops_mail(row)) {
+            continue;
+        }
+        if (obstacle == NULL || rank_of_obstacle(row) > rank_of_obstacle(obstacle)) {
             obstacle = row;
         }
     }
     return obstacle;
 }
 
-/* A receiver's reply, or another host's text, must not add clauses or commands. */
-static void write_text(FILE *line, const char *before, const char text[PROBLEM_PART_MAX]) {
+/* Write a text after a prefix, unless it is empty. Control characters are replaced, because a
+ * receiver's reply or another host's text must not add clauses or commands. */
+static void write_text(FILE *line, const char *prefix, const char text[PROBLEM_PART_MAX]) {
     char copy[PROBLEM_PART_MAX];
     if (*text != '\0') {
         memcpy(copy, text, sizeof copy);
-        fprintf(line, "%s%s", before, text_make_printable(copy));
+        fprintf(line, "%s%s", prefix, text_make_printable(copy));
     }
 }
 
@@ -82,14 +93,18 @@ void explain_write_obstacle(FILE *line, const struct found *found, const struct 
     write_remedy(line, obstacle);
 }
 
-static bool is_told(const struct found *found, const struct told *told,
-                    const struct problem *problem) {
+/* Return whether the answer so far has covered this problem. */
+static bool is_already_said(const struct found *found, const struct told *told,
+                            const struct problem *problem) {
     const bool is_of_limit =
         told->limit != NULL && explain_is_about_limit(found, told->limit, problem->about);
+
     if (is_kind(problem, PROBLEM_WAITS)) {
         const json_t *row = mail_table_find_row(found->snapshot.mail, problem->about);
-        return problem->level == PROBLEM_NOTE &&
-               ((is_of_limit && told->waits) || (row != NULL && row == found->queue));
+        if (problem->level != PROBLEM_NOTE) {
+            return false;
+        }
+        return (is_of_limit && told->waits) || (row != NULL && row == found->queue);
     }
     if (is_kind(problem, PROBLEM_OVERRIDE)) {
         return is_of_limit;
@@ -103,13 +118,13 @@ static bool is_told(const struct found *found, const struct told *told,
     return problem == told->obstacle;
 }
 
-/* Of notes and other hosts, it is enough to name what concerns all mail. */
+/* A problem that concerns all mail is only named if it is a mere note, or is of another host. */
 static bool needs_details(const struct found *found, const struct problem *problem) {
     return problem->mail == PROBLEM_MAIL_OF_LIMIT || problem_is_of_receiver(problem) ||
            (problem->level > PROBLEM_NOTE && is_of_this_host(found, problem));
 }
 
-/* The remedy of waiting mail is to ask this command, and an override needs none. */
+/* The remedy for waiting mail is to run this very command, and an override needs no remedy. */
 static bool needs_remedy(const struct found *found, const struct problem *problem) {
     return needs_details(found, problem) && !is_kind(problem, PROBLEM_WAITS) &&
            !is_kind(problem, PROBLEM_OVERRIDE);
@@ -117,23 +132,26 @@ static bool needs_remedy(const struct found *found, const struct problem *proble
 
 void explain_write_other_problems(FILE *line, const struct found *found, const struct told *told) {
     const struct problem_list *problems = &found->problems;
-    const struct problem *first = told->obstacle;
+    const struct problem *with_remedy = told->obstacle;
+
+    /* Only one problem gets its remedy: the obstacle, or else the first that needs one. */
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (first == NULL && !is_told(found, told, row) && needs_remedy(found, row)) {
-            first = row;
+        if (with_remedy == NULL && !is_already_said(found, told, row) && needs_remedy(found, row)) {
+            with_remedy = row;
             fputs("\nbesides, ", line);
             write_cause(line, row, true);
             write_remedy(line, row);
         }
     }
 
-    const char *before = "\nstatus also lists: ";
+    const char *separator = "\nstatus also lists: ";
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (row != first && !is_told(found, told, row)) {
-            const bool repeats = first != NULL && strcmp(row->cost, first->cost) == 0;
-            fputs(before, line);
-            write_cause(line, row, needs_details(found, row) && !repeats);
-            before = "; ";
+        if (row != with_remedy && !is_already_said(found, told, row)) {
+            const bool repeats_cost =
+                with_remedy != NULL && strcmp(row->cost, with_remedy->cost) == 0;
+            fputs(separator, line);
+            write_cause(line, row, needs_details(found, row) && !repeats_cost);
+            separator = "; ";
         }
     }
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* slotshare explain: find the overrides of a limit in the list of runtime changes, and describe
+ * them. */
 #include "tools/slotshare/explain/overrides.h"
 
 #include <stdlib.h>
@@ -21,34 +23,65 @@ static struct override_key override_key_of_limit(const struct slotshare_limit *l
     return key;
 }
 
+/* Fill in the section that an override with the names of this counter would create.
+ * @return false: there is none, or the limit's own section takes precedence over it */
+static bool find_section_of_counter(const struct slotshare_limit *limit,
+                                    struct conf_override *out) {
+    if (limit->scope == SLOTSHARE_SCOPE_LIMIT || !conf_override_set_counter(out, limit->counter)) {
+        return false;
+    }
+    return out->scope != SLOTSHARE_SCOPE_NONE && out->scope <= limit->scope;
+}
+
 const json_t *explain_next_override_of_limit(const struct found *found,
-                                             const struct slotshare_limit *limit, size_t *at) {
+                                             const struct slotshare_limit *limit, size_t *cursor) {
     const json_t *overrides = json_object_get(found->changes, "overrides");
     const size_t count = json_array_size(overrides);
     const struct override_key section = override_key_of_limit(limit);
-    char own[CONF_SECTION_TEXT] = "";
-    struct conf_override named = {.scope = SLOTSHARE_SCOPE_NONE};
-    /* Until its commit, an override that makes a section applies under the former section. */
-    if (limit->scope != SLOTSHARE_SCOPE_LIMIT &&
-        conf_override_set_counter(&named, limit->counter) && named.scope != SLOTSHARE_SCOPE_NONE &&
-        named.scope <= limit->scope) {
-        named.counter[0] = '\0';
-        (void)conf_override_format_target(&named, own);
+
+    /* Until its commit, an override that creates a section applies under the former section. */
+    char new_section[CONF_SECTION_TEXT] = "";
+    struct conf_override of_counter = {.scope = SLOTSHARE_SCOPE_NONE};
+    if (find_section_of_counter(limit, &of_counter)) {
+        of_counter.counter[0] = '\0';
+        (void)conf_override_format_target(&of_counter, new_section);
     }
-    char name[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)]; /* as JSON has it */
-    text_escape(name, sizeof name, limit->counter);
-    while (*at < 2 * count) {
-        const bool of_counter = *at < count;
-        const json_t *override = json_array_get(overrides, (*at)++ - (of_counter ? 0 : count));
+
+    char escaped_counter[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)]; /* as JSON has it */
+    text_escape(escaped_counter, sizeof escaped_counter, limit->counter);
+
+    /* The cursor passes over the list twice: for overrides of the counter, and then of its section.
+     */
+    while (*cursor < 2 * count) {
+        const bool is_first_pass = *cursor < count;
+        const size_t index = is_first_pass ? *cursor : *cursor - count;
+        (*cursor)++;
+
+        const json_t *override = json_array_get(overrides, index);
         const char *counter = field_text(override, "counter");
         const char *of = field_text(override, "of");
-        if (of_counter
-                ? strcmp(counter, name) == 0
-                : *counter == '\0' && (strcmp(of, section.text) == 0 || strcmp(of, own) == 0)) {
-            return override;
+        if (is_first_pass) {
+            if (strcmp(counter, escaped_counter) == 0) {
+                return override;
+            }
+        } else if (*counter == '\0') {
+            if (strcmp(of, section.text) == 0 || strcmp(of, new_section) == 0) {
+                return override;
+            }
         }
     }
     return NULL;
+}
+
+/* Set match->limit to the limit that the scopes have for an option. */
+static void take_limit_of_scope(const struct ruleset_matches *all, const struct name_parts *name,
+                                struct ruleset_match *match) {
+    match->limit = SLOTSHARE_UNLIMITED;
+    for (uint32_t i = 0; i < all->count; i++) {
+        const bool is_scope_of_option =
+            all->match[i].scope != SLOTSHARE_SCOPE_LIMIT && all->match[i].option == name->option;
+        match->limit = is_scope_of_option ? all->match[i].limit : match->limit;
+    }
 }
 
 int limit_without_override(const struct found *found, const struct slotshare_limit *limit,
@@ -57,34 +90,39 @@ int limit_without_override(const struct found *found, const struct slotshare_lim
     struct name_parts name;
     struct ruleset_match match = {.limit = SLOTSHARE_UNLIMITED};
     struct ruleset rules = {.size = 0};
-    void *base = NULL;
+    void *block = NULL;
+
     if (lowered != NULL) {
         return (int)field_number(lowered, "from");
     }
-    if (found->conf != NULL && name_split_counter(limit->counter, &name) &&
-        ruleset_compile(found->conf, &base, &rules.size) == 0) {
+
+    const bool is_known = found->conf != NULL && name_split_counter(limit->counter, &name);
+    if (is_known && ruleset_compile(found->conf, &block, &rules.size) == 0) {
         struct ruleset_matches all;
-        rules.base = base;
-        if (ruleset_resolve_counter(&rules, limit->counter, &match) != SLOTSHARE_OK &&
-            name.limit == NULL &&
-            ruleset_resolve(&rules, &found->connection, conf_counts_messages(name.option), &all) ==
-                SLOTSHARE_OK) {
-            match.limit = SLOTSHARE_UNLIMITED;
-            for (uint32_t i = 0; i < all.count; i++) {
-                const bool same = all.match[i].scope != SLOTSHARE_SCOPE_LIMIT &&
-                                  all.match[i].option == name.option;
-                match.limit = same ? all.match[i].limit : match.limit;
+        rules.base = block;
+
+        /* If an override has created the counter's section, use the scope that would apply instead.
+         */
+        const bool is_in_file =
+            ruleset_resolve_counter(&rules, limit->counter, &match) == SLOTSHARE_OK;
+        if (!is_in_file && name.limit == NULL) {
+            const bool of_messages = conf_counts_messages(name.option);
+            if (ruleset_resolve(&rules, &found->connection, of_messages, &all) == SLOTSHARE_OK) {
+                take_limit_of_scope(&all, &name, &match);
             }
         }
     }
-    free(base);
+
+    free(block);
     return match.limit;
 }
 
 bool override_creates_new_section(const json_t *override, const struct slotshare_limit *limit) {
-    return override != NULL && json_object_get(override, "counter") == NULL &&
-           (limit->section[0] == '\0' ||
-            !field_equals(override, "of", override_key_of_limit(limit).text));
+    if (override == NULL || json_object_get(override, "counter") != NULL) {
+        return false;
+    }
+    return limit->section[0] == '\0' ||
+           !field_equals(override, "of", override_key_of_limit(limit).text);
 }
 
 bool override_is_in_force(const json_t *override, const struct slotshare_limit *limit) {
@@ -96,7 +134,9 @@ const json_t *find_override_of_limit(const struct found *found,
                                      const struct slotshare_limit *limit) {
     const json_t *chosen = NULL;
     const json_t *next;
-    for (size_t at = 0; (next = explain_next_override_of_limit(found, limit, &at)) != NULL;) {
+
+    for (size_t cursor = 0;
+         (next = explain_next_override_of_limit(found, limit, &cursor)) != NULL;) {
         if (chosen == NULL || field_number(chosen, "limit") != limit->limit ||
             !override_is_in_force(next, limit)) {
             chosen = next;
@@ -105,57 +145,71 @@ const json_t *find_override_of_limit(const struct found *found,
     return chosen;
 }
 
+/* lowered: the receiver's reply that has set the override; NULL: an operator has set it */
+static void write_author_and_reason(FILE *line, const json_t *override, const json_t *lowered,
+                                    const char *user) {
+    const char *reason;
+    if (lowered != NULL) {
+        fprintf(line, " by %s", "a receiver's reply");
+        reason = field_text(lowered, "reply");
+    } else {
+        fprintf(line, " by %s", *user != '\0' ? user : "an override");
+        reason = field_text(override, "reason");
+    }
+
+    if (*reason != '\0') {
+        fprintf(line, " (%s)", reason);
+    }
+}
+
 void write_override_clause(FILE *line, const struct found *found,
                            const struct slotshare_limit *limit) {
     const json_t *override = find_override_of_limit(found, limit);
     const json_t *lowered = json_object_get(override, "lowered");
-    struct name_parts name;
     if (override == NULL) {
         return;
     }
-    const char *waits = field_text(override, "waits_for");
+
+    const char *waits_for = field_text(override, "waits_for");
     const char *user = field_text(override, "user");
-    const int before = limit_without_override(found, limit, override);
-    const int now = (int)field_number(override, "limit");
+    const int old_limit = limit_without_override(found, limit, override);
+    const int new_limit = (int)field_number(override, "limit");
     const int64_t end = field_number(override, "until");
+
     if (!override_is_in_force(override, limit)) {
         fprintf(line, "\n%s still applies, although it was set to %s",
-                text_format_limit(limit->limit).text, text_format_limit(now).text);
-    } else if (now == before || (found->conf == NULL && lowered == NULL)) {
-        fprintf(line, ", set");
+                text_format_limit(limit->limit).text, text_format_limit(new_limit).text);
+    } else if (new_limit == old_limit || (found->conf == NULL && lowered == NULL)) {
+        fprintf(line, ", set"); /* the old limit is the same, or unknown */
     } else {
-        fprintf(line, ", %s from %s to %s", limit_is_lower(now, before) ? "lowered" : "raised",
-                text_format_limit(before).text, text_format_limit(now).text);
+        const char *verb = limit_is_lower(new_limit, old_limit) ? "lowered" : "raised";
+        fprintf(line, ", %s from %s to %s", verb, text_format_limit(old_limit).text,
+                text_format_limit(new_limit).text);
     }
+
+    struct name_parts name;
     if (name_split_counter(field_text(override, "counter"), &name) &&
         name.connection.binding != NULL) {
         const struct identity from = identity_split(name.connection.binding);
         fprintf(line, " for %s%s%s", from.binding, from.sender, from.address);
     }
-    fprintf(line, " by %s",
-            lowered != NULL ? "a receiver's reply"
-            : *user != '\0' ? user
-                            : "an override");
-    const char *why =
-        lowered != NULL ? field_text(lowered, "reply") : field_text(override, "reason");
-    if (*why != '\0') {
-        fprintf(line, " (%s)", why);
-    }
+    write_author_and_reason(line, override, lowered, user);
+
     if (end > time(NULL)) {
         fprintf(line, " until %s, %s left", text_day_and_time(end).text,
                 text_duration_seconds(end - time(NULL)).text);
     } else {
         fputs(" " DESCRIBE_OVERDUE, line);
     }
-    if (*waits != '\0') {
-        fprintf(line, ", not yet confirmed by %s", waits);
+    if (*waits_for != '\0') {
+        fprintf(line, ", not yet confirmed by %s", waits_for);
     }
 }
 
 const char *display_name_of_limit(const struct found *found, const struct slotshare_limit *limit) {
     const json_t *override = find_override_of_limit(found, limit);
-    return override_creates_new_section(override, limit) && override_is_in_force(override, limit)
-               ? field_text(override, "of")
-           : limit->section[0] != '\0' ? limit->section
-                                       : limit->counter;
+    if (override_creates_new_section(override, limit) && override_is_in_force(override, limit)) {
+        return field_text(override, "of");
+    }
+    return limit->section[0] != '\0' ? limit->section : limit->counter;
 }

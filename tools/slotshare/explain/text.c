@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain: print what was found as text. */
+/* slotshare explain: print the full explanation as text: the answer, the scopes, each limit, and
+ * its usage. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -30,9 +31,11 @@ static void print_scope_step(const struct slotshare_step *step, bool wins) {
                      step->applies ? "not set" : "needs a name that was not given");
         return;
     }
+
+    const char *mark = wins ? "  <- applies" : "  (does not count this connection)";
     lines_printf(stdout, VALUE_COLUMN + 1, "  %-15s %s%s at %s%s", scope,
                  text_format_limit(step->limit).text, step->observed ? ", only observed," : "",
-                 step->source, wins ? "  <- applies" : "  (does not count this connection)");
+                 step->source, mark);
 }
 
 /* Does this scope count the connection? Overrides can make that true of several. */
@@ -68,24 +71,27 @@ static void print_limit_overrides(const struct found *found, const struct slotsh
     }
 
     const json_t *override;
-    for (size_t at = 0; (override = explain_next_override_of_limit(found, limit, &at)) != NULL;) {
+    for (size_t cursor = 0;
+         (override = explain_next_override_of_limit(found, limit, &cursor)) != NULL;) {
         print_override(out, "override         ", override);
     }
-    for (char *rest = fclose(out) == 0 ? text : NULL; rest != NULL;) {
+
+    /* Print the text line by line, so that each line is broken to fit the terminal. */
+    const bool is_complete = fclose(out) == 0;
+    for (char *rest = is_complete ? text : NULL; rest != NULL;) {
         lines_print(stdout, strsep(&rest, "\n"), 0, VALUE_COLUMN);
     }
     free(text);
 }
 
-static void print_limit_details(const struct found *found, const struct slotshare_limit *limit) {
-    const bool clustered = found->why.clustered;
-
+static void print_limit_definition(const struct found *found, const struct slotshare_limit *limit) {
     print_text_field("counted as", limit->counter);
     if (limit->section[0] != '\0') {
         print_text_field("by", limit->section);
     } else if (found->file == NULL) {
         print_text_field("scope", slotshare_scope_name(limit->scope));
     }
+
     if (limit->seconds != 0) {
         printf("%-16s %d in any %u s\n", "limit", limit->limit, limit->seconds);
     } else {
@@ -94,17 +100,10 @@ static void print_limit_details(const struct found *found, const struct slotshar
     if (limit->observed) {
         print_text_field("enforced", "no: only observed");
     }
-    if (found->file != NULL) {
-        if (clustered && limit->limit != SLOTSHARE_UNLIMITED) {
-            print_number_field("opening share", limit->share);
-            print_number_field("reserve", limit->reserve);
-        }
-        return;
-    }
-    if (limit->source[0] != '\0') {
-        print_text_field("set at", limit->source);
-    }
-    print_limit_overrides(found, limit);
+}
+
+static void print_limit_usage(const struct found *found, const struct slotshare_limit *limit,
+                              bool clustered) {
     print_number_field("share", limit->share);
     if (clustered) {
         print_number_field("reserve", limit->reserve);
@@ -113,12 +112,32 @@ static void print_limit_details(const struct found *found, const struct slotshar
     if (clustered) {
         print_number_field("in the cluster", limit->cluster_in_use);
     }
+
     const json_t *quota = explain_quota_breakdown_of(found, limit);
     if (json_array_size(json_object_get(quota, "reasons")) > 0) {
         print_number_field("known as sent", (int)field_number(quota, "sent"));
         print_number_field("only assumed", (int)field_number(quota, "assumed"));
         print_number_field("set aside", (int)field_number(quota, "set_aside"));
     }
+}
+
+static void print_limit_details(const struct found *found, const struct slotshare_limit *limit) {
+    const bool clustered = found->why.clustered;
+
+    print_limit_definition(found, limit);
+    if (found->file != NULL) {
+        if (clustered && limit->limit != SLOTSHARE_UNLIMITED) {
+            print_number_field("opening share", limit->share);
+            print_number_field("reserve", limit->reserve);
+        }
+        return;
+    }
+
+    if (limit->source[0] != '\0') {
+        print_text_field("set at", limit->source);
+    }
+    print_limit_overrides(found, limit);
+    print_limit_usage(found, limit, clustered);
 }
 
 static void print_nodes(const struct found *found) {
@@ -150,10 +169,27 @@ static void print_current_usage(const struct found *found) {
     if (why->count > 1) {
         print_text_field("decided by", explain_decisive_limit(found)->counter);
     }
+
     explain_format_reason(found, reason, sizeof reason);
     print_text_field("because", reason);
+
     print_slot_holders(&found->snapshot);
     print_nodes(found);
+}
+
+static void print_connection_and_scopes(const struct found *found) {
+    const struct identity from = identity_split(found->connection.binding);
+    print_name_field("binding", from.binding);
+    if (from.sender[0] != '\0') {
+        print_name_field("sender", from.sender);
+    }
+    print_name_field("domain", found->connection.domain);
+    print_name_field("host", found->connection.host);
+
+    puts("scopes, in order of precedence:");
+    for (size_t i = 0; i < SLOTSHARE_STEPS; i++) {
+        print_scope_step(&found->step[i], scope_counts_connection(found, found->step[i].scope));
+    }
 }
 
 void explain_show(const struct found *found) {
@@ -168,17 +204,7 @@ void explain_show(const struct found *found) {
 
     putchar('\n');
     if (found->target.counter[0] == '\0') {
-        const struct identity from = identity_split(found->connection.binding);
-        print_name_field("binding", from.binding);
-        if (from.sender[0] != '\0') {
-            print_name_field("sender", from.sender);
-        }
-        print_name_field("domain", found->connection.domain);
-        print_name_field("host", found->connection.host);
-        puts("scopes, in order of precedence:");
-        for (size_t i = 0; i < SLOTSHARE_STEPS; i++) {
-            print_scope_step(&found->step[i], scope_counts_connection(found, found->step[i].scope));
-        }
+        print_connection_and_scopes(found);
     }
     for (uint32_t i = 0; i < why->count; i++) {
         print_limit_details(found, &why->counter[i]);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* slotshare explain: infer from the table of mail which binding and which route a domain's waiting
+ * mail takes. */
 #include "tools/slotshare/explain/waiting.h"
 
 #include "conf/base/sender.h"
@@ -9,6 +11,7 @@ static json_t *rows_of(const struct limits *limits, const json_t *table,
                        struct slotshare_connection to) {
     struct slotshare_explanation why;
     json_t *rows = json_object();
+
     const bool is_known = limits_explain(limits, &to, "", &why) == SLOTSHARE_OK;
     for (uint32_t i = 0; is_known && i < why.count; i++) {
         const json_t *row = mail_table_find_row(table, why.counter[i].counter);
@@ -19,15 +22,17 @@ static json_t *rows_of(const struct limits *limits, const json_t *table,
     return rows;
 }
 
+/* Return the rows for all MX hosts of the target, or for its one host if it has no list. */
 static json_t *rows_of_target(const struct limits *limits, const json_t *table, const char *binding,
                               const struct target *target) {
     struct slotshare_connection to = {binding, target->domain, target->host};
     json_t *rows = json_object();
+
     for (size_t i = 0; i == 0 || i < target->mx.count; i++) {
         to.host = target->mx.count > 0 ? target->mx.host[i].name : target->host;
-        json_t *more = rows_of(limits, table, to);
-        (void)json_object_update(rows, more);
-        json_decref(more);
+        json_t *of_host = rows_of(limits, table, to);
+        (void)json_object_update(rows, of_host);
+        json_decref(of_host);
     }
     return rows;
 }
@@ -67,8 +72,10 @@ void waiting_add_bindings_of_file(const struct conf *conf, json_t *bindings) {
 void waiting_choose_bindings(const struct limits *limits, const json_t *table,
                              const struct conf *conf, json_t *bindings, struct target *target) {
     const char *transport = target->relay.transport;
-    json_t *plain = rows_of_target(limits, table, "", target);
-    const bool has_own_queue = field_number(longest_queue(plain, NULL), "queued") > 0;
+    json_t *rows_without_binding = rows_of_target(limits, table, "", target);
+    const bool has_queue_without_binding =
+        field_number(longest_queue(rows_without_binding, NULL), "queued") > 0;
+
     json_t *candidates = json_pack("{s:b}", transport, true);
     (void)json_object_update(candidates, bindings);
     waiting_add_bindings_of_file(conf, candidates);
@@ -76,21 +83,22 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
     const char *binding;
     json_t *unused;
     json_object_foreach(candidates, binding, unused) {
-        json_t *own = rows_of_target(limits, table, binding, target);
-        json_t *of_any = rows_of(
+        json_t *rows = rows_of_target(limits, table, binding, target);
+        json_t *rows_of_any_receiver = rows_of(
             limits, table, (struct slotshare_connection){binding, ANY_RECEIVER, ANY_RECEIVER});
-        const json_t *row = longest_queue(own, plain);
+
+        const json_t *row = longest_queue(rows, rows_without_binding);
         const char *name = field_text(row, "name");
-        const bool is_of_receiver = json_object_get(of_any, name) == NULL;
-        json_decref(own);
-        json_decref(of_any);
+        const bool is_of_receiver = json_object_get(rows_of_any_receiver, name) == NULL;
+        json_decref(rows);
+        json_decref(rows_of_any_receiver);
         if (field_number(row, "queued") <= target->waiting.queued) {
             continue;
         }
 
         const bool is_certain = is_of_receiver || strcmp(binding, transport) == 0;
         const bool is_possible = *transport == '\0' || *binding == *ADDRESS_MARK;
-        if (is_certain || (is_possible && !has_own_queue)) {
+        if (is_certain || (is_possible && !has_queue_without_binding)) {
             target->waiting.is_assumed = !is_certain;
             target->waiting.queued = field_number(row, "queued");
             (void)snprintf(target->waiting.row, sizeof target->waiting.row, "%s", name);
@@ -101,17 +109,18 @@ void waiting_choose_bindings(const struct limits *limits, const json_t *table,
             (void)json_object_del(bindings, binding);
         }
     }
+
     json_decref(candidates);
-    json_decref(plain);
+    json_decref(rows_without_binding);
 }
 
 bool waiting_takes_relay(const struct limits *limits, const json_t *table,
                          const struct target *target, const struct target *relay) {
-    json_t *plain = rows_of_target(limits, table, "", target);
+    json_t *direct = rows_of_target(limits, table, "", target);
     json_t *relayed = rows_of_target(limits, table, "", relay);
-    const bool has_direct_mail = longest_queue(plain, relayed) != NULL;
+    const bool has_direct_mail = longest_queue(direct, relayed) != NULL;
 
     json_decref(relayed);
-    json_decref(plain);
+    json_decref(direct);
     return !has_direct_mail;
 }
