@@ -26,20 +26,25 @@ static const struct option_row option_rows[] = {
 void report_change_author_to_bridge(const struct ask *ask, const char *kind,
                                     const struct conf_override *of) {
     char section[CONF_SECTION_TEXT];
-    /* A single host need not have a bridge. */
-    json_decref(bridge_ask_quietly(
-        ask->path,
-        json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
-                  text_to_json_string(of != NULL ? conf_override_format_target(of, section) : ""),
-                  "user", text_to_json_string(user_name()), "reason",
-                  text_to_json_string(ask->reason != NULL ? ask->reason : ""))));
+    json_t *target =
+        text_to_json_string(of != NULL ? conf_override_format_target(of, section) : "");
+    json_t *user = text_to_json_string(user_name());
+    json_t *reason = text_to_json_string(ask->reason != NULL ? ask->reason : "");
+    json_t *request = json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
+                                target, "user", user, "reason", reason);
+
+    /* A single host need not have a bridge, so it is no error if none answers. */
+    json_decref(bridge_ask_quietly(ask->path, request));
 }
 
-/* Return when a day began in the local time zone. days: 0: today; -1: yesterday */
+enum { YESTERDAY = -1, TODAY = 0, TOMORROW = 1 };
+
+/* Return when a day begins in the local time zone. days: counted from today */
 static int64_t start_of_day(int days) {
     const time_t now = time(NULL);
     struct tm day = {0};
     (void)localtime_r(&now, &day);
+
     day = (struct tm){.tm_year = day.tm_year,
                       .tm_mon = day.tm_mon,
                       .tm_mday = day.tm_mday + days,
@@ -47,9 +52,20 @@ static int64_t start_of_day(int days) {
     return mktime(&day);
 }
 
-static struct short_text format_change_time(int64_t at) {
-    return at >= start_of_day(0) && at < start_of_day(1) ? text_local_time(at, "today %H:%M")
-                                                         : text_day_and_time(at);
+static struct short_text format_change_time(int64_t when) {
+    const bool is_today = when >= start_of_day(TODAY) && when < start_of_day(TOMORROW);
+    return is_today ? text_local_time(when, "today %H:%M") : text_day_and_time(when);
+}
+
+/* Return the words between the user of a change and its nodes. */
+static const char *words_before_nodes(const char *kind, bool is_file, const char *user) {
+    if (strcmp(kind, "reply") == 0) {
+        return "a reply to";
+    }
+    if (is_file) {
+        return *user != '\0' ? " loaded the file of" : "the file of";
+    }
+    return *user != '\0' ? ", on" : "on";
 }
 
 /* Print who made a change, and where. */
@@ -57,32 +73,34 @@ static void print_author(const json_t *change) {
     const char *kind = field_text(change, "kind");
     const char *user = field_text(change, "user");
     const char *how = field_text(change, "how");
-    const bool file = strcmp(kind, "file") == 0;
+    const bool is_file = strcmp(kind, "file") == 0;
+
+    print_text(user);
+    fputs(words_before_nodes(kind, is_file, user), stdout);
+
     size_t i;
     json_t *node;
-    print_text(user);
-    fputs(strcmp(kind, "reply") == 0 ? "a reply to"
-          : file                     ? (*user != '\0' ? " loaded the file of" : "the file of")
-          : *user != '\0'            ? ", on"
-                                     : "on",
-          stdout);
     json_array_foreach(json_object_get(change, "nodes"), i, node) {
         const char *name = json_is_string(node) ? json_string_value(node) : "";
         fputs(i == 0 ? " " : ", ", stdout);
         print_text(*name != '\0' ? name : "this host");
     }
+
     print_line(stdout, *how != '\0' ? " (%s)" : "%s", how);
 }
 
 static void print_change(const json_t *change) {
     const int64_t until = field_number(change, "until");
     const char *note = field_text(change, "note");
-    const char *why =
-        field_text(change, json_object_get(change, "reply") != NULL ? "reply" : "reason");
+    const bool is_reply = json_object_get(change, "reply") != NULL;
+    const char *why = field_text(change, is_reply ? "reply" : "reason");
+
     printf("%-16s  ", format_change_time(field_number(change, "at")).text);
     print_author(change);
-    print_line(stdout, "  %s%s%s", field_text(change, "what"), until != 0 ? " until " : "",
-               until != 0 ? format_change_time(until).text : "");
+
+    const bool ends = until != 0;
+    print_line(stdout, "  %s%s%s", field_text(change, "what"), ends ? " until " : "",
+               ends ? format_change_time(until).text : "");
     if (*why != '\0') {
         print_line(stdout, "  why: %s", why);
     }
@@ -96,23 +114,26 @@ static int run_changes(const struct command *self, int argc, char **argv) {
     if (argc - first > 1) {
         return command_print_usage_error(self, "takes one NAME");
     }
+
     const int64_t since =
-        settings.hours > 0 ? time(NULL) - settings.hours * HOUR_S : start_of_day(-1);
+        settings.hours > 0 ? time(NULL) - settings.hours * HOUR_S : start_of_day(YESTERDAY);
     init_bridge_client(&settings.ask, self);
     if (single_host_lacks_bridge(&settings.ask)) {
         return EX_UNAVAILABLE;
     }
-    const int status =
-        ask_bridge(&settings.ask,
-                   json_pack("{s:s, s:I, s:o}", "command", "changes", "since", (json_int_t)since,
-                             "find", text_to_json_string(first < argc ? argv[first] : "")),
-                   &answer);
+
+    const char *name = first < argc ? argv[first] : "";
+    json_t *request = json_pack("{s:s, s:I, s:o}", "command", "changes", "since", (json_int_t)since,
+                                "find", text_to_json_string(name));
+    const int status = ask_bridge(&settings.ask, request, &answer);
     if (status != EX_OK) {
         return status;
     }
+
     if (settings.json) {
         return command_print_json(self->program, answer);
     }
+
     const json_t *changes = json_object_get(answer, "changes");
     if (json_array_size(changes) == 0) {
         printf("no changes since %s\n", format_change_time(since).text);
@@ -120,10 +141,13 @@ static int run_changes(const struct command *self, int argc, char **argv) {
         printf("%" PRId64 " earlier ones are left out; give a NAME to find them\n\n",
                field_number(answer, "left_out"));
     }
+
+    /* The answer has the newest change first, and the output has it last. */
     for (size_t i = json_array_size(changes); i > 0; i--) {
         print_change(json_array_get(changes, i - 1));
         fputs(i > 1 ? "\n" : "", stdout);
     }
+
     json_decref(answer);
     return command_flush_stdout(self->program, EX_OK);
 }

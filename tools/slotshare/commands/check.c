@@ -5,6 +5,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/value.h"
@@ -15,7 +16,8 @@
 #include "tools/slotshare/ineffective.h"
 #include "tools/slotshare/limit_words.h"
 
-enum { EXIT_NO_BRIDGE = 3, EXIT_NO_CLUSTER = 4, SECTIONS_NAMED = 5 };
+enum { EXIT_INVALID = 1, EXIT_NO_BRIDGE = 3, EXIT_NO_CLUSTER = 4 };
+enum { SECTIONS_NAMED = 5 }; /* in a warning; the others are only counted */
 
 struct settings {
     bool bridge, cluster;
@@ -35,45 +37,59 @@ static void print_limit_subtotal(size_t count, const char *what) {
     }
 }
 
+/* Print the names that go first. In conf->first, a newline begins the list of each section. */
+static void print_priority_names(const struct conf *conf) {
+    for (const char *next = conf->first; next != NULL && *next != '\0'; next++) {
+        if (*next == '\n') {
+            fputs(next == conf->first ? ", first:" : ";", stdout);
+        } else {
+            putchar(*next);
+        }
+    }
+}
+
 /* Print e.g. "3 limits (1 host, 2 domain)". */
 static void print_limit_counts(const struct conf *conf) {
-    size_t count[SLOTSHARE_SCOPE_LIMIT + 1] = {0};
+    size_t by_scope[SLOTSHARE_SCOPE_LIMIT + 1] = {0};
     size_t observed = 0;
-    size_t messages = 0;
-    size_t recipients = 0;
-    size_t hours = 0;
-    const char *before = " (";
+    size_t of_messages = 0;
+    size_t of_recipients = 0;
+    size_t with_hours = 0;
 
     for (size_t i = 0; i < conf->limits; i++) {
-        count[conf->limit[i].scope]++;
-        hours += conf->limit[i].hours != 0;
-        observed += conf_is_observe_only(&conf->limit[i]);
-        recipients += conf_counts_recipients(conf->limit[i].option);
-        messages += conf_counts_messages(conf->limit[i].option) &&
-                    !conf_counts_recipients(conf->limit[i].option);
+        by_scope[conf->limit[i].scope]++;
+        if (conf->limit[i].hours != 0) {
+            with_hours++;
+        }
+        if (conf_is_observe_only(&conf->limit[i])) {
+            observed++;
+        }
+        const enum conf_option option = conf->limit[i].option;
+        if (conf_counts_recipients(option)) {
+            of_recipients++;
+        } else if (conf_counts_messages(option)) {
+            of_messages++;
+        }
     }
+
     printf("%zu limit%s", conf->limits, conf->limits == 1 ? "" : "s");
-    if (count[SLOTSHARE_SCOPE_LIMIT] < conf->limits) {
+    if (by_scope[SLOTSHARE_SCOPE_LIMIT] < conf->limits) {
+        const char *separator = " (";
         for (int scope = SLOTSHARE_SCOPE_BINDING_HOST; scope <= SLOTSHARE_SCOPE_LIMIT; scope++) {
-            if (count[scope] > 0) {
-                printf("%s%zu %s", before, count[scope],
+            if (by_scope[scope] > 0) {
+                printf("%s%zu %s", separator, by_scope[scope],
                        slotshare_scope_name((enum slotshare_scope)scope));
-                before = ", ";
+                separator = ", ";
             }
         }
         putchar(')');
     }
-    print_limit_subtotal(messages, "for messages");
-    print_limit_subtotal(recipients, "for recipients");
+
+    print_limit_subtotal(of_messages, "for messages");
+    print_limit_subtotal(of_recipients, "for recipients");
     print_limit_subtotal(observed, "only observed");
-    print_limit_subtotal(hours, "with hours");
-    for (const char *at = conf->first; at != NULL && *at != '\0'; at++) {
-        if (*at == '\n') { /* the next section */
-            fputs(at == conf->first ? ", first:" : ";", stdout);
-        } else {
-            putchar(*at);
-        }
-    }
+    print_limit_subtotal(with_hours, "with hours");
+    print_priority_names(conf);
 }
 
 static void print_brief_summary(const struct conf *conf) {
@@ -100,27 +116,32 @@ static void print_config_summary(const struct conf *conf) {
     printf(", segment %s\n", conf->segment);
 }
 
-/* Warn of what only this host can know. */
+/* Warn if /etc/hosts maps this member's name to a loopback address, which only this host can know.
+ */
 static void warn_of_local_host_problems(const struct conf *conf) {
     char name[CONF_URL_MAX + 1];
     char address[ADDRESS_TEXT];
-    if (address_is_loopback_alias(conf, name, sizeof name, address)) {
-        fprintf(stderr,
-                "warning: %s: members on other hosts must reach this host, %s, but in /etc/hosts "
-                "here it is %s. So the bridge %s. Correct /etc/hosts, or set listen in [node]\n",
-                conf->file, name, address,
-                value_url_uses_tls(conf_own_url(conf)) ? "listens on all addresses of this host"
-                                                       : "does not start");
+    if (!address_is_loopback_alias(conf, name, sizeof name, address)) {
+        return;
     }
+
+    fprintf(stderr,
+            "warning: %s: members on other hosts must reach this host, %s, but in /etc/hosts "
+            "here it is %s. So the bridge %s. Correct /etc/hosts, or set listen in [node]\n",
+            conf->file, name, address,
+            value_url_uses_tls(conf_own_url(conf)) ? "listens on all addresses of this host"
+                                                   : "does not start");
 }
 
-/* Warn of files that are empty or missing. Only root may be able to see those of TLS. */
+/* Warn of an empty configuration, and of missing files for TLS. Only ENOENT counts as missing,
+ * because those files may be visible only to root. */
 static void warn_of_empty_or_missing_files(const struct conf *conf, const char *path) {
     const char *const tls[] = {conf->certificate, conf->key, conf->ca};
     if (conf_is_empty(conf, path)) {
         fprintf(stderr, "warning: %s: the file is empty, so it limits nothing\n", conf->file);
     }
-    for (size_t i = 0; i < sizeof tls / sizeof tls[0]; i++) {
+
+    for (size_t i = 0; i < ARRAY_SIZE(tls); i++) {
         if (*tls[i] != '\0' && access(tls[i], F_OK) != 0 && errno == ENOENT) {
             fprintf(stderr,
                     "warning: %s: %s does not exist on this host, and the bridge needs it. Copy it "
@@ -132,37 +153,59 @@ static void warn_of_empty_or_missing_files(const struct conf *conf, const char *
 
 /* Does the limit give each binding a count of its own at some receiver? */
 static bool limit_counts_per_binding_at_mx(const struct conf_limit *limit) {
-    return (limit->parts & ~section_default_count_per(limit->scope) & CONF_PART_BINDING) != 0 &&
-           ((limit->parts | limit->listed) & CONF_PART_RECEIVER) != 0 && limit->limit > 0;
+    const unsigned count_per = limit->parts & ~section_default_count_per(limit->scope);
+    if ((count_per & CONF_PART_BINDING) == 0) {
+        return false;
+    }
+
+    const bool has_receiver = ((limit->parts | limit->listed) & CONF_PART_RECEIVER) != 0;
+    return has_receiver && limit->limit > 0;
+}
+
+/* Does the limit list bindings, or count each binding's mail to all receivers? */
+static bool limit_singles_out_bindings(const struct conf_limit *limit) {
+    const unsigned parts = limit->parts | limit->listed;
+    if ((parts & CONF_PART_BINDING) != 0 && (parts & CONF_PART_RECEIVER) == 0) {
+        return true;
+    }
+    return (limit->listed & (CONF_PART_BINDING | CONF_PART_PREFIX)) != 0;
 }
 
 /* Does the file use bindings for something else than source addresses: priority, or customers? */
 static bool has_bindings_for_other_purpose(const struct conf *conf) {
-    bool any = false;
-    for (const char *at = conf->first; (at = strchr(at, ' ')) != NULL; at++) {
-        any = any || strncmp(at + 1, SENDER_PREFIX, strlen(SENDER_PREFIX)) != 0;
+    bool found = false;
+
+    /* Each name that goes first follows a space, and is a binding unless it is marked as a sender.
+     */
+    const char *name = conf->first;
+    while ((name = strchr(name, ' ')) != NULL) {
+        name++;
+        found = found || strncmp(name, SENDER_PREFIX, strlen(SENDER_PREFIX)) != 0;
     }
+
     for (size_t i = 0; i < conf->limits; i++) {
-        const unsigned parts = conf->limit[i].parts | conf->limit[i].listed;
-        any = any || ((parts & CONF_PART_BINDING) != 0 && (parts & CONF_PART_RECEIVER) == 0);
-        any = any || (conf->limit[i].listed & (CONF_PART_BINDING | CONF_PART_PREFIX)) != 0;
+        found = found || limit_singles_out_bindings(&conf->limit[i]);
     }
-    return any;
+    return found;
 }
 
-/* Only the mail server knows the addresses of its bindings, so this is no warning of each reload.
- */
+/* Only the mail server knows the addresses of its bindings. So this warning is a guess, which only
+ * `check` prints, and not each reload. */
 static void warn_if_bindings_share_address(const struct conf *conf) {
     if (!has_bindings_for_other_purpose(conf)) {
         return;
     }
+
     unsigned count = 0;
     for (size_t i = 0; i < conf->limits; i++) {
         char header[CONF_SECTION_TEXT];
         if (!limit_counts_per_binding_at_mx(&conf->limit[i])) {
             continue;
         }
-        if (count++ == 0) {
+
+        const bool is_first = count == 0;
+        count++;
+        if (is_first) {
             fprintf(
                 stderr,
                 "warning: %s: this file treats some bindings differently. If they send from one "
@@ -175,6 +218,7 @@ static void warn_if_bindings_share_address(const struct conf *conf) {
             fprintf(stderr, "%s%s", count > 1 ? ", " : "", text_make_printable(header));
         }
     }
+
     if (count > SECTIONS_NAMED) {
         fprintf(stderr, " and %u more", count - SECTIONS_NAMED);
     }
@@ -185,6 +229,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct conf_errors errors = {0};
     struct conf *conf = NULL;
+
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first > 1) {
         return command_print_usage_error(self, "name one configuration file");
@@ -194,8 +239,10 @@ static int run_check(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self,
                                          "there is no /etc/slotshare/slotshare.ini: name a file");
     }
-    int status = 1;
-    if (conf_load(path, &conf, &errors) == 0 && conf_lost_cluster_section(conf)) {
+
+    int status = EXIT_INVALID;
+    const bool is_loaded = conf_load(path, &conf, &errors) == 0;
+    if (is_loaded && conf_lost_cluster_section(conf)) {
         print_line(stderr, "%s: %s", conf->file, CONF_LOSES_CLUSTER);
     } else if (conf != NULL) {
         print_conf_warnings(conf);
@@ -204,6 +251,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
             warn_of_empty_or_missing_files(conf, path);
         }
         warn_if_bindings_share_address(conf);
+
         if (terminal_width(stdout) > 0) {
             print_brief_summary(conf);
         } else {
@@ -211,17 +259,20 @@ static int run_check(const struct command *self, int argc, char **argv) {
         }
         print_limits_in_words(conf);
         status = command_flush_stdout(self->program, EX_OK);
+
         if (!settings.bridge && !settings.cluster) {
             warn_of_ineffective_limits(conf);
             warn_of_rate_delays();
         }
-        if (status == EX_OK && settings.bridge && !conf_needs_bridge(conf) &&
-            !conf_is_empty(conf, path)) {
-            status = EXIT_NO_BRIDGE;
-        } else if (status == EX_OK && settings.cluster && !conf->clustered) {
-            status = EXIT_NO_CLUSTER;
+        if (status == EX_OK) {
+            if (settings.bridge && !conf_needs_bridge(conf) && !conf_is_empty(conf, path)) {
+                status = EXIT_NO_BRIDGE;
+            } else if (settings.cluster && !conf->clustered) {
+                status = EXIT_NO_CLUSTER;
+            }
         }
     }
+
     print_conf_errors(&errors);
     conf_free(conf);
     return status;

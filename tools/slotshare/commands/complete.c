@@ -9,6 +9,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/subprocess.h"
 
@@ -27,10 +28,10 @@ static void complete_member_names(const struct conf *conf, const char *typed) {
     }
 }
 
-/* Offer a name if it is of this kind. <name>: any kind */
-static void complete_name_of_kind(const char *typed, const char *kind, const char *own,
+/* Offer a name if it is of the wanted kind. The kind "<name>" stands for any. */
+static void complete_name_of_kind(const char *typed, const char *wanted_kind, const char *kind,
                                   const char *name, const char *meaning) {
-    if (strcmp(kind, own) == 0 || strcmp(kind, "<name>") == 0) {
+    if (strcmp(wanted_kind, kind) == 0 || strcmp(wanted_kind, "<name>") == 0) {
         offer_completion(typed, name, meaning);
     }
 }
@@ -40,9 +41,12 @@ static void complete_configured_names(const struct conf *conf, const char *typed
                                       const char *kind) {
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        const bool named = limit->scope == SLOTSHARE_SCOPE_LIMIT;
-        complete_name_of_kind(typed, kind, named ? "<limit>" : "<binding>", limit->binding,
-                              named ? "limit" : "binding");
+        if (limit->scope == SLOTSHARE_SCOPE_LIMIT) {
+            complete_name_of_kind(typed, kind, "<limit>", limit->binding, "limit");
+        } else {
+            complete_name_of_kind(typed, kind, "<binding>", limit->binding, "binding");
+        }
+
         const struct slotshare_connection names = conf_limit_names(limit);
         complete_name_of_kind(typed, kind, "<domain>", names.domain, "domain");
         complete_name_of_kind(typed, kind, "<host>", names.host, "MX host");
@@ -57,22 +61,34 @@ static void complete_commands(const char *typed) {
     }
 }
 
-/* Offer what a description lists: words, and kinds of names in angle brackets. */
+/* Offer a plain word, or the names of a kind in angle brackets. conf: NULL: unknown */
+static void complete_word(const struct conf *conf, const char *word, const char *typed) {
+    if (strcmp(word, "<command>") == 0) {
+        complete_commands(typed);
+    } else if (strcmp(word, "<member>") == 0 && conf != NULL) {
+        complete_member_names(conf, typed);
+    } else if (*word == '<' && conf != NULL) {
+        complete_configured_names(conf, typed, word);
+    } else if (*word != '<') {
+        offer_completion(typed, word, "");
+    }
+}
+
+/* Offer each word of a description such as "add remove <member>". */
 static void complete_from_description(const struct ask *ask, const char *list, const char *typed) {
-    struct conf *conf = strchr(list, '<') != NULL ? load_active_config_file(ask) : NULL;
+    struct conf *conf = NULL;
+    if (strchr(list, '<') != NULL) {
+        conf = load_active_config_file(ask);
+    }
+
     char word[64];
-    for (size_t length; *list != '\0'; list += length + (list[length] == ' ')) {
-        length = strcspn(list, " ");
+    while (*list != '\0') {
+        const size_t length = strcspn(list, " ");
         (void)snprintf(word, sizeof word, "%.*s", (int)length, list);
-        if (strcmp(word, "<command>") == 0) {
-            complete_commands(typed);
-        } else if (strcmp(word, "<member>") == 0 && conf != NULL) {
-            complete_member_names(conf, typed);
-        } else if (*word == '<' && conf != NULL) {
-            complete_configured_names(conf, typed, word);
-        } else if (*word != '<') {
-            offer_completion(typed, word, "");
-        }
+        complete_word(conf, word, typed);
+
+        const size_t skipped = list[length] == ' ' ? length + 1 : length;
+        list += skipped;
     }
     conf_free(conf);
 }
@@ -80,13 +96,13 @@ static void complete_from_description(const struct ask *ask, const char *list, c
 /* What the value of an option can be; others are files. */
 static const struct {
     const char *option, *list;
-} values[] = {{"binding", "<binding>"},
-              {"domain", "<domain>"},
-              {"host", "<host>"},
-              {"limit", "<limit>"},
-              {"node", "<member>"},
-              {"rate", "connections messages recipients"},
-              {"scope", "global binding::host host binding::domain binding domain"}};
+} option_values[] = {{"binding", "<binding>"},
+                     {"domain", "<domain>"},
+                     {"host", "<host>"},
+                     {"limit", "<limit>"},
+                     {"node", "<member>"},
+                     {"rate", "connections messages recipients"},
+                     {"scope", "global binding::host host binding::domain binding domain"}};
 
 static const struct option_row *find_option(const struct command *command, const char *word) {
     for (const struct option_row *row = command->options; row->name != NULL; row++) {
@@ -113,56 +129,67 @@ static int print_script_help(const void *data) {
     return command->run(command, 2, (char *[]){help, help, NULL});
 }
 
-/* Offer the options that the help of a script has. */
+/* Offer the long options in the help of a script, from the lines that begin with an option. */
 static void complete_script_options(const struct command *command, const char *typed) {
     char line[1024];
     char word[64];
     pid_t child;
-    FILE *in = subprocess_fork(print_script_help, command, &child);
-    if (in == NULL) {
+    FILE *help = subprocess_fork(print_script_help, command, &child);
+    if (help == NULL) {
         return;
     }
-    while (fgets(line, sizeof line, in) != NULL) {
-        const char *at = line + strspn(line, " ");
-        at = strncmp(at, "-", 1) == 0 ? strstr(at, "--") : NULL;
-        if (at != NULL) {
-            (void)snprintf(word, sizeof word, "%.*s",
-                           (int)strspn(at, "-abcdefghijklmnopqrstuvwxyz"), at);
+
+    while (fgets(line, sizeof line, help) != NULL) {
+        const char *text = line + strspn(line, " ");
+        if (strncmp(text, "-", 1) != 0) {
+            continue;
+        }
+
+        const char *option = strstr(text, "--");
+        if (option != NULL) {
+            const int length = (int)strspn(option, "-abcdefghijklmnopqrstuvwxyz");
+            (void)snprintf(word, sizeof word, "%.*s", length, option);
             offer_completion(typed, word, "");
         }
     }
-    (void)subprocess_close(in, child);
+    (void)subprocess_close(help, child);
 }
 
 static void complete_option_value(const struct ask *ask, const char *option, const char *typed) {
-    for (size_t i = 0; i < sizeof values / sizeof *values; i++) {
-        if (strcmp(values[i].option, option) == 0) {
-            complete_from_description(ask, values[i].list, typed);
+    for (size_t i = 0; i < ARRAY_SIZE(option_values); i++) {
+        if (strcmp(option_values[i].option, option) == 0) {
+            complete_from_description(ask, option_values[i].list, typed);
         }
+    }
+}
+
+/* Complete an option, its value or an operand of a command that is no script. */
+static void complete_argument(const struct command *command, int words, char **word,
+                              const char *typed) {
+    const struct option_row *previous = find_option(command, word[words - 2]);
+    struct ask ask = {0};
+    init_bridge_client(&ask, command);
+
+    const bool is_value = words > 2 && previous != NULL && previous->argument != NULL;
+    if (is_value) {
+        complete_option_value(&ask, previous->name, typed);
+    } else if (*typed == '-') {
+        complete_options(command, typed);
+    } else if (command->operands != NULL) {
+        complete_from_description(&ask, command->operands, typed);
     }
 }
 
 int complete(int words, char **word) {
     const char *typed = words > 0 ? word[words - 1] : "";
-    const struct command *given = words > 1 ? find_command(word[0]) : NULL;
+    const struct command *command = words > 1 ? find_command(word[0]) : NULL;
 
     if (words <= 1) {
         complete_commands(typed);
-    } else if (given != NULL && given->options == NULL) {
-        if (*typed == '-') {
-            complete_script_options(given, typed);
-        }
-    } else if (given != NULL) {
-        const struct option_row *before = find_option(given, word[words - 2]);
-        struct ask ask = {0};
-        init_bridge_client(&ask, given);
-        if (words > 2 && before != NULL && before->argument != NULL) {
-            complete_option_value(&ask, before->name, typed);
-        } else if (*typed == '-') {
-            complete_options(given, typed);
-        } else if (given->operands != NULL) {
-            complete_from_description(&ask, given->operands, typed);
-        }
+    } else if (command != NULL && command->options != NULL) {
+        complete_argument(command, words, word, typed);
+    } else if (command != NULL && *typed == '-') {
+        complete_script_options(command, typed);
     }
     return command_flush_stdout("slotshare", EX_OK);
 }

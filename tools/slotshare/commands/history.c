@@ -8,10 +8,11 @@
 #include <sysexits.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/base/name.h"
 #include "tools/slotshare/commands.h"
 
-enum { HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34, SENT_WIDTH = 8 };
+enum { DEFAULT_HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34, SENT_WIDTH = 8 };
 
 struct settings {
     struct ask ask;
@@ -33,12 +34,18 @@ static const struct unit {
 } units[UNITS] = {
     {"connections", "CONNECTIONS"}, {"messages", "MESSAGES"}, {"recipients", "RECIPIENTS"}};
 
-/* Return what a counter counts. NULL: the output is for scripts, which have one table. */
+static bool has_unit(const struct name_parts *counter, const struct unit *unit) {
+    return strcmp(name_option[counter->option].unit, unit->name) == 0;
+}
+
+/* Return what a counter counts; connections if its name is invalid.
+ * @return NULL: the output is for scripts, which get one table for all units */
 static const struct unit *unit_of(const json_t *counter) {
     struct name_parts parts;
     const bool is_valid = name_split_counter(field_text(counter, "name"), &parts);
+
     const struct unit *unit = &units[UNITS - 1];
-    while (unit > units && !(is_valid && strcmp(name_option[parts.option].unit, unit->name) == 0)) {
+    while (unit > units && !(is_valid && has_unit(&parts, unit))) {
         unit--;
     }
     return terminal_width(stdout) > 0 ? unit : NULL;
@@ -48,10 +55,14 @@ static int sent_width(void) {
     return terminal_width(stdout) > 0 ? (int)strlen(units[0].heading) : SENT_WIDTH;
 }
 
-/* People read the scripts' headings as messages, and as a receiver's refusals. */
+/* A terminal gets other headings than a script, because people take SENT for messages, and REFUSED
+ * for the refusals of a receiver. */
 static void print_history_headings(const struct unit *unit) {
-    printf("%*s  %8s  %7s  %7s\n", sent_width(), unit != NULL ? unit->heading : "SENT",
-           unit != NULL ? "DELAYS" : "REFUSED", "LONGEST", "FULL");
+    const int width = sent_width();
+    const char *sent = unit != NULL ? unit->heading : "SENT";
+    const char *refused = unit != NULL ? "DELAYS" : "REFUSED";
+
+    printf("%*s  %8s  %7s  %7s\n", width, sent, refused, "LONGEST", "FULL");
 }
 
 static void print_legend(void) {
@@ -66,6 +77,7 @@ static void print_legend(void) {
 static void print_history_row(const json_t *item) {
     const int64_t wait_ms = field_number(item, "longest_wait_ms");
     const int64_t full_s = field_number(item, "full_s");
+
     printf("%*" PRId64 "  %8" PRId64 "  %7s  %7s\n", sent_width(), field_number(item, "sent"),
            field_number(item, "refused"), wait_ms > 0 ? text_duration_ms(wait_ms).text : "-",
            full_s > 0 ? text_duration_ms(full_s * 1000).text : "-");
@@ -74,45 +86,55 @@ static void print_history_row(const json_t *item) {
 /* Say which limits matter: those that were full, and those that never were. */
 static void print_summary(const json_t *answer) {
     const json_t *counters = json_object_get(answer, "counters");
-    const int64_t seconds = time(NULL) - field_number(answer, "since");
-    size_t never = 0;
-    size_t mostly = 0;
+    const int64_t period_s = time(NULL) - field_number(answer, "since");
+    size_t never_reached = 0;
+    size_t mostly_full = 0;
+
     size_t i;
-    json_t *item;
-    json_array_foreach(counters, i, item) {
-        const int64_t full = field_number(item, "full_s");
-        never += full == 0 && field_number(item, "refused") == 0;
-        mostly += 2 * full > seconds;
+    json_t *counter;
+    json_array_foreach(counters, i, counter) {
+        const int64_t full_s = field_number(counter, "full_s");
+        if (full_s == 0 && field_number(counter, "refused") == 0) {
+            never_reached++;
+        }
+        if (2 * full_s > period_s) {
+            mostly_full++;
+        }
     }
+
     print_wrapped(
         0,
         "since %s; limits in use: %zu, full for more than half of the time: %zu, never reached: "
         "%zu",
         text_local_time(field_number(answer, "since"), "%Y-%m-%d %H:%M %Z").text,
-        json_array_size(counters), mostly, never);
+        json_array_size(counters), mostly_full, never_reached);
 }
 
-/* On a terminal, each unit has a table. */
+/* Print the counters of one unit, or with NULL, the single table for scripts. */
 static void print_table(const json_t *counters, const struct unit *unit) {
     const int name_width = NAME_WIDTH + SENT_WIDTH - sent_width();
-    char name[4 * NAME_WIDTH];
-    bool is_needed = unit == NULL;
+    char name[4 * NAME_WIDTH]; /* a character of UTF-8 has up to four bytes */
     size_t i;
-    json_t *item;
-    json_array_foreach(counters, i, item) {
-        is_needed |= unit_of(item) == unit;
+    json_t *counter;
+
+    bool needs_headings = unit == NULL;
+    json_array_foreach(counters, i, counter) {
+        if (unit_of(counter) == unit) {
+            needs_headings = true;
+        }
     }
-    if (is_needed) {
+    if (needs_headings) {
         printf("%-*s  %6s  ", name_width, "COUNTER", "LIMIT");
         print_history_headings(unit);
     }
-    json_array_foreach(counters, i, item) {
+
+    json_array_foreach(counters, i, counter) {
         const int width =
-            text_truncate_to_width(name, sizeof name, field_text(item, "name"), name_width, "~");
-        if (unit_of(item) == unit) {
+            text_truncate_to_width(name, sizeof name, field_text(counter, "name"), name_width, "~");
+        if (unit_of(counter) == unit) {
             printf("%s%*s  %6" PRId64 "  ", name, name_width - width, "",
-                   field_number(item, "limit"));
-            print_history_row(item);
+                   field_number(counter, "limit"));
+            print_history_row(counter);
         }
     }
 }
@@ -124,6 +146,7 @@ static void print_counters(const json_t *answer) {
         print_table(counters, NULL);
         return;
     }
+
     for (size_t i = 0; i < UNITS; i++) {
         print_table(counters, &units[i]);
     }
@@ -132,12 +155,14 @@ static void print_counters(const json_t *answer) {
 
 static void print_hourly_history(const json_t *counter) {
     size_t i;
-    json_t *item;
+    json_t *hour;
+
     printf("%-16s  ", "HOUR FROM");
     print_history_headings(unit_of(counter));
-    json_array_foreach(json_object_get(counter, "hours"), i, item) {
-        printf("%s  ", text_local_time(field_number(item, "at"), "%Y-%m-%d %H:%M").text);
-        print_history_row(item);
+
+    json_array_foreach(json_object_get(counter, "hours"), i, hour) {
+        printf("%s  ", text_local_time(field_number(hour, "at"), "%Y-%m-%d %H:%M").text);
+        print_history_row(hour);
     }
     print_legend();
 }
@@ -147,37 +172,43 @@ static void print_hourly_history(const json_t *counter) {
 static int ask_bridge_for_history(const struct command *self, const struct ask *ask, int64_t hours,
                                   const char *counter, json_t **answer) {
     static const char *const scopes[] = {"", "host:", "domain:", "limit:"};
-    enum { SCOPES = sizeof scopes / sizeof scopes[0] };
-    int status = EX_OK;
-    for (size_t i = 0; status == EX_OK && i < (size_t)SCOPES * CONF_OPTIONS; i++) {
-        json_t *question =
-            json_pack("{s:s, s:I, s:s++}", "command", "history", "hours", (json_int_t)hours,
-                      "counter", scopes[i % SCOPES], counter, name_option[i / SCOPES].suffix);
+    enum { SCOPES = ARRAY_SIZE(scopes) };
+
+    for (size_t i = 0; i < (size_t)SCOPES * CONF_OPTIONS; i++) {
+        const char *prefix = scopes[i % SCOPES];
+        const char *suffix = name_option[i / SCOPES].suffix;
+        json_t *question = json_pack("{s:s, s:I, s:s++}", "command", "history", "hours",
+                                     (json_int_t)hours, "counter", prefix, counter, suffix);
         if (question == NULL) {
             return command_print_usage_error(self, "COUNTER is not plain text (UTF-8)");
         }
+
         json_decref(*answer);
         *answer = NULL;
-        status = ask_bridge(ask, question, answer);
-        if (*counter == '\0' || json_array_size(json_object_get(*answer, "counters")) > 0) {
-            break;
+        const int status = ask_bridge(ask, question, answer);
+        const bool is_found =
+            *counter == '\0' || json_array_size(json_object_get(*answer, "counters")) > 0;
+        if (is_found || status != EX_OK) {
+            return status;
         }
     }
-    return status;
+    return EX_OK;
 }
 
 static int run_history(const struct command *self, int argc, char **argv) {
-    struct settings settings = {.hours = HOURS};
+    struct settings settings = {.hours = DEFAULT_HOURS};
     json_t *answer = NULL;
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first > 1) {
         return command_print_usage_error(self, "takes one COUNTER");
     }
+
     const char *counter = first < argc ? argv[first] : "";
     init_bridge_client(&settings.ask, self);
     if (single_host_lacks_bridge(&settings.ask)) {
         return EX_UNAVAILABLE;
     }
+
     int status = ask_bridge_for_history(self, &settings.ask, settings.hours, counter, &answer);
     if (status != EX_OK) {
         return status;
@@ -185,6 +216,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
     if (settings.json) {
         return command_print_json(self->program, answer);
     }
+
     const json_t *found = json_array_get(json_object_get(answer, "counters"), 0);
     if (*counter == '\0') {
         print_counters(answer);
@@ -195,6 +227,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
                 self->program);
         status = EX_NOHOST;
     }
+
     json_decref(answer);
     return command_flush_stdout(self->program, status);
 }

@@ -6,6 +6,7 @@
 #include <string.h>
 #include <sysexits.h>
 
+#include "base/macros.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/mx_lookup.h"
 
@@ -31,24 +32,36 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-/* Describe a host, and the limit of a connection to it. in_force: false: of a file, so nothing is
- * in use */
-static json_t *host_json(const struct mx_host *host, const struct slotshare_limit *why,
+/* A file has no usage, so its numbers are null. */
+static json_t *usage_json(bool in_force, const int *number) {
+    return in_force ? json_integer(*number) : json_null();
+}
+
+/* Describe a host, and the limit of a connection to it. in_force: the limit is from a segment */
+static json_t *host_json(const struct mx_host *host, const struct slotshare_limit *limit,
                          bool in_force) {
-    return json_pack("{s:o, s:I, s:I, s:o, s:s, s:i, s:I, s:b, s:o, s:o, s:o, s:o}", "host",
-                     text_to_json_string(host->name), "preference", (json_int_t)host->preference,
-                     "ttl", (json_int_t)host->ttl, "counter", text_to_json_string(why->counter),
-                     "scope", slotshare_scope_name(why->scope), "limit", why->limit, "seconds",
-                     (json_int_t)why->seconds, "observed", why->observed, "source",
-                     text_to_json_string(why->source), "share",
-                     in_force ? json_integer(why->share) : json_null(), "in_use",
-                     in_force ? json_integer(why->in_use) : json_null(), "cluster_in_use",
-                     in_force ? json_integer(why->cluster_in_use) : json_null());
+    /* clang-format off */
+    return json_pack("{s:o, s:I, s:I, s:o, s:s, s:i, s:I, s:b, s:o, s:o, s:o, s:o}",
+                     "host", text_to_json_string(host->name),
+                     "preference", (json_int_t)host->preference,
+                     "ttl", (json_int_t)host->ttl,
+                     "counter", text_to_json_string(limit->counter),
+                     "scope", slotshare_scope_name(limit->scope),
+                     "limit", limit->limit,
+                     "seconds", (json_int_t)limit->seconds,
+                     "observed", limit->observed,
+                     "source", text_to_json_string(limit->source),
+                     "share", usage_json(in_force, &limit->share),
+                     "in_use", usage_json(in_force, &limit->in_use),
+                     "cluster_in_use", usage_json(in_force, &limit->cluster_in_use));
+    /* clang-format on */
 }
 
 static struct short_text format_number_field(const json_t *host, const char *key) {
-    return json_is_null(json_object_get(host, key)) ? (struct short_text){"-"}
-                                                    : text_format_limit(field_number(host, key));
+    if (json_is_null(json_object_get(host, key))) {
+        return (struct short_text){"-"};
+    }
+    return text_format_limit(field_number(host, key));
 }
 
 static void print_mx_row(const json_t *host, int width) {
@@ -59,6 +72,7 @@ static void print_mx_row(const json_t *host, int width) {
         (void)snprintf(limit.text, sizeof limit.text, "%" PRId64 "/%" PRId64,
                        field_number(host, "limit"), seconds);
     }
+
     print_line(stdout, "%5" PRId64 "  %-*s  %7" PRId64 "  %9s  %9s  %6s  %7s  %-15s  %s  (%s%s)",
                field_number(host, "preference"), width, field_text(host, "host"),
                field_number(host, "ttl"), limit.text, format_number_field(host, "share").text,
@@ -68,18 +82,25 @@ static void print_mx_row(const json_t *host, int width) {
                field_is_true(host, "observed") ? "; only observed" : "");
 }
 
-static void print_mx_table(const struct mx_list *list, const char *domain, const json_t *hosts) {
+static int width_of_host_column(const struct mx_list *list) {
     int width = (int)strlen("HOST");
-    size_t i;
-    json_t *host;
-    for (i = 0; i < list->count; i++) {
+    for (size_t i = 0; i < list->count; i++) {
         const int length = (int)strlen(list->host[i].name);
-        width = length > width ? length : width;
+        width = MAX(length, width);
     }
-    print_line(stdout, "%s: %s", domain,
-               list->implicit ? "no MX record: mail goes to its own address" : "MX hosts");
+    return width;
+}
+
+static void print_mx_table(const struct mx_list *list, const char *domain, const json_t *hosts) {
+    const int width = width_of_host_column(list);
+    const char *title = list->implicit ? "no MX record: mail goes to its own address" : "MX hosts";
+
+    print_line(stdout, "%s: %s", domain, title);
     printf("%5s  %-*s  %7s  %9s  %9s  %6s  %7s  %-15s  %s\n", "PREF", width, "HOST", "TTL", "LIMIT",
            "SHARE", "IN USE", "CLUSTER", "SCOPE", "COUNTED AS");
+
+    size_t i;
+    json_t *host;
     json_array_foreach(hosts, i, host) {
         print_mx_row(host, width);
     }
@@ -89,23 +110,27 @@ static int show_mx_hosts(const char *program, const struct settings *settings, c
                          const struct mx_list *list, const struct limits *limits) {
     json_t *hosts = json_array();
     for (size_t i = 0; i < list->count; i++) {
-        const struct slotshare_connection connection = {
-            settings->binding != NULL ? settings->binding : "", domain, list->host[i].name};
+        const char *binding = settings->binding != NULL ? settings->binding : "";
+        const struct slotshare_connection connection = {binding, domain, list->host[i].name};
         struct slotshare_explanation why;
         const int result = limits_explain(limits, &connection, "", &why);
         if (result != SLOTSHARE_OK) {
             json_decref(hosts);
             return command_print_library_error(program, result, "");
         }
-        (void)json_array_append_new(hosts, host_json(&list->host[i], &why.counter[why.decisive],
-                                                     limits->source.handle != NULL));
+
+        const bool in_force = limits->source.handle != NULL;
+        json_t *host = host_json(&list->host[i], &why.counter[why.decisive], in_force);
+        (void)json_array_append_new(hosts, host);
     }
+
     if (settings->json) {
-        return command_print_json(program,
-                                  json_pack("{s:i, s:o, s:b, s:o}", "format", FORMAT_VERSION,
-                                            "domain", text_to_json_string(domain), "implicit",
-                                            (int)list->implicit, "hosts", hosts));
+        json_t *root =
+            json_pack("{s:i, s:o, s:b, s:o}", "format", FORMAT_VERSION, "domain",
+                      text_to_json_string(domain), "implicit", (int)list->implicit, "hosts", hosts);
+        return command_print_json(program, root);
     }
+
     print_mx_table(list, domain, hosts);
     json_decref(hosts);
     return command_flush_stdout(program, EX_OK);
@@ -115,10 +140,12 @@ static int run_mx(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct limits limits;
     struct mx_list list = {0};
+
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first != 1) {
         return command_print_usage_error(self, "takes one domain");
     }
+
     int status = limits_open(self, settings.config, &settings.ask, &limits);
     if (status == EX_OK) {
         status = mx_look_up(self->program, argv[first], settings.server, &list);
@@ -127,6 +154,7 @@ static int run_mx(const struct command *self, int argc, char **argv) {
     if (status == EX_OK) {
         status = show_mx_hosts(self->program, &settings, argv[first], &list, &limits);
     }
+
     free(list.host);
     limits_free(&limits);
     return status;

@@ -32,17 +32,17 @@ static const struct option_row option_rows[] = {
 
 /* The configuration before and after the command. */
 struct plan {
-    const char *path;
-    const char *drop_in;
+    const char *path;       /* the main file */
+    const char *drop_in;    /* the path of the file with the providers' limits */
     bool has_file;          /* `path` exists */
-    char *own;              /* the text of all files but the drop-in */
-    char *old_list, *list;  /* the drop-in; NULL: none */
+    char *operator_text;    /* the text of all files but the drop-in */
+    char *old_list, *list;  /* the text of the drop-in, before and after; NULL: none */
     char *omitted;          /* a line for each entry that `list` lacks */
-    struct conf *old, *new; /* old: NULL if its drop-in has errors */
+    struct conf *old, *new; /* the whole configuration; old: NULL if its drop-in has errors */
 };
 
 static void plan_free(struct plan *plan) {
-    free(plan->own);
+    free(plan->operator_text);
     free(plan->old_list);
     free(plan->list);
     free(plan->omitted);
@@ -52,28 +52,42 @@ static void plan_free(struct plan *plan) {
 
 /* ---- planning ---- */
 
+/* Move the drop-in, which begins with this mark, from plan->operator_text to plan->old_list. */
+static int cut_out_drop_in(struct plan *plan, const char *mark) {
+    char *begin = strstr(plan->operator_text, mark);
+    if (begin == NULL) {
+        return EX_OK;
+    }
+
+    /* Search from the mark's own newline, because the drop-in can be empty. */
+    const char *list = begin + strlen(mark);
+    const char *next_mark = strstr(list - 1, "\n" FILES_MARK);
+    const char *end = next_mark != NULL ? next_mark + 1 : list + strlen(list);
+
+    plan->old_list = strndup(list, (size_t)(end - list));
+    memmove(begin, end, strlen(end) + 1);
+    return plan->operator_text == NULL || plan->old_list == NULL ? EX_OSERR : EX_OK;
+}
+
 /* Read the files, and cut the drop-in out of their text. */
 static int read_files(struct plan *plan, struct conf_errors *errors) {
     char mark[PATH_MAX + sizeof FILES_MARK];
     char *text = NULL;
     size_t size = 0;
+
     plan->has_file = access(plan->path, F_OK) == 0 || errno != ENOENT;
     if (plan->has_file && conf_read_with_drop_ins(plan->path, &text, &size, errors) != 0) {
         free(text);
         return EX_CONFIG;
     }
-    plan->own = strndup(text != NULL ? text : "", size);
+    plan->operator_text = strndup(text != NULL ? text : "", size);
     free(text);
+
     (void)snprintf(mark, sizeof mark, FILES_MARK "%s\n", plan->drop_in);
-    char *begin = plan->own != NULL ? strstr(plan->own, mark) : NULL;
-    if (begin != NULL) {
-        const char *list = begin + strlen(mark);
-        const char *end = strstr(list - 1, "\n" FILES_MARK);
-        end = end != NULL ? end + 1 : list + strlen(list);
-        plan->old_list = strndup(list, (size_t)(end - list));
-        memmove(begin, end, strlen(end) + 1);
+    if (plan->operator_text == NULL) {
+        return EX_OSERR;
     }
-    return plan->own == NULL || (begin != NULL && plan->old_list == NULL) ? EX_OSERR : EX_OK;
+    return cut_out_drop_in(plan, mark);
 }
 
 /* Load the operator's files with this drop-in. list: NULL: none @return NULL: there are errors */
@@ -81,7 +95,8 @@ static struct conf *load_config_with_provider_list(const struct plan *plan, cons
                                                    struct conf_errors *errors) {
     struct conf *conf = NULL;
     char *text = NULL;
-    const int size = asprintf(&text, "%s\n" FILES_MARK "%s\n%s", plan->own, plan->drop_in,
+
+    const int size = asprintf(&text, "%s\n" FILES_MARK "%s\n%s", plan->operator_text, plan->drop_in,
                               list != NULL ? list : "");
     if (size >= 0) {
         (void)conf_load_text(plan->path, text, (size_t)size, NULL, &conf, errors);
@@ -90,18 +105,21 @@ static struct conf *load_config_with_provider_list(const struct plan *plan, cons
     return conf;
 }
 
-static bool build_provider_list(struct plan *plan, const struct conf *own) {
+/* Set plan->list and plan->omitted. @return false: out of memory */
+static bool build_provider_list(struct plan *plan, const struct conf *operator_conf) {
     size_t size[2];
     FILE *list = open_memstream(&plan->list, &size[0]);
     FILE *omitted = open_memstream(&plan->omitted, &size[1]);
-    bool good = list != NULL && omitted != NULL && providers_write_list(own, list, omitted);
+
+    bool is_built =
+        list != NULL && omitted != NULL && providers_write_list(operator_conf, list, omitted);
     if (list != NULL && fclose(list) != 0) {
-        good = false;
+        is_built = false;
     }
     if (omitted != NULL && fclose(omitted) != 0) {
-        good = false;
+        is_built = false;
     }
-    return good;
+    return is_built;
 }
 
 static int plan_provider_list_change(struct plan *plan, bool on, struct conf_errors *errors) {
@@ -109,7 +127,10 @@ static int plan_provider_list_change(struct plan *plan, bool on, struct conf_err
     if (status != EX_OK) {
         return status;
     }
+
     plan->old = load_config_with_provider_list(plan, plan->old_list, NULL);
+
+    /* The list depends on the operator's own sections, so load those alone first. */
     plan->new = load_config_with_provider_list(plan, NULL, errors);
     if (plan->new != NULL && on) {
         if (!build_provider_list(plan, plan->new)) {
@@ -128,10 +149,15 @@ static unsigned print_limits_missing_from_other(const char *sign, const struct c
     unsigned count = 0;
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        const struct conf_limit *same =
-            other != NULL ? section_find(other, other->limits, limit) : NULL;
-        if (conf_line_is_in_provider_list(conf, limit->line) &&
-            (same == NULL || !conf_limits_are_equal(conf, limit, other, same))) {
+        const struct conf_limit *counterpart = NULL;
+        if (other != NULL) {
+            counterpart = section_find(other, other->limits, limit);
+        }
+
+        if (!conf_line_is_in_provider_list(conf, limit->line)) {
+            continue;
+        }
+        if (counterpart == NULL || !conf_limits_are_equal(conf, limit, other, counterpart)) {
             print_limit_in_words(sign, conf, limit);
             count++;
         }
@@ -147,9 +173,10 @@ static void print_connections_briefly(const struct conf *conf) {
         const size_t used = strlen(text);
         if (conf_line_is_in_provider_list(conf, limit->line) && limit->option == CONF_OPEN &&
             limit->limit >= 0) {
-            (void)snprintf(text + used, sizeof text - used, "%s %s %d", used > 0 ? "," : "",
-                           limit->scope == SLOTSHARE_SCOPE_LIMIT ? limit->binding
-                                                                 : "any one domain",
+            const char *separator = used > 0 ? "," : "";
+            const char *receiver =
+                limit->scope == SLOTSHARE_SCOPE_LIMIT ? limit->binding : "any one domain";
+            (void)snprintf(text + used, sizeof text - used, "%s %s %d", separator, receiver,
                            (int)limit->limit);
         }
     }
@@ -162,43 +189,54 @@ static void print_connections_briefly(const struct conf *conf) {
 static bool write_public_file(const char *path, const char *text) {
     char copy[PATH_MAX];
     (void)snprintf(copy, sizeof copy, "%s", path);
-    return (mkdir(dirname(copy), 0755) == 0 || errno == EEXIST) && replace_file(path, text, NULL);
+    if (mkdir(dirname(copy), 0755) != 0 && errno != EEXIST) {
+        return false;
+    }
+    return replace_file(path, text, NULL);
 }
 
-/* @return the file that could not be written, with errno; NULL: done */
-static const char *write_or_remove_drop_in(const struct plan *plan, const char *copy) {
+/* @param backup  the path for the former drop-in
+ * @return the file that could not be written, with errno; NULL: done */
+static const char *write_or_remove_drop_in(const struct plan *plan, const char *backup) {
     (void)umask(022);
     if (!plan->has_file &&
         !write_public_file(plan->path, "; Your own limits go here: see slotshare.ini(5).\n")) {
         return plan->path;
     }
-    if (plan->old_list != NULL && !write_public_file(copy, plan->old_list)) {
-        return copy;
+    if (plan->old_list != NULL && !write_public_file(backup, plan->old_list)) {
+        return backup;
     }
-    const bool done = plan->list != NULL ? write_public_file(plan->drop_in, plan->list)
-                                         : unlink(plan->drop_in) == 0;
-    return done ? NULL : plan->drop_in;
+
+    if (plan->list == NULL) {
+        return unlink(plan->drop_in) == 0 ? NULL : plan->drop_in;
+    }
+    return write_public_file(plan->drop_in, plan->list) ? NULL : plan->drop_in;
 }
 
 /* Become `slotshare reload`, if this file is in force. */
 static int exec_reload_if_config_is_active(const struct command *self, const struct plan *plan) {
     struct ask ask = {.name = plan->new->segment, .directory = plan->new->directory};
     char in_force[PATH_MAX], real[2][PATH_MAX];
+
     init_bridge_client(&ask, self);
     find_active_config_path(&ask, in_force, sizeof in_force);
-    if (realpath(in_force, real[0]) == NULL || realpath(plan->path, real[1]) == NULL ||
-        strcmp(real[0], real[1]) != 0) {
+    const bool both_exist =
+        realpath(in_force, real[0]) != NULL && realpath(plan->path, real[1]) != NULL;
+    if (!both_exist || strcmp(real[0], real[1]) != 0) {
         print_line(stdout, "%s is not in force yet. Next: sudo slotshare postfix on (or exim on)",
                    plan->path);
         warn_of_ineffective_limits(plan->new);
         return EX_OK;
     }
+
     if (plan->new->clustered) {
         puts("run the same command on each member");
     }
     (void)fflush(stdout);
-    (void)execl("/proc/self/exe", "slotshare", "reload", in_force,
-                plan->list == NULL ? "--no-limits" : NULL, (char *)NULL);
+
+    /* Without the list, the file may have no limit left, which a plain reload refuses. */
+    const char *option = plan->list == NULL ? "--no-limits" : NULL;
+    (void)execl("/proc/self/exe", "slotshare", "reload", in_force, option, (char *)NULL);
     print_line(stderr, "%s: cannot run 'slotshare reload': %s", self->program, strerror(errno));
     return EX_OSERR;
 }
@@ -239,42 +277,66 @@ static bool uses_file_of_other_member(const struct command *self, const struct p
     return adopted;
 }
 
-static int print_diff_and_apply_plan(const struct command *self, const struct plan *plan,
-                                     bool applies) {
-    char copy[PATH_MAX + sizeof ".old"];
-    const bool on = plan->list != NULL;
-    const bool was_on = plan->old_list != NULL;
+/* @return how many limits go or come; 0 if the list is printed briefly */
+static unsigned print_plan(const struct plan *plan, bool switches_on) {
     unsigned changes = 0;
-    if (applies && on && !was_on && terminal_width(stdout) > 0) {
+    if (switches_on && terminal_width(stdout) > 0) {
         print_connections_briefly(plan->new);
     } else {
         changes += print_limits_missing_from_other("- ", plan->old, plan->new);
         changes += print_limits_missing_from_other("+ ", plan->new, plan->old);
     }
-    for (char *lines = plan->omitted, *line;
-         (line = strsep(&lines, "\n")) != NULL && *line != '\0';) {
+
+    for (char *rest = plan->omitted;;) {
+        const char *line = strsep(&rest, "\n");
+        if (line == NULL || *line == '\0') {
+            break;
+        }
         print_wrapped(4, "%s", line);
     }
+    return changes;
+}
+
+static const char *on_or_off(bool is_on) {
+    return is_on ? "on" : "off";
+}
+
+static int print_diff_and_apply_plan(const struct command *self, const struct plan *plan,
+                                     bool applies) {
+    char backup[PATH_MAX + sizeof ".old"];
+    const bool on = plan->list != NULL;
+    const bool was_on = plan->old_list != NULL;
+
+    const unsigned changes = print_plan(plan, applies && on && !was_on);
     const bool is_same = on == was_on && (!on || strcmp(plan->list, plan->old_list) == 0);
     if (!applies && !is_same) {
+        const char *effect = changes > 0 ? "makes these changes" : "changes no limit";
         print_line(stdout, "the providers' limits are %s; 'slotshare providers %s' %s",
-                   was_on ? "on" : "off", on ? "on" : "off",
-                   changes > 0 ? "makes these changes" : "changes no limit");
+                   on_or_off(was_on), on_or_off(on), effect);
         return EX_OK;
     }
-    (void)snprintf(copy, sizeof copy, "%s.old", plan->drop_in);
-    const char *failed = is_same ? NULL : write_or_remove_drop_in(plan, copy);
-    if (failed != NULL) {
-        print_line(stderr, "%s: cannot write %s: %s%s", self->program, failed, strerror(errno),
+
+    (void)snprintf(backup, sizeof backup, "%s.old", plan->drop_in);
+    const char *failed_path = NULL;
+    if (!is_same) {
+        failed_path = write_or_remove_drop_in(plan, backup);
+    }
+    if (failed_path != NULL) {
+        print_line(stderr, "%s: cannot write %s: %s%s", self->program, failed_path, strerror(errno),
                    errno == EACCES ? "; use sudo" : "");
         return EX_CANTCREAT;
     }
+
     print_line(stdout, "the providers' limits are %s%s", on ? "on, and up to date: " : "off",
                on ? plan->drop_in : "");
     if (was_on && !is_same) {
-        print_line(stdout, "the former file is now %s", copy);
+        print_line(stdout, "the former file is now %s", backup);
     }
-    return applies && (on || was_on) ? exec_reload_if_config_is_active(self, plan) : EX_OK;
+
+    if (applies && (on || was_on)) {
+        return exec_reload_if_config_is_active(self, plan);
+    }
+    return EX_OK;
 }
 
 static int run_providers(const struct command *self, int argc, char **argv) {
@@ -287,19 +349,25 @@ static int run_providers(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self,
                                          "the action is on or off; without one, it only shows");
     }
+
     struct plan plan = {.path = settings.config != NULL ? settings.config : conf_find_usual_file()};
-    plan.path = plan.path != NULL ? plan.path : conf_usual_file[0];
+    if (plan.path == NULL) {
+        plan.path = conf_usual_file[0];
+    }
     char drop_in[PATH_MAX];
     plan.drop_in = drop_in;
     if (snprintf(drop_in, sizeof drop_in, "%s" PROVIDERS_FILE, plan.path) >= PATH_MAX) {
         return command_print_usage_error(self, "the name of the file is too long");
     }
+
     int status = plan_provider_list_change(&plan, on, &errors);
     print_conf_errors(&errors);
+
     const bool applies = first < argc && !settings.dry_run;
-    bool is_on = false;
-    const bool is_adopted = status == EX_OK && uses_file_of_other_member(self, &plan, &is_on);
-    if (is_adopted && on && is_on) {
+    bool is_on_in_adopted = false;
+    const bool is_adopted =
+        status == EX_OK && uses_file_of_other_member(self, &plan, &is_on_in_adopted);
+    if (is_adopted && on && is_on_in_adopted) {
         puts("the providers' limits are on, in the file that another member has sent");
     } else if (is_adopted) {
         print_line(stderr,
@@ -313,6 +381,7 @@ static int run_providers(const struct command *self, int argc, char **argv) {
         print_line(stderr, "%s: nothing was changed%s", self->program,
                    status == EX_OSERR ? ": out of memory" : "");
     }
+
     plan_free(&plan);
     return command_flush_stdout(self->program, status);
 }

@@ -24,10 +24,11 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-/* Ask for the result until there is one. The bridge ends each statement in time. */
+/* Ask for the result until there is one. This needs no time-out, because the bridge has one. */
 static int await_result(const struct ask *ask, const char *id, json_t **result) {
     int status = EX_OK;
     *result = NULL;
+
     do {
         json_decref(*result);
         (void)poll(NULL, 0, POLL_MS);
@@ -37,22 +38,30 @@ static int await_result(const struct ask *ask, const char *id, json_t **result) 
     return status;
 }
 
+/* Return whether the name is that of a whole [limit], and not of one of its counters. */
+static bool is_whole_limit(const char *counter) {
+    return strncmp(counter, "limit:", strlen("limit:")) == 0 && strchr(counter, ',') == NULL;
+}
+
 static int print_result(const struct ask *ask, const char *counter, int64_t used, int64_t limit,
                         const json_t *result) {
     const char *awaited = field_text(result, "awaited");
     const int64_t set_aside = field_number(result, "set_aside");
+
     if (!field_equals(result, "state", "done")) {
+        const char *cause = *awaited != '\0' ? ": no answer from " : "";
         print_line(stderr,
                    "%s: not finished%s%s, so more than %" PRId64
                    " may count. See 'slotshare status', and repeat this command",
-                   ask->program, *awaited != '\0' ? ": no answer from " : "", awaited, used);
+                   ask->program, cause, awaited, used);
         return EX_TEMPFAIL;
     }
-    if (strncmp(counter, "limit:", strlen("limit:")) == 0 && strchr(counter, ',') == NULL) {
+    if (is_whole_limit(counter)) {
         print_line(stdout, "%s: this host assumes nothing any more; what it has sent still counts",
                    counter);
         return EX_OK;
     }
+
     print_line(stdout, "%s: %" PRId64 " of %s used", counter, used, text_format_limit(limit).text);
     if (set_aside > 0 && used < limit) {
         print_line(stderr,
@@ -65,29 +74,35 @@ static int print_result(const struct ask *ask, const char *counter, int64_t used
     return EX_OK;
 }
 
+static json_t *set_used_request(const struct ask *ask, const char *counter, int64_t used) {
+    json_t *name = text_to_json_string(counter);
+    json_t *user = text_to_json_string(user_name());
+    json_t *reason = text_to_json_string(ask->reason != NULL ? ask->reason : "");
+
+    return json_pack("{s:s, s:o, s:I, s:o, s:o}", "command", "set-used", "counter", name, "used",
+                     (json_int_t)used, "user", user, "reason", reason);
+}
+
 static int ask_bridge_to_set_quota_usage(const struct ask *ask, const char *counter, int64_t used) {
-    json_t *begun = NULL;
+    json_t *receipt = NULL;
     json_t *result = NULL;
-    int status = ask_bridge(ask,
-                            json_pack("{s:s, s:o, s:I, s:o, s:o}", "command", "set-used", "counter",
-                                      text_to_json_string(counter), "used", (json_int_t)used,
-                                      "user", text_to_json_string(user_name()), "reason",
-                                      text_to_json_string(ask->reason != NULL ? ask->reason : "")),
-                            &begun);
+
+    int status = ask_bridge(ask, set_used_request(ask, counter, used), &receipt);
     if (status == EX_OK) {
-        status = await_result(ask, field_text(begun, "id"), &result);
+        status = await_result(ask, field_text(receipt, "id"), &result);
     }
     if (status == EX_OK) {
-        status = print_result(ask, counter, used, field_number(begun, "limit"), result);
+        status = print_result(ask, counter, used, field_number(receipt, "limit"), result);
     }
-    json_decref(begun);
+
+    json_decref(receipt);
     json_decref(result);
     return status;
 }
 
 /* Counters have the number of a local user, and operators write its name.
- * @return `room`, or `counter` if that names no user; NULL: this host has no such user */
-static const char *resolve_user_of_counter(const char *counter, char *room, size_t size) {
+ * @return `buffer`, or `counter` if that names no user; NULL: this host has no such user */
+static const char *resolve_user_of_counter(const char *counter, char *buffer, size_t size) {
     const char *sender = strstr(counter, ",sender:uid:");
     if (sender == NULL) {
         return counter;
@@ -102,8 +117,9 @@ static const char *resolve_user_of_counter(const char *counter, char *room, size
         return NULL;
     }
 
-    (void)snprintf(room, size, "%.*s%s%s", (int)(sender - counter), counter, user, sender + length);
-    return room;
+    (void)snprintf(buffer, size, "%.*s%s%s", (int)(sender - counter), counter, user,
+                   sender + length);
+    return buffer;
 }
 
 static int run_quota(const struct command *self, int argc, char **argv) {
@@ -113,14 +129,15 @@ static int run_quota(const struct command *self, int argc, char **argv) {
     if (argc - first != 3 || strcmp(operand[0], "set-used") != 0) {
         return command_print_usage_error(self, "say set-used COUNTER NUMBER");
     }
+
     char *end = NULL;
     const int64_t used = strtoll(operand[2], &end, 10);
     if (operand[2][0] < '0' || operand[2][0] > '9' || *end != '\0') {
         return command_print_usage_error(self, "NUMBER must have only digits");
     }
 
-    char room[2 * SLOTSHARE_COUNTER_MAX];
-    const char *counter = resolve_user_of_counter(operand[1], room, sizeof room);
+    char buffer[2 * SLOTSHARE_COUNTER_MAX];
+    const char *counter = resolve_user_of_counter(operand[1], buffer, sizeof buffer);
     if (counter == NULL) {
         return command_print_usage_error(self, "this host has no such user: write uid:NUMBER");
     }

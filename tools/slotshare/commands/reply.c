@@ -13,6 +13,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "conf/backoff/classify_reply.h"
 #include "conf/base/name.h"
 #include "tools/slotshare/commands.h"
@@ -43,14 +44,19 @@ static void explain_reply(const struct ruleset *rules, const char *text) {
     struct log_line line;
     struct reply_rule rule;
     log_line_parse(text, &line);
-    const enum reply_meaning meaning = reply_classify(
-        rules, line.reply[0] == '\0' && line.text == text ? text : line.reply, &rule);
+
+    /* If the parser has extracted nothing, take all of the text for the reply. */
+    const bool is_bare_text = line.reply[0] == '\0' && line.text == text;
+    const enum reply_meaning meaning =
+        reply_classify(rules, is_bare_text ? text : line.reply, &rule);
     print_line(stdout, "%-9s %s", meaning_name(meaning), line.text);
-    if (meaning != REPLY_UNKNOWN) {
-        printf("          by \"%s = %.*s\"", reply_option[meaning], (int)rule.length, rule.text);
-        printf(rule.source != NULL ? ", which is built in (%s)\n" : " of the configuration file\n",
-               rule.source);
+    if (meaning == REPLY_UNKNOWN) {
+        return;
     }
+
+    printf("          by \"%s = %.*s\"", reply_option[meaning], (int)rule.length, rule.text);
+    printf(rule.source != NULL ? ", which is built in (%s)\n" : " of the configuration file\n",
+           rule.source);
 }
 
 /* ---- logs ---- */
@@ -68,16 +74,19 @@ static void count_reply(json_t *counts, enum reply_meaning meaning, const char *
     name_of_receiver(host, NULL, receiver);
     (void)snprintf(key, sizeof key, "%-9s %s", meaning_name(meaning),
                    receiver[0] != '\0' ? receiver : "-");
-    const json_int_t before = json_integer_value(json_object_get(counts, key));
-    (void)json_object_set_new_nocheck(counts, key, json_integer(before + 1));
+
+    const json_int_t count = json_integer_value(json_object_get(counts, key));
+    (void)json_object_set_new_nocheck(counts, key, json_integer(count + 1));
 }
 
 static void read_line(const struct reader *reader, const char *text) {
     struct log_line line;
     json_t *entry = text[0] == '{' ? json_loads(text, 0, NULL) : NULL; /* journalctl -o json */
     const char *message = json_string_value(json_object_get(entry, "MESSAGE"));
+
     log_line_parse(message != NULL ? message : text, &line);
     const enum reply_meaning meaning = reply_classify(reader->rules, line.reply, NULL);
+
     if (reader->every_line) {
         print_line(stdout, "%-9s %s", meaning_name(meaning), line.text);
     } else if (line.reply[0] != '\0' && reader->counts != NULL) {
@@ -86,6 +95,7 @@ static void read_line(const struct reader *reader, const char *text) {
         print_line(stdout, "%-9s %s %s", meaning_name(meaning),
                    line.host[0] != '\0' ? line.host : "-", line.text);
     }
+
     json_decref(entry);
 }
 
@@ -121,6 +131,7 @@ static bool log_begins_with(FILE *log, const char *magic) {
         (void)getc(log);
         count++;
     }
+
     for (size_t i = count; i > 0; i--) {
         (void)ungetc((unsigned char)magic[i - 1], log);
     }
@@ -132,7 +143,8 @@ static const char *find_unpacker(FILE *log) {
     static const struct {
         const char *program, *magic;
     } formats[] = {{"gzip", "\x1f"}, {"xz", "\xfd"}, {"zstd", "\x28\xb5"}, {"bzip2", "BZh"}};
-    for (size_t i = 0; i < sizeof formats / sizeof *formats; i++) {
+
+    for (size_t i = 0; i < ARRAY_SIZE(formats); i++) {
         if (log_begins_with(log, formats[i].magic)) {
             return formats[i].program;
         }
@@ -140,26 +152,30 @@ static const char *find_unpacker(FILE *log) {
     return NULL;
 }
 
-/* The program cannot read the log itself, because stdio has its beginning. */
+/* Start the unpacker, and feed it the log. It cannot read the log itself, because the beginning is
+ * in the buffer of stdio already. */
 static int pipe_log_into_unpacker(const void *data) {
     const struct packed_log *packed = data;
     char block[BUFSIZ];
-    int ends[2];
+    int pipe_fds[2];
     int status = EXIT_FAILURE;
-    const pid_t child = pipe2(ends, O_CLOEXEC) == 0 ? fork() : -1;
-    if (child == 0 && dup2(ends[0], STDIN_FILENO) >= 0) {
+
+    const pid_t child = pipe2(pipe_fds, O_CLOEXEC) == 0 ? fork() : -1;
+    if (child == 0 && dup2(pipe_fds[0], STDIN_FILENO) >= 0) {
         (void)execlp(packed->unpacker, packed->unpacker, "-dc", (char *)NULL);
         fprintf(stderr, "cannot run %s: %s\n", packed->unpacker, strerror(errno));
     }
     if (child <= 0) {
         return EXIT_FAILURE;
     }
-    (void)close(ends[0]);
+
+    (void)close(pipe_fds[0]);
     size_t size;
     do {
         size = fread(block, 1, sizeof block, packed->log);
-    } while (size > 0 && write(ends[1], block, size) == (ssize_t)size);
-    (void)close(ends[1]);
+    } while (size > 0 && write(pipe_fds[1], block, size) == (ssize_t)size);
+    (void)close(pipe_fds[1]);
+
     return waitpid(child, &status, 0) == child && status == 0 ? EXIT_SUCCESS : EXIT_FAILURE;
 }
 
@@ -170,6 +186,7 @@ static bool read_compressed(struct reader reader, const struct packed_log *packe
     if (plain == NULL) {
         return false;
     }
+
     reader.every_line = false;
     read_lines(&reader, plain);
     return subprocess_close(plain, child);
@@ -184,6 +201,7 @@ static int read_log(const struct reader *reader, FILE *log, const char *name) {
                    packed.unpacker);
         return EX_NOINPUT;
     }
+
     if (ferror(log) != 0) {
         print_line(stderr, "%s: %s: %s", reader->program, name, strerror(errno));
         return EX_NOINPUT;
@@ -197,6 +215,7 @@ static int read_file(const struct reader *reader, const char *path) {
         print_line(stderr, "%s: %s: %s", reader->program, path, strerror(errno));
         return EX_NOINPUT;
     }
+
     const int status = read_log(reader, log, path);
     (void)fclose(log);
     return status;
@@ -207,25 +226,30 @@ struct total {
     json_int_t count;
 };
 
-static int compare_totals(const void *one, const void *other) {
-    const struct total *a = one;
-    const struct total *b = other;
-    return a->count != b->count ? (a->count < b->count) - (a->count > b->count)
-                                : strcmp(a->key, b->key);
+/* Put the highest count first. */
+static int compare_totals(const void *left, const void *right) {
+    const struct total *a = left;
+    const struct total *b = right;
+    if (a->count == b->count) {
+        return strcmp(a->key, b->key);
+    }
+    return (a->count < b->count) - (a->count > b->count);
 }
 
 static int print_summary(const char *program, json_t *counts) {
     struct total *totals = calloc(json_object_size(counts) + 1, sizeof *totals);
-    size_t size = 0;
-    const char *key;
-    json_t *count;
     if (totals == NULL) {
         return command_print_library_error(program, SLOTSHARE_ESYSTEM, "out of memory");
     }
+
+    size_t size = 0;
+    const char *key;
+    json_t *count;
     json_object_foreach(counts, key, count) {
         totals[size++] = (struct total){key, json_integer_value(count)};
     }
     qsort(totals, size, sizeof *totals, compare_totals);
+
     puts("REPLIES MEANING   RECEIVER");
     for (size_t i = 0; i < size; i++) {
         print_line(stdout, "%7lld %s", (long long)totals[i].count, totals[i].key);
@@ -236,17 +260,22 @@ static int print_summary(const char *program, json_t *counts) {
 
 /* ---- the command ---- */
 
-/* Is an operand a file, also a missing one, and no reply? */
+/* Return whether an operand is a file, or looks like the name of one rather than like a reply. */
 static bool is_file_name(const char *operand) {
-    return access(operand, F_OK) == 0 ||
-           (!isdigit((unsigned char)operand[0]) && strchr(operand, ' ') == NULL &&
-            strpbrk(operand, "./") != NULL);
+    if (access(operand, F_OK) == 0) {
+        return true;
+    }
+
+    const bool looks_like_reply =
+        isdigit((unsigned char)operand[0]) || strchr(operand, ' ') != NULL;
+    return !looks_like_reply && strpbrk(operand, "./") != NULL;
 }
 
 static int run_reply(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct ruleset rules = {0};
     struct reply_rule rule;
+
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (settings.list) {
         for (size_t i = 0; reply_get_built_in_rule(i, &rule) != REPLY_UNKNOWN; i++) {
@@ -255,11 +284,15 @@ static int run_reply(const struct command *self, int argc, char **argv) {
         }
         return command_flush_stdout(self->program, EX_OK);
     }
-    int status =
-        settings.config != NULL ? load_rules(self->program, settings.config, &rules) : EX_OK;
+
+    int status = EX_OK;
+    if (settings.config != NULL) {
+        status = load_rules(self->program, settings.config, &rules);
+    }
     struct reader reader = {.program = self->program,
                             .rules = settings.config != NULL ? &rules : NULL,
                             .counts = settings.summary ? json_object() : NULL};
+
     for (int i = first; status == EX_OK && i < argc; i++) {
         if (settings.summary || is_file_name(argv[i])) {
             status = read_file(&reader, argv[i]);
@@ -274,9 +307,13 @@ static int run_reply(const struct command *self, int argc, char **argv) {
     if (status == EX_OK && settings.summary) {
         status = print_summary(self->program, reader.counts);
     }
+
     json_decref(reader.counts);
     unload_rules(&rules);
-    return status == EX_OK ? command_flush_stdout(self->program, EX_OK) : status;
+    if (status != EX_OK) {
+        return status;
+    }
+    return command_flush_stdout(self->program, EX_OK);
 }
 
 const struct command command_reply = {

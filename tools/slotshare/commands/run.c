@@ -31,8 +31,10 @@ struct settings {
     int64_t wait_ms, recipients;
 };
 
-enum { NOT_EXECUTABLE = 126, NOT_FOUND = 127, BY_SIGNAL = 128 };
-enum { STORING_MS = 100, BRIDGE_MS = 2000 }; /* time to store usage: usually, and at most */
+enum { NOT_EXECUTABLE = 126, NOT_FOUND = 127, BY_SIGNAL = 128 }; /* exit statuses, as of a shell */
+
+/* How long the bridge needs to store the usage of a quota: usually, and at most. */
+enum { CHECKPOINT_USUAL_MS = 100, CHECKPOINT_MAX_MS = 2000 };
 
 /* Sent by the keeper if it stays. Its value is the exit status of the command. */
 #define SIGNAL_STAYS SIGRTMIN
@@ -86,14 +88,16 @@ static pid_t fork_with_parent_death_signal(const char *program) {
     return child;
 }
 
-/* Become the command. It inherits `keep`, which keeps the slot if the keeper is killed. */
-_Noreturn static void exec_command(const char *program, char **command, int keep,
+/* Become the command. It inherits slot_fd, which keeps the slot if the keeper is killed. */
+_Noreturn static void exec_command(const char *program, char **command, int slot_fd,
                                    const sigset_t *mask) {
-    if (fcntl(keep, F_DUPFD, OUT_OF_THE_WAY) < 0) {
-        (void)fcntl(keep, F_SETFD, 0); /* cannot fail */
+    if (fcntl(slot_fd, F_DUPFD, OUT_OF_THE_WAY) < 0) {
+        (void)fcntl(slot_fd, F_SETFD, 0); /* cannot fail */
     }
+
     (void)sigprocmask(SIG_SETMASK, mask, NULL);
     (void)execvp(command[0], command);
+
     int code = errno == ENOENT ? NOT_FOUND : NOT_EXECUTABLE;
     fprintf(stderr, "%s: cannot run '%s': %s\n", program, command[0], strerror(errno));
     _exit(code);
@@ -106,34 +110,37 @@ static bool is_from_terminal(const siginfo_t *info) {
 }
 
 /* Pass signals on to a child, until the command has ended. Also reap adopted processes.
- * @param from   pass on only the signals of this process; 0: of all
- * @param stays  set if the child is a keeper that stays
+ * @param only_from  pass on only the signals of this process and of the child; 0: of all
+ * @param stays      set if the child is a keeper that stays
  * @return the exit status */
-static int wait_for_command(const char *program, pid_t child, pid_t from, bool *stays) {
+static int wait_for_command(const char *program, pid_t child, pid_t only_from, bool *stays) {
     sigset_t watched;
     fill_forwarded_signal_set(&watched);
+
     for (;;) {
         siginfo_t info;
         int status = 0;
-        const pid_t done = waitpid(-1, &status, WNOHANG);
+        const pid_t ended = waitpid(-1, &status, WNOHANG);
 
-        if (done == child) {
-            *stays = WIFSIGNALED(status); /* then nobody knows what is left */
+        if (ended == child) {
+            /* If the keeper was killed, nobody knows which processes are left. */
+            *stays = WIFSIGNALED(status);
             return WIFSIGNALED(status) ? BY_SIGNAL + WTERMSIG(status) : WEXITSTATUS(status);
         }
-        if (done < 0) {
+        if (ended < 0) {
             fprintf(stderr, "%s: cannot wait for the command: %s\n", program, strerror(errno));
             return EX_OSERR;
         }
-        if (done > 0 || sigwaitinfo(&watched, &info) < 0 || info.si_signo == SIGCHLD) {
+
+        if (ended > 0 || sigwaitinfo(&watched, &info) < 0 || info.si_signo == SIGCHLD) {
             continue;
         }
-        if (info.si_signo == SIGNAL_STAYS && info.si_pid == child && from == 0) {
+        if (info.si_signo == SIGNAL_STAYS && info.si_pid == child && only_from == 0) {
             *stays = true;
             return info.si_value.sival_int;
         }
         if (!is_from_terminal(&info) &&
-            (from == 0 || info.si_pid == from || info.si_pid == child)) {
+            (only_from == 0 || info.si_pid == only_from || info.si_pid == child)) {
             (void)kill(child, info.si_signo);
         }
     }
@@ -141,76 +148,85 @@ static int wait_for_command(const char *program, pid_t child, pid_t from, bool *
 
 /* What the keeper knows of the processes that the command has left. */
 struct watch {
-    uint32_t inherited; /* inode of the socket that keeps the slot */
-    int64_t began;      /* when the command ended */
-    int64_t needed;     /* when they last had a connection, or were about to open one */
+    uint32_t slot_inode; /* inode of the socket that keeps the slot */
+    int64_t command_end; /* when the command ended */
+    int64_t last_needed; /* when they last had a connection, or were about to open one */
 };
 
 enum {
     POLL_MS = 50,
-    IDLE_MS = 300,      /* without a connection, after which the slot is released */
-    STARTING_MS = 30000 /* so long, a process that is merely active may still be about to connect */
+    IDLE_MS = 300,      /* the slot is released after so long without a connection */
+    STARTING_MS = 30000 /* for so long, an active process may be about to connect */
 };
 
 /* Return whether a process is left that needs the slot. */
 static bool some_descendant_needs_slot(struct watch *watch) {
-    pid_t done;
+    pid_t ended;
     do {
-        done = waitpid(-1, NULL, WNOHANG);
-    } while (done > 0);
-    if (done < 0) {
+        ended = waitpid(-1, NULL, WNOHANG);
+    } while (ended > 0);
+    if (ended < 0) {
         return false; /* no process is left */
     }
+
     const int64_t now = clock_ms();
-    const enum descendants found = descendants_check_for_connections(watch->inherited);
-    if (found == DESCENDANTS_CONNECTED ||
-        (found == DESCENDANTS_ACTIVE && now - watch->began < STARTING_MS)) {
-        watch->needed = now;
+    const enum descendants activity = descendants_check_for_connections(watch->slot_inode);
+    if (activity == DESCENDANTS_CONNECTED ||
+        (activity == DESCENDANTS_ACTIVE && now - watch->command_end < STARTING_MS)) {
+        watch->last_needed = now;
     }
-    return now - watch->needed < IDLE_MS;
+    return now - watch->last_needed < IDLE_MS;
 }
 
-/* End the hold of all copies of `keep`, which daemons may have inherited. It is a socket in whose
+/* End the hold of all copies of slot_fd, which daemons may have inherited. It is a socket in whose
  * queue a lock is in flight, or rarely that lock itself: see lock_keep_in_socket(). */
-static void release_inherited_slot_lock(int keep) {
+static void release_inherited_slot_lock(int slot_fd) {
     const struct flock all = {.l_type = F_UNLCK, .l_whence = SEEK_SET};
     char byte;
-    if (recv(keep, &byte, 1, MSG_DONTWAIT) < 0) {
-        (void)fcntl(keep, F_OFD_SETLK, &all);
+    if (recv(slot_fd, &byte, 1, MSG_DONTWAIT) < 0) {
+        (void)fcntl(slot_fd, F_OFD_SETLK, &all);
     }
 }
 
-/* Be the keeper. @return the exit status of the command */
-static int run_keeper(const char *program, char **command, slotshare *handle, int keep,
+/* Be the keeper: run the command, and then keep the slot while its descendants need it. @return the
+ * exit status of the command */
+static int run_keeper(const char *program, char **command, slotshare *handle, int slot_fd,
                       const sigset_t *mask) {
     const pid_t parent = getppid();
     bool killed;
+
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     const pid_t child = fork_with_parent_death_signal(program);
     if (child == 0) {
-        exec_command(program, command, keep, mask);
+        exec_command(program, command, slot_fd, mask);
     }
     const int status = child < 0 ? EX_OSERR : wait_for_command(program, child, parent, &killed);
-    struct stat own = {0};
-    (void)fstat(keep, &own);
-    struct watch watch = {
-        .inherited = (uint32_t)own.st_ino, .began = clock_ms(), .needed = clock_ms()};
+
+    struct stat slot_stat = {0};
+    (void)fstat(slot_fd, &slot_stat);
+    struct watch watch = {.slot_inode = (uint32_t)slot_stat.st_ino,
+                          .command_end = clock_ms(),
+                          .last_needed = clock_ms()};
+
     /* Wait a moment, so that the slot of an idle daemon is free when `run` returns. */
     do {
         if (!some_descendant_needs_slot(&watch)) {
-            release_inherited_slot_lock(keep);
+            release_inherited_slot_lock(slot_fd);
             return status;
         }
         (void)poll(NULL, 0, POLL_MS / 5);
-    } while (watch.needed - watch.began < IDLE_MS);
-    /* Keep no pipe of the caller open, and no directory busy. */
+    } while (watch.last_needed - watch.command_end < IDLE_MS);
+
+    /* The slot is still needed, so let `run` return, and stay in the background. Keep no pipe of
+     * the caller open, and no directory busy. Only slot_fd remains, as descriptor 0. */
     (void)prctl(PR_SET_PDEATHSIG, 0);
     (void)!chdir("/");
-    (void)dup2(keep, 0);
+    (void)dup2(slot_fd, 0);
     (void)close(STDOUT_FILENO);
     (void)close(STDERR_FILENO);
     (void)syscall(SYS_close_range, 1U, ~0U, 0);
     (void)sigqueue(parent, SIGNAL_STAYS, (union sigval){.sival_int = status});
+
     while (some_descendant_needs_slot(&watch)) {
         (void)poll(NULL, 0, POLL_MS);
     }
@@ -219,56 +235,70 @@ static int run_keeper(const char *program, char **command, slotshare *handle, in
     return status;
 }
 
-/* Run the command, and close `keep`. @param stays  set if processes of the command may be left */
-static int start_command(const char *program, char **command, slotshare *handle, int keep,
+/* Start the keeper, close slot_fd, and wait for the command. Set *stays if processes of the command
+ * may be left. */
+static int start_command(const char *program, char **command, slotshare *handle, int slot_fd,
                          bool *stays) {
     sigset_t watched;
-    sigset_t before;
-    struct sigaction usual = {.sa_handler = SIG_DFL};
+    sigset_t old_mask;
+    struct sigaction default_action = {.sa_handler = SIG_DFL};
 
     fill_forwarded_signal_set(&watched);
     /* If our parent ignored SIGCHLD, waitpid() would return no status. */
-    (void)sigaction(SIGCHLD, &usual, NULL);
-    (void)sigprocmask(SIG_BLOCK, &watched, &before);
+    (void)sigaction(SIGCHLD, &default_action, NULL);
+    (void)sigprocmask(SIG_BLOCK, &watched, &old_mask);
+
     (void)fflush(NULL);
     const pid_t keeper = fork_with_parent_death_signal(program);
     if (keeper == 0) {
-        _exit(run_keeper(program, command, handle, keep, &before));
+        _exit(run_keeper(program, command, handle, slot_fd, &old_mask));
     }
-    (void)close(keep);
+
+    (void)close(slot_fd);
     return keeper < 0 ? EX_OSERR : wait_for_command(program, keeper, 0, stays);
 }
 
-/* late: the rate limit that has no capacity in time; NULL: none */
+/* Say which limit has refused. exhausted: the rate limit that admits nothing in time; NULL: none */
 static int report_refusal(const struct command *self, slotshare *handle,
-                          const struct slotshare_limit *late) {
+                          const struct slotshare_limit *exhausted) {
     struct slotshare_explanation why;
-
-    if ((late != NULL ? slotshare_explain_counter(handle, late->counter, &why)
-                      : slotshare_refused(handle, &why)) == SLOTSHARE_OK) {
-        const struct slotshare_limit *limit = &why.counter[0];
-        if (limit->seconds != 0) {
-            fprintf(stderr, "%s: no slot on %s: %s\n", self->program, limit->counter, why.reason);
-        } else {
-            fprintf(stderr, "%s: no slot on %s: limit %d (%s), share of this host %d, in use %d\n",
-                    self->program, limit->counter, limit->limit, slotshare_scope_name(limit->scope),
-                    limit->share, limit->in_use);
-        }
+    int result;
+    if (exhausted != NULL) {
+        result = slotshare_explain_counter(handle, exhausted->counter, &why);
     } else {
+        result = slotshare_refused(handle, &why);
+    }
+    if (result != SLOTSHARE_OK) {
         fprintf(stderr, "%s: no slot\n", self->program);
+        return EX_TEMPFAIL;
+    }
+
+    const struct slotshare_limit *limit = &why.counter[0];
+    if (limit->seconds != 0) {
+        fprintf(stderr, "%s: no slot on %s: %s\n", self->program, limit->counter, why.reason);
+    } else {
+        fprintf(stderr, "%s: no slot on %s: limit %d (%s), share of this host %d, in use %d\n",
+                self->program, limit->counter, limit->limit, slotshare_scope_name(limit->scope),
+                limit->share, limit->in_use);
     }
     return EX_TEMPFAIL;
 }
 
-/* Return whether the last refusal came from a rate limit that has capacity, which a bridge that
- * runs must only store first. */
+/* Return whether the last refusal came from a quota that has capacity, and only waits until a
+ * running bridge has stored its usage. */
 static bool refusal_awaits_checkpoint(slotshare *handle) {
     struct slotshare_explanation why;
-    struct slotshare_segment_stat segment;
+    if (slotshare_refused(handle, &why) != SLOTSHARE_OK) {
+        return false;
+    }
+
     const struct slotshare_limit *limit = &why.counter[0];
-    return slotshare_refused(handle, &why) == SLOTSHARE_OK &&
-           limit->seconds > CONF_SECONDS_STORED && limit->retry_ms <= STORING_MS &&
-           slotshare_stat_segment(handle, &segment) == SLOTSHARE_OK && segment.bridge_alive;
+    if (limit->seconds <= CONF_SECONDS_STORED || limit->retry_ms > CHECKPOINT_USUAL_MS) {
+        return false;
+    }
+
+    struct slotshare_segment_stat segment;
+    return slotshare_stat_segment(handle, &segment) == SLOTSHARE_OK && segment.bridge_alive;
 }
 
 /* Run the command in a slot, and close the handle. */
@@ -278,27 +308,38 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     bool stays = false;
     struct slotshare_explanation why;
     const unsigned recipients = (unsigned)settings->recipients;
+
+    /* Do not wait for a rate limit that admits nothing within the time. */
     struct limits_view limits = {0};
     if (settings->wait_ms > 0 &&
         slotshare_explain_for(handle, &settings->to, recipients, &why) == SLOTSHARE_OK) {
         limits_from_explanation(handle, &settings->to, &why, &limits);
     }
     const struct bound *rate = limits_find_exhausted_rate(&limits, settings->wait_ms);
-    const struct slotshare_limit *late = rate != NULL ? &why.counter[rate->index] : NULL;
-    int result = slotshare_acquire_for(handle, &settings->to, recipients, &slot,
-                                       late != NULL ? 0 : (int)settings->wait_ms, -1);
-    if (result == SLOTSHARE_FULL && late == NULL && refusal_awaits_checkpoint(handle)) {
-        result = slotshare_acquire_for(handle, &settings->to, recipients, &slot, BRIDGE_MS, -1);
+    const struct slotshare_limit *exhausted = rate != NULL ? &why.counter[rate->index] : NULL;
+    const int wait_ms = exhausted != NULL ? 0 : (int)settings->wait_ms;
+
+    int result = slotshare_acquire_for(handle, &settings->to, recipients, &slot, wait_ms, -1);
+    if (result == SLOTSHARE_FULL && exhausted == NULL && refusal_awaits_checkpoint(handle)) {
+        result =
+            slotshare_acquire_for(handle, &settings->to, recipients, &slot, CHECKPOINT_MAX_MS, -1);
     }
-    const int keep = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
-    const int status = result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS
-                           ? report_refusal(self, handle, recipients > 1 ? NULL : late)
-                       : keep < 0 ? command_print_library_error(self->program, keep, "")
-                                  : start_command(self->program, command, handle, keep, &stays);
-    if (!stays) {
-        slotshare_close(handle); /* releases the slot */
+
+    int status;
+    const int slot_fd = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
+    if (result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS) {
+        status = report_refusal(self, handle, recipients > 1 ? NULL : exhausted);
+    } else if (slot_fd < 0) {
+        status = command_print_library_error(self->program, slot_fd, "");
     } else {
-        (void)close(slotshare_leave(handle)); /* if that fails, the end of this process does it */
+        status = start_command(self->program, command, handle, slot_fd, &stays);
+    }
+
+    if (stays) {
+        /* Leave the slot to the keeper. If that fails, the end of this process does it. */
+        (void)close(slotshare_leave(handle));
+    } else {
+        slotshare_close(handle); /* releases the slot */
     }
     return status;
 }
@@ -311,6 +352,7 @@ static int run_command_with_slot(const struct command *self, int argc, char **ar
     if (first >= argc) {
         return command_print_usage_error(self, "name the command to run");
     }
+
     char identity[SLOTSHARE_BINDING_MAX + 1];
     const int status = sender_join_options(self, settings.to.binding, settings.sender, identity);
     if (status != EX_OK) {
@@ -320,6 +362,7 @@ static int run_command_with_slot(const struct command *self, int argc, char **ar
     if (!connection_has_any_name(&settings.to)) {
         return command_print_usage_error(self, "name the connection: --binding, --domain, --host");
     }
+
     settings.place.config = text_full_path(settings.place.config);
     const int result = open_segment_at(&settings.place, &handle, error, sizeof error);
     if (result != SLOTSHARE_OK) {
