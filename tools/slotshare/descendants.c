@@ -105,7 +105,7 @@ static int read_process_state(pid_t pid) {
         return STATE_DEAD;
     }
 
-    /* The state follows the program's name, which is in parentheses and can contain any. */
+    /* The state follows the program's name, which is in parentheses and can contain them. */
     const char *name_end = strrchr(text, ')');
     if (name_end == NULL || name_end[1] != ' ') {
         return STATE_DEAD;

@@ -8,6 +8,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
@@ -34,8 +35,10 @@ static const struct option_row option_rows[] = {
 };
 
 enum {
-    SHORT = 8,        /* digits of a digest that are enough for comparisons */
-    EXIT_UNKNOWN = 3, /* of monitoring plugins */
+    DIGEST_DIGITS = 8,   /* digits of a digest that are enough for comparisons */
+    EXIT_UNKNOWN = 3,    /* the exit status UNKNOWN of monitoring plugins */
+    NAME_WIDTH_MIN = 20, /* of the column of members */
+    DAY_S = 86400,
 };
 
 static void print_uncommitted_config(const json_t *status) {
@@ -43,7 +46,8 @@ static void print_uncommitted_config(const json_t *status) {
     if (pending == NULL) {
         return;
     }
-    printf("pending      digest %.*s, ", SHORT, field_text(pending, "digest"));
+
+    printf("pending      digest %.*s, ", DIGEST_DIGITS, field_text(pending, "digest"));
     if (field_number(pending, "promised") != 0) {
         printf("promised as epoch %" PRId64 "\n", field_number(pending, "promised"));
     } else {
@@ -53,23 +57,25 @@ static void print_uncommitted_config(const json_t *status) {
     print_what_change_waits_for(pending);
 }
 
+/* end: 0: there is no TLS */
 static void print_certificate_expiry(int64_t end) {
-    const int64_t days = (end - time(NULL)) / 86400;
-    if (end != 0) { /* else, there is no TLS */
+    const int64_t days = (end - time(NULL)) / DAY_S;
+    if (end != 0) {
         printf("certificate  until %.10s, %" PRId64 " days left\n", text_utc_time(end).text, days);
     }
 }
 
 /* Print the number of refused connections since the bridge's start. */
 static void print_refused_connections(json_t *refused) {
-    const char *before = "refused      connections: ";
+    const char *prefix = "refused      connections: ";
     const char *end = "";
-    const char *why;
+
+    const char *cause;
     json_t *count;
-    json_object_foreach(refused, why, count) {
+    json_object_foreach(refused, cause, count) {
         if (json_integer_value(count) > 0) {
-            printf("%s%s %" PRId64, before, why, (int64_t)json_integer_value(count));
-            before = ", ";
+            printf("%s%s %" PRId64, prefix, cause, (int64_t)json_integer_value(count));
+            prefix = ", ";
             end = "\n";
         }
     }
@@ -79,24 +85,22 @@ static void print_refused_connections(json_t *refused) {
 /* Print that each connection has a slot. Connections without one are in the list of problems
  * instead. */
 static void print_bypass_status(const json_t *status) {
-    const json_t *found = json_object_get(status, "without_slot");
-    if (bypass_connection_count(found) == 0) {
-        printf("without slot none of %" PRId64 " SMTP connections to other hosts",
-               field_number(found, "connections"));
-        if (field_number(found, "local") > 0) {
-            printf("; %" PRId64 " more to this host, whose mail server takes the slots",
-                   field_number(found, "local"));
-        }
-        putchar('\n');
+    const json_t *without_slot = json_object_get(status, "without_slot");
+    if (bypass_connection_count(without_slot) != 0) {
+        return;
     }
+
+    printf("without slot none of %" PRId64 " SMTP connections to other hosts",
+           field_number(without_slot, "connections"));
+    if (field_number(without_slot, "local") > 0) {
+        printf("; %" PRId64 " more to this host, whose mail server takes the slots",
+               field_number(without_slot, "local"));
+    }
+    putchar('\n');
 }
 
-static void print_node_summary(const json_t *status) {
-    const json_t *foreign = json_object_get(status, "foreign");
-    const char *coordinator = field_text(status, "coordinator");
-    const char *adopted = field_text(status, "adopted");
-    print_line(stdout, "node         %s of cluster %s", field_text(status, "node"),
-               field_text(status, "cluster"));
+/* adopted: the file from another member that replaces this host's own; "": none */
+static void print_config_file(const json_t *status, const char *adopted) {
     print_wrapped(LABEL_WIDTH, "file         %s%s%s", field_text(status, "file"),
                   *adopted != '\0' ? ", replaced by what another member has sent: " : "", adopted);
     if (json_object_get(status, "reverts") != NULL) {
@@ -110,30 +114,60 @@ static void print_node_summary(const json_t *status) {
         print_line(stdout, "  sent by    %s; change limits there, with: slotshare reload --all",
                    field_text(status, "sent_by"));
     }
+}
+
+static void print_committed_config(const json_t *status) {
     if (field_number(status, "epoch") != 0) {
         printf("in force     epoch %" PRId64 ", digest %.*s\n", field_number(status, "epoch"),
-               SHORT, field_text(status, "digest"));
+               DIGEST_DIGITS, field_text(status, "digest"));
     } else {
         puts("in force     nothing yet: a new host without a segment");
     }
+}
+
+static const char *remedy_for_foreign_config(const json_t *foreign) {
+    if (field_is_true(foreign, "same_file")) {
+        return "this host was removed meanwhile. End its workers and bridge, remove the "
+               "segment and its files in state, and start the bridge";
+    }
+    return "copy their file, except [node], and reload";
+}
+
+/* Print a configuration that the other members have committed without this one. */
+static void print_foreign_config(const json_t *foreign) {
+    print_wrapped(LABEL_WIDTH,
+                  "unknown here epoch %" PRId64 ", digest %.*s was committed by others: %s",
+                  field_number(foreign, "epoch"), DIGEST_DIGITS, field_text(foreign, "digest"),
+                  remedy_for_foreign_config(foreign));
+}
+
+static void print_coordinator_and_session(const json_t *status, const char *coordinator) {
+    print_line(stdout, "coordinator  %s%s", *coordinator != '\0' ? coordinator : "none",
+               field_is_true(status, "minority") ? ", WITHOUT A MAJORITY (take_over_after)" : "");
+
+    const bool has_session = field_is_true(status, "session");
+    printf("session      %s\n", has_session ? "yes" : "none: this host keeps to its reserve");
+}
+
+static void print_node_summary(const json_t *status) {
+    const json_t *foreign = json_object_get(status, "foreign");
+    const char *coordinator = field_text(status, "coordinator");
+    const char *adopted = field_text(status, "adopted");
+
+    print_line(stdout, "node         %s of cluster %s", field_text(status, "node"),
+               field_text(status, "cluster"));
+    print_config_file(status, adopted);
+    print_committed_config(status);
     print_uncommitted_config(status);
     if (foreign != NULL) {
-        print_wrapped(
-            LABEL_WIDTH, "unknown here epoch %" PRId64 ", digest %.*s was committed by others: %s",
-            field_number(foreign, "epoch"), SHORT, field_text(foreign, "digest"),
-            field_is_true(foreign, "same_file")
-                ? "this host was removed meanwhile. End its workers and bridge, remove the "
-                  "segment and its files in state, and start the bridge"
-                : "copy their file, except [node], and reload");
+        print_foreign_config(foreign);
     }
     if (field_is_true(status, "file_later")) {
         puts("later        the file has changed since, and is loaded after the commit");
     }
     (void)print_changes("override     ", json_object_get(status, "changes"));
-    print_line(stdout, "coordinator  %s%s", *coordinator != '\0' ? coordinator : "none",
-               field_is_true(status, "minority") ? ", WITHOUT A MAJORITY (take_over_after)" : "");
-    printf("session      %s\n",
-           field_is_true(status, "session") ? "yes" : "none: this host keeps to its reserve");
+
+    print_coordinator_and_session(status, coordinator);
     print_certificate_expiry(field_number(status, "certificates_end"));
     print_refused_connections(json_object_get(status, "refused"));
     print_bypass_status(status);
@@ -157,25 +191,29 @@ static void print_member(const json_t *status, const json_t *member, int name_wi
     char name[SLOTSHARE_BINDING_MAX + 1];
     (void)snprintf(name, sizeof name, "%s", field_text(member, "name"));
     printf("%-*s ", name_width, text_make_printable(name));
+
     if (field_is_true(member, "self")) {
-        printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ", "here", field_number(status, "epoch"), SHORT,
-               field_text(status, "digest"), SHORT,
+        printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ", "here", field_number(status, "epoch"),
+               DIGEST_DIGITS, field_text(status, "digest"), DIGEST_DIGITS,
                field_text(json_object_get(status, "pending"), "digest"));
     } else {
         printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ",
                silent_ms != NULL ? text_duration_ms(json_integer_value(silent_ms)).text : "never",
-               field_number(member, "epoch"), SHORT, field_text(member, "digest"), SHORT,
-               field_text(member, "proposed"));
+               field_number(member, "epoch"), DIGEST_DIGITS, field_text(member, "digest"),
+               DIGEST_DIGITS, field_text(member, "proposed"));
     }
-    const bool down = !field_is_true(member, "vouched_dead") &&
-                      problem_list_find(problems, "down", field_text(member, "name"), NULL) != NULL;
-    printf("%s%s\n", member_role(member), down ? ", down" : "");
+
+    const bool is_down =
+        !field_is_true(member, "vouched_dead") &&
+        problem_list_find(problems, "down", field_text(member, "name"), NULL) != NULL;
+    printf("%s%s\n", member_role(member), is_down ? ", down" : "");
 }
 
-/* Members record only their own files, so the last one of another member is the one that it sent.
- */
+/* Set "sent_by" to the member that has pushed the file in force. Members record only their own
+ * files, so the latest file of another member in the list of changes is the pushed one. */
 static void add_node_that_pushed_config(const struct ask *ask, json_t *status) {
     json_t *answer = bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "changes"));
+
     size_t i;
     json_t *change;
     json_array_foreach(json_object_get(answer, "changes"), i, change) {
@@ -192,42 +230,45 @@ static void add_node_that_pushed_config(const struct ask *ask, json_t *status) {
 static void print_member_table(const json_t *status, const struct problem_list *problems) {
     size_t i;
     json_t *member;
-    int width = 20;
+    int name_width = NAME_WIDTH_MIN;
     json_array_foreach(json_object_get(status, "members"), i, member) {
-        const int needed = (int)strnlen(field_text(member, "name"), SLOTSHARE_BINDING_MAX);
-        width = needed > width ? needed : width;
+        const int length = (int)strnlen(field_text(member, "name"), SLOTSHARE_BINDING_MAX);
+        name_width = MAX(length, name_width);
     }
+
     print_node_summary(status);
-    printf("%-*s %-10s %-8s %-8s %-8s %s\n", width, "MEMBER", "SILENT", "EPOCH", "DIGEST",
+    printf("%-*s %-10s %-8s %-8s %-8s %s\n", name_width, "MEMBER", "SILENT", "EPOCH", "DIGEST",
            "PROPOSES", "IS");
     json_array_foreach(json_object_get(status, "members"), i, member) {
-        print_member(status, member, width, problems);
+        print_member(status, member, name_width, problems);
     }
 }
 
 /* Return the exit status for a monitoring system. */
-static int monitoring_exit_status(const struct problem_list *problems, bool known) {
-    return known ? (int)problem_worst_level(problems) : EXIT_UNKNOWN;
+static int monitoring_exit_status(const struct problem_list *problems, bool is_known) {
+    return is_known ? (int)problem_worst_level(problems) : EXIT_UNKNOWN;
 }
 
-/* A configuration that only the others know is explained by its digests. */
+/* A configuration that only the other members know needs the long form, which has the digests. */
 static bool wants_brief_status(const struct settings *settings, const json_t *status) {
     return isatty(STDOUT_FILENO) && !settings->verbose &&
            json_object_get(status, "foreign") == NULL;
 }
 
 static void print_status(const json_t *status, const json_t *mail,
-                         const struct problem_list *problems, bool known, bool single) {
-    if (known && problem_worst_level(problems) == PROBLEM_NOTE) {
+                         const struct problem_list *problems, bool is_known, bool is_single_host) {
+    if (is_known && problem_worst_level(problems) == PROBLEM_NOTE) {
         puts("OK");
     }
     tables_print_problem_list(stdout, problems);
+
     if (mail_table_has_reported_rows(mail)) {
         putchar('\n');
         mail_table_print(stdout, mail);
         putchar('\n');
     }
-    if (single) {
+
+    if (is_single_host) {
         print_line(stdout, "segment      %s, of a single host", field_text(status, "path"));
         print_bypass_status(status);
         quota_print_list(json_object_get(status, "quotas"));
@@ -236,41 +277,57 @@ static void print_status(const json_t *status, const json_t *mail,
     }
 }
 
+/* Print what can be seen without the bridge.
+ * @param result  of the request to the bridge
+ * @return the exit status */
+static int show_status_without_bridge(const struct settings *settings,
+                                      const struct problem_list *problems, int result,
+                                      int reading) {
+    tables_print_problem_list(settings->check ? stdout : stderr, problems);
+
+    if (result == EX_UNAVAILABLE && problems->count == 0) {
+        const bool lacks_segment = reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE;
+        if (lacks_segment) {
+            print_line(stderr,
+                       "%s: there is no segment yet, because slotshare does not run here. Write "
+                       "/etc/slotshare/slotshare.ini, and then: sudo slotshare postfix on (or exim "
+                       "on, haraka on)",
+                       settings->ask.program);
+        }
+    }
+    return settings->check ? monitoring_exit_status(problems, problems->count > 0) : result;
+}
+
 /* reading: the result of snapshot_read() */
 static int show_status(const struct settings *settings, struct snapshot *snapshot, int reading) {
     const struct ask *ask = &settings->ask;
-    bool known = reading == SLOTSHARE_OK;
-    const bool single = known && ask->single;
+    const bool has_segment = reading == SLOTSHARE_OK;
+    const bool is_single_host = has_segment && ask->single;
     struct problem_list problems;
+
+    /* A single host need not have a bridge, so an object stands in for its answer. */
     json_t *status = NULL;
     int result = EX_OK;
-    if (single) {
+    if (is_single_host) {
         status = json_pack("{s:b, s:o}", "segment", 1, "path",
                            text_to_json_string(snapshot->segment.stat.path));
     } else {
         result =
             ask_bridge(ask, json_pack("{s:s, s:b}", "command", "status", "reverts", 1), &status);
     }
+
     if (json_object_get(status, "reverts") != NULL) {
         add_node_that_pushed_config(ask, status);
     }
-    if (result == EX_OK && known) {
+    if (result == EX_OK && has_segment) {
         (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(ask));
     }
     problems_collect(ask, snapshot, reading, result == EX_OK ? status : NULL, &problems);
     if (result != EX_OK) {
-        tables_print_problem_list(settings->check ? stdout : stderr, &problems);
-        if (result == EX_UNAVAILABLE && problems.count == 0 &&
-            (reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE)) {
-            print_line(stderr,
-                       "%s: there is no segment yet, because slotshare does not run here. Write "
-                       "/etc/slotshare/slotshare.ini, and then: sudo slotshare postfix on (or exim "
-                       "on, haraka on)",
-                       ask->program);
-        }
-        return settings->check ? monitoring_exit_status(&problems, problems.count > 0) : result;
+        return show_status_without_bridge(settings, &problems, result, reading);
     }
-    known = known || problems.count > 0;
+
+    const bool is_known = has_segment || problems.count > 0;
     if (settings->json) {
         (void)json_object_set_new(status, "trouble", problems_json(&problems));
         (void)json_object_set(status, "nodes", json_object_get(snapshot->status_file, "cluster"));
@@ -280,12 +337,16 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
         if (snapshot->mail != NULL && wants_brief_status(settings, status)) {
             status_print_brief(status, snapshot, &problems);
         } else {
-            print_status(status, snapshot->mail, &problems, known, single);
+            print_status(status, snapshot->mail, &problems, is_known, is_single_host);
         }
         json_decref(status);
         result = command_flush_stdout(ask->program, EX_OK);
     }
-    return settings->check && result == EX_OK ? monitoring_exit_status(&problems, known) : result;
+
+    if (settings->check && result == EX_OK) {
+        return monitoring_exit_status(&problems, is_known);
+    }
+    return result;
 }
 
 static int run_status(const struct command *self, int argc, char **argv) {
@@ -294,12 +355,15 @@ static int run_status(const struct command *self, int argc, char **argv) {
     int result = command_parse(self, argc, argv, &settings, NULL);
 
     if (result >= 0) {
-        return result == EX_OK || !settings.check ? result : EXIT_UNKNOWN;
+        const bool is_failed_check = result != EX_OK && settings.check;
+        return is_failed_check ? EXIT_UNKNOWN : result;
     }
+
     init_bridge_client(&settings.ask, self);
     struct segment_reader source = {.name = settings.ask.name, .directory = settings.ask.directory};
     const int reading = problems_read_segment(&source, &snapshot);
     result = show_status(&settings, &snapshot, reading);
+
     snapshot_free(&snapshot);
     segment_reader_close(&source);
     return result;
