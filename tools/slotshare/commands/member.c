@@ -13,6 +13,8 @@
 #include "conf/base/value.h"
 #include "tools/slotshare/commands.h"
 
+enum { DEAD_WAIT_MS = 60000 }; /* the default of --wait with --dead, on a terminal */
+
 struct settings {
     struct ask ask;
     const char *config;
@@ -42,25 +44,28 @@ struct edit {
 };
 
 static int report_file_error(const char *program, const char *path, const char *what) {
-    int why = errno;
-    fprintf(stderr, "%s: %s: cannot %s: %s\n", program, path, what, strerror(why));
-    return why == EACCES || why == EPERM ? EX_NOPERM : EX_OSERR;
+    int file_errno = errno;
+    fprintf(stderr, "%s: %s: cannot %s: %s\n", program, path, what, strerror(file_errno));
+    return file_errno == EACCES || file_errno == EPERM ? EX_NOPERM : EX_OSERR;
 }
 
 /* @return NULL: errno says why. */
 static char *read_config_text(const char *path) {
     FILE *file = fopen(path, "re");
     char *text = NULL;
-    size_t room = 0;
+    size_t capacity = 0;
     if (file == NULL) {
         return NULL;
     }
-    const ssize_t size = getdelim(&text, &room, '\0', file);
-    if (size <= 0 || text[size - 1] == '\0') { /* empty, or not a text */
+
+    /* A text has no NUL, so this reads all of it. */
+    const ssize_t size = getdelim(&text, &capacity, '\0', file);
+    if (size <= 0 || text[size - 1] == '\0') {
         errno = ferror(file) ? errno : EINVAL;
         free(text);
         text = NULL;
     }
+
     (void)fclose(file);
     return text;
 }
@@ -70,6 +75,7 @@ static int validate_config_text(struct edit *edit) {
     struct conf_errors errors = {0};
     conf_free(edit->conf);
     edit->conf = NULL;
+
     int result =
         conf_load_text(edit->path, edit->text, strlen(edit->text), NULL, &edit->conf, &errors);
     print_conf_errors(&errors);
@@ -83,18 +89,34 @@ static void config_edit_close(struct edit *edit) {
     *edit = (struct edit){0};
 }
 
-static int config_edit_open(struct edit *edit, const char *program, const char *path) {
-    *edit = (struct edit){.path = realpath(path, NULL)};
+static int read_cluster_config(struct edit *edit, const char *program, const char *path) {
     if (edit->path != NULL) {
         edit->text = read_config_text(edit->path);
     }
-    int status = edit->text != NULL ? validate_config_text(edit)
-                                    : report_file_error(program, path, "read it");
-    if (status == EX_OK && !edit->conf->clustered) {
+
+    int status;
+    if (edit->text != NULL) {
+        status = validate_config_text(edit);
+    } else {
+        status = report_file_error(program, path, "read it");
+    }
+    if (status != EX_OK) {
+        return status;
+    }
+
+    if (!edit->conf->clustered) {
         fprintf(stderr, "%s: %s: has no [cluster] section, so there are no members\n", program,
                 path);
-        status = EX_CONFIG;
+        return EX_CONFIG;
     }
+    return EX_OK;
+}
+
+/* Read and parse the file. After an error, there is nothing to close. */
+static int config_edit_open(struct edit *edit, const char *program, const char *path) {
+    *edit = (struct edit){.path = realpath(path, NULL)};
+
+    const int status = read_cluster_config(edit, program, path);
     if (status != EX_OK) {
         config_edit_close(edit);
     }
@@ -105,22 +127,27 @@ static int config_edit_open(struct edit *edit, const char *program, const char *
 static const char *find_line(const char *text, uint32_t line) {
     for (; line > 1 && *text != '\0'; line--) {
         text = strchrnul(text, '\n');
-        text += *text == '\n' ? 1 : 0;
+        if (*text == '\n') {
+            text++;
+        }
     }
     return text;
 }
 
-/* Put a text in place of the lines from `from` to before `to`, and parse the result.
+/* Replace the lines from `from` up to, but not including, `to`, and parse the result.
  * @return the exit status */
 static int config_edit_replace_lines(struct edit *edit, uint32_t from, uint32_t to,
-                                     const char *by) {
-    const char *at = find_line(edit->text, from);
-    const bool open = at > edit->text && at[-1] != '\n'; /* the last line has no newline */
+                                     const char *replacement) {
+    const char *start = find_line(edit->text, from);
+    const bool lacks_final_newline = start > edit->text && start[-1] != '\n';
+    const char *newline = lacks_final_newline ? "\n" : "";
+
     char *text = NULL;
-    if (asprintf(&text, "%.*s%s%s%s", (int)(at - edit->text), edit->text, open ? "\n" : "", by,
+    if (asprintf(&text, "%.*s%s%s%s", (int)(start - edit->text), edit->text, newline, replacement,
                  find_line(edit->text, to)) < 0) {
         return EX_OSERR;
     }
+
     free(edit->text);
     edit->text = text;
     return validate_config_text(edit);
@@ -128,26 +155,36 @@ static int config_edit_replace_lines(struct edit *edit, uint32_t from, uint32_t 
 
 static int config_edit_save(const struct edit *edit, const char *program) {
     struct stat old;
-    const bool done = stat(edit->path, &old) == 0 && replace_file(edit->path, edit->text, &old);
-    return done ? EX_OK : report_file_error(program, edit->path, "write it");
+    if (stat(edit->path, &old) != 0 || !replace_file(edit->path, edit->text, &old)) {
+        return report_file_error(program, edit->path, "write it");
+    }
+    return EX_OK;
 }
 
 /* ---- the member list ---- */
 
+static uint32_t last_member_line(const struct edit *edit) {
+    uint32_t last = 0;
+    for (uint32_t i = 0; i < edit->conf->members; i++) {
+        if (edit->conf->member[i].line > last) {
+            last = edit->conf->member[i].line;
+        }
+    }
+    return last;
+}
+
 static int add_member_line(struct edit *edit, const struct command *self,
                            const struct settings *settings) {
     const char *name = settings->name;
-    char line[1024];
-    uint32_t last = 0;
     if (conf_member_find(edit->conf, name) != NULL) {
         fprintf(stderr, "%s: %s: already has a member %s\n", self->program, edit->path, name);
         return EX_CONFIG;
     }
-    for (uint32_t i = 0; i < edit->conf->members; i++) {
-        last = edit->conf->member[i].line > last ? edit->conf->member[i].line : last;
-    }
-    const int length = snprintf(line, sizeof line, "%s %s = %s\n",
-                                settings->witness ? "witness" : "member", name, settings->url);
+
+    const uint32_t last = last_member_line(edit);
+    const char *role = settings->witness ? "witness" : "member";
+    char line[1024];
+    const int length = snprintf(line, sizeof line, "%s %s = %s\n", role, name, settings->url);
     if (length >= (int)sizeof line || strcspn(line, "\r\n") + 1 != (size_t)length) {
         return command_print_usage_error(self, "NAME or URL is too long, or contains a newline");
     }
@@ -180,16 +217,22 @@ static void print_next_steps(const struct settings *settings) {
     }
 }
 
-/* After 'slotshare init' or 'join', say what the removal of the CA host needs. Only that host knows
- * that it is the one. */
+/* In a cluster that 'slotshare init' has set up, say what the removal of the CA host needs. Only
+ * that host knows that it is the one, by its ca.key. */
 static void print_ca_host_removal_hint(const struct edit *edit, const char *name) {
     char path[PATH_MAX];
     const char *slash = strrchr(edit->conf->ca, '/');
-    const int length = slash != NULL ? (int)(slash - edit->conf->ca) : 0;
-    (void)snprintf(path, sizeof path, "%.*s/enrollment", length, edit->conf->ca);
-    const bool enrolled = access(path, F_OK) == 0;
-    (void)snprintf(path, sizeof path, "%.*s/enrollment/ca.key", length, edit->conf->ca);
-    if (enrolled && (access(path, F_OK) != 0 || strcmp(name, edit->conf->node) == 0)) {
+    const int directory_length = slash != NULL ? (int)(slash - edit->conf->ca) : 0;
+
+    (void)snprintf(path, sizeof path, "%.*s/enrollment", directory_length, edit->conf->ca);
+    const bool is_enrolled = access(path, F_OK) == 0;
+    (void)snprintf(path, sizeof path, "%.*s/enrollment/ca.key", directory_length, edit->conf->ca);
+    if (!is_enrolled) {
+        return;
+    }
+
+    const bool this_is_ca_host = access(path, F_OK) == 0;
+    if (!this_is_ca_host || strcmp(name, edit->conf->node) == 0) {
         printf("If %s is the CA host, the others need a new one before their certificates expire.\n"
                "Then run on one of them: slotshare init --new-ca\n",
                name);
@@ -204,15 +247,24 @@ static int declare_member_dead(const struct ask *ask, const char *name) {
     return status;
 }
 
+static enum conf_listed wanted_membership(const struct settings *settings) {
+    if (!settings->adding) {
+        return CONF_LISTED_REMOVED;
+    }
+    return settings->witness ? CONF_LISTED_WITNESS : CONF_LISTED_MEMBER;
+}
+
 /* Change the member list of all members. */
 static int change_cluster_membership(const struct settings *settings) {
-    struct conf_changes new = {.nodes = 1};
-    struct conf_node *node = new.node;
-    const char *problem = settings->adding ? value_parse_url(settings->url, node->url) : NULL;
+    struct conf_changes change = {.nodes = 1};
+    struct conf_node *node = change.node;
+
+    const char *problem = NULL;
+    if (settings->adding) {
+        problem = value_parse_url(settings->url, node->url);
+    }
     node->moved = settings->moves;
-    node->listed = !settings->adding   ? CONF_LISTED_REMOVED
-                   : settings->witness ? CONF_LISTED_WITNESS
-                                       : CONF_LISTED_MEMBER;
+    node->listed = wanted_membership(settings);
     if (name_normalize_binding(settings->name, node->name, SLOTSHARE_BINDING_MAX) <= 0) {
         problem = "not the name of a host";
     }
@@ -220,14 +272,17 @@ static int change_cluster_membership(const struct settings *settings) {
         print_line(stderr, "%s: %s", settings->name, problem);
         return EX_CONFIG;
     }
-    return ask_bridge_to_apply_change(&settings->ask, &new, false);
+
+    return ask_bridge_to_apply_change(&settings->ask, &change, false);
 }
 
-/* Members remember the change, but a person reads the file. So change it, too, if it can be. */
+/* The bridges remember the change, but a person reads the file. So change the file, too, if its
+ * directory is writable. */
 static void save_config_file_if_writable(const struct edit *edit, const char *program) {
     char directory[4096];
-    (void)snprintf(directory, sizeof directory, "%.*s",
-                   (int)(strrchr(edit->path, '/') - edit->path + 1), edit->path);
+    const int length = (int)(strrchr(edit->path, '/') - edit->path + 1);
+    (void)snprintf(directory, sizeof directory, "%.*s", length, edit->path);
+
     if (access(directory, W_OK) != 0) {
         printf("%s: not changed (%s), and need not be\n", edit->path, strerror(errno));
     } else if (config_edit_save(edit, program) == EX_OK) {
@@ -235,14 +290,23 @@ static void save_config_file_if_writable(const struct edit *edit, const char *pr
     }
 }
 
-/* Make the change in the text. replaces: an added member may have a line with another URL */
+/* Make the change in the text. replaces: an added member may already have a line, with another URL
+ */
 static int edit_member_list(struct edit *edit, const struct command *self,
                             const struct settings *settings, bool replaces) {
-    int status = EX_OK;
-    if (!settings->adding || (replaces && conf_member_find(edit->conf, settings->name) != NULL)) {
-        status = remove_member_line(edit, self, settings->name);
+    const bool removes_line =
+        !settings->adding || (replaces && conf_member_find(edit->conf, settings->name) != NULL);
+    if (removes_line) {
+        const int status = remove_member_line(edit, self, settings->name);
+        if (status != EX_OK) {
+            return status;
+        }
     }
-    return status == EX_OK && settings->adding ? add_member_line(edit, self, settings) : status;
+
+    if (!settings->adding) {
+        return EX_OK;
+    }
+    return add_member_line(edit, self, settings);
 }
 
 static int change_members(const struct command *self, const struct settings *settings) {
@@ -254,8 +318,9 @@ static int change_members(const struct command *self, const struct settings *set
         status = ask_bridge_status(&settings->ask, &answer);
         path = field_text(answer, "file");
     }
+
     /* An edit would let an outdated file replace the one that another member has pushed. */
-    const bool outdated = *field_text(answer, "adopted") != '\0';
+    const bool is_outdated = *field_text(answer, "adopted") != '\0';
     const bool was_removed =
         answer != NULL &&
         find_entry_by_name(json_object_get(answer, "members"), settings->name) == NULL;
@@ -266,17 +331,21 @@ static int change_members(const struct command *self, const struct settings *set
     if (status != EX_OK) {
         return status;
     }
+
     /* The file may have the new list already, and may not have members that were added before. */
     const struct conf_member *member = conf_member_find(edit.conf, settings->name);
-    const bool done = settings->adding ? member != NULL && strcmp(member->url, settings->url) == 0
-                                       : member == NULL;
-    const bool edits = settings->config != NULL || (!done && !outdated);
-    if (edits) {
+    const bool file_has_change = settings->adding
+                                     ? member != NULL && strcmp(member->url, settings->url) == 0
+                                     : member == NULL;
+    const bool needs_edit = settings->config != NULL || (!file_has_change && !is_outdated);
+    if (needs_edit) {
         status = edit_member_list(&edit, self, settings, settings->moves || was_removed);
     }
     if (status == EX_OK && settings->dead) {
         status = declare_member_dead(&settings->ask, settings->name);
     }
+
+    /* With --config, change only the file. Otherwise change the cluster before the file. */
     if (status == EX_OK && settings->config != NULL) {
         status = config_edit_save(&edit, self->program);
         if (status == EX_OK) {
@@ -284,15 +353,16 @@ static int change_members(const struct command *self, const struct settings *set
         }
     } else if (status == EX_OK) {
         status = change_cluster_membership(settings);
-        if (outdated) {
+        if (is_outdated) {
             printf("%s: not changed, because a file of 'reload --all' replaces it\n", edit.path);
-        } else if (!edits) {
+        } else if (!needs_edit) {
             printf("%s: has %s member, so the file needs no change\n", edit.path,
                    settings->adding ? "this" : "no such");
         } else if (status == EX_OK || status == EX_TEMPFAIL) {
             save_config_file_if_writable(&edit, self->program);
         }
     }
+
     if (status == EX_OK || status == EX_TEMPFAIL) {
         if (status == EX_TEMPFAIL && !settings->adding) {
             printf("%s is NOT removed yet.%s\n", settings->name,
@@ -315,27 +385,35 @@ static int run_member(const struct command *self, int argc, char **argv) {
     struct settings settings = {.ask.wait_ms = -1};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     char **operand = argv + first;
-    int operands = argc - first;
+    const int operands = argc - first;
+
     settings.moves = operands > 0 && strcmp(operand[0], "__move") == 0;
     settings.adding = settings.moves || (operands > 0 && strcmp(operand[0], "add") == 0);
     if (operands == 0 || (!settings.adding && strcmp(operand[0], "remove") != 0)) {
         return command_print_usage_error(self, "say add or remove");
     }
-    if (operands != (settings.adding ? 3 : 2)) {
-        return command_print_usage_error(self, settings.adding ? "add needs NAME and URL"
-                                                               : "remove needs NAME");
+    if (settings.adding && operands != 3) {
+        return command_print_usage_error(self, "add needs NAME and URL");
     }
-    if (settings.adding ? settings.dead : settings.witness) {
+    if (!settings.adding && operands != 2) {
+        return command_print_usage_error(self, "remove needs NAME");
+    }
+
+    const bool has_option_of_other_action = settings.adding ? settings.dead : settings.witness;
+    if (has_option_of_other_action) {
         return command_print_usage_error(self, "--witness is for add, --dead for remove");
     }
     if (settings.dead && settings.config != NULL) {
         return command_print_usage_error(self, "--dead needs the bridge, so it excludes --config");
     }
+
     if (settings.ask.wait_ms < 0) {
-        settings.ask.wait_ms = settings.dead && isatty(STDOUT_FILENO) ? 60000 : 2000;
+        const bool waits_long = settings.dead && isatty(STDOUT_FILENO);
+        settings.ask.wait_ms = waits_long ? DEAD_WAIT_MS : DEFAULT_WAIT_MS;
     }
     settings.name = operand[1];
     settings.url = operand[2];
+
     init_bridge_client(&settings.ask, self);
     return command_flush_stdout(self->program, change_members(self, &settings));
 }
