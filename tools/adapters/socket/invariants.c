@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Check in test builds that the clients, the leases and what the keeper knows of them agree with
+ * each other. */
 #include "tools/adapters/socket/invariants.h"
 
 #include "base/invariant.h"
@@ -8,13 +10,14 @@
 enum { CHECKED_MAX = 200 };
 
 static bool owner_is_known(const struct service *service, const struct lease *lease) {
-    for (const struct client *at = service->clients; at != NULL; at = at->next) {
-        if (at == lease->client) {
+    for (const struct client *client = service->clients; client != NULL; client = client->next) {
+        if (client == lease->client) {
             return true;
         }
     }
-    for (const struct process *at = service->processes; at != NULL; at = at->next) {
-        if (at == lease->process) {
+    for (const struct process *process = service->processes; process != NULL;
+         process = process->next) {
+        if (process == lease->process) {
             return true;
         }
     }
@@ -44,17 +47,23 @@ static unsigned check_leases(const struct service *service, const struct lease *
     unsigned count = 0;
     for (const struct lease *lease = list; lease != NULL; lease = lease->next) {
         check_lease(service, lease);
-        count += lease->segment != 0;
+        if (lease->segment != 0) {
+            count++;
+        }
     }
     return count;
 }
 
 static void check_clients(const struct service *service) {
-    unsigned count = 0, of_redis = 0;
+    unsigned count = 0;
+    unsigned of_redis = 0;
+
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
         INVARIANT(!client->polls || (client->waits && service->poll_at != 0));
         count++;
-        of_redis += client->reader != NULL;
+        if (client->reader != NULL) {
+            of_redis++;
+        }
     }
 
     INVARIANT(count == service->client_count);
@@ -63,16 +72,21 @@ static void check_clients(const struct service *service) {
 
 void check_invariants(const struct service *service) {
     const struct kumomta *kumomta = service->kumomta;
-    if (!CHECKS_INVARIANTS || service->client_count > CHECKED_MAX ||
-        service->holdings->leases > CHECKED_MAX || kumomta->limited_count > CHECKED_MAX) {
+    if (!CHECKS_INVARIANTS) {
         return;
     }
+    if (service->client_count > CHECKED_MAX || service->holdings->leases > CHECKED_MAX ||
+        kumomta->limited_count > CHECKED_MAX) {
+        return;
+    }
+
     check_clients(service);
 
     unsigned with_slots = check_leases(service, service->leases);
     for (size_t i = 0; i < NAME_HASHES && kumomta->limited_count > 0; i++) {
-        for (const struct limited *at = kumomta->limited[i]; at != NULL; at = at->next) {
-            with_slots += check_leases(service, at->leases);
+        for (const struct limited *entry = kumomta->limited[i]; entry != NULL;
+             entry = entry->next) {
+            with_slots += check_leases(service, entry->leases);
         }
     }
     INVARIANT(with_slots == service->holdings->leases);

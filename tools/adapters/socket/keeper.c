@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* The keeper: a child process that keeps the service's slots counted after the service has ended,
+ * until the connections that can belong to them have ended, too. */
 #include "tools/adapters/socket/keeper.h"
 
 #include <errno.h>
@@ -20,35 +22,43 @@ enum {
 
 /* ---- the keeper ---- */
 
-static void wait_until_connections_end(struct candidates *candidates, struct outgoing_table *all) {
-    while (open_connections_remain(candidates, all, service_clock())) {
+static void wait_until_connections_end(struct candidates *candidates,
+                                       struct outgoing_table *table) {
+    while (open_connections_remain(candidates, table, service_clock())) {
         (void)poll(NULL, 0, POLL_MS);
     }
     free(candidates->row);
 }
 
 /* Return when the slots can be reclaimed. */
-static void run_keeper(struct service *service, int keep,
+static void run_keeper(struct service *service, int keep_fd,
                        void (*stand_in)(const struct service *ended)) {
     const struct holdings *holdings = service->holdings;
-    const int line = service->keeper.lifeline;
+    const int lifeline = service->keeper.lifeline;
     struct candidates candidates;
     char byte;
+
     slotshare_queue_close(service->segment.queue);
     slotshare_close(service->segment.handle);
-    close_other_descriptors((const int[]){keep, line}, 2); /* clients must notice the end */
+    close_other_descriptors((const int[]){keep_fd, lifeline}, 2); /* clients must notice the end */
+
+    /* While the service runs, note when each connection first appears. */
     do {
         (void)outgoing_table_read(&service->kumomta->outgoing_table, service_clock());
     } while (!keeper_wait_for_lifeline_close(&service->keeper, SAMPLE_MS));
-    const bool killed = read(line, &byte, 1) != 1;
+
+    /* A service that ends in order sends a byte first. */
+    const bool killed = read(lifeline, &byte, 1) != 1;
     if (killed && holdings->leases > 0) {
         service_log("killed; its %u slots stay counted until their connections have ended",
                     holdings->leases);
     }
     redirect_stdio_to_null();
+
+    /* If KumoMTA was connected, a further process answers it in place of the service. */
     if (holdings->redis_clients > 0 && fork() == 0) {
-        (void)close(keep);
-        (void)close(line);
+        (void)close(keep_fd);
+        (void)close(lifeline);
         stand_in(service);
     } else if (holdings->leases > 0) {
         (void)poll(NULL, 0, CONNECT_MS);
@@ -69,20 +79,24 @@ struct holdings *keeper_open(struct service *service) {
     if (holdings == MAP_FAILED || inherited < 0) {
         return holdings != MAP_FAILED ? holdings : NULL;
     }
-    /* Nothing is known about its clients. So wait for the mail connections of all users. */
+
+    /* systemd has kept the slots of an earlier service, of whose clients nothing is known. So a
+     * child keeps them until the mail connections of all users have ended. */
     struct candidates candidates;
-    struct keeper heir = {0};
+    struct keeper inherited_keeper = {0};
     open_connections_snapshot(&candidates, &service->kumomta->outgoing_table, service_clock(),
                               UINT64_MAX, INT64_MAX);
-    const pid_t child = keeper_fork(&heir);
+
+    const pid_t child = keeper_fork(&inherited_keeper);
     if (child == 0) {
         redirect_stdio_to_null();
         wait_until_connections_end(&candidates, &service->kumomta->outgoing_table);
         _exit(0);
     }
+
     free(candidates.row);
     if (child > 0) {
-        keeper_detach(&heir);
+        keeper_detach(&inherited_keeper);
         (void)close(inherited);
         fd_store_replace(-1);
     }
@@ -90,7 +104,7 @@ struct holdings *keeper_open(struct service *service) {
 }
 
 void keeper_start(struct service *service, void (*stand_in)(const struct service *ended)) {
-    enum { CHECK_MS = 1000 };
+    enum { CHECK_MS = 1000, RETRY_MS = 60000 };
     if (service->segment.handle == NULL || service_clock() < service->keeper_at) {
         return;
     }
@@ -98,30 +112,36 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
     if (keeper_is_running(&service->keeper)) {
         return;
     }
-    const int keep = slotshare_keep_fd(service->segment.handle);
-    const pid_t child = keep >= 0 ? keeper_fork(&service->keeper) : -1;
+
+    const int keep_fd = slotshare_keep_fd(service->segment.handle);
+    const pid_t child = keep_fd >= 0 ? keeper_fork(&service->keeper) : -1;
     if (child == 0) {
-        run_keeper(service, keep, stand_in);
-        (void)close(keep); /* before the service sees the end of the line */
+        run_keeper(service, keep_fd, stand_in);
+        (void)close(keep_fd); /* before the service sees the lifeline close */
         _exit(0);
     }
-    if (child < 0 && keep != SLOTSHARE_EGONE) {
-        service_warn("no process keeps the slots if slotshare-socket is killed: %s",
-                     keep < 0 ? slotshare_strerror(keep) : strerror(errno));
-        service->keeper_at += INT64_C(60) * CHECK_MS;
+
+    if (child < 0 && keep_fd != SLOTSHARE_EGONE) {
+        const char *reason = keep_fd < 0 ? slotshare_strerror(keep_fd) : strerror(errno);
+        service_warn("no process keeps the slots if slotshare-socket is killed: %s", reason);
+        service->keeper_at += RETRY_MS;
     }
-    fd_store_replace(keep);
-    (void)close(keep);
+
+    fd_store_replace(keep_fd);
+    (void)close(keep_fd);
 }
 
 bool keeper_hand_over_or_stop(struct service *service, bool keep) {
     enum { END_MS = 5000 };
     const bool kept = keep && service->holdings->leases > 0;
+
     if (keep && keeper_is_running(&service->keeper)) {
-        (void)send(service->keeper.lifeline, "", 1, MSG_NOSIGNAL); /* this is no kill */
+        /* The byte tells the keeper that the service was not killed. */
+        (void)send(service->keeper.lifeline, "", 1, MSG_NOSIGNAL);
         (void)keeper_wait_for_lifeline_close(&service->keeper, kept ? 0 : END_MS);
         keeper_detach(&service->keeper);
     }
+
     keeper_stop(&service->keeper);
     fd_store_replace(-1);
     service->keeper_at = 0;

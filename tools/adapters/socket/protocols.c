@@ -22,18 +22,25 @@ void answer_line(struct service *service, struct client *client) {
 /* Answer the next line. @return false: there is no complete one. */
 static bool answer_next_line_request(struct service *service, struct client *client) {
     char *end = memchr(client->in, '\n', client->in_length);
-    if (client->in_length == 0 ||
-        (end == NULL && !client->ended && client->in_length < sizeof client->in)) {
+    if (client->in_length == 0) {
         return false;
     }
+    const bool is_incomplete =
+        end == NULL && !client->ended && client->in_length < sizeof client->in;
+    if (is_incomplete) {
+        return false;
+    }
+
     /* The last line may lack its newline. Of a line that is too long, answer the beginning, and
      * ignore the rest: it can be a receiver's text, and is no request. */
-    size_t length = end != NULL ? (size_t)(end - client->in) : client->in_length;
+    const size_t length = end != NULL ? (size_t)(end - client->in) : client->in_length;
     memcpy(client->line, client->in, length);
     client->line[length] = '\0';
-    size_t used = length + (end != NULL);
+
+    const size_t used = end != NULL ? length + 1 : length;
     client->in_length -= used;
     memmove(client->in, client->in + used, client->in_length);
+
     if (!client->answered) {
         answer_line(service, client);
     }
@@ -58,25 +65,40 @@ const struct protocol line_protocol = {.answer_next = answer_next_line_request,
 
 /* ---- Redis ---- */
 
+/* Pass the client's input to the parser, unless that holds an overlong request already. */
+static int feed_redis_reader(struct client *client) {
+    const size_t unparsed = client->reader->len - client->reader->pos;
+    int result = REDIS_ERR;
+
+    if (unparsed <= LINE_BYTES) {
+        result = redisReaderFeed(client->reader, client->in, client->in_length);
+    }
+    client->in_length = 0;
+    return result;
+}
+
 /* Answer the next request in Redis's protocol. Ignore the rest if the client violates it. */
 static bool answer_next_redis_request(struct service *service, struct client *client) {
-    void *reply = NULL;
-    int result = redisReaderGetReply(client->reader, &reply);
-    if (result == REDIS_OK && reply == NULL && client->in_length > 0) {
-        result = client->reader->len - client->reader->pos > LINE_BYTES
-                     ? REDIS_ERR
-                     : redisReaderFeed(client->reader, client->in, client->in_length);
-        client->in_length = 0;
-        result = result == REDIS_OK ? redisReaderGetReply(client->reader, &reply) : result;
+    void *request = NULL; /* hiredis parses it as a reply, which has the same format */
+    int result = redisReaderGetReply(client->reader, &request);
+
+    if (result == REDIS_OK && request == NULL && client->in_length > 0) {
+        result = feed_redis_reader(client);
+        if (result == REDIS_OK) {
+            result = redisReaderGetReply(client->reader, &request);
+        }
     }
     if (result != REDIS_OK) {
         client->ended = true;
         client->in_length = 0;
-    } else if (reply != NULL) {
-        redis_answer(service, client, reply);
-        freeReplyObject(reply);
+        return false;
     }
-    return result == REDIS_OK && reply != NULL;
+
+    if (request != NULL) {
+        redis_answer(service, client, request);
+        freeReplyObject(request);
+    }
+    return request != NULL;
 }
 
 /* KumoMTA can give up a request, and then uses the connection for the next one. */

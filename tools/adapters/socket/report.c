@@ -10,10 +10,11 @@
 #include "tools/adapters/lib/service/service.h"
 #include "tools/adapters/socket/base/backlog.h"
 
-enum { EVERY_MS = 2000 };
+enum { PUBLISH_EVERY_MS = 2000 };
 
-/* Minutes can pass until a client asks again, so only a new snapshot shows that a refusal still
- * stands. A client that hangs keeps its slots and reservations, so those hold no mail then. */
+/* Read the limits of a class into its view, and return whether they would delay its mail now.
+ * Minutes can pass until a client asks again, so only a new snapshot shows that a refusal still
+ * stands. A client that hangs keeps its slots and reservations, so those are not to blame then. */
 static bool read_what_holds_mail(struct mail_class_view *view, struct slotshare_connection to) {
     (void)limits_read(view->handle, &to, view->recipients, &view->why, &view->limits);
     if (backlog_client_is_silent()) {
@@ -26,12 +27,14 @@ static bool read_what_holds_mail(struct mail_class_view *view, struct slotshare_
     return limits_would_hold_mail(&view->limits);
 }
 
+/* @param delivery_at  when any client last had a delivery */
 static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
                                    struct mail_rows **senders, struct backlog_class *class,
                                    int64_t delivery_at) {
     const int64_t now = service_clock();
     struct slotshare_connection to = {class->binding, class->domain, class->host};
     struct mail_class_view view = {.handle = handle, .binding = class->binding};
+
     view.mail = mail_figures_of_meter(&class->meter, now);
     view.mail.queued = class->queued;
     view.mail.recipients = class->recipients;
@@ -54,11 +57,13 @@ static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
 
     class->holding_id = limits_holding_id(&view.limits);
     mail_rows_add_sender(senders, &view, &view.mail);
-    view.mail.stuck_s = mail_held_in_vain_s(&view, &class->room_since, class->meter.recorded_at,
-                                            class->queued > 0 ? class->held_at : 0, now);
+
+    const int64_t held_at = class->queued > 0 ? class->held_at : 0;
+    view.mail.stuck_s =
+        mail_held_in_vain_s(&view, &class->room_since, class->meter.recorded_at, held_at, now);
     if (view.mail.stuck_s == 0) {
-        view.mail.stuck_s =
-            mail_stuck_s(MAX(class->due_since, class->held_at), delivery_at, now, now);
+        const int64_t free_since = MAX(class->due_since, class->held_at);
+        view.mail.stuck_s = mail_stuck_s(free_since, delivery_at, now, now);
     }
     mail_rows_add_mail_class(rows, &view);
 }
@@ -66,7 +71,9 @@ static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
 static void add_rows(struct mail_report *report, slotshare *handle, int64_t delivery_at) {
     struct backlog_class untried;
     struct backlog_class *classes = backlog_sum_by_class(&untried);
-    struct mail_rows *rows = NULL, *senders = NULL;
+    struct mail_rows *rows = NULL;
+    struct mail_rows *senders = NULL;
+
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         delivery_at = MAX(delivery_at, classes[i].meter.recorded_at);
     }
@@ -78,7 +85,9 @@ static void add_rows(struct mail_report *report, slotshare *handle, int64_t deli
     }
     mail_report_add_rows(report, rows);
     mail_report_add_rows(report, senders);
-    const int64_t now = service_clock(), tried_at = now - 1000 * untried.oldest_s;
+
+    const int64_t now = service_clock();
+    const int64_t tried_at = now - 1000 * untried.oldest_s;
     report->untried = untried.queued;
     report->untried_stuck_s = mail_stuck_s(tried_at, delivery_at, now, now);
 }
@@ -115,11 +124,14 @@ static struct mail_report *build_report(const struct service *service) {
 
 void backlog_publish_report_if_due(struct service *service) {
     static int64_t due_at;
-    if (service_clock() >= due_at) {
-        due_at = service_clock() + EVERY_MS;
-        if (service->leases != NULL && !backlog_client_is_silent()) {
-            service->delivery_at = service_clock();
-        }
-        mail_report_publish(service->segment.handle, build_report(service));
+    if (service_clock() < due_at) {
+        return;
     }
+    due_at = service_clock() + PUBLISH_EVERY_MS;
+
+    /* A lease shows that a delivery is going on, unless its client hangs. */
+    if (service->leases != NULL && !backlog_client_is_silent()) {
+        service->delivery_at = service_clock();
+    }
+    mail_report_publish(service->segment.handle, build_report(service));
 }

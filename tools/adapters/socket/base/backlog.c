@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep the waiting messages, and the classes of mail with the same limits, in two caches of fixed
+ * size. backlog.h explains what counts as waiting. */
 #include "tools/adapters/socket/base/backlog.h"
 
 #include <stdio.h>
@@ -10,17 +12,17 @@
 
 enum {
     MESSAGES = 1 << 18,
-    FORGET_S = 300,
-    RETRY_S = 1200, /* Exim retries after 15 minutes */
-    MISSED_ATTEMPTS = 3,
-    REPORTED_S = 35, /* Haraka repeats each number after 20 s */
-    SILENT_S = 15    /* and sends some report after 5 s */
+    FORGET_S = 300,      /* a message that does not come back for so long was probably deleted */
+    RETRY_S = 1200,      /* the same after a deferral: Exim retries after 15 minutes */
+    MISSED_ATTEMPTS = 3, /* or for so many of its own pauses, if that is longer */
+    REPORTED_S = 35,     /* Haraka repeats each number after 20 s */
+    SILENT_S = 15        /* Haraka sends some report after 5 s */
 };
 
 /* The recipients of one message in one domain. */
 static struct waiting {
     struct cached cached; /* in seconds */
-    uint64_t class;       /* 0: it is not tried yet */
+    uint64_t class;       /* the key of its class; 0: it is not tried yet */
     int32_t arrived_s;
     int32_t forget_s;    /* 0: it is from backlog_replace() */
     uint32_t recipients; /* of each message */
@@ -37,10 +39,11 @@ static int32_t now_s(void) {
     return (int32_t)(service_clock() / 1000 % INT32_MAX);
 }
 
+/* A key is never 0, which marks an unused entry. */
 static uint64_t key_of_message(const struct request *request) {
-    return (limits_hash_name(request->message) +
-            3 * limits_hash_name(empty_if_null(request->to.domain))) |
-           1;
+    const uint64_t message = limits_hash_name(request->message);
+    const uint64_t domain = limits_hash_name(empty_if_null(request->to.domain));
+    return (message + 3 * domain) | 1;
 }
 
 struct backlog_class *backlog_class_of_request(struct service *service,
@@ -51,6 +54,7 @@ struct backlog_class *backlog_class_of_request(struct service *service,
         limits.count == 0) {
         return NULL;
     }
+
     const uint64_t key = (limits.key + limits.message_key) | 1;
     struct backlog_class *class = CACHE_PLACE(classes, key);
     const bool is_new = class->cached.key != key;
@@ -65,11 +69,13 @@ struct backlog_class *backlog_class_of_request(struct service *service,
         (void)snprintf(class->domain, sizeof class->domain, "%s", empty_if_null(to.domain));
         (void)snprintf(class->host, sizeof class->host, "%s", empty_if_null(to.host));
     }
+
     class->cached.used_at = now_s();
     class->holding_id = limits_holding_id(&limits);
     return class;
 }
 
+/* Add or refresh the entry of a request's message. */
 static struct waiting *note_waits(struct service *service, const struct request *request,
                                   uint64_t class, uint32_t count) {
     const uint64_t key = key_of_message(request);
@@ -80,23 +86,31 @@ static struct waiting *note_waits(struct service *service, const struct request 
                                     .arrived_s = (int32_t)(now_s() - age_s),
                                     .forget_s = FORGET_S};
     }
-    const int64_t pause_s = now_s() - message->cached.used_at; /* grows with the queue */
+
+    /* The pause between two attempts grows with the queue, so remember the message for longer. */
+    const int64_t pause_s = now_s() - message->cached.used_at;
     if (MISSED_ATTEMPTS * pause_s > message->forget_s && pause_s < INT32_MAX / MISSED_ATTEMPTS) {
         message->forget_s = (int32_t)(MISSED_ATTEMPTS * pause_s);
     }
+
     message->cached.used_at = now_s();
     message->class = class;
     message->recipients = clamp_recipient_count((unsigned)request->recipients);
     message->count = count;
     message->name = (uint32_t)limits_hash_name(request->message);
     message->is_retrying = false;
-    service->names_messages = any_has_waited = true;
+
+    any_has_waited = true;
+    service->names_messages = true;
     return message;
 }
 
 void backlog_note_message_waiting(struct service *service, const struct request *request) {
-    struct backlog_class *class =
-        request->message != NULL ? backlog_class_of_request(service, request) : NULL;
+    if (request->message == NULL) {
+        return;
+    }
+
+    struct backlog_class *class = backlog_class_of_request(service, request);
     if (class != NULL) {
         class->held_at = service_clock();
         (void)note_waits(service, request, class->cached.key, 1);
@@ -106,11 +120,16 @@ void backlog_note_message_waiting(struct service *service, const struct request 
 void backlog_note_retry(struct service *service, const struct request *request,
                         const struct backlog_class *class) {
     const bool client_counts = reported_s != 0; /* its grants do not name single messages */
-    if (class != NULL && request->message != NULL && service->names_messages && !client_counts) {
-        struct waiting *message = note_waits(service, request, class->cached.key, 1);
-        message->is_retrying = true;
-        message->forget_s = RETRY_S;
+    if (class == NULL || request->message == NULL) {
+        return;
     }
+    if (!service->names_messages || client_counts) {
+        return;
+    }
+
+    struct waiting *message = note_waits(service, request, class->cached.key, 1);
+    message->is_retrying = true;
+    message->forget_s = RETRY_S;
 }
 
 void backlog_replace(struct service *service, const struct request *request) {
@@ -119,19 +138,26 @@ void backlog_replace(struct service *service, const struct request *request) {
     if (request->message == NULL || request->waiters <= 0) {
         return;
     }
+
+    uint64_t class_key = 0;
     const bool is_tried = request->to.domain != NULL;
-    const struct backlog_class *class =
-        is_tried ? backlog_class_of_request(service, request) : NULL;
-    if (class != NULL || !is_tried) {
-        const uint64_t key = class != NULL ? class->cached.key : 0;
-        note_waits(service, request, key, (uint32_t)request->waiters)->forget_s = 0;
+    if (is_tried) {
+        const struct backlog_class *class = backlog_class_of_request(service, request);
+        if (class == NULL) {
+            return;
+        }
+        class_key = class->cached.key;
     }
+
+    struct waiting *message = note_waits(service, request, class_key, (uint32_t)request->waiters);
+    message->forget_s = 0;
 }
 
 bool backlog_client_is_silent(void) {
     return reported_s != 0 && now_s() - reported_s > SILENT_S;
 }
 
+/* The beginning of a warning about a message. It also identifies the warning, to end it. */
 struct message_name {
     char text[128];
 };
@@ -158,6 +184,7 @@ void backlog_note_slot_granted(struct service *service, const struct request *re
         service_end_warning(name_of_message(request).text);
     }
     service->names_messages |= request->message != NULL;
+
     if (request->message != NULL && any_has_waited) {
         const uint64_t key = key_of_message(request);
         struct waiting *message = CACHE_PLACE(messages, key);
@@ -169,7 +196,11 @@ void backlog_note_slot_granted(struct service *service, const struct request *re
 
 void backlog_note_sent(struct service *service, const struct request *request) {
     const bool is_mail = request->message != NULL || (request->attempt && service->names_messages);
-    struct backlog_class *class = is_mail ? backlog_class_of_request(service, request) : NULL;
+    if (!is_mail) {
+        return;
+    }
+
+    struct backlog_class *class = backlog_class_of_request(service, request);
     if (class != NULL) {
         sent_meter_count(&class->meter, service_clock());
     }
@@ -178,6 +209,7 @@ void backlog_note_sent(struct service *service, const struct request *request) {
 int64_t backlog_stuck_s(const struct service *service) {
     enum { QUEUE_RUN_MS = 45000 }; /* with the rule's own time, a minute and a half */
     const int64_t now = service_clock();
+
     int64_t held_at = service->started_at;
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         held_at = MAX(held_at, classes[i].held_at);
@@ -186,14 +218,16 @@ int64_t backlog_stuck_s(const struct service *service) {
 }
 
 static bool is_forgotten(const struct waiting *message, int64_t now) {
-    return message->forget_s != 0 ? now - message->cached.used_at > message->forget_s
-                                  : reported_s - message->cached.used_at > REPORTED_S;
+    if (message->forget_s == 0) { /* its client counts it, and it ages only while that reports */
+        return reported_s - message->cached.used_at > REPORTED_S;
+    }
+    return now - message->cached.used_at > message->forget_s;
 }
 
-bool backlog_has_mail_since(int64_t at) {
+bool backlog_has_mail_since(int64_t since_ms) {
     for (const struct waiting *message = messages; message < messages + MESSAGES; message++) {
         if (message->cached.key != 0 && !message->is_retrying &&
-            !is_forgotten(message, at / 1000)) {
+            !is_forgotten(message, since_ms / 1000)) {
             return true;
         }
     }
@@ -223,24 +257,38 @@ static void add_to_class(struct backlog_class *class, const struct waiting *mess
         return;
     }
 
-    class->repeated += note_and_find_repeat(seen, class, message);
-    class->is_certain |= message->forget_s == 0;
+    if (note_and_find_repeat(seen, class, message)) {
+        class->repeated++;
+    }
+    if (message->forget_s == 0) {
+        class->is_certain = true;
+    }
     class->queued += message->count;
     class->recipients += (int64_t)message->count * message->recipients;
+
     if (now - message->arrived_s >= class->oldest_s) {
         class->next_recipients = message->recipients;
         class->oldest_s = now - message->arrived_s;
     }
 }
 
+static void clear_sums(struct backlog_class *class) {
+    class->oldest_s = 0;
+    class->recipients = 0;
+    class->queued = 0;
+    class->retrying_recipients = 0;
+    class->retrying = 0;
+    class->repeated = 0;
+    class->is_certain = false;
+}
+
 struct backlog_class *backlog_sum_by_class(struct backlog_class *untried) {
     const int64_t now = now_s();
+
     *untried = (struct backlog_class){0};
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
-            classes[i].queued = classes[i].recipients = classes[i].oldest_s = 0;
-            classes[i].repeated = classes[i].retrying = classes[i].retrying_recipients = 0;
-            classes[i].is_certain = false;
+            clear_sums(&classes[i]);
         }
     }
 
@@ -250,6 +298,8 @@ struct backlog_class *backlog_sum_by_class(struct backlog_class *untried) {
         if (message->cached.key == 0 || is_forgotten(message, now)) {
             continue;
         }
+
+        /* Another class can have taken the place of the message's in the cache. */
         struct backlog_class *class =
             message->class != 0 ? CACHE_PLACE(classes, message->class) : untried;
         if (class->cached.key == message->class) {

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Create leases, move them through the states that lease.h describes, and watch the processes that
+ * own them. */
 #include "tools/adapters/socket/base/lease.h"
 
 #include <poll.h>
@@ -11,15 +13,17 @@
 #include "shm/system/syscalls.h"
 
 enum {
-    SWEEP_MS = 1000,
-    POLL_MS = 100 /* longest interval of checks for the connection of a tied lease */
+    SWEEP_MS = 1000, /* between two sweeps of all lists */
+    POLL_MS = 100    /* longest interval of checks for the connection of a tied lease */
 };
 
 /* ---- processes ---- */
 
+/* A pidfd becomes readable when its process ends. It is then closed, which marks the process as
+ * ended. */
 static bool client_process_is_running(struct process *process) {
-    struct pollfd look = {.fd = process->pidfd, .events = POLLIN};
-    if (process->pidfd >= 0 && poll(&look, 1, 0) > 0) {
+    struct pollfd exit_event = {.fd = process->pidfd, .events = POLLIN};
+    if (process->pidfd >= 0 && poll(&exit_event, 1, 0) > 0) {
         (void)close(process->pidfd);
         process->pidfd = -1;
     }
@@ -28,11 +32,13 @@ static bool client_process_is_running(struct process *process) {
 
 struct process *watch_for_process_exit(struct service *service, pid_t pid) {
     struct epoll_event event = {.events = EPOLLIN | EPOLLONESHOT, .data.ptr = &service->processes};
+
     for (struct process *process = service->processes; process != NULL; process = process->next) {
         if (process->pid == pid && client_process_is_running(process)) {
             return process;
         }
     }
+
     struct process *process = malloc(sizeof *process);
     const int pidfd = (int)syscall(SYS_pidfd_open, pid, 0);
     if (process == NULL || epoll_ctl(service->epoll, EPOLL_CTL_ADD, pidfd, &event) != 0) {
@@ -40,23 +46,27 @@ struct process *watch_for_process_exit(struct service *service, pid_t pid) {
         free(process);
         return NULL;
     }
+
     *process = (struct process){.next = service->processes, .pid = pid, .pidfd = pidfd};
     service->processes = process;
     return process;
 }
 
 static void forget_exited_processes(struct service *service) {
-    for (struct process **link = &service->processes; *link != NULL;) {
+    struct process **link = &service->processes;
+
+    while (*link != NULL) {
         struct process *process = *link;
         if (process->pidfd >= 0) {
             link = &process->next;
-        } else {
-            *link = process->next;
-            if (process->exim != NULL) {
-                process->free_exim(service, process->exim);
-            }
-            free(process);
+            continue;
         }
+
+        *link = process->next;
+        if (process->exim != NULL) {
+            process->free_exim(service, process->exim);
+        }
+        free(process);
     }
 }
 
@@ -87,6 +97,8 @@ struct lease *lease_add(struct service *service, struct lease **list, const stru
 void lease_set_slots(struct service *service, struct lease *lease, const struct site_slots *slots) {
     lease->segment = service->segment.generation;
     lease->slots = *slots;
+
+    /* Tell the keeper whose connections it would have to wait for. */
     struct holdings *holdings = service->holdings;
     if (holdings->leases == 0) {
         holdings->since = lease->since;
@@ -100,7 +112,7 @@ void lease_set_slots(struct service *service, struct lease *lease, const struct 
 static void release_slots(struct service *service, struct lease *lease) {
     if (lease->segment == service->segment.generation && service->segment.handle != NULL) {
         site_release(service->segment.handle, &lease->slots);
-        service->try_at = 0;
+        service->try_at = 0; /* a waiting request of KumoMTA can have them at once */
     }
     service->holdings->leases -= lease->segment != 0;
 }
@@ -139,9 +151,8 @@ static bool lease_has_expired(const struct lease *lease, int64_t now) {
     return lease->until <= now || (lease->process != NULL && lease->process->pidfd < 0);
 }
 
-/* Does the connection of a lease that is over still count? At the receiver it counts until the
- * receiver has closed it, too. One that takes long to do so does not block the slot for longer than
- * CLOSE_MS. */
+/* Does the connection of a lease that is over still count? A receiver counts it until it has closed
+ * its own side, too. A receiver that is slow to do so blocks the slot for at most CLOSE_MS. */
 static bool receiver_still_counts_connection(struct service *service, struct lease *lease,
                                              int64_t now) {
     const bool is_recent = now - lease->over_at < CLOSE_MS;
@@ -149,8 +160,12 @@ static bool receiver_still_counts_connection(struct service *service, struct lea
         return is_recent && lease->kind->may_be_connected != NULL &&
                lease->kind->may_be_connected(service, lease, now);
     }
+
     const enum connection_state state = connection_state(&lease->ends);
-    return state == CONNECTION_CLOSING ? is_recent : state != CONNECTION_GONE;
+    if (state == CONNECTION_CLOSING) {
+        return is_recent;
+    }
+    return state != CONNECTION_GONE;
 }
 
 static void advance_lease(struct service *service, struct lease *lease, int64_t now) {
@@ -162,8 +177,10 @@ static void advance_lease(struct service *service, struct lease *lease, int64_t 
     }
 
     if (receiver_still_counts_connection(service, lease, now)) {
-        /* Most receivers close at once, and then another connection can use the slot. */
-        lease->check_at = now + MAX(1, MIN((now - lease->over_at) / 16, POLL_MS));
+        /* Most receivers close at once, and then another connection can use the slot. So check
+         * often at first, and then at growing intervals. */
+        const int64_t pause_ms = MIN((now - lease->over_at) / 16, POLL_MS);
+        lease->check_at = now + MAX(1, pause_ms);
     } else {
         lease_enter_state(service, lease, LEASE_RELEASED);
     }
@@ -172,6 +189,7 @@ static void advance_lease(struct service *service, struct lease *lease, int64_t 
 unsigned lease_sweep(struct service *service, struct lease **list) {
     const int64_t now = service_clock();
     unsigned count = 0;
+
     for (struct lease **link = list; *link != NULL;) {
         struct lease *lease = *link;
         advance_lease(service, lease, now);
@@ -197,19 +215,25 @@ int lease_sweep_all(struct service *service, bool process_ended,
                     void (*sweep_others)(struct service *)) {
     const int64_t now = service_clock();
     int64_t next = now + SWEEP_MS;
-    const bool all = process_ended || now >= service->sweep_at;
-    for (struct process *process = service->processes; all && process != NULL;
-         process = process->next) {
-        (void)client_process_is_running(process);
+    const bool sweeps_all = process_ended || now >= service->sweep_at;
+
+    if (sweeps_all) {
+        for (struct process *process = service->processes; process != NULL;
+             process = process->next) {
+            (void)client_process_is_running(process); /* notes if it has ended */
+        }
+        service->sweep_at = next;
     }
-    service->sweep_at = all ? next : service->sweep_at;
+
+    /* Each sweep lowers `oldest` and `sweep_at` for the leases that it keeps. */
     service->oldest = now;
     (void)lease_sweep(service, &service->leases);
-    if (all) {
+    if (sweeps_all) {
         sweep_others(service);
         service->holdings->since = service->oldest;
         forget_exited_processes(service); /* their leases are over */
     }
+
     next = MIN(next, service->sweep_at);
     return next > now ? (int)(next - now) : 0;
 }

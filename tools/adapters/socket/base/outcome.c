@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Pass the outcome of an attempt to the meter of its class, to the backlog, and to the alarms about
+ * receivers. */
 #include "tools/adapters/socket/base/outcome.h"
 
 #include "shm/monitor/mail/receiver_health.h"

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Find the names under which a request counts, and read its limits. */
 #include "tools/adapters/socket/base/request.h"
 
 #include <string.h>
@@ -6,7 +7,7 @@
 #include "tools/lib/smarthost.h"
 
 /* In the line protocol, an alias is only another name of the host. */
-static bool is_of_exim(const struct request *request) {
+static bool is_from_exim(const struct request *request) {
     return strcmp(empty_if_null(request->verb), "exim") == 0;
 }
 
@@ -19,7 +20,7 @@ struct slotshare_connection names_for_limits(struct service *service,
 
     slotshare *handle = service->segment.handle;
     use_host_alias_if_it_has_limits(handle, &to, request->alias);
-    if (is_of_exim(request) && smarthost_counts_as_domain(handle, to, request->alias)) {
+    if (is_from_exim(request) && smarthost_counts_as_domain(handle, to, request->alias)) {
         to.domain = request->alias;
     }
     return to;
@@ -29,21 +30,24 @@ int explain_connection(struct service *service, struct slotshare_connection *to,
                        unsigned recipients, struct slotshare_explanation *why,
                        struct limits_view *limits) {
     const int result = service_ensure_segment_open(service);
-    return result == SLOTSHARE_OK
-               ? limits_read(service->segment.handle, to, recipients, why, limits)
-               : result;
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    return limits_read(service->segment.handle, to, recipients, why, limits);
 }
 
 int read_limits_of_request(struct service *service, const struct request *request,
                            struct slotshare_explanation *why, struct limits_view *limits) {
     struct slotshare_connection to = names_for_limits(service, request);
-    return explain_connection(service, &to, clamp_recipient_count(count_recipients(request)), why,
-                              limits);
+    const unsigned recipients = clamp_recipient_count(count_recipients(request));
+    return explain_connection(service, &to, recipients, why, limits);
 }
 
 static bool is_learned_or_written_pace(const struct bound *bound) {
-    return bound_is_pace(bound) ||
-           (bound->window_ms > 0 && bound->window_ms <= WRITTEN_PACE_MAX_MS && !bound->is_closed);
+    if (bound_is_pace(bound)) {
+        return true;
+    }
+    return bound->window_ms > 0 && bound->window_ms <= WRITTEN_PACE_MAX_MS && !bound->is_closed;
 }
 
 bool request_waits_only_for_pace(struct service *service, const struct request *request) {
@@ -54,11 +58,14 @@ bool request_waits_only_for_pace(struct service *service, const struct request *
     }
 
     bool waits = false;
-    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
-        if (!at->admits && !is_learned_or_written_pace(at)) {
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (bound->admits) {
+            continue;
+        }
+        if (!is_learned_or_written_pace(bound)) {
             return false;
         }
-        waits |= !at->admits;
+        waits = true;
     }
     return waits;
 }

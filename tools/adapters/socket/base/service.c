@@ -17,7 +17,13 @@
 
 #include "tools/adapters/socket/base/client.h"
 
-enum { LOCK_MS = 1000, QUIET_MS = 60000, BACKLOG = 128 };
+enum {
+    LOCK_MS = 1000,   /* longest wait for the lock of a socket's directory */
+    QUIET_MS = 60000, /* between two log lines about errors of the library */
+    BACKLOG = 128
+};
+
+#define NO_GROUP ((gid_t)-1)
 
 bool service_watch_fd(struct service *service, int fd, void *what) {
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = what};
@@ -25,9 +31,10 @@ bool service_watch_fd(struct service *service, int fd, void *what) {
 }
 
 const char *service_error_text(const struct service *service, int result) {
-    return result == service->segment.result && service->segment.reason[0]
-               ? service->segment.reason
-               : slotshare_strerror(result);
+    if (result == service->segment.result && service->segment.reason[0] != '\0') {
+        return service->segment.reason;
+    }
+    return slotshare_strerror(result);
 }
 
 int service_ensure_segment_open(struct service *service) {
@@ -40,8 +47,9 @@ void service_handle_error(struct service *service, int result) {
         result == service->segment.result) {
         return;
     }
+
     if (result_means_segment_is_lost(result)) {
-        /* Retire first, so that the clients' refusals do not come here again. */
+        /* Stop using the segment first, so that the clients' refusals do not come here again. */
         supervisor_stop_using_segment(&service->segment, result, service_clock());
         service->quiet_until = service_clock() + QUIET_MS;
         (void)refuse_waiting_clients(service, result);
@@ -50,6 +58,14 @@ void service_handle_error(struct service *service, int result) {
         service->quiet_until = service_clock() + QUIET_MS;
         service_log("%s", slotshare_strerror(result));
     }
+}
+
+/* @return false, and errno */
+static bool set_access_and_listen(int fd, const char *path, gid_t group, mode_t mode) {
+    if (group != NO_GROUP && chown(path, (uid_t)-1, group) != 0) {
+        return false;
+    }
+    return chmod(path, mode) == 0 && listen(fd, BACKLOG) == 0;
 }
 
 /* Replace the socket at this address, unless another service listens there. The socket of
@@ -62,36 +78,50 @@ static bool bind_address(int fd, const struct sockaddr_un *address, gid_t group,
         service_log("another service listens at %s", path);
         return false;
     }
+
     (void)unlink(path);
-    const mode_t before = umask(0777); /* no connections before group and mode are set */
-    const bool bound = bind(fd, (const struct sockaddr *)address, sizeof *address) == 0;
-    (void)umask(before);
-    if (!bound || (group != (gid_t)-1 && chown(path, (uid_t)-1, group) != 0) ||
-        chmod(path, mode) != 0 || listen(fd, BACKLOG) != 0) {
+    const mode_t old_umask = umask(0777); /* no connections before group and mode are set */
+    const bool is_bound = bind(fd, (const struct sockaddr *)address, sizeof *address) == 0;
+    (void)umask(old_umask);
+    if (!is_bound || !set_access_and_listen(fd, path, group, mode)) {
         service_log("%s: %s", path, strerror(errno));
         return false;
     }
     return true;
 }
 
+/* Wait for the lock, but go on without it after LOCK_MS. */
+static void lock_directory(int directory) {
+    if (directory < 0) {
+        return;
+    }
+    for (int ms = 0; flock(directory, LOCK_EX | LOCK_NB) != 0 && ms < LOCK_MS; ms++) {
+        (void)poll(NULL, 0, 1);
+    }
+}
+
 bool service_listen(struct service *service, const char *path, mode_t mode, int *out) {
     struct sockaddr_un address = {.sun_family = AF_UNIX};
-    const struct group *found = service->group != NULL ? getgrnam(service->group) : NULL;
-    if (strlen(path) >= sizeof address.sun_path || (service->group != NULL && found == NULL)) {
-        service_log("%s", strlen(path) >= sizeof address.sun_path ? "the path is too long"
-                                                                  : "no such group");
+    const struct group *group = service->group != NULL ? getgrnam(service->group) : NULL;
+    if (strlen(path) >= sizeof address.sun_path) {
+        service_log("%s", "the path is too long");
+        return false;
+    }
+    if (service->group != NULL && group == NULL) {
+        service_log("%s", "no such group");
         return false;
     }
     memcpy(address.sun_path, path, strlen(path) + 1);
-    /* A new service and a stand-in can come at the same time. */
-    struct sockaddr_un copy = address;
-    const int folder = open(dirname(copy.sun_path), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    for (int ms = 0; folder >= 0 && flock(folder, LOCK_EX | LOCK_NB) != 0 && ms < LOCK_MS; ms++) {
-        (void)poll(NULL, 0, 1);
-    }
+
+    /* A new service and the stand-in for the last one can come at the same time. */
+    struct sockaddr_un copy = address; /* dirname() changes its argument */
+    const int directory = open(dirname(copy.sun_path), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    lock_directory(directory);
+
     *out = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    const bool taken =
-        bind_address(*out, &address, found != NULL ? found->gr_gid : (gid_t)-1, mode);
-    (void)close(folder);
-    return taken && service_watch_fd(service, *out, out);
+    const gid_t group_id = group != NULL ? group->gr_gid : NO_GROUP;
+    const bool listens = bind_address(*out, &address, group_id, mode);
+    (void)close(directory);
+
+    return listens && service_watch_fd(service, *out, out);
 }
