@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Decide when the message of a request is counted: with its slot, later, or in two stages, and
+ * count it. */
 #include "tools/adapters/socket/line/counting.h"
 
 #include <stdio.h>
@@ -10,15 +12,23 @@
 #include "include/private/check.h"
 #include "tools/adapters/lib/sender_word.h"
 
+/* Remove the quotas from a view, because another address of the receiver has had them counted. */
 static void drop_quotas(struct limits_view *limits) {
     unsigned kept = 0;
     limits->can_count_later = true;
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (!bound_counts_accepted(at)) {
-            limits->can_count_later &=
-                !bound_counts_messages(at) || (at->admits && at->waiting == 0);
-            limits->bound[kept++] = *at;
+
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (bound_counts_accepted(bound)) {
+            continue;
         }
+
+        const bool is_uncontended =
+            !bound_counts_messages(bound) || (bound->admits && bound->waiting == 0);
+        if (!is_uncontended) {
+            limits->can_count_later = false;
+        }
+        limits->bound[kept++] = *bound;
     }
     limits->count = kept;
 }
@@ -28,16 +38,23 @@ static void drop_quotas(struct limits_view *limits) {
 static bool can_count_quotas_before_data(const struct client *client) {
     const struct request *request = &client->request;
     const struct limits_view *limits = &client->limits;
-    bool has_quotas = false, all_have_room = true;
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (bound_counts_accepted(at)) {
+    bool has_quotas = false;
+    bool all_have_room = true;
+
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (bound_counts_accepted(bound)) {
             has_quotas = true;
-            all_have_room &= bound_has_room(at, client->cost.recipients);
+            if (!bound_has_room(bound, client->cost.recipients)) {
+                all_have_room = false;
+            }
         }
     }
 
-    return request->staged && has_quotas &&
-           (limits->can_count_later || (request->is_retry && all_have_room));
+    if (!request->staged || !has_quotas) {
+        return false;
+    }
+    return limits->can_count_later || (request->is_retry && all_have_room);
 }
 
 static void set_cost_of_attempt(struct service *service, struct client *client,
@@ -49,6 +66,7 @@ static void set_cost_of_attempt(struct service *service, struct client *client,
         client->cost.quotas = QUOTAS_BEFORE_DATA;
     }
 
+    /* The limits were read for the recipients of the request. */
     if (client->cost.recipients != count_recipients(&client->request)) {
         struct slotshare_explanation why;
         (void)explain_connection(service, &to, client->cost.recipients, &why, &client->limits);
@@ -63,10 +81,12 @@ enum counting choose_when_to_count_message(struct service *service, struct clien
     const struct request *request = &client->request;
     struct limits_view *limits = &client->limits;
     struct slotshare_explanation why;
+
     *limits = (struct limits_view){0};
     client->cost = (struct cost){.recipients = count_recipients(request)};
     if (!request->attempt) {
-        return request->sends || request->recipients != 0 ? COUNT_NOW : COUNT_NEVER;
+        const bool has_message = request->sends || request->recipients != 0;
+        return has_message ? COUNT_NOW : COUNT_NEVER;
     }
 
     if (explain_connection(service, &to, client->cost.recipients, &why, limits) != SLOTSHARE_OK ||
@@ -74,7 +94,7 @@ enum counting choose_when_to_count_message(struct service *service, struct clien
         return COUNT_NOW;
     }
     if (limits->message_key == strtoull(empty_if_null(request->counted), NULL, 16)) {
-        return COUNT_NEVER;
+        return COUNT_NEVER; /* the same limits have counted it at an earlier attempt */
     }
 
     set_cost_of_attempt(service, client, to);
@@ -115,13 +135,19 @@ static int check_attempt(slotshare *handle, struct slotshare_connection to, unsi
     return result;
 }
 
+/* Is this a configured rate limit for messages or recipients that is no quota? */
+static bool is_short_message_rate(const struct bound *bound) {
+    return bound_counts_messages(bound) && !bound_counts_accepted(bound) && !bound_is_pace(bound);
+}
+
 bool attempt_awaits_rate(struct service *service, const struct client *client,
                          struct slotshare_connection to) {
     const struct limits_view *limits = &client->limits;
     const unsigned recipients = client->cost.recipients;
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (bound_counts_messages(at) && !bound_counts_accepted(at) && !bound_is_pace(at) &&
-            !bound_has_room(at, recipients)) {
+
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (is_short_message_rate(bound) && !bound_has_room(bound, recipients)) {
             return check_attempt(service->segment.handle, to, recipients) == SLOTSHARE_FULL;
         }
     }
@@ -135,6 +161,7 @@ int count_message_of_lease(struct service *service, const struct client *client,
     const unsigned recipients = client->cost.recipients;
     const int64_t stage =
         client->cost.quotas == QUOTAS_WITH_ATTEMPT ? request->stage : SLOTSHARE_COUNT_ATTEMPT;
+
     char *identity = line_lease_of(lease)->last_identity;
     identity[0] = '\0';
     if (request->sender == NULL && stage == 0) {

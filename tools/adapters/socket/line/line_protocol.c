@@ -13,6 +13,7 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "tools/adapters/lib/key_value.h"
 #include "tools/adapters/lib/sender_word.h"
@@ -64,21 +65,28 @@ static const char *parse_request_line(struct request *request, char *line) {
     static const char blanks[] = " \t\r";
     const bool has_reply = strncmp(line, "report ", strlen("report ")) == 0 ||
                            strncmp(line, "outcome ", strlen("outcome ")) == 0;
-    char *last = has_reply ? strstr(line, reply) : NULL;
+    char *reply_word = has_reply ? strstr(line, reply) : NULL;
+
     *request = (struct request){.outcome = MAIL_OUTCOMES};
-    if (last != NULL) { /* the only value with spaces: it lasts to the end of the line */
-        *last = '\0';
-        request->reply = last + strlen(reply);
+    if (reply_word != NULL) { /* the only value with spaces: it lasts to the end of the line */
+        *reply_word = '\0';
+        request->reply = reply_word + strlen(reply);
     }
+
     line += strspn(line, blanks);
     request->verb = strsep(&line, blanks);
-    return request->verb[0] != '\0' ? key_value_parse(rows, request, line, blanks)
-                                    : "an empty line";
+    if (request->verb[0] == '\0') {
+        return "an empty line";
+    }
+    return key_value_parse(rows, request, line, blanks);
 }
 
 /* ---- waits ---- */
 
-enum { POLL_MS = 20, IDLE_MS = 1000 };
+enum {
+    POLL_MS = 20, /* between two attempts of a client that waits outside the library's queue */
+    IDLE_MS = 1000
+};
 
 static int ms_until_deadline(const struct client *client) {
     const int64_t left = client->deadline - service_clock();
@@ -88,7 +96,10 @@ static int ms_until_deadline(const struct client *client) {
 bool schedule_request_retry(struct service *service, struct client *client,
                             void (*resume)(struct service *, struct client *)) {
     client->resume = resume;
-    client->waits = client->polls = ms_until_deadline(client) > 0;
+    const bool has_time = ms_until_deadline(client) > 0;
+    client->polls = has_time;
+    client->waits = has_time;
+
     if (client->polls && service->poll_at == 0) {
         service->poll_at = service_clock() + POLL_MS;
     }
@@ -106,9 +117,14 @@ static struct refusal *find_awaited_host(struct service *service, const struct r
  * refused by the previous one, and could now get to a backup or fallback host. */
 static bool may_wait_for_other_host(struct service *service, const struct request *request) {
     const struct refusal *awaited = find_awaited_host(service, request);
-    return (request->age_ms > 0 && request->age_ms > service_clock() - service->started_at) ||
-           (awaited != NULL && !request->equal &&
-            strcasecmp(awaited->host, empty_if_null(request->to.host)) != 0);
+    if (request->age_ms > 0 && request->age_ms > service_clock() - service->started_at) {
+        return true;
+    }
+
+    if (awaited == NULL || request->equal) {
+        return false;
+    }
+    return strcasecmp(awaited->host, empty_if_null(request->to.host)) != 0;
 }
 
 static void store_refusal(struct service *service, const struct request *request) {
@@ -125,9 +141,9 @@ static void answer_hello(struct service *service, struct client *client) {
     client_append(client, "ok protocol=1 version=%s\n", slotshare_version());
 }
 
-/* Answer why limits cannot be asked. Only without a segment and a configuration can a client choose
- * to deliver. This is the one answer to which clients may react so, so every other problem is a
- * refusal, with its reason. */
+/* Answer why the limits cannot be asked. The answer "error" lets a client choose to deliver, so it
+ * is only for a host without a segment and a configuration. Every other problem is a refusal, with
+ * its reason. */
 static void answer_limits_unavailable(struct service *service, struct client *client,
                                       const char *refusal, int result) {
     if (slotshare_must_hold(result)) {
@@ -158,24 +174,34 @@ static int count_clients_waiting_for_limit(const struct service *service,
                                            const struct slotshare_explanation *why) {
     const struct slotshare_limit *limit = &why->counter[why->decisive];
     int count = 0;
+
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
-        count += client->waits && strcmp(client->counter, limit->counter) == 0;
+        if (client->waits && strcmp(client->counter, limit->counter) == 0) {
+            count++;
+        }
     }
-    return limit->waiting > count ? limit->waiting : count;
+    return MAX(limit->waiting, count);
 }
 
 /* Count the clients that wait for a counter, and have their turns together with this request. */
 static int count_waiters_with_same_turn(const struct service *service,
                                         const struct request *request, const char *counter) {
-    const char *own = empty_if_null(request->to.binding);
+    const char *identity = empty_if_null(request->to.binding);
     const bool by_sender = slotshare_uses_senders(service->segment.handle) == 1;
     int count = 0;
+
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
-        if (client->waits && strcmp(client->counter, counter) == 0) {
-            const char *other = empty_if_null(client->request.to.binding);
-            count += by_sender
-                         ? strcmp(own, other) == 0
-                         : strcmp(identity_split(own).binding, identity_split(other).binding) == 0;
+        if (!client->waits || strcmp(client->counter, counter) != 0) {
+            continue;
+        }
+
+        /* Mail takes turns by sender if the configuration has senders, and otherwise by binding. */
+        const char *other = empty_if_null(client->request.to.binding);
+        const bool has_same_turn = by_sender ? strcmp(identity, other) == 0
+                                             : strcmp(identity_split(identity).binding,
+                                                      identity_split(other).binding) == 0;
+        if (has_same_turn) {
+            count++;
         }
     }
     return count;
@@ -186,13 +212,17 @@ static int count_waiters_with_same_turn(const struct service *service,
 static bool has_too_many_waiters(const struct service *service, const struct request *request,
                                  const struct slotshare_explanation *why) {
     const struct slotshare_limit *limit = &why->counter[why->decisive];
-    int64_t most =
-        request->burst ? max_waiters_for_new_mail(limit, request->waiters) : request->waiters;
-    if (request->burst && request->hooks != NULL &&
-        count_waiters_with_same_turn(service, request, limit->counter) < request->waiters) {
-        most *= 2;
+    int64_t max_waiters = request->waiters;
+    if (request->burst) {
+        max_waiters = max_waiters_for_new_mail(limit, request->waiters);
     }
-    return count_clients_waiting_for_limit(service, why) >= most;
+
+    const bool is_new_mail_of_exim = request->burst && request->hooks != NULL;
+    if (is_new_mail_of_exim &&
+        count_waiters_with_same_turn(service, request, limit->counter) < request->waiters) {
+        max_waiters *= 2;
+    }
+    return count_clients_waiting_for_limit(service, why) >= max_waiters;
 }
 
 /* Is a slot available for this connection, or worth waiting for? */
@@ -204,9 +234,11 @@ static int check_availability(struct service *service, struct slotshare_connecti
     if (result != SLOTSHARE_OK || why.would_admit) {
         return result;
     }
-    const bool in_vain =
-        request->wait_ms > 0 && limits_find_futile(&limits, request->wait_ms) != NULL;
-    return in_vain || has_too_many_waiters(service, request, &why) ? SLOTSHARE_FULL : result;
+
+    if (request->wait_ms > 0 && limits_find_futile(&limits, request->wait_ms) != NULL) {
+        return SLOTSHARE_FULL;
+    }
+    return has_too_many_waiters(service, request, &why) ? SLOTSHARE_FULL : SLOTSHARE_OK;
 }
 
 int check_slot_availability(struct service *service, const struct request *request) {
@@ -216,8 +248,10 @@ int check_slot_availability(struct service *service, const struct request *reque
 int check_any_host_has_slot(struct service *service, struct client *client) {
     struct slotshare_connection to = client->request.to;
     char none[] = "";
+    /* The hosts are in the client's line, which may be written to. */
     char *rest = to.host != NULL ? client->line + (to.host - client->line) : none;
     int result = SLOTSHARE_FULL;
+
     to.host = strtok_r(NULL, ",", &rest);
     do {
         result = check_availability(service, to, &client->request);
@@ -226,27 +260,34 @@ int check_any_host_has_slot(struct service *service, struct client *client) {
     return result;
 }
 
-/* Answer "look": is a slot available for any of the hosts? A message that is retried was not
- * refused yet. */
-static void answer_slot_availability_query(struct service *service, struct client *client) {
+/* Let all refusals of the request's message expire. */
+static void forget_refusals_of_message(struct service *service, const struct request *request) {
     struct refusal *refusal = NULL;
-    while ((refusal = refused_hosts_next(&service->refused, client->request.message, refusal)) !=
-           NULL) {
+    while ((refusal = refused_hosts_next(&service->refused, request->message, refusal)) != NULL) {
         refusal->until = 0;
     }
-    recipient_count_add(&service->looks, client->request.message, client->request.to.domain,
-                        client->pid);
+}
+
+/* Answer "look": is a slot available for any of the hosts? This begins a new attempt, so earlier
+ * refusals of the message no longer apply. */
+static void answer_slot_availability_query(struct service *service, struct client *client) {
+    const struct request *request = &client->request;
+
+    forget_refusals_of_message(service, request);
+    recipient_count_add(&service->looks, request->message, request->to.domain, client->pid);
+
     const int result = check_any_host_has_slot(service, client);
-    if (result == SLOTSHARE_FULL) {
-        backlog_note_message_waiting(service, &client->request);
-    }
-    if (result == SLOTSHARE_OK || result == SLOTSHARE_FULL) {
-        client_append(client, result == SLOTSHARE_OK ? "yes\n" : "no\n");
+    if (result == SLOTSHARE_OK) {
+        client_append(client, "yes\n");
+    } else if (result == SLOTSHARE_FULL) {
+        backlog_note_message_waiting(service, request);
+        client_append(client, "no\n");
     } else {
         answer_limits_unavailable(service, client, "no", result);
     }
 }
 
+/* Answer "looks": how many recipients in this domain have "look" requests of the message had? */
 static void answer_recipient_count(struct service *service, struct client *client) {
     const struct request *request = &client->request;
     client_append(client, "ok %u\n",
@@ -262,13 +303,18 @@ static void answer_full_with_limit_key(struct service *service, struct client *c
         answer_limits_unavailable(service, client, "full 1000", result);
         return;
     }
+
     const struct bound *futile = limits_find_futile(&limits, 0);
     if (futile != NULL) {
-        client_append(client, "full %" PRId64 " limit=%" PRIx64 "%s\n",
-                      futile == limits_find_exhausted_rate(&limits, 0) ? futile->retry_ms : 0,
-                      futile->id, futile->is_closed ? " closed" : "");
+        const bool is_rate = futile == limits_find_exhausted_rate(&limits, 0);
+        const int64_t retry_ms = is_rate ? futile->retry_ms : 0;
+        const char *closed = futile->is_closed ? " closed" : "";
+        client_append(client, "full %" PRId64 " limit=%" PRIx64 "%s\n", retry_ms, futile->id,
+                      closed);
         return;
     }
+
+    /* Otherwise, name the lowest limit that refuses. */
     const struct slotshare_limit *limit = &why.counter[why.decisive];
     for (uint32_t i = 0; i < why.count; i++) {
         if (!why.counter[i].would_admit && why.counter[i].limit < limit->limit) {
@@ -284,12 +330,14 @@ static void refuse_slot(struct service *service, struct client *client, int resu
         client->request.hooks->refused(service, client, result);
         return;
     }
+
     if (result == SLOTSHARE_FULL) {
         backlog_note_message_waiting(service, &client->request);
     }
     if (slotshare_must_hold(result)) {
         store_refusal(service, &client->request);
     }
+
     if (result == SLOTSHARE_FULL && client->request.attempt) {
         answer_full_with_limit_key(service, client);
     } else {
@@ -299,30 +347,50 @@ static void refuse_slot(struct service *service, struct client *client, int resu
 
 struct lease *find_own_lease(const struct service *service, const struct client *client) {
     const char *id = client->request.id;
+
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
-        const bool own = lease->client == client ||
-                         (lease->process != NULL && lease->process->pid == client->pid);
-        if (!lease_is_over(lease) && own &&
-            (id != NULL ? strcmp(lease->id, id) == 0 : !lease_is_tied(lease))) {
+        const bool is_owner = lease->client == client ||
+                              (lease->process != NULL && lease->process->pid == client->pid);
+        if (lease_is_over(lease) || !is_owner) {
+            continue;
+        }
+
+        const bool is_meant = id != NULL ? strcmp(lease->id, id) == 0 : !lease_is_tied(lease);
+        if (is_meant) {
             return lease;
         }
     }
     return NULL;
 }
 
-/* The same, if its slot is still valid. */
+/* As find_own_lease(), but only if the slot is from the segment that is open now. */
 static struct lease *find_lease_with_valid_slot(const struct service *service,
                                                 const struct client *client) {
     struct lease *lease = find_own_lease(service, client);
-    return lease != NULL && lease->segment == service->segment.generation &&
-                   service->segment.handle != NULL
-               ? lease
-               : NULL;
+    if (lease == NULL || lease->segment != service->segment.generation) {
+        return NULL;
+    }
+    return service->segment.handle != NULL ? lease : NULL;
+}
+
+/* Say "ok", the lease's id, and what the client must still have counted. */
+static void append_grant(struct client *client, const struct lease *lease, bool owes_quotas) {
+    client_append(client, "ok %s", lease->id);
+
+    if (owes_quotas) { /* no key, because the next attempt must count again */
+        const char *first_stage = client->counting == COUNT_LATER ? "attempt," : "";
+        client_append(client, " stages=%saccepted", first_stage);
+    } else if (client->limits.message_key != 0) {
+        const char *state = client->counting == COUNT_LATER ? "due" : "counted";
+        client_append(client, " %s=%" PRIx64, state, client->limits.message_key);
+    }
+    client_append(client, "\n");
 }
 
 static void answer_with_lease(struct service *service, struct client *client, struct lease *lease) {
     const struct request *request = &client->request;
     const bool owes_quotas = client->cost.quotas == QUOTAS_BEFORE_DATA;
+
     if (client->counting == COUNT_LATER || owes_quotas) {
         booking_reserve(&lease->booking, &client->limits, client->cost.recipients);
     }
@@ -331,15 +399,7 @@ static void answer_with_lease(struct service *service, struct client *client, st
         note_message_counted(service, client);
     }
 
-    client_append(client, "ok %s", lease->id);
-    if (owes_quotas) { /* no key, because the next attempt must count again */
-        client_append(client, " stages=%saccepted",
-                      client->counting == COUNT_LATER ? "attempt," : "");
-    } else if (client->limits.message_key != 0) {
-        client_append(client, " %s=%" PRIx64, client->counting == COUNT_LATER ? "due" : "counted",
-                      client->limits.message_key);
-    }
-    client_append(client, "\n");
+    append_grant(client, lease, owes_quotas);
 
     backlog_note_slot_granted(service, request);
     if (request->hooks == NULL && !request->staged) {
@@ -354,7 +414,7 @@ static bool count_may_succeed_in_time(const struct client *client, int result, u
            (retry_ms == UINT64_MAX || retry_ms <= (uint64_t)ms_until_deadline(client));
 }
 
-/* The second half of COUNT_APART. */
+/* The second half of COUNT_APART: the slot is taken, so count the message, and then answer. */
 static void count_and_answer_with_lease(struct service *service, struct client *client) {
     struct lease *lease = find_lease_with_valid_slot(service, client);
     uint64_t retry_ms = UINT64_MAX;
@@ -367,11 +427,15 @@ static void count_and_answer_with_lease(struct service *service, struct client *
     if (result == SLOTSHARE_OK) {
         lease->until = INT64_MAX;
         answer_with_lease(service, client, lease);
-    } else if (!count_may_succeed_in_time(client, result, retry_ms) ||
-               !schedule_request_retry(service, client, count_and_answer_with_lease)) {
-        lease_end(service, lease);
-        refuse_slot(service, client, result, retry_ms);
+        return;
     }
+
+    if (count_may_succeed_in_time(client, result, retry_ms) &&
+        schedule_request_retry(service, client, count_and_answer_with_lease)) {
+        return;
+    }
+    lease_end(service, lease);
+    refuse_slot(service, client, result, retry_ms);
 }
 
 static void close_receipt(struct lease *lease) {
@@ -382,6 +446,7 @@ static void grant_lease(struct service *service, struct client *client, slotshar
     static const struct lease_kind kind = {.size = sizeof(struct line_lease),
                                            .free_own_fields = close_receipt};
     const struct site_slots slots = {.count = 1, .slot = {slot}};
+
     struct refusal *awaited = find_awaited_host(service, &client->request);
     struct lease *lease =
         lease_add(service, &service->leases, &kind, client, client->request.until_exit != 0);
@@ -395,18 +460,23 @@ static void grant_lease(struct service *service, struct client *client, slotshar
     }
 
     lease_set_slots(service, lease, &slots);
+
     const struct slotshare_connection to = names_for_limits(service, &client->request);
-    struct line_lease *own = line_lease_of(lease);
-    memcpy(own->binding, identity_split(to.binding).binding, sizeof own->binding);
-    (void)snprintf(own->identity, sizeof own->identity, "%s", empty_if_null(to.binding));
-    (void)snprintf(own->domain, sizeof own->domain, "%s", empty_if_null(to.domain));
-    (void)snprintf(own->host, sizeof own->host, "%s", empty_if_null(to.host));
-    (void)snprintf(lease->id, sizeof lease->id, "%llu", (unsigned long long)++service->last_id);
+    struct line_lease *line = line_lease_of(lease);
+    memcpy(line->binding, identity_split(to.binding).binding, sizeof line->binding);
+    (void)snprintf(line->identity, sizeof line->identity, "%s", empty_if_null(to.binding));
+    (void)snprintf(line->domain, sizeof line->domain, "%s", empty_if_null(to.domain));
+    (void)snprintf(line->host, sizeof line->host, "%s", empty_if_null(to.host));
+
+    const unsigned long long id = ++service->last_id;
+    (void)snprintf(lease->id, sizeof lease->id, "%llu", id);
 
     if (client->counting != COUNT_APART) {
         answer_with_lease(service, client, lease);
         return;
     }
+
+    /* The count may have to wait, and then finds the lease again by its id. */
     memcpy(client->lease_id, lease->id, sizeof client->lease_id);
     client->request.id = client->lease_id;
     lease->until = client->deadline + IDLE_MS; /* in case the client gives up */
@@ -422,34 +492,64 @@ static void finish_acquire(struct service *service, struct client *client, int r
     }
 }
 
-/* If the segment was replaced, open the new one. */
+/* Acquire a slot without waiting. A name that no configuration can have is left out. */
+static int acquire_with_valid_names(struct service *service, const struct client *client,
+                                    struct slotshare_connection *to, unsigned recipients,
+                                    slotshare_slot *slot) {
+    int result;
+    do {
+        if (client->counting == COUNT_NOW) {
+            result = slotshare_acquire_for(service->segment.handle, to, recipients, slot, 0, -1);
+        } else {
+            result = slotshare_acquire(service->segment.handle, to, slot);
+        }
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(service->segment.handle, to));
+    return result;
+}
+
+/* If the segment was replaced, try once more with the new one. */
 static int try_acquire(struct service *service, const struct client *client,
                        struct slotshare_connection *to, slotshare_slot *slot) {
     const unsigned recipients = client->cost.recipients;
     int result = SLOTSHARE_EGONE;
+
     for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
         result = service_ensure_segment_open(service);
         if (result == SLOTSHARE_OK) {
-            do {
-                result = client->counting == COUNT_NOW
-                             ? slotshare_acquire_for(service->segment.handle, to, recipients, slot,
-                                                     0, -1)
-                             : slotshare_acquire(service->segment.handle, to, slot);
-            } while (result == SLOTSHARE_ENAME && omit_invalid_name(service->segment.handle, to));
+            result = acquire_with_valid_names(service, client, to, recipients, slot);
         }
         service_handle_error(service, result);
     }
     return result;
 }
 
+/* Put the client into the library's queue. New mail waits in slices: see BURST_SLICE_MS. */
 static int begin_wait(struct service *service, struct client *client,
                       const struct slotshare_connection *to) {
-    const int left = ms_until_deadline(client);
-    const int wait_ms = client->request.burst && left > BURST_SLICE_MS ? BURST_SLICE_MS : left;
-    return client->counting == COUNT_NOW
-               ? slotshare_queue_add_for(service->segment.queue, to, client->cost.recipients,
-                                         client, wait_ms)
-               : slotshare_queue_add(service->segment.queue, to, client, wait_ms);
+    int wait_ms = ms_until_deadline(client);
+    if (client->request.burst && wait_ms > BURST_SLICE_MS) {
+        wait_ms = BURST_SLICE_MS;
+    }
+
+    if (client->counting == COUNT_NOW) {
+        return slotshare_queue_add_for(service->segment.queue, to, client->cost.recipients, client,
+                                       wait_ms);
+    }
+    return slotshare_queue_add(service->segment.queue, to, client, wait_ms);
+}
+
+/* @param limit  the one that has refused the client */
+static void note_client_waits(struct service *service, struct client *client,
+                              const struct slotshare_limit *limit) {
+    client->waits = true;
+    backlog_note_message_waiting(service, &client->request);
+
+    memcpy(client->counter, limit->counter, sizeof client->counter);
+    if (client->request.burst) {
+        client->takes = count_acquires(service->segment.handle, client->counter);
+    } else {
+        client->takes = 0;
+    }
 }
 
 /* Should a refused client get its answer at once? why: has the limit that has refused it */
@@ -459,6 +559,7 @@ static bool waiting_is_futile(struct service *service, const struct client *clie
     const struct request *request = &client->request;
     struct slotshare_explanation all;
     struct limits_view refusing, limits;
+
     limits_from_explanation(service->segment.handle, &to, why, &refusing);
     if (!request->attempt) {
         /* For a rate limit of connections, only a process of one delivery gets its answer at once,
@@ -466,6 +567,7 @@ static bool waiting_is_futile(struct service *service, const struct client *clie
         const struct bound *rate = limits_find_exhausted_rate(&refusing, request->wait_ms);
         return rate != NULL && (request->until_exit || bound_counts_messages(rate));
     }
+
     if (explain_connection(service, &to, client->cost.recipients, &all, &limits) != SLOTSHARE_OK) {
         return false;
     }
@@ -473,10 +575,13 @@ static bool waiting_is_futile(struct service *service, const struct client *clie
     if (is_new && request->waiters > 0 && has_too_many_waiters(service, request, &all)) {
         return true;
     }
+    if (limits_find_closed(&limits) != NULL) {
+        return true;
+    }
+
     /* Unless the message is counted with the slot, its rate limits do not matter. */
-    return limits_find_closed(&limits) != NULL ||
-           limits_find_exhausted_rate(client->counting == COUNT_NOW ? &limits : &refusing,
-                                      ms_until_deadline(client)) != NULL;
+    const struct limits_view *relevant = client->counting == COUNT_NOW ? &limits : &refusing;
+    return limits_find_exhausted_rate(relevant, ms_until_deadline(client)) != NULL;
 }
 
 void answer_take_slot(struct service *service, struct client *client) {
@@ -485,6 +590,7 @@ void answer_take_slot(struct service *service, struct client *client) {
     struct slotshare_explanation why;
     slotshare_slot slot = {0};
     uint64_t retry_ms = UINT64_MAX;
+
     if (may_wait_for_other_host(service, request)) {
         refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
         return;
@@ -496,6 +602,8 @@ void answer_take_slot(struct service *service, struct client *client) {
         refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
         return;
     }
+
+    /* These wait without a slot, outside the library's queue. */
     if (client->counting == COUNT_BLOCKED ||
         (client->counting == COUNT_APART && attempt_awaits_rate(service, client, to))) {
         if (!schedule_request_retry(service, client, answer_take_slot)) {
@@ -510,11 +618,7 @@ void answer_take_slot(struct service *service, struct client *client) {
         const struct slotshare_limit *limit = &why.counter[0];
         if (ms_until_deadline(client) > 0 && !waiting_is_futile(service, client, to, &why) &&
             begin_wait(service, client, &to) == SLOTSHARE_OK) {
-            client->waits = true;
-            backlog_note_message_waiting(service, request);
-            memcpy(client->counter, limit->counter, sizeof client->counter);
-            client->takes =
-                request->burst ? count_acquires(service->segment.handle, client->counter) : 0;
+            note_client_waits(service, client, limit);
             return;
         }
         retry_ms = limit->seconds != 0 ? limit->retry_ms : UINT64_MAX;
@@ -522,25 +626,39 @@ void answer_take_slot(struct service *service, struct client *client) {
     finish_acquire(service, client, result, slot, retry_ms);
 }
 
+/* New mail waits for another slice if its limit has given slots to others meanwhile, or if only a
+ * pace delays it. */
+static bool may_wait_another_slice(struct service *service, const struct client *client) {
+    if (!client->request.burst) {
+        return false;
+    }
+    return count_acquires(service->segment.handle, client->counter) != client->takes ||
+           request_waits_only_for_pace(service, &client->request);
+}
+
 void finish_waiting_request(struct service *service, struct client *client, int result,
                             slotshare_slot slot) {
-    client->waits = client->polls = false;
-    const bool advances =
-        result == SLOTSHARE_FULL && client->request.burst &&
-        (count_acquires(service->segment.handle, client->counter) != client->takes ||
-         request_waits_only_for_pace(service, &client->request));
-    if (advances ||
-        result == SLOTSHARE_ERECIPIENTS) { /* only the queue knows the latter's reason */
+    client->polls = false;
+    client->waits = false;
+
+    if (result == SLOTSHARE_FULL && may_wait_another_slice(service, client)) {
         answer_take_slot(service, client);
-    } else if (result == SLOTSHARE_OK && client->counting == COUNT_LATER &&
-               choose_when_to_count_message(service, client,
-                                            names_for_limits(service, &client->request)) !=
-                   COUNT_LATER) { /* others have used the capacity meanwhile */
+        return;
+    }
+    if (result == SLOTSHARE_ERECIPIENTS) { /* only the queue knows the reason, so ask again */
+        answer_take_slot(service, client);
+        return;
+    }
+
+    /* Others can have used the capacity for its message while it waited. */
+    if (result == SLOTSHARE_OK && client->counting == COUNT_LATER &&
+        choose_when_to_count_message(service, client,
+                                     names_for_limits(service, &client->request)) != COUNT_LATER) {
         (void)slotshare_release(service->segment.handle, slot);
         answer_take_slot(service, client);
-    } else {
-        finish_acquire(service, client, result, slot, UINT64_MAX);
+        return;
     }
+    finish_acquire(service, client, result, slot, UINT64_MAX);
 }
 
 static void answer_unknown_slot_id(struct client *client) {
@@ -552,6 +670,7 @@ static void answer_tie_slot_to_connection(struct service *service, struct client
     const char *text = client->request.ends;
     struct lease *lease = find_own_lease(service, client);
     struct connection_ends ends;
+
     if (lease == NULL) {
         answer_unknown_slot_id(client);
     } else if (text == NULL || !connection_parse_endpoints(&ends, text)) {
@@ -568,23 +687,35 @@ static void answer_tie_slot_to_connection(struct service *service, struct client
  * open connections, so no slot in use is released. NULL: none. */
 static struct lease *find_lease_of_connection(const struct service *service, const char *text) {
     struct connection_ends ends;
-    struct lease *lease = connection_parse_endpoints(&ends, text) ? service->leases : NULL;
-    while (lease != NULL &&
-           (!lease_is_tied(lease) || memcmp(&lease->ends, &ends, sizeof ends) != 0)) {
-        lease = lease->next;
+    if (!connection_parse_endpoints(&ends, text)) {
+        return NULL;
     }
-    return lease;
+
+    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
+        if (lease_is_tied(lease) && memcmp(&lease->ends, &ends, sizeof ends) == 0) {
+            return lease;
+        }
+    }
+    return NULL;
 }
 
+/* Answer "give": release the slot with this id, that of a connection, or all that are untied. */
 static void answer_release_slot(struct service *service, struct client *client) {
     const struct request *request = &client->request;
-    struct lease *lease =
-        request->ends != NULL ? find_lease_of_connection(service, request->ends) : NULL;
-    lease = lease != NULL ? lease : find_own_lease(service, client);
-    if (request->ends == NULL && !request->untied && (lease == NULL || request->id == NULL)) {
+    struct lease *lease = NULL;
+    if (request->ends != NULL) {
+        lease = find_lease_of_connection(service, request->ends);
+    }
+    if (lease == NULL) {
+        lease = find_own_lease(service, client);
+    }
+
+    const bool needs_id = request->ends == NULL && !request->untied;
+    if (needs_id && (lease == NULL || request->id == NULL)) {
         answer_unknown_slot_id(client);
         return;
     }
+
     while (lease != NULL) {
         lease_end(service, lease);
         lease = request->untied ? find_own_lease(service, client) : NULL;
@@ -599,6 +730,7 @@ static int report_reply_of_closed_connection(struct service *service,
                                              const struct request *request) {
     enum { REPORTED_S = 10 };
     const char *host = empty_if_null(request->to.host);
+
     int result = service_ensure_segment_open(service);
     if (result == SLOTSHARE_OK &&
         refused_hosts_find_awaited(&service->reported, request->message, host) == NULL) {
@@ -606,6 +738,7 @@ static int report_reply_of_closed_connection(struct service *service,
         result = slotshare_report_for(service->segment.handle, NULL, &to, report_flags(request),
                                       request->reply);
     }
+
     if (result > SLOTSHARE_REPLY_OTHER) {
         refused_hosts_record(&service->reported, request->message, host, host, REPORTED_S);
     }
@@ -646,8 +779,13 @@ void answer_smtp_reply_report(struct service *service, struct client *client) {
         answer_unknown_slot_id(client);
         return;
     }
-    const int result = named ? report_reply_of_closed_connection(service, request)
-                             : report_reply_of_lease(service, request, lease);
+
+    int result;
+    if (named) {
+        result = report_reply_of_closed_connection(service, request);
+    } else {
+        result = report_reply_of_lease(service, request, lease);
+    }
     if (result < 0) {
         client_append(client, "error %s\n", service_error_text(service, result));
     } else {
@@ -655,9 +793,12 @@ void answer_smtp_reply_report(struct service *service, struct client *client) {
     }
 }
 
+/* Answer "outcome": record what became of a message. A deferral with a 4xx reply refunds its
+ * quotas. */
 static void answer_outcome(struct service *service, struct client *client) {
     struct request *request = &client->request;
     struct lease *lease = find_own_lease(service, client);
+
     if (request->outcome == MAIL_OUTCOMES) {
         client_append(client,
                       "error result=accepted, deferred, rejected or unreachable is missing\n");
@@ -675,6 +816,36 @@ static void answer_outcome(struct service *service, struct client *client) {
         record_outcome(service, &attempt, (enum mail_outcome)request->outcome);
         client_append(client, "ok\n");
     }
+}
+
+/* Settle the lease's booking after its message was counted or refused, and answer the client.
+ * @param is_due  the lease has reserved capacity for the message */
+static void finish_send_request(struct service *service, struct client *client, struct lease *lease,
+                                bool is_due, int result, const uint64_t *retry_ms) {
+    struct request *request = &client->request;
+
+    if (result == SLOTSHARE_OK) {
+        if (request->stage == SLOTSHARE_COUNT_ATTEMPT) {
+            booking_keep_quotas(&lease->booking);
+        } else {
+            booking_cancel(&lease->booking);
+        }
+        note_message_counted(service, client);
+        client_append(client, "ok\n");
+        return;
+    }
+
+    if (request->hooks != NULL) {
+        lease_end(service, lease);
+        request->hooks->refused(service, client, result);
+        return;
+    }
+    if (is_due) {
+        request->attempt = true;
+        store_refusal(service, request);
+    }
+    booking_cancel(&lease->booking);
+    answer_limit_is_full(service, client, result, *retry_ms);
 }
 
 /* Answer "send": may a message be sent now in the connection of this slot? */
@@ -706,43 +877,28 @@ void answer_send_request(struct service *service, struct client *client) {
         schedule_request_retry(service, client, answer_send_request)) {
         return;
     }
-    if (result != SLOTSHARE_OK && request->hooks != NULL) {
-        lease_end(service, lease);
-        request->hooks->refused(service, client, result);
-        return;
-    }
-    if (result != SLOTSHARE_OK && is_due) {
-        request->attempt = true;
-        store_refusal(service, request);
-    }
-
-    if (result == SLOTSHARE_OK && request->stage == SLOTSHARE_COUNT_ATTEMPT) {
-        booking_keep_quotas(&lease->booking);
-    } else {
-        booking_cancel(&lease->booking);
-    }
-    if (result == SLOTSHARE_OK) {
-        note_message_counted(service, client);
-        client_append(client, "ok\n");
-    } else {
-        answer_limit_is_full(service, client, result, retry_ms);
-    }
+    finish_send_request(service, client, lease, is_due, result, &retry_ms);
 }
 
 int retry_waiting_requests(struct service *service) {
     if (service->poll_at != 0 && service->poll_at <= service_clock()) {
-        struct client *oldest[CLIENTS_MAX];
+        struct client *polling[CLIENTS_MAX];
         size_t count = 0;
+
+        /* Copy the clients first, because client_serve() can drop one from the list. */
         service->poll_at = 0;
         for (struct client *client = service->clients; client != NULL; client = client->next) {
             if (client->polls) {
-                oldest[count++] = client;
+                polling[count++] = client;
             }
         }
+
+        /* The list has the newest client first, so this begins with the oldest. */
         while (count > 0) {
-            struct client *client = oldest[--count];
+            struct client *client = polling[--count];
             if (client->polls) { /* the loss of the segment ends all waits */
-                client->waits = client->polls = false;
+                client->polls = false;
+                client->waits = false;
                 client->resume(service, client);
                 client_serve(service, client);
             }
@@ -751,14 +907,16 @@ int retry_waiting_requests(struct service *service) {
     return service->poll_at != 0 ? POLL_MS : IDLE_MS;
 }
 
+/* Answer "refused" with the hosts that this message was refused, as far as they fit. */
 static void answer_list_refused_hosts(struct service *service, struct client *client) {
-    const char *between = "";
+    const char *separator = "";
     struct refusal *refusal = NULL;
+
     while ((refusal = refused_hosts_next(&service->refused, client->request.message, refusal)) !=
            NULL) {
         if (client->out_length + HOST_BYTES + 2 < sizeof client->out) {
-            client_append(client, "%s%s", between, refusal->host);
-            between = ",";
+            client_append(client, "%s%s", separator, refusal->host);
+            separator = ",";
         }
     }
     client_append(client, "\n");
@@ -769,11 +927,13 @@ static void answer_list_refused_hosts(struct service *service, struct client *cl
 static void answer_whether_recipient_waits(struct service *service, struct client *client) {
     const struct request *request = &client->request;
     bool waits = find_awaited_host(service, request) != NULL;
+
     struct refusal *refusal = NULL;
     while (!waits && request->recipient != NULL &&
            (refusal = refused_hosts_next(&service->refused, request->message, refusal)) != NULL) {
         waits = strcasecmp(refusal->host, empty_if_null(request->to.host)) == 0;
     }
+
     if (refusal != NULL) {
         store_refusal(service, request);
     }
@@ -804,11 +964,14 @@ void dispatch_line_request(struct service *service, struct client *client) {
                  {"waits", answer_whether_recipient_waits},
                  {"looks", answer_recipient_count},
                  {"haraka", answer_backlog_of_haraka}};
-    const char *wrong = parse_request_line(&client->request, client->line);
-    if (wrong != NULL) {
-        client_append(client, "error invalid: %.200s\n", wrong);
+
+    const char *invalid_word = parse_request_line(&client->request, client->line);
+    if (invalid_word != NULL) {
+        client_append(client, "error invalid: %.200s\n", invalid_word);
         return;
     }
+
+    /* A "report" without names is about the client's lease, and must stay without them. */
     struct request *request = &client->request;
     if (strcmp(request->verb, "report") != 0 || has_names(request)) {
         request->to.binding =
@@ -816,7 +979,8 @@ void dispatch_line_request(struct service *service, struct client *client) {
     }
     client->deadline = service_clock() + client->request.wait_ms;
     client->counter[0] = '\0';
-    for (size_t i = 0; i < sizeof verbs / sizeof verbs[0]; i++) {
+
+    for (size_t i = 0; i < ARRAY_SIZE(verbs); i++) {
         if (strcmp(client->request.verb, verbs[i].verb) == 0) {
             verbs[i].answer(service, client);
             return;

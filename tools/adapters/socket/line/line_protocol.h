@@ -27,8 +27,8 @@ static inline struct line_lease *line_lease_of(struct lease *lease) {
 }
 
 static inline struct slotshare_connection names_of_lease(struct lease *lease) {
-    const struct line_lease *own = line_lease_of(lease);
-    return (struct slotshare_connection){own->identity, own->domain, own->host};
+    const struct line_lease *line = line_lease_of(lease);
+    return (struct slotshare_connection){line->identity, line->domain, line->host};
 }
 
 /** What becomes of a request that the service has made up for a client. */
