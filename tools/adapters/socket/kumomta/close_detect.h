@@ -21,21 +21,21 @@
 
 /** An outgoing TCP connection of this host that still counts at the receiver. */
 struct outgoing {
-    uint64_t cookie;  /**< the kernel's number of the socket */
-    uint64_t sent;    /**< bytes that its program has written */
-    uint64_t heard;   /**< bytes that the receiver has sent */
-    int64_t closing;  /**< when it was first seen closed by this side, in ms; 0: it is open */
-    int64_t since;    /**< when it was first seen, in ms */
-    uint16_t port;    /**< the receiver's port */
-    uid_t user;       /**< the user of the socket, while it is open */
-    uint32_t idle_ms; /**< time since the last reply; UINT32_MAX: it waits for one */
-    bool unsure;      /**< it has sent at the time of that reply, so it may wait for another one */
+    uint64_t cookie;      /**< the kernel's number of the socket */
+    uint64_t sent;        /**< bytes that its program has written */
+    uint64_t heard;       /**< bytes that the receiver has sent */
+    int64_t closing;      /**< when it was first seen closed by this side, in ms; 0: it is open */
+    int64_t since;        /**< when it was first seen, in ms */
+    uint16_t port;        /**< the receiver's port */
+    uid_t user;           /**< the user of the socket, while it is open */
+    uint32_t idle_ms;     /**< time since the last reply; UINT32_MAX: it waits for one */
+    bool may_await_reply; /**< it has sent at the time of that reply, so another may be due */
 };
 
 /** All outgoing connections at one time. Initialise with zeros. */
 struct outgoing_table {
     struct outgoing *row; /**< sorted by cookie */
-    size_t count, room;
+    size_t count, capacity;
     int64_t at, next; /**< the times when they were read, and when they can be read again, in ms */
     bool known;       /**< false: the kernel could not be asked */
 };
@@ -47,25 +47,25 @@ struct candidates {
         bool only_if_halted; /**< it can be the one only if KumoMTA has halted the whole queue */
     } * row;
     size_t count;
-    int64_t at;   /**< when they were found, in ms */
-    bool known;   /**< false: it can also be another one */
-    bool goes_on; /**< the queue is not halted */
+    int64_t at;            /**< when they were found, in ms */
+    bool known;            /**< false: it can also be another one */
+    bool queue_is_running; /**< the queue is not halted */
 };
 
 /** Read the connections, unless that was done at this time. @return false: they are not known */
-bool outgoing_table_read(struct outgoing_table *all, int64_t now);
+bool outgoing_table_read(struct outgoing_table *table, int64_t now);
 
 /** Find the connections that can be that of a lease which is released now.
  * @param since    when the lease began, in ms
  * @param used_ms  since KumoMTA has last extended the lease */
-void find_candidate_connections(struct candidates *out, struct outgoing_table *all, int64_t now,
+void find_candidate_connections(struct candidates *out, struct outgoing_table *table, int64_t now,
                                 uid_t user, int64_t since, int64_t used_ms);
 
 /** Note that KumoMTA has extended another lease of the same queue. */
 void candidates_on_lease_extension(struct candidates *candidates, int64_t now);
 
 /** Return whether the connection of the lease may still be open at the receiver. */
-bool any_candidate_is_still_open(struct candidates *candidates, struct outgoing_table *all,
+bool any_candidate_is_still_open(struct candidates *candidates, struct outgoing_table *table,
                                  int64_t now);
 
 /**
@@ -74,10 +74,10 @@ bool any_candidate_is_still_open(struct candidates *candidates, struct outgoing_
  * @param users  a set of user_bit()
  * @param since  when the oldest lease began, in ms
  */
-void open_connections_snapshot(struct candidates *out, struct outgoing_table *all, int64_t now,
+void open_connections_snapshot(struct candidates *out, struct outgoing_table *table, int64_t now,
                                uint64_t users, int64_t since);
 
 /** Can any of them still count? One to a port for mail counts for at most 10 minutes. Others, and
  * those that are not known, count for at most 30 s, because they may never end. */
-bool open_connections_remain(const struct candidates *survivors, struct outgoing_table *all,
+bool open_connections_remain(const struct candidates *survivors, struct outgoing_table *table,
                              int64_t now);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Parse the names of KumoMTA's leases, and the fields of its log records. */
 #include "tools/adapters/socket/kumomta/lease_name.h"
 
 #include <stdio.h>
@@ -19,15 +20,17 @@ static char *cut_at_separator(char *text, const char *separator) {
     return found + strlen(separator);
 }
 
-/* A source can have any name, but a binding cannot. */
+/* A source can have any name, but a binding cannot. So shorten the name, and replace blanks,
+ * control characters, quotes and commas. */
 const char *kumomta_binding_of_source(char *text) {
     if (text == NULL) {
         return NULL;
     }
+
     text[strnlen(text, SLOTSHARE_BINDING_MAX)] = '\0';
-    for (char *at = text; *at != '\0'; at++) {
-        if ((unsigned char)*at <= ' ' || strchr("\",\177", *at) != NULL) {
-            *at = '_';
+    for (char *c = text; *c != '\0'; c++) {
+        if ((unsigned char)*c <= ' ' || strchr("\",\177", *c) != NULL) {
+            *c = '_';
         }
     }
     return text;
@@ -44,6 +47,7 @@ const char *kumomta_domain_without_port(char *text) {
 static bool is_non_smtp_queue(const struct lease_name *name) {
     static const char *const endings[] = {".kumomta.internal", ".tsa.kumomta", ".log_hook"};
     const size_t length = name->site != NULL ? strlen(name->site) : 0;
+
     for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
         if (length > strlen(endings[i]) &&
             strcmp(name->site + length - strlen(endings[i]), endings[i]) == 0) {
@@ -58,21 +62,31 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name
     enum { USUAL_CAPACITY = 1024 };
     static const char *const keys[KEYS] = {
         " binding=", " domain=", " host=", " mx=", " idle=", " ready=", " skip="};
-    static const char slot[] = "slotshare", mail[] = "slotshare-mail";
+    static const char slot[] = "slotshare";
+    static const char mail[] = "slotshare-mail";
     char *text = out->text;
+
     *out = (struct lease_name){0};
     (void)snprintf(text, sizeof out->text, "%s", name);
+
     /* kumo.make_throttle() puts a prefix of its own before the name. */
-    const size_t word = strcspn(text, " ");
-    const bool is_mail =
-        word >= strlen(mail) && strncmp(text + word - strlen(mail), mail, strlen(mail)) == 0;
-    text += is_mail ? word - strlen(mail) : 0;
-    const char *first = is_mail ? mail : slot;
+    const size_t word_length = strcspn(text, " ");
+    const bool is_mail = word_length >= strlen(mail) &&
+                         strncmp(text + word_length - strlen(mail), mail, strlen(mail)) == 0;
+    if (is_mail) {
+        text += word_length - strlen(mail);
+    }
+
+    const char *first_word = is_mail ? mail : slot;
     char *value[KEYS];
-    double idle_s = 0, capacity = USUAL_CAPACITY;
-    if (strcspn(text, " ") != strlen(first) || strncmp(text, first, strlen(first)) != 0) {
+    double idle_s = 0;
+    double capacity = USUAL_CAPACITY;
+    if (strcspn(text, " ") != strlen(first_word) ||
+        strncmp(text, first_word, strlen(first_word)) != 0) {
         return NAME_OWN;
     }
+
+    /* Cut the name at its keys. Find them all first, because a cut hides the text after it. */
     for (int i = 0; i < KEYS; i++) {
         value[i] = strstr(text, keys[i]);
     }
@@ -82,25 +96,34 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name
             value[i] += strlen(keys[i]);
         }
     }
+
     out->site = value[HOST];
     out->to.domain = value[DOMAIN];
     if (is_non_smtp_queue(out)) {
         return NAME_OWN;
     }
-    out->to = (struct slotshare_connection){kumomta_binding_of_source(value[BINDING]),
-                                            kumomta_domain_without_port(value[DOMAIN]),
-                                            value[MX] != NULL ? value[MX] : value[HOST]};
+    out->to = (struct slotshare_connection){
+        .binding = kumomta_binding_of_source(value[BINDING]),
+        .domain = kumomta_domain_without_port(value[DOMAIN]),
+        .host = value[MX] != NULL ? value[MX] : value[HOST],
+    };
+
     /* A misspelt key must not pass as a part of a name, because then limits would not apply. */
     for (int i = 0; i < KEYS; i++) {
         if (value[i] != NULL && strchr(value[i], '=') != NULL && i != BINDING) {
             return NAME_INVALID;
         }
     }
-    if ((value[IDLE] != NULL && !parse_number_in_range(value[IDLE], 1, 1e9, &idle_s)) ||
-        (value[READY] != NULL && !parse_number_in_range(value[READY], 0, 1e15, &capacity)) ||
-        strcmp(text, first) != 0) {
+    if (value[IDLE] != NULL && !parse_number_in_range(value[IDLE], 1, 1e9, &idle_s)) {
         return NAME_INVALID;
     }
+    if (value[READY] != NULL && !parse_number_in_range(value[READY], 0, 1e15, &capacity)) {
+        return NAME_INVALID;
+    }
+    if (strcmp(text, first_word) != 0) { /* something stands before the first key */
+        return NAME_INVALID;
+    }
+
     out->skip = value[SKIP];
     out->idle_s = (int64_t)idle_s;
     out->capacity = (int64_t)capacity;
@@ -109,20 +132,33 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name
 
 /* ---- log records ---- */
 
+/* Find the domain in "CAMPAIGN:TENANT@DOMAIN", "CAMPAIGN:DOMAIN" or "DOMAIN". */
+static char *domain_of_queue(char *queue) {
+    char *separator = strrchr(queue, '@');
+    char *colon = strchr(queue, ':');
+
+    /* An address in brackets can have colons of its own. */
+    if (separator == NULL && colon != NULL && strchr(queue, '[') == NULL) {
+        separator = colon;
+    }
+    return separator != NULL ? separator + 1 : queue;
+}
+
 bool kumomta_parse_log_record(struct slotshare_connection *out, char *site, char *queue) {
     char *hosts = cut_at_separator(site, "->");
     const char *protocol = hosts != NULL ? cut_at_separator(hosts, "@") : NULL;
-    char *routing = cut_at_separator(queue, "!");
-    char *domain = strrchr(queue, '@');
-    char *colon = strchr(queue, ':');
-    if (domain == NULL && colon != NULL && strchr(queue, '[') == NULL) {
-        domain = colon;
+
+    char *routing_domain = cut_at_separator(queue, "!");
+    char *domain = domain_of_queue(queue);
+    if (routing_domain != NULL) { /* leases have the routing domain, too */
+        domain = routing_domain;
     }
-    domain = domain != NULL ? domain + 1 : queue;
-    /* Leases have the routing domain, too. */
+
     *out = (struct slotshare_connection){
-        kumomta_binding_of_source(site),
-        kumomta_domain_without_port(routing != NULL ? routing : domain), hosts};
+        .binding = kumomta_binding_of_source(site),
+        .domain = kumomta_domain_without_port(domain),
+        .host = hosts,
+    };
     return protocol != NULL && strcmp(protocol, "smtp_client") == 0;
 }
 
@@ -136,37 +172,56 @@ static int count_digits(const char *text) {
     return (int)strspn(text, "0123456789");
 }
 
+/* KumoMTA's own texts have codes, too. One of them speaks of too many connection failures. */
+static bool is_reply_of_receiver(const char *text) {
+    return count_digits(text) == 3 && strstr(text, "KumoMTA internal") == NULL &&
+           strstr(text, "bulk delay of ready queue") == NULL;
+}
+
+/* Append a quoted text without its backslashes. An escaped line break or tab becomes a blank.
+ * @param quoted  follows the opening quote
+ * @return where the quoted text ends */
+static const char *append_unquoted(const char *quoted, char *out, size_t size) {
+    size_t length = strlen(out);
+
+    while (*quoted != '\0' && *quoted != '"') {
+        const bool is_escaped = quoted[0] == '\\' && quoted[1] != '\0';
+        const char *c = is_escaped ? quoted + 1 : quoted;
+
+        if (length + 1 < size) {
+            const bool is_blank = is_escaped && strchr("nrt", *c) != NULL;
+            out[length++] = (char)(is_blank ? ' ' : *c);
+        }
+        quoted = c + 1;
+    }
+    out[length] = '\0';
+    return quoted;
+}
+
 bool kumomta_next_smtp_reply_in_log(const char **rest, char *out, size_t size) {
     const char *text = *rest;
     *rest = "";
-    /* KumoMTA's own texts have codes, too. One of them speaks of too many connection failures. */
-    if (count_digits(text) == 3 && strstr(text, "KumoMTA internal") == NULL &&
-        strstr(text, "bulk delay of ready queue") == NULL) {
+    if (is_reply_of_receiver(text)) {
         (void)snprintf(out, size, "%s", text);
         return true;
     }
+
     const char *code = text_after(text, "Response { code: ");
     const char *content = text_after(code, "content: \"");
     if (content == NULL) {
         return false;
     }
     (void)snprintf(out, size, "%.3s ", code);
-    /* The parts of an enhanced status code, such as 4.7.0 */
-    const char *kind = text_after(code, "class: "), *subject = text_after(kind, "subject: ");
+
+    /* Add the enhanced status code, such as 4.7.0, unless it belongs to a later reply. */
+    const char *class = text_after(code, "class: ");
+    const char *subject = text_after(class, "subject: ");
     const char *detail = text_after(subject, "detail: ");
     if (detail != NULL && detail < content) {
-        (void)snprintf(out, size, "%.3s %.1s.%.*s.%.*s ", code, kind, count_digits(subject),
+        (void)snprintf(out, size, "%.3s %.1s.%.*s.%.*s ", code, class, count_digits(subject),
                        subject, count_digits(detail), detail);
     }
-    size_t length = strlen(out);
-    for (; *content != '\0' && *content != '"'; content++) {
-        const bool escaped = content[0] == '\\' && content[1] != '\0';
-        content += escaped;
-        if (length + 1 < size) {
-            out[length++] = (char)(escaped && strchr("nrt", *content) != NULL ? ' ' : *content);
-        }
-    }
-    out[length] = '\0';
-    *rest = content;
+
+    *rest = append_unquoted(content, out, size);
     return true;
 }

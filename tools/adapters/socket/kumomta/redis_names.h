@@ -13,15 +13,16 @@ enum { NAMES_MAX = 100000 };
 struct limited {
     struct limited *next; /* the next entry with the same hash */
     struct lease *leases;
-    double whole_at;      /* when the rate limit's whole burst is available again, in ms */
-    int64_t quiet_until;  /* earliest time to log about it again, in ms */
-    int64_t refused_at;   /* since when its messages are refused, in ms; 0: they are not */
-    int64_t shared_until; /* its slots move between nodes, until then, in ms */
-    unsigned refuser;     /* index of the slot that has refused its last message */
-    struct site *site;    /* the state of its ready queue: see redis_ready_queue.c */
-    int64_t slow_until;   /* a queue gets connections slowly until then, in ms */
-    double most;          /* connections that the queue may have just after its last refusal */
-    bool was_refused;     /* the queue was refused since `most` was last compared with its leases */
+    double refilled_at;     /* when the rate limit's whole burst is available again, in ms */
+    int64_t quiet_until;    /* earliest time to log about it again, in ms */
+    int64_t refused_at;     /* since when its messages are refused, in ms; 0: they are not */
+    int64_t shared_until;   /* its slots move between nodes, until then, in ms */
+    unsigned refusing_slot; /* index of the slot that has refused its last message */
+    struct site *site;      /* the state of its ready queue: see redis_ready_queue.c */
+    int64_t slow_until;     /* a queue gets connections slowly until then, in ms */
+    double max_connections; /* connections that the queue may have just after its last refusal */
+    bool was_refused; /* the queue was refused since `max_connections` was last compared with its
+                         leases */
     char name[];
 };
 

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep KumoMTA's requests for a slot in a list, oldest first, and retry them until they are granted
+ * or their time is over. */
 #include "tools/adapters/socket/kumomta/redis_pending_lease.h"
 
 #include <limits.h>
@@ -9,25 +11,31 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
+#include "base/macros.h"
 #include "tools/adapters/socket/kumomta/redis_ready_queue.h"
 #include "tools/adapters/socket/kumomta/redis_reply.h"
 #include "tools/adapters/socket/kumomta/redis_slow_start.h"
 
+/* How long a new connection may keep a slot that another node wants, while slots move between
+ * nodes. See lease_must_be_given_up(). */
 enum { TURN_MS = 5000 };
-enum {
-    OUTDATED = INT_MAX
-}; /* a result besides those of the library: see request_waits_for_skipped_host() */
+
+/* A result besides those of the library: see request_waits_for_skipped_host(). */
+enum { OUTDATED = INT_MAX };
+
+/* ---- leases ---- */
 
 static bool connection_may_be_open(struct service *service, struct lease *lease, int64_t now) {
-    struct kumomta_lease *own = kumomta_lease_of(lease);
-    struct outgoing_table *all = &service->kumomta->outgoing_table;
-    if (own->search == CANDIDATES_LATER) {
-        own->search = CANDIDATES_FOUND;
-        find_candidate_connections(&own->candidates, all, now, lease->user, lease->since,
-                                   now - own->used_at);
+    struct kumomta_lease *kumomta = kumomta_lease_of(lease);
+    struct outgoing_table *table = &service->kumomta->outgoing_table;
+
+    if (kumomta->search == CANDIDATES_LATER) {
+        kumomta->search = CANDIDATES_FOUND;
+        find_candidate_connections(&kumomta->candidates, table, now, lease->user, lease->since,
+                                   now - kumomta->used_at);
     }
-    return own->search != CANDIDATES_NONE &&
-           any_candidate_is_still_open(&own->candidates, all, now);
+    return kumomta->search != CANDIDATES_NONE &&
+           any_candidate_is_still_open(&kumomta->candidates, table, now);
 }
 
 static void free_candidates(struct lease *lease) {
@@ -38,27 +46,32 @@ static const struct lease_kind lease_kind = {sizeof(struct kumomta_lease), conne
                                              free_candidates};
 
 void grant_redis_lease(struct service *service, struct client *client, const char *name,
-                       const char *id, int64_t lasts, struct site_slots *slots) {
+                       const char *id, int64_t duration_ms, struct site_slots *slots) {
     struct limited *limited = find_or_add_lease_name_entry(service, name);
-    struct lease *lease =
-        limited != NULL ? lease_add(service, &limited->leases, &lease_kind, client, true) : NULL;
+    struct lease *lease = NULL;
+    if (limited != NULL) {
+        lease = lease_add(service, &limited->leases, &lease_kind, client, true);
+    }
     if (lease == NULL) {
         append_error(client,
                      "too many names, out of memory, or the client's process is not visible here");
         return;
     }
+
     if (slots->count > 0) {
         lease_set_slots(service, lease, slots);
         slots->count = 0;
     }
 
-    struct kumomta_lease *own = kumomta_lease_of(lease);
+    struct kumomta_lease *kumomta = kumomta_lease_of(lease);
     memcpy(lease->id, id, sizeof lease->id);
-    own->used_at = service_clock();
-    lease->until = own->used_at + lasts;
-    own->turn_until = lease->since < limited->shared_until ? lease->since + TURN_MS : 0;
+    kumomta->used_at = service_clock();
+    lease->until = kumomta->used_at + duration_ms;
+    kumomta->turn_until = lease->since < limited->shared_until ? lease->since + TURN_MS : 0;
     client_append(client, "+OK\r\n");
 }
+
+/* ---- pending leases ---- */
 
 enum {
     WAIT_MS = 30000,    /* longest time until the answer */
@@ -75,9 +88,9 @@ struct pending_lease {
     struct pending_lease *next_with_hash;
     struct client *client; /* gets the answer; NULL: it was refused, and will ask again */
     pid_t pid;
-    int64_t since; /* when the client has asked */
-    int64_t until; /* then the client is refused, or the pending lease is over */
-    int64_t lasts; /* how long the lease lasts, in ms */
+    int64_t since;       /* when the client has asked */
+    int64_t until;       /* then the client is refused, or the pending lease is over */
+    int64_t duration_ms; /* how long the lease lasts, in ms */
     char id[sizeof((struct lease *)0)->id];
     uint64_t segment;        /* the generation of the segment that the slots are from */
     struct site_slots slots; /* for the next request */
@@ -87,11 +100,17 @@ struct pending_lease {
 /* Can another client of this process wait? KumoMTA has few connections to this service, 4 on two
  * CPUs, and each carries one request at a time. So half of them stay free. */
 static bool another_client_may_wait(const struct service *service, pid_t pid) {
-    unsigned open = 0, waiting = 0;
+    unsigned open = 0;
+    unsigned waiting = 0;
+
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
-        const bool own = client->reader != NULL && client->pid == pid;
-        open += own;
-        waiting += own && client->waits;
+        if (client->reader == NULL || client->pid != pid) {
+            continue;
+        }
+        open++;
+        if (client->waits) {
+            waiting++;
+        }
     }
     return waiting == 0 || 2 * (waiting + 1) <= open;
 }
@@ -100,37 +119,66 @@ static struct pending_lease **find_hash_chain(struct service *service, const cha
     return &service->kumomta->pending_by_name[limits_hash_name(name) % NAME_HASHES];
 }
 
+/* Is this what is left of an earlier request of the same process, which was refused? */
+static bool is_refused_request(const struct pending_lease *pending, const char *name, pid_t pid) {
+    return pending->client == NULL && pending->pid == pid && strcmp(pending->name, name) == 0;
+}
+
+static void append_to_list(struct service *service, struct pending_lease *added) {
+    added->older = service->kumomta->newest_pending_lease;
+    if (added->older != NULL) {
+        added->older->newer = added;
+    } else {
+        service->kumomta->pending_leases = added;
+    }
+    service->kumomta->newest_pending_lease = added;
+}
+
 /* Return the pending lease of a client that was refused, or a new one. NULL: out of memory. */
 static struct pending_lease *find_or_add_pending_lease(struct service *service, const char *name,
                                                        pid_t pid) {
     struct pending_lease **link = find_hash_chain(service, name);
-    while (*link != NULL &&
-           ((*link)->client != NULL || (*link)->pid != pid || strcmp((*link)->name, name) != 0)) {
+    while (*link != NULL && !is_refused_request(*link, name, pid)) {
         link = &(*link)->next_with_hash;
     }
-    if (*link == NULL && (*link = calloc(1, sizeof **link + strlen(name) + 1)) != NULL) {
+    if (*link != NULL) {
+        return *link;
+    }
+
+    *link = calloc(1, sizeof **link + strlen(name) + 1);
+    if (*link != NULL) {
         struct pending_lease *added = *link;
         memcpy(added->name, name, strlen(name));
-        added->older = service->kumomta->newest_pending_lease;
-        *(added->older != NULL ? &added->older->newer : &service->kumomta->pending_leases) = added;
-        service->kumomta->newest_pending_lease = added;
+        append_to_list(service, added);
     }
     return *link;
 }
 
-static void forget_pending_lease(struct service *service, struct pending_lease *pending_lease) {
-    struct pending_lease *newer = pending_lease->newer, *older = pending_lease->older;
-    struct pending_lease **link = find_hash_chain(service, pending_lease->name);
-    while (*link != pending_lease) {
+static void forget_pending_lease(struct service *service, struct pending_lease *pending) {
+    struct pending_lease *newer = pending->newer;
+    struct pending_lease *older = pending->older;
+
+    struct pending_lease **link = find_hash_chain(service, pending->name);
+    while (*link != pending) {
         link = &(*link)->next_with_hash;
     }
-    *link = pending_lease->next_with_hash;
-    *(newer != NULL ? &newer->older : &service->kumomta->newest_pending_lease) = older;
-    *(older != NULL ? &older->newer : &service->kumomta->pending_leases) = newer;
-    if (pending_lease->segment == service->segment.generation && service->segment.handle != NULL) {
-        site_release(service->segment.handle, &pending_lease->slots);
+    *link = pending->next_with_hash;
+
+    if (newer != NULL) {
+        newer->older = older;
+    } else {
+        service->kumomta->newest_pending_lease = older;
     }
-    free(pending_lease);
+    if (older != NULL) {
+        older->newer = newer;
+    } else {
+        service->kumomta->pending_leases = newer;
+    }
+
+    if (pending->segment == service->segment.generation && service->segment.handle != NULL) {
+        site_release(service->segment.handle, &pending->slots);
+    }
+    free(pending);
 }
 
 void note_skipped_hosts(struct service *service, const char *binding, const char *site) {
@@ -150,16 +198,19 @@ static void list_blocking_hosts(slotshare *handle, const struct lease_name *name
 uint32_t hash_requests_awaiting_closed_host(struct service *service, pid_t pid) {
     slotshare *handle = service->segment.handle;
     uint32_t hash = 0;
-    for (const struct pending_lease *at = service->kumomta->pending_leases;
-         at != NULL && handle != NULL; at = at->newer) {
+
+    for (const struct pending_lease *pending = service->kumomta->pending_leases;
+         pending != NULL && handle != NULL; pending = pending->newer) {
         char closed[HOST_BYTES];
         struct lease_name name;
-        (void)kumomta_parse_lease_name(&name, at->name);
+        (void)kumomta_parse_lease_name(&name, pending->name);
         list_blocking_hosts(handle, &name, closed);
+
+        /* Skipping helps only if the site has an open host, whatever the domain. */
         name.to.domain = NULL;
-        if (at->pid == pid && closed[0] != '\0' &&
+        if (pending->pid == pid && closed[0] != '\0' &&
             !site_all_hosts_are_closed(handle, &name.to, -1)) {
-            hash += XXH32(closed, strlen(closed), XXH32(at->name, strlen(at->name), 0));
+            hash += XXH32(closed, strlen(closed), XXH32(pending->name, strlen(pending->name), 0));
         }
     }
     return hash;
@@ -170,6 +221,7 @@ static bool request_waits_for_skipped_host(struct service *service, const struct
     struct limited *skipping =
         find_entry_of_queue(service, "skip", name->to.binding, name->site, false);
     char closed[HOST_BYTES] = "";
+
     if (skipping != NULL && skipping->quiet_until > service_clock()) {
         skipping->quiet_until = 0;
         list_blocking_hosts(service->segment.handle, name, closed);
@@ -178,36 +230,47 @@ static bool request_waits_for_skipped_host(struct service *service, const struct
 }
 
 /* Acquire the slots of a pending lease, unless it has some that are still valid. */
-static int try_acquire(struct service *service, struct pending_lease *pending_lease, int wanted) {
+static int try_acquire(struct service *service, struct pending_lease *pending, int wanted) {
     struct lease_name name;
-    (void)kumomta_parse_lease_name(&name, pending_lease->name);
-    const struct limited *limited = *find_lease_name_entry(service, pending_lease->name);
-    const struct ready_queue *queue = ready_queue_find_and_update(
-        service, pending_lease->pid, &name, limited != NULL ? limited->leases : NULL,
-        SILENT_AFTER_ACQUIRE_MS);
-    if (pending_lease->slots.count > 0 && pending_lease->segment == service->segment.generation) {
-        if (slots_cover_ready_queue_domains(queue, &pending_lease->slots)) {
+    (void)kumomta_parse_lease_name(&name, pending->name);
+
+    const struct limited *limited = *find_lease_name_entry(service, pending->name);
+    const struct lease *leases = limited != NULL ? limited->leases : NULL;
+    const struct ready_queue *queue =
+        ready_queue_find_and_update(service, pending->pid, &name, leases, SILENT_AFTER_ACQUIRE_MS);
+
+    if (pending->slots.count > 0 && pending->segment == service->segment.generation) {
+        if (slots_cover_ready_queue_domains(queue, &pending->slots)) {
             return SLOTSHARE_OK;
         }
-        site_release(service->segment.handle, &pending_lease->slots);
+        site_release(service->segment.handle, &pending->slots);
     }
-    pending_lease->slots.count = 0;
-    pending_lease->segment = service->segment.generation;
-    if (queue_is_in_slow_start(service, pending_lease->name, &name)) {
+    pending->slots.count = 0;
+    pending->segment = service->segment.generation;
+
+    if (queue_is_in_slow_start(service, pending->name, &name)) {
         return SLOTSHARE_FULL;
     }
-    if (pending_lease->client != NULL && request_waits_for_skipped_host(service, &name)) {
+    if (pending->client != NULL && request_waits_for_skipped_host(service, &name)) {
         return OUTDATED;
     }
-    return ready_queue_acquire_slots(service, queue, &name, wanted, &pending_lease->slots);
+    return ready_queue_acquire_slots(service, queue, &name, wanted, &pending->slots);
 }
 
-static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending_lease,
+/* If the segment was replaced, try once more with the new one. */
+static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending,
                                      int wanted) {
-    int result = service->kumomta->end_at != 0 ? SLOTSHARE_FULL : SLOTSHARE_EGONE;
+    const bool is_ending = service->kumomta->end_at != 0;
+    if (is_ending) {
+        return SLOTSHARE_FULL;
+    }
+
+    int result = SLOTSHARE_EGONE;
     for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
         result = service_ensure_segment_open(service);
-        result = result == SLOTSHARE_OK ? try_acquire(service, pending_lease, wanted) : result;
+        if (result == SLOTSHARE_OK) {
+            result = try_acquire(service, pending, wanted);
+        }
         service_handle_error(service, result != OUTDATED ? result : SLOTSHARE_FULL);
     }
     return result;
@@ -216,25 +279,31 @@ static int acquire_for_pending_lease(struct service *service, struct pending_lea
 /* KumoMTA leaves a queue alone for a minute after an error, but only for 3 s after a refusal. So
  * refuse if the problem can be over soon, such as a segment that does not exist yet. */
 static bool should_refuse_rather_than_fail(int result) {
-    return result == SLOTSHARE_FULL ||
-           (result < SLOTSHARE_OK && result != SLOTSHARE_EINVAL && !slotshare_is_full(result));
+    if (result == SLOTSHARE_FULL) {
+        return true;
+    }
+    return result < SLOTSHARE_OK && result != SLOTSHARE_EINVAL && !slotshare_is_full(result);
 }
 
 /* Answer the client of a pending lease. */
-static void answer_pending_lease(struct service *service, struct pending_lease *pending_lease,
+static void answer_pending_lease(struct service *service, struct pending_lease *pending,
                                  int result) {
-    /* KumoMTA extends a lease before it connects. If it does not, it did not wait for the answer.
-     */
-    enum { USED_MS = 10000 };
-    struct client *client = pending_lease->client;
-    const bool late = client->waits;
-    pending_lease->client = NULL;
+    /* A late answer may find KumoMTA no longer waiting. It extends a lease before it connects, so a
+     * lease that is granted late expires after this time unless it is extended. */
+    enum { UNUSED_MS = 10000 };
+    struct client *client = pending->client;
+    const bool has_waited = client->waits;
+
+    pending->client = NULL;
     client->waits = false;
+
     if (result == SLOTSHARE_OK) {
-        const int64_t lasts =
-            late && pending_lease->lasts > USED_MS ? USED_MS : pending_lease->lasts;
-        grant_redis_lease(service, client, pending_lease->name, pending_lease->id, lasts,
-                          &pending_lease->slots);
+        int64_t duration_ms = pending->duration_ms;
+        if (has_waited && duration_ms > UNUSED_MS) {
+            duration_ms = UNUSED_MS;
+        }
+        grant_redis_lease(service, client, pending->name, pending->id, duration_ms,
+                          &pending->slots);
     } else if (result == OUTDATED) {
         append_error(client,
                      "slotshare: a host of this site is closed, and the next attempt skips it");
@@ -244,19 +313,22 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
         struct slotshare_explanation why;
         client_append(client, "-ERR slotshare: %s\r\n", explain_refusal(service, result, &why));
     }
-    if (late) {
+
+    if (has_waited) {
         client_update_epoll_events(service, client);
     }
 }
 
-/* Return how many leases have this name, but at most MOST. */
+/* Return how many leases have this name, but at most COUNT_MAX. */
 static int count_leases_with_name(struct service *service, const char *name) {
-    enum { MOST = 32 };
+    enum { COUNT_MAX = 32 };
     const struct limited *limited = *find_lease_name_entry(service, name);
     const struct lease *lease = limited != NULL ? limited->leases : NULL;
+
     int count = 0;
-    for (; lease != NULL && count < MOST; lease = lease->next) {
+    while (lease != NULL && count < COUNT_MAX) {
         count++;
+        lease = lease->next;
     }
     return count;
 }
@@ -264,21 +336,45 @@ static int count_leases_with_name(struct service *service, const char *name) {
 /* Try to get the slots of a pending lease. KumoMTA usually wants more than the one that it has
  * asked for, so ask the cluster for as many as it has.
  * @return false: it is over */
-static bool try_pending_lease(struct service *service, struct pending_lease *pending_lease) {
-    const int result = acquire_for_pending_lease(
-        service, pending_lease, 1 + count_leases_with_name(service, pending_lease->name));
+static bool try_pending_lease(struct service *service, struct pending_lease *pending) {
+    const int wanted = 1 + count_leases_with_name(service, pending->name);
+    const int result = acquire_for_pending_lease(service, pending, wanted);
     const int64_t now = service_clock();
-    if (pending_lease->client != NULL &&
-        (result != SLOTSHARE_FULL || now >= pending_lease->until)) {
+
+    const bool is_decided = result != SLOTSHARE_FULL || now >= pending->until;
+    if (pending->client != NULL && is_decided) {
         struct slotshare_explanation why;
-        if (result != SLOTSHARE_OK && result != OUTDATED && service->kumomta->end_at == 0) {
-            log_why_mail_waits(service, pending_lease->name,
-                               explain_refusal(service, result, &why));
+        const bool mail_waits = result != SLOTSHARE_OK && result != OUTDATED;
+        if (mail_waits && service->kumomta->end_at == 0) {
+            log_why_mail_waits(service, pending->name, explain_refusal(service, result, &why));
         }
-        answer_pending_lease(service, pending_lease, result);
-        pending_lease->until = now + (result == SLOTSHARE_FULL ? AGAIN_MS : 0);
+        answer_pending_lease(service, pending, result);
+
+        /* After a refusal, keep trying until KumoMTA asks again. */
+        pending->until = result == SLOTSHARE_FULL ? now + AGAIN_MS : now;
     }
-    return now < pending_lease->until;
+    return now < pending->until;
+}
+
+/* Try the pending leases, oldest first, and forget those that are over. */
+static void try_all_pending_leases(struct service *service, int64_t now) {
+    unsigned refused_count = 0;
+    struct pending_lease *pending = service->kumomta->pending_leases;
+
+    while (pending != NULL) {
+        bool is_tried = true;
+        if (pending->client == NULL) {
+            is_tried = refused_count < REFUSED_MAX;
+            refused_count++;
+        }
+        const bool stays = is_tried ? try_pending_lease(service, pending) : now < pending->until;
+
+        struct pending_lease *newer = pending->newer;
+        if (!stays) {
+            forget_pending_lease(service, pending);
+        }
+        pending = newer;
+    }
 }
 
 int redis_retry_pending_leases(struct service *service) {
@@ -286,17 +382,9 @@ int redis_retry_pending_leases(struct service *service) {
     if (service->kumomta->pending_leases == NULL) {
         return INT_MAX;
     }
+
     if (now >= service->try_at) {
-        unsigned refused = 0;
-        for (struct pending_lease *at = service->kumomta->pending_leases, *newer; at != NULL;
-             at = newer) {
-            const bool is_tried = at->client != NULL || refused++ < REFUSED_MAX;
-            const bool stays = is_tried ? try_pending_lease(service, at) : now < at->until;
-            newer = at->newer;
-            if (!stays) {
-                forget_pending_lease(service, at);
-            }
-        }
+        try_all_pending_leases(service, now);
         service->try_at = now + TRY_MS;
     }
     return (int)(service->try_at - now);
@@ -304,60 +392,78 @@ int redis_retry_pending_leases(struct service *service) {
 
 void redis_cancel_pending_lease(struct service *service, struct client *client, bool impatient) {
     const int64_t now = service_clock();
-    struct pending_lease *pending_lease = service->kumomta->pending_leases;
-    while (pending_lease->client != client) {
-        pending_lease = pending_lease->newer;
+    struct pending_lease *pending = service->kumomta->pending_leases;
+    while (pending->client != client) {
+        pending = pending->newer;
     }
-    if (impatient) { /* response_timeout, which is an error for KumoMTA, so answer earlier */
-        const int64_t half = (now - pending_lease->since) / 2;
-        service->kumomta->wait_ms = half > IMPATIENT_MS ? half : IMPATIENT_MS;
+
+    /* KumoMTA's response_timeout has expired, which it takes for an error. So answer in half that
+     * time during the next hour. */
+    if (impatient) {
+        const int64_t half_ms = (now - pending->since) / 2;
+        service->kumomta->wait_ms = MAX(half_ms, IMPATIENT_MS);
         service->kumomta->patient_at = now + HOUR_MS;
     }
-    answer_pending_lease(service, pending_lease, SLOTSHARE_FULL);
-    forget_pending_lease(service, pending_lease);
+
+    answer_pending_lease(service, pending, SLOTSHARE_FULL);
+    forget_pending_lease(service, pending);
+}
+
+static bool any_lease_has_slots(const struct service *service) {
+    bool found = false;
+
+    for (size_t i = 0; i < NAME_HASHES && !found; i++) {
+        const struct limited *entry = service->kumomta->limited[i];
+        while (entry != NULL && !found) {
+            found = entry->leases != NULL && entry->leases->segment != 0;
+            entry = entry->next;
+        }
+    }
+    return found;
 }
 
 bool redis_drain_before_exit(struct service *service) {
     enum { END_MS = 10000 };
-    bool found = false;
     const int64_t now = service_clock();
+
+    /* At the first call, let the next round refuse all requests that wait. */
     if (service->kumomta->end_at == 0) {
         service->kumomta->end_at = now + END_MS;
         service->try_at = 0;
-        for (struct pending_lease *pending_lease = service->kumomta->pending_leases;
-             pending_lease != NULL; pending_lease = pending_lease->newer) {
-            pending_lease->until = now;
+        for (struct pending_lease *pending = service->kumomta->pending_leases; pending != NULL;
+             pending = pending->newer) {
+            pending->until = now;
         }
     }
-    for (size_t i = 0; i < NAME_HASHES && !found; i++) {
-        for (const struct limited *at = service->kumomta->limited[i]; at != NULL && !found;
-             at = at->next) {
-            found = at->leases != NULL && at->leases->segment != 0;
-        }
-    }
-    return found && now < service->kumomta->end_at;
+
+    return any_lease_has_slots(service) && now < service->kumomta->end_at;
 }
 
 void acquire_slots(struct service *service, struct client *client, const char *name, const char *id,
-                   int64_t lasts) {
-    struct pending_lease *pending_lease = find_or_add_pending_lease(service, name, client->pid);
-    if (pending_lease == NULL) {
+                   int64_t duration_ms) {
+    struct pending_lease *pending = find_or_add_pending_lease(service, name, client->pid);
+    if (pending == NULL) {
         append_error(client, "out of memory");
         return;
     }
-    pending_lease->client = client;
-    pending_lease->pid = client->pid;
-    pending_lease->since = service_clock();
-    service->kumomta->wait_ms =
-        pending_lease->since < service->kumomta->patient_at ? service->kumomta->wait_ms : WAIT_MS;
-    pending_lease->until =
-        pending_lease->since +
-        (another_client_may_wait(service, client->pid) ? service->kumomta->wait_ms : 0);
-    pending_lease->lasts = lasts;
-    memcpy(pending_lease->id, id, sizeof pending_lease->id);
-    if (!try_pending_lease(service, pending_lease)) {
-        forget_pending_lease(service, pending_lease);
+
+    pending->client = client;
+    pending->pid = client->pid;
+    pending->since = service_clock();
+    if (pending->since >= service->kumomta->patient_at) {
+        service->kumomta->wait_ms = WAIT_MS;
+    }
+    if (another_client_may_wait(service, client->pid)) {
+        pending->until = pending->since + service->kumomta->wait_ms;
     } else {
-        client->waits = pending_lease->client != NULL;
+        pending->until = pending->since;
+    }
+    pending->duration_ms = duration_ms;
+    memcpy(pending->id, id, sizeof pending->id);
+
+    if (try_pending_lease(service, pending)) {
+        client->waits = pending->client != NULL;
+    } else {
+        forget_pending_lease(service, pending);
     }
 }

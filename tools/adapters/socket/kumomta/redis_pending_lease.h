@@ -10,7 +10,7 @@
 
 /** Give a lease with these slots; KumoMTA's own limits have none. */
 void grant_redis_lease(struct service *service, struct client *client, const char *name,
-                       const char *id, int64_t lasts, struct site_slots *slots);
+                       const char *id, int64_t duration_ms, struct site_slots *slots);
 
 /** Note that KumoMTA is told to skip hosts of a site. It keeps asking under its earlier name until
  * it gets an error, so a request that waits for such a host gets one. */
@@ -22,4 +22,4 @@ uint32_t hash_requests_awaiting_closed_host(struct service *service, pid_t pid);
 
 /** Acquire slots for a lease. The client waits if there are none. */
 void acquire_slots(struct service *service, struct client *client, const char *name, const char *id,
-                   int64_t lasts);
+                   int64_t duration_ms);

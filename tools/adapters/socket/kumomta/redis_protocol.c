@@ -8,6 +8,7 @@
 #include <strings.h>
 #include <time.h>
 
+#include "base/macros.h"
 #include "conf/base/sender.h"
 #include "shm/system/clock.h"
 #include "tools/adapters/lib/key_value.h"
@@ -23,23 +24,42 @@
 
 enum { WORDS_MAX = 8 };
 
-void redis_sweep_leases_and_names(struct service *service) {
-    for (struct limited **hash = service->kumomta->limited;
-         hash < service->kumomta->limited + NAME_HASHES; hash++) {
-        for (struct limited **link = hash; *link != NULL;) {
-            struct limited *limited = *link;
-            ready_queue_expire_old_entries(service, limited);
-            if (lease_sweep(service, &limited->leases) > 0 ||
-                limited->whole_at > (double)service_clock() ||
-                limited->shared_until > service_clock() || limited->site != NULL ||
-                limited->quiet_until > service_clock() || limited->slow_until > service_clock()) {
-                link = &limited->next;
-                continue;
-            }
-            *link = limited->next;
+#define UNIX_TIME_MAX_S 1e12
+#define LEASE_LIMIT_MAX 1e18
+
+/* ---- names ---- */
+
+/* Does an entry without leases still hold something that must be remembered? */
+static bool entry_has_state(const struct limited *entry) {
+    if (entry->refilled_at > (double)service_clock() || entry->shared_until > service_clock()) {
+        return true;
+    }
+    if (entry->site != NULL) {
+        return true;
+    }
+    return entry->quiet_until > service_clock() || entry->slow_until > service_clock();
+}
+
+static void sweep_hash_chain(struct service *service, struct limited **link) {
+    while (*link != NULL) {
+        struct limited *entry = *link;
+        ready_queue_expire_old_entries(service, entry);
+        const unsigned lease_count = lease_sweep(service, &entry->leases);
+
+        if (lease_count > 0 || entry_has_state(entry)) {
+            link = &entry->next;
+        } else {
+            *link = entry->next;
             service->kumomta->limited_count--;
-            free(limited);
+            free(entry);
         }
+    }
+}
+
+void redis_sweep_leases_and_names(struct service *service) {
+    for (struct limited **chain = service->kumomta->limited;
+         chain < service->kumomta->limited + NAME_HASHES; chain++) {
+        sweep_hash_chain(service, chain);
     }
 }
 
@@ -48,31 +68,49 @@ void redis_sweep_leases_and_names(struct service *service) {
 /* Answer EVALSHA SCRIPT 1 NAME NOW EXPIRES LIMIT ID: give a lease if there are fewer than LIMIT.
  * The script differs between versions of KumoMTA, but its arguments do not. */
 static void answer_acquire(struct service *service, struct client *client, char **word) {
-    const char *name = word[3], *id = word[7];
-    double start = 0, expires = 0, limit = 0;
-    if (strcmp(word[2], "1") != 0 || strlen(id) != sizeof((struct lease *)0)->id - 1 ||
-        strlen(name) > NAME_LENGTH_MAX || !parse_number_in_range(word[4], 0, 1e12, &start) ||
-        !parse_number_in_range(word[5], 0, 1e12, &expires) ||
-        !parse_number_in_range(word[6], 0, 1e18, &limit)) {
+    const char *name = word[3];
+    const char *id = word[7];
+    double start = 0;
+    double expires = 0;
+    double limit = 0;
+
+    const bool has_valid_names = strcmp(word[2], "1") == 0 && strlen(id) == LEASE_ID_BYTES - 1 &&
+                                 strlen(name) <= NAME_LENGTH_MAX;
+    if (!has_valid_names || !parse_number_in_range(word[4], 0, UNIX_TIME_MAX_S, &start) ||
+        !parse_number_in_range(word[5], 0, UNIX_TIME_MAX_S, &expires) ||
+        !parse_number_in_range(word[6], 0, LEASE_LIMIT_MAX, &limit)) {
         append_error(client, "not a lease of KumoMTA");
         return;
     }
+
     struct lease_name parts;
-    const int64_t lasts = (int64_t)((expires - start) * 1000);
+    const int64_t duration_ms = (int64_t)((expires - start) * 1000);
     const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
     struct limited *limited = *find_lease_name_entry(service, name);
     if (kind == NAME_INVALID) {
         static const char advice[] = "write the name as: slotshare binding=B domain=D host=SITE";
         log_why_mail_waits(service, name, advice);
         append_error(client, advice);
-    } else if ((limited != NULL && lease_sweep(service, &limited->leases) >= limit) ||
-               (kind == NAME_SLOT && service->kumomta->end_at != 0)) {
-        append_number(client, 1);
-    } else if (kind == NAME_SLOT) {
-        acquire_slots(service, client, name, id, lasts);
-    } else {
-        grant_redis_lease(service, client, name, id, lasts, &(struct site_slots){0});
+        return;
     }
+
+    const bool is_at_limit = limited != NULL && lease_sweep(service, &limited->leases) >= limit;
+    if (is_at_limit || (kind == NAME_SLOT && service->kumomta->end_at != 0)) {
+        append_number(client, 1); /* a number is a refusal */
+    } else if (kind == NAME_SLOT) {
+        acquire_slots(service, client, name, id, duration_ms);
+    } else {
+        grant_redis_lease(service, client, name, id, duration_ms, &(struct site_slots){0});
+    }
+}
+
+/* Its slots, if it has any, must be from the segment that is open now. */
+static bool is_valid_lease_with_id(const struct service *service, const struct lease *lease,
+                                   const char *id) {
+    if (lease_is_over(lease) || strcmp(lease->id, id) != 0) {
+        return false;
+    }
+    return lease->segment == 0 || lease->segment == service->segment.generation;
 }
 
 /* Find the lease if its slots are still valid. NULL: there is none. */
@@ -81,11 +119,10 @@ static struct lease *find_lease(struct service *service, const char *name, const
     if (limited == NULL || id[0] == '\0') {
         return NULL;
     }
+
     (void)lease_sweep(service, &limited->leases);
     struct lease *lease = limited->leases;
-    while (lease != NULL &&
-           (lease_is_over(lease) || strcmp(lease->id, id) != 0 ||
-            (lease->segment != 0 && lease->segment != service->segment.generation))) {
+    while (lease != NULL && !is_valid_lease_with_id(service, lease, id)) {
         lease = lease->next;
     }
     return lease;
@@ -99,62 +136,90 @@ static bool lease_must_be_given_up(const struct service *service, struct limited
                                    struct lease *lease) {
     enum { SHARED_MS = 60000 };
     const int64_t now = service_clock();
-    struct kumomta_lease *own = kumomta_lease_of(lease);
-    bool excess = service->kumomta->end_at != 0 && lease->slots.count > 0;
-    for (unsigned i = 0; i < lease->slots.count && !excess; i++) {
+    struct kumomta_lease *kumomta = kumomta_lease_of(lease);
+    bool must_end = service->kumomta->end_at != 0 && lease->slots.count > 0;
+
+    for (unsigned i = 0; i < lease->slots.count && !must_end; i++) {
         uint64_t deadline = UINT64_MAX;
-        excess = slotshare_excess(service->segment.handle, lease->slots.slot[i], &deadline) ==
-                 SLOTSHARE_EXCESS;
-        if (excess && deadline != UINT64_MAX) {
-            const int64_t latest = now + ((int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME)) / 3;
-            own->turn_until = latest < own->turn_until ? latest : own->turn_until;
+        must_end = slotshare_excess(service->segment.handle, lease->slots.slot[i], &deadline) ==
+                   SLOTSHARE_EXCESS;
+        if (must_end && deadline != UINT64_MAX) {
+            /* The turn may use a third of the time that is left. */
+            const int64_t left_ms = (int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME);
+            const int64_t latest = now + left_ms / 3;
+            kumomta->turn_until = MIN(latest, kumomta->turn_until);
             limited->shared_until = now + SHARED_MS;
-            excess = now >= own->turn_until;
+            must_end = now >= kumomta->turn_until;
         }
     }
-    return excess;
+    return must_end;
 }
 
 /* Note that a connection of this lease is active. @return its ready queue; NULL: there is none */
 static const struct ready_queue *
 record_queue_activity(struct service *service, const struct client *client, const char *text) {
     struct lease_name name;
-    return kumomta_parse_lease_name(&name, text) == NAME_SLOT
-               ? ready_queue_find_and_update(service, client->pid, &name,
-                                             (*find_lease_name_entry(service, text))->leases,
-                                             SILENT_MS)
-               : NULL;
+    if (kumomta_parse_lease_name(&name, text) != NAME_SLOT) {
+        return NULL;
+    }
+
+    const pid_t pid = client->pid;
+    const struct limited *limited = *find_lease_name_entry(service, text);
+    return ready_queue_find_and_update(service, pid, &name, limited->leases, SILENT_MS);
+}
+
+/* An extension shows that the ready queue is not halted. That helps to find the connections of its
+ * released leases: see close_detect.h. */
+static void note_extension_in_released_leases(const struct limited *limited) {
+    for (struct lease *lease = limited->leases; lease != NULL; lease = lease->next) {
+        if (lease_is_over(lease)) {
+            candidates_on_lease_extension(&kumomta_lease_of(lease)->candidates, service_clock());
+        }
+    }
+}
+
+/* @param expires_s  in Unix time */
+static void extend_lease(struct lease *lease, const double *expires_s) {
+    struct kumomta_lease *kumomta = kumomta_lease_of(lease);
+
+    kumomta->used_at = service_clock();
+    lease->until = kumomta->used_at + (int64_t)(*expires_s * 1000) - clock_read_ms(CLOCK_REALTIME);
+
+    /* From now on, the lease can have a connection. */
+    if (lease->segment != 0) {
+        const bool must_search = lease->same_netns && lease->slots.limited;
+        kumomta->search = must_search ? CANDIDATES_LATER : CANDIDATES_FOUND;
+    }
+}
+
+/* Decide this for the request ZADD in `word`, and note the activity of the lease's queue. */
+static bool connection_may_continue(struct service *service, const struct client *client,
+                                    char **word, struct limited *limited, struct lease *lease) {
+    if (lease_must_be_given_up(service, limited, lease)) {
+        return false;
+    }
+
+    const struct ready_queue *queue = record_queue_activity(service, client, word[1]);
+    return slots_cover_ready_queue_domains(queue, &lease->slots);
 }
 
 /* Answer ZADD NAME XX CH EXPIRES ID: extend a lease. KumoMTA does that before it connects, and
  * before each message. If it cannot, it ends the connection. */
 static void answer_lease_extension(struct service *service, struct client *client, char **word) {
     struct lease *lease = find_lease(service, word[1], word[5]);
-    double expires = 0;
-    if (!parse_number_in_range(word[4], 0, 1e12, &expires)) {
+    double expires_s = 0;
+    if (!parse_number_in_range(word[4], 0, UNIX_TIME_MAX_S, &expires_s)) {
         append_error(client, "not a time");
         return;
     }
+
     struct limited *limited = *find_lease_name_entry(service, word[1]);
     if (lease != NULL) {
-        for (struct lease *other = limited->leases; other != NULL; other = other->next) {
-            if (lease_is_over(other)) {
-                candidates_on_lease_extension(&kumomta_lease_of(other)->candidates,
-                                              service_clock());
-            }
-        }
-
-        struct kumomta_lease *own = kumomta_lease_of(lease);
-        own->used_at = service_clock();
-        lease->until = own->used_at + (int64_t)(expires * 1000) - clock_read_ms(CLOCK_REALTIME);
-        if (lease->segment != 0) {
-            own->search =
-                lease->same_netns && lease->slots.limited ? CANDIDATES_LATER : CANDIDATES_FOUND;
-        }
+        note_extension_in_released_leases(limited);
+        extend_lease(lease, &expires_s);
     }
-    append_number(client, lease != NULL && !lease_must_be_given_up(service, limited, lease) &&
-                              slots_cover_ready_queue_domains(
-                                  record_queue_activity(service, client, word[1]), &lease->slots));
+    append_number(client,
+                  lease != NULL && connection_may_continue(service, client, word, limited, lease));
 }
 
 /* Answer ZREM NAME ID: release a lease. KumoMTA does that just after it has closed the connection,
@@ -165,10 +230,14 @@ static void answer_release(struct service *service, struct client *client, char 
         (void)record_queue_activity(service, client, word[1]);
         lease_end(service, lease);
         service->kumomta->outgoing_table.at = 0; /* read them again, even in the same millisecond */
-        (void)lease_sweep(service, &(*find_lease_name_entry(service, word[1]))->leases);
+
+        struct limited *limited = *find_lease_name_entry(service, word[1]);
+        (void)lease_sweep(service, &limited->leases);
     }
     append_number(client, lease != NULL);
 }
+
+/* ---- requests of the Lua module ---- */
 
 /* Answer DOMAIN SITE DOMAIN: KumoMTA has mail for this domain, which belongs to the site. */
 static void answer_domain_command(struct service *service, struct client *client, char **word) {
@@ -192,6 +261,7 @@ static void answer_tenant_admission_query(struct service *service, struct client
     const struct slotshare_connection to = {identity, kumomta_domain_without_port(word[2]),
                                             word[3]};
     int64_t window_ms = 0;
+
     (void)slotshare_with_sender(identity, NULL, word[1]);
     int result = service_ensure_segment_open(service);
     if (result == SLOTSHARE_OK) {
@@ -199,15 +269,18 @@ static void answer_tenant_admission_query(struct service *service, struct client
                                                parse_counted_before(word[4]), &window_ms);
         service_handle_error(service, result);
     }
+
     if (result != SLOTSHARE_OK) {
         struct slotshare_explanation why;
         char text[REASON_BYTES];
         (void)snprintf(text, sizeof text, "mail of KumoMTA waits for its tenant %s: %s",
                        identity_split(identity).sender, explain_refusal(service, result, &why));
-        log_rate_limited_per_name(service, "\ntenants",
-                                  text); /* one name for all, or tenants could fill the table */
+        /* Use one name for all tenants, or they could fill the table. */
+        log_rate_limited_per_name(service, "\ntenants", text);
     }
-    client_append(client, ":%" PRId64 "\r\n", result == SLOTSHARE_OK ? window_ms / 1000 : -1);
+
+    const int64_t answer = result == SLOTSHARE_OK ? window_ms / 1000 : -1;
+    client_append(client, ":%" PRId64 "\r\n", answer);
 }
 
 /* Answer START: this kumod has no mail in its ready queues yet. */
@@ -223,6 +296,7 @@ static void answer_closed_hosts_query(struct service *service, struct client *cl
     struct slotshare_connection to = {.binding = kumomta_binding_of_source(word[1]),
                                       .host = word[3]};
     char closed[LINE_BYTES / 4] = "";
+
     if (service->segment.handle != NULL &&
         !site_all_hosts_are_closed(service->segment.handle, &to, -1)) {
         to.host = word[4];
@@ -231,9 +305,11 @@ static void answer_closed_hosts_query(struct service *service, struct client *cl
     if (closed[0] != '\0') {
         note_skipped_hosts(service, to.binding, word[2]);
     }
+
     client_append(client, "$%zu\r\n%s\r\n", strlen(closed), closed);
 }
 
+/* Answer BLOCKED with a number that changes when KumoMTA must configure its sites again. */
 static void answer_blocked_requests_query(struct service *service, struct client *client,
                                           char **word) {
     (void)word;
@@ -245,14 +321,23 @@ static void answer_blocked_requests_query(struct service *service, struct client
  * limit is only observed. */
 static bool is_throttled_by_reply(struct service *service, const struct slotshare_connection *to) {
     struct slotshare_explanation why;
-    const bool known = slotshare_explain(service->segment.handle, to, &why) == SLOTSHARE_OK;
-    for (uint32_t i = 0; known && i < why.count; i++) {
+    if (slotshare_explain(service->segment.handle, to, &why) != SLOTSHARE_OK) {
+        return false;
+    }
+
+    for (uint32_t i = 0; i < why.count; i++) {
         if (get_limit_details(service->segment.handle, &why.counter[i], NULL).cause ==
             SLOTSHARE_CAUSE_REPLY) {
             return true;
         }
     }
     return false;
+}
+
+/* "Too fast" can also be the reply to a message, but then the record names a peer. */
+static bool refuses_connection(int meaning, bool has_peer) {
+    return meaning == SLOTSHARE_REPLY_TOO_MANY ||
+           (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
 }
 
 /* Answer REPORT SITE QUEUE PEER RESPONSE, which are fields of a log record, with the number of
@@ -262,22 +347,32 @@ static void answer_log_record(struct service *service, struct client *client, ch
     char host[HOST_BYTES], reply[REASON_BYTES];
     const char *rest = word[4];
     int count = 0;
+
     if (service->segment.handle != NULL && kumomta_parse_log_record(&to, word[1], word[2])) {
         const struct slotshare_connection queue = to;
         const bool has_peer = word[3][0] != '\0';
-        bool refused = false;
-        to.host = has_peer ? word[3] : to.host;
+
+        if (has_peer) {
+            to.host = word[3];
+        }
         site_choose_host(service->segment.handle, &to, host);
         to.host = host;
         while (omit_invalid_name(service->segment.handle, &to)) {
+            /* Each call omits one name. */
         }
+
+        bool was_refused = false;
         while (kumomta_next_smtp_reply_in_log(&rest, reply, sizeof reply)) {
             const int meaning = slotshare_report_closed(service->segment.handle, &to, reply);
-            count += meaning >= 0;
-            refused = refused || meaning == SLOTSHARE_REPLY_TOO_MANY ||
-                      (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
+            if (meaning >= 0) {
+                count++;
+            }
+            if (refuses_connection(meaning, has_peer)) {
+                was_refused = true;
+            }
         }
-        if (refused && is_throttled_by_reply(service, &to)) {
+
+        if (was_refused && is_throttled_by_reply(service, &to)) {
             reduce_queue_connections(service, queue.binding, queue.host);
         }
     }
@@ -316,6 +411,8 @@ static void answer_outcome_of_attempt(struct service *service, struct client *cl
     append_number(client, 1);
 }
 
+/* ---- the commands of Redis itself ---- */
+
 /* Answer HELLO [2|3 [AUTH USER PASSWORD] [SETNAME NAME]]. The other answers are the same in both
  * versions of the protocol. */
 static void answer_hello(struct service *service, struct client *client, char **word) {
@@ -325,6 +422,8 @@ static void answer_hello(struct service *service, struct client *client, char **
         client_append(client, "-NOPROTO unsupported protocol version\r\n");
         return;
     }
+
+    /* Seven pairs follow: as a map in version 3, and as an array in version 2. */
     client_append(client, version[0] == '3' ? "%%7\r\n" : "*14\r\n");
     client_append(client,
                   "$6\r\nserver\r\n$9\r\nslotshare\r\n$7\r\nversion\r\n$%zu\r\n%s\r\n"
@@ -337,17 +436,20 @@ static void answer_hello(struct service *service, struct client *client, char **
  * tells the Lua module that this service knows all its requests. */
 static void answer_command_info(struct service *service, struct client *client, char **word) {
     (void)service;
-    client_append(client, strcasecmp(word[2], "CL.THROTTLE") == 0
-                              ? "*1\r\n*1\r\n$11\r\ncl.throttle\r\n"
-                          : strcasecmp(word[2], "CLOSED") == 0 ? "*1\r\n*1\r\n$6\r\nclosed\r\n"
-                                                               : "*1\r\n*-1\r\n");
+    if (strcasecmp(word[2], "CL.THROTTLE") == 0) {
+        client_append(client, "*1\r\n*1\r\n$11\r\ncl.throttle\r\n");
+    } else if (strcasecmp(word[2], "CLOSED") == 0) {
+        client_append(client, "*1\r\n*1\r\n$6\r\nclosed\r\n");
+    } else {
+        client_append(client, "*1\r\n*-1\r\n");
+    }
 }
 
 /* AUTH, SELECT and CLIENT come first if the URL has a password or a database. The permissions of
  * the socket decide who can connect, and there is only one database. */
 static const struct {
     const char *verb;
-    size_t least, most; /* words */
+    size_t min_words, max_words;
     void (*answer)(struct service *, struct client *, char **word);
     const char *text; /* instead of `answer` */
 } requests[] = {{"EVALSHA", 8, 8, answer_acquire, NULL},
@@ -368,20 +470,30 @@ static const struct {
                 {"OUTCOME", 7, 7, answer_outcome_of_attempt, NULL},
                 {"REPORT", 5, 5, answer_log_record, NULL}};
 
+/* Is this a string without NUL bytes? */
+static bool is_text(const struct redisReply *word) {
+    return word->type == REDIS_REPLY_STRING && strlen(word->str) == (size_t)word->len;
+}
+
 void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {
     char *words[WORDS_MAX + 1] = {0}; /* ends with NULL */
-    bool good =
+
+    /* A request is a short array of strings. */
+    bool is_valid =
         reply->type == REDIS_REPLY_ARRAY && reply->elements > 0 && reply->elements <= WORDS_MAX;
-    for (size_t i = 0; good && i < reply->elements; i++) {
+    for (size_t i = 0; is_valid && i < reply->elements; i++) {
         const struct redisReply *word = reply->element[i];
-        good = word->type == REDIS_REPLY_STRING && strlen(word->str) == (size_t)word->len;
+        is_valid = is_text(word);
         words[i] = word->str;
     }
-    for (size_t i = 0; good && i < sizeof requests / sizeof *requests; i++) {
-        if (reply->elements < requests[i].least || reply->elements > requests[i].most ||
-            strcasecmp(words[0], requests[i].verb) != 0) {
+
+    for (size_t i = 0; is_valid && i < ARRAY_SIZE(requests); i++) {
+        const bool count_fits =
+            reply->elements >= requests[i].min_words && reply->elements <= requests[i].max_words;
+        if (!count_fits || strcasecmp(words[0], requests[i].verb) != 0) {
             continue;
         }
+
         if (requests[i].text != NULL) {
             client_append(client, "%s", requests[i].text);
         } else {

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Track which domains can have mail in each ready queue of KumoMTA, and decide when to flush a
+ * queue. redis_ready_queue.h explains the method. */
 #include "tools/adapters/socket/kumomta/redis_ready_queue.h"
 
 #include <search.h>
@@ -6,6 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+
+#include "base/macros.h"
 
 enum {
     COUNTED_MAX = 32,     /* domains that one connection counts for */
@@ -32,7 +36,7 @@ struct site {
     void *tree; /* of its domains, for tsearch() */
     struct mail_domain *newest, *oldest;
     struct ready_queue *queues;
-    bool is_announced; /* each message is, so mail can be kept out of its queues */
+    bool is_announced; /* each message is announced, so mail can be kept out of its queues */
 };
 
 struct ready_queue {
@@ -49,13 +53,13 @@ struct ready_queue {
     bool has_dropped;            /* there were more than COUNTED_MAX */
     uint64_t version;            /* changes when older slots do not count for all of them */
     uint64_t seen;               /* number of the newest domain that was examined */
-    uint64_t rules, segment;     /* with which that was done */
+    uint64_t rules, segment;     /* the generations of both at that time */
 
     /* Times in ms */
     int64_t clean_at;     /* all messages that have entered before are gone */
     int64_t active_until; /* if it is silent for longer, it is empty */
     int64_t flushed_at, checked_at;
-    int64_t marked_at, sent; /* messages since that time */
+    int64_t marked_at, sent; /* `sent` counts the messages that have left since `marked_at` */
 };
 
 /* ---- the domains of a site ---- */
@@ -70,24 +74,57 @@ static struct limited *find_site(struct service *service, const char *site) {
     if (site == NULL || site[0] == '\0') {
         return NULL;
     }
+
     (void)snprintf(name, sizeof name, "%s%s", prefix, site);
     struct limited *limited = find_or_add_lease_name_entry(service, name);
-    if (limited != NULL && limited->site == NULL &&
-        (limited->site = calloc(1, sizeof *limited->site)) != NULL) {
-        limited->site->name = limited->name + strlen(prefix);
+    if (limited == NULL) {
+        return NULL;
     }
-    return limited != NULL && limited->site != NULL ? limited : NULL;
+
+    if (limited->site == NULL) {
+        struct site *added = calloc(1, sizeof *added);
+        limited->site = added;
+        if (added != NULL) {
+            limited->site->name = limited->name + strlen(prefix);
+        }
+    }
+    return limited->site != NULL ? limited : NULL;
 }
 
 static void unlink_domain(struct site *site, const struct mail_domain *domain) {
-    *(domain->newer != NULL ? &domain->newer->older : &site->newest) = domain->older;
-    *(domain->older != NULL ? &domain->older->newer : &site->oldest) = domain->newer;
+    if (domain->newer != NULL) {
+        domain->newer->older = domain->older;
+    } else {
+        site->newest = domain->older;
+    }
+    if (domain->older != NULL) {
+        domain->older->newer = domain->newer;
+    } else {
+        site->oldest = domain->newer;
+    }
+}
+
+static void link_as_newest_domain(struct site *site, struct mail_domain *domain) {
+    domain->newer = NULL;
+    domain->older = site->newest;
+    if (site->newest != NULL) {
+        site->newest->newer = domain;
+    } else {
+        site->oldest = domain;
+    }
+    site->newest = domain;
 }
 
 static void forget_oldest_domain(struct service *service, struct site *site) {
     struct mail_domain *domain = site->oldest;
+
     site->oldest = domain->newer;
-    *(domain->newer != NULL ? &domain->newer->older : &site->newest) = NULL;
+    if (domain->newer != NULL) {
+        domain->newer->older = NULL;
+    } else {
+        site->newest = NULL;
+    }
+
     (void)tdelete(domain, &site->tree, compare_names);
     service->kumomta->domain_count--;
     free(domain);
@@ -102,6 +139,7 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
             "limit that you add for one of them misses the mail that is in a ready queue");
         forget_oldest_domain(service, site);
     }
+
     struct mail_domain *domain = calloc(1, sizeof *domain + strlen(name) + 1);
     if (domain == NULL) {
         return NULL;
@@ -111,31 +149,35 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
         free(domain);
         return NULL;
     }
+
     service->kumomta->domain_count++;
     return domain;
 }
 
 /* Note that messages of a domain enter within so many ms. */
 static void record_mail_for_domain(struct service *service, struct site *site, const char *name,
-                                   int64_t ms) {
+                                   int64_t within_ms) {
     if (name == NULL || strlen(name) >= HOST_BYTES) {
         return;
     }
-    const int64_t until = service_clock() + ms;
+
+    const int64_t until = service_clock() + within_ms;
     struct mail_domain **found = tfind(&name, &site->tree, compare_names);
     struct mail_domain *domain = found != NULL ? *found : add_domain(service, site, name);
-    if (domain == NULL || (found != NULL && domain->until >= until)) {
+    if (domain == NULL) {
         return;
     }
     if (found != NULL) {
+        if (domain->until >= until) {
+            return;
+        }
         unlink_domain(site, domain);
     }
+
+    /* With the added tick, further mail of the next second returns above. */
     domain->until = until + TICK_MS;
     domain->number = ++service->last_id;
-    domain->newer = NULL;
-    domain->older = site->newest;
-    *(site->newest != NULL ? &site->newest->newer : &site->oldest) = domain;
-    site->newest = domain;
+    link_as_newest_domain(site, domain);
 }
 
 static bool domain_is_closed_for_queue(slotshare *handle, const struct ready_queue *queue,
@@ -151,8 +193,10 @@ static bool domain_is_closed(slotshare *handle, const struct site *site, const c
     bool closed = site->queues != NULL &&
                   site_all_hosts_are_closed(
                       handle, &(struct slotshare_connection){.domain = domain}, EXHAUSTED_MS);
-    for (const struct ready_queue *at = site->queues; at != NULL && closed; at = at->next) {
-        closed = domain_is_closed_for_queue(handle, at, domain);
+
+    for (const struct ready_queue *queue = site->queues; queue != NULL && closed;
+         queue = queue->next) {
+        closed = domain_is_closed_for_queue(handle, queue, domain);
     }
     return closed;
 }
@@ -182,11 +226,13 @@ bool ready_queue_admits_domain(struct service *service, const char *site, const 
     if (limited == NULL) {
         return true;
     }
+
     limited->site->is_announced = true;
     if (handle != NULL && domain_is_closed(handle, limited->site, domain) &&
         find_newest_open_domain(handle, limited->site) != NULL) {
         return false;
     }
+
     record_mail_for_domain(service, limited->site, domain, ENTER_MS);
     return true;
 }
@@ -204,22 +250,39 @@ static void apply_domain_limits_to_queue(struct service *service, struct ready_q
                                          const char *hosts, const struct mail_domain *mail) {
     bool has_rate = false;
     const struct slotshare_connection to = {queue->binding, mail->name, hosts};
-    const int limit = strcasecmp(mail->name, queue->domain) != 0
-                          ? site_lowest_domain_limit(service->segment.handle, &to, &has_rate)
-                          : SLOTSHARE_UNLIMITED;
+    if (strcasecmp(mail->name, queue->domain) == 0) { /* each connection counts for it anyway */
+        return;
+    }
+    const int limit = site_lowest_domain_limit(service->segment.handle, &to, &has_rate);
     if (limit < 0) {
         return;
     }
-    struct site_domain **link = &queue->counted, **highest = link;
+
+    /* Search the list for the domain, and on the way for the one with the highest limit. */
+    struct site_domain **link = &queue->counted;
+    struct site_domain **highest = link;
     unsigned count = 0;
-    for (; *link != NULL && strcasecmp((*link)->name, mail->name) != 0; link = &(*link)->next) {
-        highest = (*link)->limit > (*highest)->limit ? link : highest;
+    while (*link != NULL && strcasecmp((*link)->name, mail->name) != 0) {
+        if ((*link)->limit > (*highest)->limit) {
+            highest = link;
+        }
         count++;
+        link = &(*link)->next;
     }
     struct site_domain *domain = *link;
-    queue->has_dropped = queue->has_dropped || count == COUNTED_MAX;
-    if (domain == NULL && (count < COUNTED_MAX || limit < (*highest)->limit) &&
-        (domain = calloc(1, sizeof *domain + strlen(mail->name) + 1)) != NULL) {
+    if (count == COUNTED_MAX) {
+        queue->has_dropped = true;
+    }
+
+    if (domain == NULL) {
+        if (count >= COUNTED_MAX && limit >= (*highest)->limit) {
+            return;
+        }
+        domain = calloc(1, sizeof *domain + strlen(mail->name) + 1);
+        if (domain == NULL) {
+            return;
+        }
+
         memcpy(domain->name, mail->name, strlen(mail->name));
         *link = domain;
         queue->version = ++service->last_id;
@@ -227,11 +290,10 @@ static void apply_domain_limits_to_queue(struct service *service, struct ready_q
             stop_counting_domain(highest);
         }
     }
-    if (domain != NULL) {
-        domain->limit = limit;
-        domain->has_rate = has_rate;
-        domain->until = mail->until;
-    }
+
+    domain->limit = limit;
+    domain->has_rate = has_rate;
+    domain->until = mail->until;
 }
 
 /* Examine the domains that have had mail since the last call, and all if limits have changed. */
@@ -244,26 +306,42 @@ static void count_newly_limited_domains(struct service *service, struct ready_qu
         queue->segment = service->segment.generation;
         queue->seen = 0;
     }
-    for (const struct mail_domain *at = newest;
-         at != NULL && at->number > queue->seen && at->until > queue->clean_at; at = at->older) {
-        apply_domain_limits_to_queue(service, queue, name->to.host, at);
+
+    for (const struct mail_domain *mail = newest; mail != NULL; mail = mail->older) {
+        if (mail->number <= queue->seen || mail->until <= queue->clean_at) {
+            break;
+        }
+        apply_domain_limits_to_queue(service, queue, name->to.host, mail);
     }
     queue->seen = newest != NULL ? newest->number : 0;
 }
 
-/* Stop counting for domains whose mail has left. Those that are not closed stay for a while,
- * because all connections end when one is added again. */
+/* Has the mail of this domain left? One that is not closed still stays for a while, because all
+ * connections end when it is added again. */
+static bool may_stop_counting(slotshare *handle, const struct ready_queue *queue,
+                              struct site_domain *const *link) {
+    if ((*link)->until > queue->clean_at) {
+        return false;
+    }
+    return (*link)->until + KEEP_MS <= service_clock() ||
+           domain_is_closed_for_queue(handle, queue, (*link)->name);
+}
+
+/* Stop counting for domains whose mail has left. */
 static void prune_domains(slotshare *handle, struct ready_queue *queue) {
-    for (struct site_domain **at = &queue->counted; *at != NULL;) {
-        if ((*at)->until <= queue->clean_at &&
-            ((*at)->until + KEEP_MS <= service_clock() ||
-             domain_is_closed_for_queue(handle, queue, (*at)->name))) {
-            stop_counting_domain(at);
-            queue->seen = queue->has_dropped ? 0 : queue->seen;
-            queue->has_dropped = false;
-        } else {
-            at = &(*at)->next;
+    struct site_domain **link = &queue->counted;
+
+    while (*link != NULL) {
+        if (!may_stop_counting(handle, queue, link)) {
+            link = &(*link)->next;
+            continue;
         }
+
+        stop_counting_domain(link);
+        if (queue->has_dropped) { /* there is room for one of those now, so examine all again */
+            queue->seen = 0;
+        }
+        queue->has_dropped = false;
     }
 }
 
@@ -273,18 +351,26 @@ static void flush_if_closed_domain_blocks(slotshare *handle, struct ready_queue 
     if (!queue->can_flush || !site->is_announced || queue->state == FLUSHED) {
         return;
     }
+
     const bool is_own_closed = domain_is_closed(handle, site, queue->domain);
-    bool blocks = is_own_closed;
-    for (const struct site_domain *at = queue->counted; at != NULL && !blocks; at = at->next) {
-        blocks = domain_is_closed(handle, site, at->name);
+    bool has_closed = is_own_closed;
+    for (const struct site_domain *domain = queue->counted; domain != NULL && !has_closed;
+         domain = domain->next) {
+        has_closed = domain_is_closed(handle, site, domain->name);
     }
-    const struct mail_domain *open = blocks ? find_newest_open_domain(handle, site) : NULL;
-    if (open != NULL && open->until > queue->clean_at) {
-        queue->state = TO_FLUSH;
-        if (is_own_closed) { /* it becomes one of the others */
-            (void)snprintf(queue->domain, sizeof queue->domain, "%s", open->name);
-            queue->seen = 0;
-        }
+    if (!has_closed) {
+        return;
+    }
+
+    const struct mail_domain *open = find_newest_open_domain(handle, site);
+    if (open == NULL || open->until <= queue->clean_at) {
+        return; /* no other mail is in the queue */
+    }
+
+    queue->state = TO_FLUSH;
+    if (is_own_closed) { /* its connections take the open domain instead */
+        (void)snprintf(queue->domain, sizeof queue->domain, "%s", open->name);
+        queue->seen = 0;
     }
 }
 
@@ -294,6 +380,7 @@ static void warn_if_domain_blocks_others(struct limited *site, const struct read
     while (other != NULL && (other->limit == 0 || strcasecmp(other->name, queue->domain) == 0)) {
         other = other->next;
     }
+
     if (other != NULL && queue->domain[0] != '\0' && service_clock() >= site->quiet_until) {
         site->quiet_until = service_clock() + KEEP_MS;
         service_log(
@@ -309,8 +396,11 @@ static void warn_if_domain_blocks_others(struct limited *site, const struct read
 static struct limited *find_kumod_start_entry(struct service *service, pid_t pid, bool add) {
     char name[32];
     (void)snprintf(name, sizeof name, "\nstart %d", pid);
-    return add ? find_or_add_lease_name_entry(service, name)
-               : *find_lease_name_entry(service, name);
+
+    if (add) {
+        return find_or_add_lease_name_entry(service, name);
+    }
+    return *find_lease_name_entry(service, name);
 }
 
 void ready_queue_note_kumod_start(struct service *service, pid_t pid) {
@@ -320,45 +410,89 @@ void ready_queue_note_kumod_start(struct service *service, pid_t pid) {
     }
 }
 
+/* Can a queue that is new to this service contain mail that was announced to an earlier one? That
+ * matters only if the queue can be flushed. */
+static bool may_contain_unknown_mail(struct service *service, pid_t pid,
+                                     const struct lease_name *name) {
+    return name->idle_s > 0 && service_clock() < service->started_at + RESTART_MS &&
+           find_kumod_start_entry(service, pid, false) == NULL;
+}
+
 static struct ready_queue *find_or_add_queue(struct service *service, struct site *site, pid_t pid,
                                              const struct lease_name *name) {
     const char *binding = name->to.binding != NULL ? name->to.binding : "";
-    struct ready_queue *queue = site->queues;
-    while (queue != NULL && (queue->pid != pid || strcmp(queue->binding, binding) != 0)) {
-        queue = queue->next;
+    for (struct ready_queue *known = site->queues; known != NULL; known = known->next) {
+        if (known->pid == pid && strcmp(known->binding, binding) == 0) {
+            return known;
+        }
     }
-    if (queue == NULL && service->kumomta->limited_count < NAMES_MAX &&
-        (queue = calloc(1, sizeof *queue)) != NULL) {
-        const bool is_unknown = name->idle_s > 0 &&
-                                service_clock() < service->started_at + RESTART_MS &&
-                                find_kumod_start_entry(service, pid, false) == NULL;
-        *queue = (struct ready_queue){.next = site->queues,
-                                      .site = site,
-                                      .pid = pid,
-                                      .state = is_unknown ? TO_FLUSH : FLOWING,
-                                      .clean_at = INT64_MIN,
-                                      .active_until = INT64_MIN,
-                                      .marked_at = service_clock()};
-        (void)snprintf(queue->binding, sizeof queue->binding, "%s", binding);
-        site->queues = queue;
-        service->kumomta->limited_count++;
+
+    if (service->kumomta->limited_count >= NAMES_MAX) {
+        return NULL;
     }
+    struct ready_queue *queue = calloc(1, sizeof *queue);
+    if (queue == NULL) {
+        return NULL;
+    }
+
+    const bool is_unknown = may_contain_unknown_mail(service, pid, name);
+    *queue = (struct ready_queue){.next = site->queues,
+                                  .site = site,
+                                  .pid = pid,
+                                  .state = is_unknown ? TO_FLUSH : FLOWING,
+                                  .clean_at = INT64_MIN,
+                                  .active_until = INT64_MIN,
+                                  .marked_at = service_clock()};
+    (void)snprintf(queue->binding, sizeof queue->binding, "%s", binding);
+    site->queues = queue;
+    service->kumomta->limited_count++;
     return queue;
 }
 
-/* Return how many connections a queue has. stale: only those that lack one of its domains */
+/* Return how many connections a queue has.
+ * @param only_stale  count only those whose slots lack one of its domains */
 static int count_connections(const struct ready_queue *queue, const struct lease *leases,
-                             bool stale) {
+                             bool only_stale) {
     int count = 0;
-    for (const struct lease *at = leases; at != NULL; at = at->next) {
-        count += !lease_is_over(at) && at->process->pid == queue->pid &&
-                 (!stale || at->slots.domains != queue->version);
+
+    for (const struct lease *lease = leases; lease != NULL; lease = lease->next) {
+        if (lease_is_over(lease) || lease->process->pid != queue->pid) {
+            continue;
+        }
+        if (!only_stale || lease->slots.domains != queue->version) {
+            count++;
+        }
     }
     return count;
 }
 
-static void note_queue_was_empty(struct ready_queue *queue, int64_t at) {
-    queue->clean_at = at > queue->clean_at ? at : queue->clean_at;
+static void note_queue_was_empty(struct ready_queue *queue, int64_t when) {
+    queue->clean_at = MAX(when, queue->clean_at);
+}
+
+/* Give the connections of a queue the domain that its lease names. A queue that can be flushed, and
+ * whose mail is announced, keeps its domain: only flush_if_closed_domain_blocks() changes that. */
+static void adopt_domain_of_lease(struct ready_queue *queue, const struct lease_name *name) {
+    if (queue->domain[0] != '\0' && queue->can_flush && queue->site->is_announced) {
+        return;
+    }
+
+    const char *domain = name->to.domain != NULL ? name->to.domain : "";
+    if (strncmp(queue->domain, domain, sizeof queue->domain - 1) != 0) {
+        (void)snprintf(queue->domain, sizeof queue->domain, "%s", domain);
+        queue->seen = 0;
+    }
+}
+
+/* A flush is complete when the last connection has ended, because each can hold messages. */
+static void finish_flush_if_complete(struct service *service, struct ready_queue *queue,
+                                     const struct lease *leases) {
+    if (queue->state == FLUSHED && count_connections(queue, leases, false) == 0) {
+        note_queue_was_empty(queue, queue->flushed_at);
+        queue->state = FLOWING;
+        queue->version = ++service->last_id;
+        queue->checked_at = 0;
+    }
 }
 
 struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t pid,
@@ -367,41 +501,40 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
     const int64_t now = service_clock();
     slotshare *handle = service->segment.handle;
     struct limited *site = find_site(service, name->site);
-    struct ready_queue *queue =
-        site != NULL ? find_or_add_queue(service, site->site, pid, name) : NULL;
+    if (site == NULL) {
+        return NULL;
+    }
+    struct ready_queue *queue = find_or_add_queue(service, site->site, pid, name);
     if (queue == NULL) {
         return NULL;
     }
+
     queue->can_flush = name->idle_s > 0;
-    queue->state = queue->can_flush ? queue->state : FLOWING;
+    if (!queue->can_flush) {
+        queue->state = FLOWING;
+    }
     queue->capacity = name->capacity;
+
+    /* A queue that has been silent is probably empty. But other limits of KumoMTA can stop it, too,
+     * so only mail that is older than KEEP_MS is taken to be gone. */
     if (now > queue->active_until && count_connections(queue, leases, false) == 0) {
-        note_queue_was_empty(queue,
-                             now - KEEP_MS); /* and not now: other limits of KumoMTA can stop it */
+        note_queue_was_empty(queue, now - KEEP_MS);
         queue->domain[0] = '\0';
     }
     queue->active_until = now + silent_ms;
-    if (queue->domain[0] == '\0' || !queue->can_flush || !queue->site->is_announced) {
-        const char *domain = name->to.domain != NULL ? name->to.domain : "";
-        if (strncmp(queue->domain, domain, sizeof queue->domain - 1) != 0) {
-            (void)snprintf(queue->domain, sizeof queue->domain, "%s", domain);
-            queue->seen = 0;
-        }
+
+    adopt_domain_of_lease(queue, name);
+    finish_flush_if_complete(service, queue, leases);
+    if (handle == NULL) {
+        return queue;
     }
-    if (queue->state == FLUSHED && count_connections(queue, leases, false) == 0) {
-        note_queue_was_empty(queue, queue->flushed_at);
-        queue->state = FLOWING;
-        queue->version = ++service->last_id;
-        queue->checked_at = 0;
-    }
-    if (handle != NULL) {
-        count_newly_limited_domains(service, queue, name);
-    }
-    if (handle != NULL && (queue->checked_at == 0 || now >= queue->checked_at + TICK_MS)) {
+
+    count_newly_limited_domains(service, queue, name);
+    if (queue->checked_at == 0 || now >= queue->checked_at + TICK_MS) {
         queue->checked_at = now;
         prune_domains(handle, queue);
         flush_if_closed_domain_blocks(handle, queue);
-        count_newly_limited_domains(service, queue, name);
+        count_newly_limited_domains(service, queue, name); /* both can have reset `seen` */
         warn_if_domain_blocks_others(site, queue);
     }
     return queue;
@@ -413,15 +546,21 @@ int ready_queue_acquire_slots(struct service *service, const struct ready_queue 
     if (queue == NULL) {
         return site_acquire(service->segment.handle, &to, name->skip, NULL, wanted, out);
     }
-    if (queue->state == FLUSHED ||
-        (queue->state == TO_FLUSH && service_clock() < service->started_at + UNHEARD_MS)) {
+
+    if (queue->state == FLUSHED) {
         return SLOTSHARE_FULL;
     }
+    /* Flush only when the Lua module has noticed this service, and will announce the mail again. */
+    if (queue->state == TO_FLUSH && service_clock() < service->started_at + UNHEARD_MS) {
+        return SLOTSHARE_FULL;
+    }
+
     to.domain = queue->domain[0] != '\0' ? queue->domain : NULL;
     out->domains = queue->version;
+
     /* A connection that flushes the queue carries no mail. */
-    return site_acquire(service->segment.handle, &to, name->skip,
-                        queue->state == FLOWING ? queue->counted : NULL, wanted, out);
+    const struct site_domain *others = queue->state == FLOWING ? queue->counted : NULL;
+    return site_acquire(service->segment.handle, &to, name->skip, others, wanted, out);
 }
 
 bool slots_cover_ready_queue_domains(const struct ready_queue *queue,
@@ -434,13 +573,19 @@ bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
     if (queue == NULL || !queue->can_flush) {
         return false;
     }
+
     /* An idle connection takes its next message without extending its lease first. */
     const int stale = count_connections(queue, leases, true);
-    bool exceeds = false;
-    for (const struct site_domain *at = queue->counted; at != NULL && stale > 0; at = at->next) {
-        exceeds = exceeds || at->has_rate || count_connections(queue, leases, false) > at->limit;
+    bool exceeds_limit = false;
+    for (const struct site_domain *domain = queue->counted; domain != NULL && stale > 0;
+         domain = domain->next) {
+        if (!exceeds_limit) {
+            exceeds_limit =
+                domain->has_rate || count_connections(queue, leases, false) > domain->limit;
+        }
     }
-    if (queue->state == TO_FLUSH || (queue->state == FLOWING && exceeds)) {
+
+    if (queue->state == TO_FLUSH || (queue->state == FLOWING && exceeds_limit)) {
         queue->state = FLUSHED;
         queue->flushed_at = service_clock();
         queue->version = ++service->last_id;
@@ -456,13 +601,30 @@ bool ready_queue_must_flush_after_refusal(struct service *service, struct ready_
     return ready_queue_must_flush(service, queue, leases);
 }
 
+/* When more messages have left than the queue and its connections can hold, all that had entered
+ * before the count began are gone. */
 void ready_queue_note_sent(struct ready_queue *queue, const struct lease *leases) {
-    if (queue != NULL && ++queue->sent > queue->capacity &&
-        queue->sent > queue->capacity + count_connections(queue, leases, false)) {
+    if (queue == NULL) {
+        return;
+    }
+    queue->sent++;
+    if (queue->sent <= queue->capacity) {
+        return;
+    }
+
+    if (queue->sent > queue->capacity + count_connections(queue, leases, false)) {
         note_queue_was_empty(queue, queue->marked_at);
         queue->marked_at = service_clock();
         queue->sent = 0;
     }
+}
+
+static void free_queue(struct service *service, struct ready_queue *queue) {
+    while (queue->counted != NULL) {
+        stop_counting_domain(&queue->counted);
+    }
+    service->kumomta->limited_count--;
+    free(queue);
 }
 
 void ready_queue_expire_old_entries(struct service *service, struct limited *limited) {
@@ -471,24 +633,27 @@ void ready_queue_expire_old_entries(struct service *service, struct limited *lim
     if (site == NULL) {
         return;
     }
+
+    /* Forget the queues that have long been silent. Keep the domains whose mail an active one can
+     * still contain. */
     for (struct ready_queue **link = &site->queues; *link != NULL;) {
         struct ready_queue *queue = *link;
         if (queue->active_until + KEEP_MS > service_clock()) {
             const bool is_active = queue->active_until >= service_clock();
-            horizon = is_active && queue->clean_at < horizon ? queue->clean_at : horizon;
+            if (is_active) {
+                horizon = MIN(queue->clean_at, horizon);
+            }
             link = &queue->next;
-            continue;
+        } else {
+            *link = queue->next;
+            free_queue(service, queue);
         }
-        *link = queue->next;
-        while (queue->counted != NULL) {
-            stop_counting_domain(&queue->counted);
-        }
-        service->kumomta->limited_count--;
-        free(queue);
     }
+
     while (site->oldest != NULL && site->oldest->until <= horizon) {
         forget_oldest_domain(service, site);
     }
+
     if (site->queues == NULL && site->oldest == NULL) {
         free(site);
         limited->site = NULL;

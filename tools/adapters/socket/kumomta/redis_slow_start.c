@@ -1,24 +1,41 @@
 /* SPDX-License-Identifier: MIT */
+/* Lower the connections of a ready queue after each refusal by its receiver, and raise them again
+ * exponentially. */
 #include "tools/adapters/socket/kumomta/redis_slow_start.h"
 
 #include <math.h>
 
-enum { SLOW_MS = 20000 };
+enum { SLOW_MS = 20000 }; /* so long after its last refusal, a queue has no bound any more */
 
 /* Return how many connections a queue can have now. */
 static double allowed_queue_connections(const struct limited *queue) {
     const int64_t left_ms = queue->slow_until - service_clock();
-    return left_ms > 0 ? queue->most + floor(exp2((double)(SLOW_MS - left_ms) / 1000)) - 1
-                       : INFINITY;
+    if (left_ms <= 0) {
+        return INFINITY;
+    }
+
+    const double elapsed_s = (double)(SLOW_MS - left_ms) / 1000;
+    return queue->max_connections + floor(exp2(elapsed_s)) - 1;
 }
 
 void reduce_queue_connections(struct service *service, const char *binding, const char *site) {
     struct limited *queue = find_entry_of_queue(service, "queue", binding, site, true);
     if (queue != NULL) {
-        queue->most = fmax(allowed_queue_connections(queue) - 1, 0);
+        queue->max_connections = fmax(allowed_queue_connections(queue) - 1, 0);
         queue->slow_until = service_clock() + SLOW_MS;
         queue->was_refused = true;
     }
+}
+
+static double count_open_leases(struct service *service, const char *name) {
+    const struct limited *entry = *find_lease_name_entry(service, name);
+    const struct lease *leases = entry != NULL ? entry->leases : NULL;
+
+    double count = 0;
+    for (const struct lease *lease = leases; lease != NULL; lease = lease->next) {
+        count += lease_is_over(lease) ? 0 : 1;
+    }
+    return count;
 }
 
 bool queue_is_in_slow_start(struct service *service, const char *text,
@@ -28,17 +45,18 @@ bool queue_is_in_slow_start(struct service *service, const char *text,
     if (queue == NULL || queue->slow_until <= service_clock()) {
         return false;
     }
-    const struct limited *limited = *find_lease_name_entry(service, text);
-    double open = 0;
-    for (const struct lease *at = limited != NULL ? limited->leases : NULL; at != NULL;
-         at = at->next) {
-        open += !lease_is_over(at);
+
+    /* After a refusal, growth starts from no more than the connections that are open. */
+    const double open = count_open_leases(service, text);
+    if (queue->was_refused) {
+        queue->max_connections = fmin(queue->max_connections, open);
     }
-    queue->most = queue->was_refused ? fmin(queue->most, open) : queue->most;
     queue->was_refused = false;
+
     if (open < allowed_queue_connections(queue)) {
         return false;
     }
+
     log_why_mail_waits(service, text,
                        "the receiver refuses connections, so further ones begin slowly");
     return true;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Answer CL.THROTTLE. Depending on its name, it announces mail for a ready queue, counts a message
+ * under slotshare's limits, or is a throttle of KumoMTA's own. */
 #include "tools/adapters/socket/kumomta/redis_throttle.h"
 
 #include <math.h>
@@ -10,14 +12,28 @@
 #include "tools/adapters/socket/kumomta/redis_ready_queue.h"
 #include "tools/adapters/socket/kumomta/redis_reply.h"
 
+enum {
+    AWAY_S = 5,   /* the delay for mail that must wait, if no rate limit tells how long */
+    NO_RETRY = -1 /* as retry_s: the request is allowed */
+};
+
 static double now_ms(void) {
     return (double)service_clock();
 }
 
-static void append_cl_throttle_reply(struct client *client, bool throttled, double most,
-                                     double left, double retry_s, double whole_s) {
-    client_append(client, "*5\r\n:%d\r\n:%.0f\r\n:%.0f\r\n:%.0f\r\n:%.0f\r\n", throttled, most,
-                  left, retry_s, whole_s);
+/* @param capacity   the size of a whole burst
+ * @param remaining  how much of that is left
+ * @param retry_s    when to ask again
+ * @param refill_s   when the whole burst is available again */
+static void append_cl_throttle_reply(struct client *client, bool throttled, double capacity,
+                                     double remaining, double retry_s, double refill_s) {
+    client_append(client, "*5\r\n:%d\r\n:%.0f\r\n:%.0f\r\n:%.0f\r\n:%.0f\r\n", throttled, capacity,
+                  remaining, retry_s, refill_s);
+}
+
+/* Tell KumoMTA to put off a message. */
+static void append_delay(struct client *client, double delay_s) {
+    append_cl_throttle_reply(client, true, 1, 0, delay_s, delay_s);
 }
 
 /* Return the seconds after which KumoMTA should ask again for a message, at least 1, because it
@@ -27,22 +43,30 @@ static void append_cl_throttle_reply(struct client *client, bool throttled, doub
 static double choose_retry_delay_s(const struct limited *limited,
                                    const struct slotshare_limit *limit, uint64_t retry_ms) {
     enum { SOON_S = 1, LATER_S = 5, LATEST_S = 60 };
-    const bool room = limit == NULL || limit->cluster_in_use < limit->limit;
-    const bool recent = service_clock() - limited->refused_at < INT64_C(1000) * LATER_S;
-    return fmin(fmax(ceil((double)retry_ms / 1000), 1), !room    ? LATEST_S
-                                                        : recent ? SOON_S
-                                                                 : LATER_S);
+    const bool cluster_has_room = limit == NULL || limit->cluster_in_use < limit->limit;
+    const bool is_recent = service_clock() - limited->refused_at < INT64_C(1000) * LATER_S;
+
+    int longest_s = LATEST_S;
+    if (cluster_has_room) {
+        longest_s = is_recent ? SOON_S : LATER_S;
+    }
+
+    const double retry_s = fmax(ceil((double)retry_ms / 1000), 1);
+    return fmin(retry_s, longest_s);
 }
 
 /* Count a message with each slot that has limits for it. Begin with the one that has last refused,
  * because counting cannot be undone. */
 static int count_message(slotshare *handle, struct limited *limited, const struct site_slots *slots,
                          uint64_t *retry_ms) {
-    const unsigned count = slots->counting > 0 ? slots->counting : 1, first = limited->refuser;
+    const unsigned count = slots->counting > 0 ? slots->counting : 1;
+    const unsigned first = limited->refusing_slot;
     int result = SLOTSHARE_OK;
+
     for (unsigned i = 0; i < count && result == SLOTSHARE_OK; i++) {
-        result = slotshare_message(handle, slots->slot[(first + i) % count], retry_ms);
-        limited->refuser = result != SLOTSHARE_OK ? (first + i) % count : first;
+        const unsigned index = (first + i) % count;
+        result = slotshare_message(handle, slots->slot[index], retry_ms);
+        limited->refusing_slot = result != SLOTSHARE_OK ? index : first;
     }
     return result;
 }
@@ -51,103 +75,154 @@ static int count_message(slotshare *handle, struct limited *limited, const struc
  * messages, so prefer one of the client. NULL: there is none. */
 static const struct lease *find_counting_lease(const struct service *service,
                                                const struct lease *leases, pid_t pid) {
-    const struct lease *other = NULL;
-    for (const struct lease *at = leases; at != NULL; at = at->next) {
-        if (at->segment != service->segment.generation) {
+    const struct lease *fallback = NULL;
+
+    for (const struct lease *lease = leases; lease != NULL; lease = lease->next) {
+        if (lease->segment != service->segment.generation) {
             continue;
         }
-        if (!lease_is_over(at) && at->process->pid == pid) {
-            return at;
+        if (!lease_is_over(lease) && lease->process->pid == pid) {
+            return lease;
         }
-        other = other != NULL ? other : at;
+        if (fallback == NULL) {
+            fallback = lease;
+        }
     }
-    return other;
+    return fallback;
 }
 
-/* KumoMTA asks this before each message, if the name is that of a slot. It appends the rate limit
- * to the name.
- * @return false: it is another name */
-static bool count_messages(struct service *service, struct client *client, const char *asked,
-                           double quantity) {
-    enum { AWAY_S = 5, QUANTITY_MAX = 1000 /* each is one call, and KumoMTA asks for 1 */ };
-    char name[NAME_LENGTH_MAX + 1];
-    struct slotshare_explanation why = {0};
-    struct lease_name parts;
-    uint64_t retry_ms = UINT64_MAX;
-    (void)snprintf(name, sizeof name, "%s", asked);
-    for (int i = 0; i < 3 && strrchr(name, ':') != NULL; i++) {
+/* KumoMTA appends the rate limit to the name of a throttle, as three fields after colons. */
+static void drop_rate_from_name(char *name) {
+    enum { RATE_FIELDS = 3 };
+    for (int i = 0; i < RATE_FIELDS && strrchr(name, ':') != NULL; i++) {
         *strrchr(name, ':') = '\0';
     }
-    const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
-    if (kind == NAME_OWN) {
-        return false;
+}
+
+/* The Lua module asks whether a message may enter a ready queue. */
+static void answer_announced_mail(struct service *service, struct client *client, const char *name,
+                                  const struct lease_name *parts) {
+    const bool waits = !ready_queue_admits_domain(service, parts->site, parts->to.domain);
+    if (waits) {
+        log_why_mail_waits(
+            service, name,
+            "the domain is closed or has exhausted a rate limit, so its mail stays in "
+            "the scheduled queue");
     }
-    if (kind == NAME_MAIL) {
-        const bool waits = !ready_queue_admits_domain(service, parts.site, parts.to.domain);
-        if (waits) {
-            log_why_mail_waits(
-                service, name,
-                "the domain is closed or has exhausted a rate limit, so its mail stays in "
-                "the scheduled queue");
-        }
-        /* The remaining capacity tells the module whether it must send SENDER for each message. */
-        slotshare *handle = service->segment.handle;
-        const bool has_senders = handle == NULL || slotshare_uses_senders(handle) == 1;
-        append_cl_throttle_reply(client, waits, 1, has_senders, waits ? AWAY_S : -1,
-                                 waits ? AWAY_S : 0);
-        return true;
+
+    /* The remaining capacity tells the module whether it must send SENDER for each message. */
+    slotshare *handle = service->segment.handle;
+    const bool has_senders = handle == NULL || slotshare_uses_senders(handle) == 1;
+    const int retry_s = waits ? AWAY_S : NO_RETRY;
+    const int refill_s = waits ? AWAY_S : 0;
+    append_cl_throttle_reply(client, waits, 1, has_senders, retry_s, refill_s);
+}
+
+/* Return the delay for a message that a rate limit has refused. A delay of idle_s flushes the
+ * ready queue. */
+static double delay_after_refusal_s(struct service *service, struct limited *limited,
+                                    struct ready_queue *queue, const struct lease_name *parts,
+                                    const struct slotshare_explanation *why,
+                                    const uint64_t *retry_ms) {
+    if (limited->refused_at == 0) {
+        limited->refused_at = service_clock();
     }
-    if (quantity > QUANTITY_MAX) {
-        append_error(client, "at most 1000 messages can be counted in one request");
-        return true;
+    if (ready_queue_must_flush_after_refusal(service, queue, limited->leases)) {
+        return (double)parts->idle_s;
     }
+
+    const struct slotshare_limit *limit = why->count > 0 ? why->counter : NULL;
+    return choose_retry_delay_s(limited, limit, *retry_ms);
+}
+
+/* Count messages that are about to leave a ready queue, or delay them. No answer is an error,
+ * because KumoMTA would count a failed delivery.
+ * @param why, retry_ms  storage for the reason and the duration of a refusal */
+static void count_or_delay_messages(struct service *service, struct client *client,
+                                    const char *name, enum name_kind kind,
+                                    const struct lease_name *parts, double quantity,
+                                    struct slotshare_explanation *why, uint64_t *retry_ms) {
     struct limited *limited = *find_lease_name_entry(service, name);
-    const struct lease *lease = kind == NAME_SLOT && limited != NULL
-                                    ? find_counting_lease(service, limited->leases, client->pid)
-                                    : NULL;
-    /* Answer no errors from here on, because KumoMTA would count a failed delivery. */
+    const struct lease *lease = NULL;
+    if (kind == NAME_SLOT && limited != NULL) {
+        lease = find_counting_lease(service, limited->leases, client->pid);
+    }
     if (service->segment.handle == NULL) {
-        append_cl_throttle_reply(client, true, 1, 0, AWAY_S, AWAY_S);
-        return true;
+        append_delay(client, AWAY_S);
+        return;
     }
-    struct ready_queue *queue =
-        lease != NULL
-            ? ready_queue_find_and_update(service, client->pid, &parts, limited->leases, SILENT_MS)
-            : NULL;
+
+    struct ready_queue *queue = NULL;
+    if (lease != NULL) {
+        queue =
+            ready_queue_find_and_update(service, client->pid, parts, limited->leases, SILENT_MS);
+    }
     if (queue != NULL && ready_queue_must_flush(service, queue, limited->leases)) {
-        append_cl_throttle_reply(client, true, 1, 0, (double)parts.idle_s, (double)parts.idle_s);
-        return true;
+        append_delay(client, (double)parts->idle_s);
+        return;
     }
+
     int result = lease != NULL ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
     for (double i = 0; i < quantity && result == SLOTSHARE_OK; i++) {
-        result = count_message(service->segment.handle, limited, &lease->slots, &retry_ms);
+        result = count_message(service->segment.handle, limited, &lease->slots, retry_ms);
     }
     if (result == SLOTSHARE_OK) {
         limited->refused_at = 0;
         ready_queue_note_sent(queue, limited->leases);
-        append_cl_throttle_reply(client, false, 1, 0, -1, 0);
-        return true;
+        append_cl_throttle_reply(client, false, 1, 0, NO_RETRY, 0);
+        return;
     }
+
     service_handle_error(service, result);
-    const char *reason = lease != NULL ? explain_refusal(service, result, &why)
-                                       : "no slot has this name: unless this service has just "
-                                         "started, use it in additional_connection_limits, too";
-    log_why_mail_waits(service, name, reason);
-    if (result != SLOTSHARE_FULL) {
-        append_cl_throttle_reply(client, true, 1, 0, AWAY_S, AWAY_S);
-        return true;
+    const char *reason = "no slot has this name: unless this service has just "
+                         "started, use it in additional_connection_limits, too";
+    if (lease != NULL) {
+        reason = explain_refusal(service, result, why);
     }
-    limited->refused_at = limited->refused_at != 0 ? limited->refused_at : service_clock();
-    const double wait_s =
-        ready_queue_must_flush_after_refusal(service, queue, limited->leases)
-            ? (double)parts.idle_s
-            : choose_retry_delay_s(limited, why.count > 0 ? why.counter : NULL, retry_ms);
-    append_cl_throttle_reply(client, true, 1, 0, wait_s, wait_s);
+    log_why_mail_waits(service, name, reason);
+
+    if (result == SLOTSHARE_FULL) {
+        append_delay(client, delay_after_refusal_s(service, limited, queue, parts, why, retry_ms));
+    } else {
+        append_delay(client, AWAY_S);
+    }
+}
+
+/* Answer a throttle that has one of slotshare's names. KumoMTA asks this before each message.
+ * @return false: it has another name */
+static bool count_messages(struct service *service, struct client *client, const char *asked,
+                           double quantity) {
+    enum { QUANTITY_MAX = 1000 }; /* each is one call, and KumoMTA asks for 1 */
+    char name[NAME_LENGTH_MAX + 1];
+    struct slotshare_explanation why = {0};
+    struct lease_name parts;
+    uint64_t retry_ms = UINT64_MAX;
+
+    (void)snprintf(name, sizeof name, "%s", asked);
+    drop_rate_from_name(name);
+    const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
+    if (kind == NAME_OWN) {
+        return false;
+    }
+
+    if (kind == NAME_MAIL) {
+        answer_announced_mail(service, client, name, &parts);
+    } else if (quantity > QUANTITY_MAX) {
+        append_error(client, "at most 1000 messages can be counted in one request");
+    } else {
+        count_or_delay_messages(service, client, name, kind, &parts, quantity, &why, &retry_ms);
+    }
     return true;
 }
 
+#define ROUNDING_ERROR 1e-6
+#define REFILL_MAX_MS 1e15
+
 void answer_cl_throttle(struct service *service, struct client *client, char **word) {
-    double burst = 0, count = 0, seconds = 0, quantity = 0;
+    double burst = 0;
+    double count = 0;
+    double seconds = 0;
+    double quantity = 0;
     if (!parse_number_in_range(word[2], 0, 1e9, &burst) ||
         !parse_number_in_range(word[3], 1, 1e9, &count) ||
         !parse_number_in_range(word[4], 1, 1e9, &seconds) ||
@@ -158,8 +233,10 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
     if (count_messages(service, client, word[1], quantity)) {
         return;
     }
-    const double each = seconds * 1000 / count;
-    if ((burst + 1) * each > 1e15) {
+
+    /* It is a throttle of KumoMTA's own. */
+    const double unit_ms = seconds * 1000 / count;
+    if ((burst + 1) * unit_ms > REFILL_MAX_MS) {
         append_error(client, "not a rate: too slow");
         return;
     }
@@ -168,15 +245,19 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
         append_error(client, "too many names, or out of memory");
         return;
     }
-    const double used = fmax(limited->whole_at - now_ms(), 0) / each;
+
+    const double used = fmax(limited->refilled_at - now_ms(), 0) / unit_ms;
     const double left = burst + 1 - used - quantity;
-    /* Allow for rounding errors. */
-    const bool throttled = left < -1e-6;
+    const bool throttled = left < -ROUNDING_ERROR;
     if (!throttled) {
-        limited->whole_at = now_ms() + (used + quantity) * each;
+        limited->refilled_at = now_ms() + (used + quantity) * unit_ms;
     }
-    append_cl_throttle_reply(client, throttled, burst + 1,
-                             floor(fmax(throttled ? left + quantity : left, 0) + 1e-6),
-                             throttled ? ceil(-left * each / 1000) : -1.0,
-                             ceil(fmax(limited->whole_at - now_ms(), 0) / 1000));
+
+    /* A request that is throttled uses nothing. */
+    const double capacity = burst + 1;
+    const double unused = throttled ? left + quantity : left;
+    const double remaining = floor(fmax(unused, 0) + ROUNDING_ERROR);
+    const double retry_s = throttled ? ceil(-left * unit_ms / 1000) : NO_RETRY;
+    const double refill_s = ceil(fmax(limited->refilled_at - now_ms(), 0) / 1000);
+    append_cl_throttle_reply(client, throttled, capacity, remaining, retry_s, refill_s);
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Expand the host pattern of a KumoMTA site, collect the counters of all its hosts and domains, and
+ * acquire them together. */
 #include "tools/adapters/socket/kumomta/site.h"
 
 #include <stdio.h>
@@ -8,98 +10,137 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
+#include "base/macros.h"
 #include "tools/lib/safe_call.h"
 
 /* ---- patterns ---- */
 
 enum { HOST_BYTES = SLOTSHARE_DOMAIN_MAX + 1 };
 
+/* Results of this file's own. They travel with those of the library, and so borrow its numbers. */
+enum {
+    NO_MORE_HOSTS = SLOTSHARE_FULL,
+    UNUSABLE_HOST = SLOTSHARE_ENAME, /* no limit can apply to it, so leave it out */
+    TOO_MANY = SLOTSHARE_EINVAL,
+};
+
 void site_drop_port(char *host) {
     char *colon = strrchr(host, ':');
     if (colon == NULL || colon == host) {
         return;
     }
+
     const char *rest = colon + 1 + strspn(colon + 1, "0123456789");
     /* An IPv6 address has more than one colon. */
-    if ((colon == strchr(host, ':') || colon[-1] == ']') && (*rest == '\0' || *rest == ']')) {
+    const bool follows_host = colon == strchr(host, ':') || colon[-1] == ']';
+    if (follows_host && (*rest == '\0' || *rest == ']')) {
         memmove(colon, rest, strlen(rest) + 1);
     }
 }
 
-/* Write one of the hosts that a pattern means. The digits of its number are the choices in the
- * parts of the pattern.
- * @return SLOTSHARE_OK; SLOTSHARE_FULL: there are fewer hosts; SLOTSHARE_ENAME: not a pattern */
+/* Count the alternatives in "a|b|c", which ends before `end`. */
+static unsigned count_alternatives(const char *text, const char *end) {
+    unsigned count = 1;
+    for (const char *next = text; next < end; next++) {
+        if (*next == '|') {
+            count++;
+        }
+    }
+    return count;
+}
+
+static bool is_end_of_label(char c) {
+    return c == '\0' || c == '.' || c == ',';
+}
+
+/* Write one of the hosts that a pattern means. Each label of the pattern is "a" or "(a|b)", and a
+ * "?" after it makes it optional. `number` is read as a mixed-radix number, with one digit for
+ * each label that chooses among its alternatives.
+ * @return SLOTSHARE_OK; NO_MORE_HOSTS: `number` is too high; UNUSABLE_HOST: not a pattern */
 static int expand_host_pattern(const char *pattern, unsigned number, char host[HOST_BYTES]) {
     size_t length = 0;
+
     while (*pattern != '\0' && *pattern != ',') {
-        const bool group = *pattern == '(';
-        const char *part = pattern + group;
-        const char *close = group ? strchr(part, ')') : part + strcspn(part, ".,?()|");
-        if (close == NULL || close == part) {
-            return SLOTSHARE_ENAME;
+        /* Find the text of the label, and what follows it. */
+        const bool is_group = *pattern == '(';
+        const char *label = is_group ? pattern + 1 : pattern;
+        const char *label_end = is_group ? strchr(label, ')') : label + strcspn(label, ".,?()|");
+        if (label_end == NULL || label_end == label) {
+            return UNUSABLE_HOST;
         }
-        const bool optional = close[group] == '?';
-        const char *end = close + group + optional;
-        unsigned names = 1;
-        for (const char *at = part; at < close; at++) {
-            names += *at == '|';
+        const char *suffix = is_group ? label_end + 1 : label_end;
+        const bool is_optional = *suffix == '?';
+        const char *separator = is_optional ? suffix + 1 : suffix;
+
+        /* Choose an alternative. An optional label has one more choice, which omits it. */
+        const unsigned alternatives = count_alternatives(label, label_end);
+        const unsigned choices = is_optional ? alternatives + 1 : alternatives;
+        const unsigned choice = number % choices;
+        number /= choices;
+        for (unsigned i = 0; i < choice && choice < alternatives; i++) {
+            label = strchr(label, '|') + 1;
         }
-        const unsigned choice = number % (names + optional); /* the last one omits the part */
-        number /= names + optional;
-        for (unsigned i = 0; i < choice && choice < names; i++) {
-            part = strchr(part, '|') + 1;
+        const char *delimiters = is_group ? "|)" : ".,?";
+        const size_t size = choice == alternatives ? 0 : strcspn(label, delimiters);
+        if (!is_end_of_label(*separator) || length + 1 + size >= HOST_BYTES) {
+            return UNUSABLE_HOST;
         }
-        const size_t size = choice == names ? 0 : strcspn(part, group ? "|)" : ".,?");
-        if ((*end != '\0' && *end != '.' && *end != ',') || length + 1 + size >= HOST_BYTES) {
-            return SLOTSHARE_ENAME;
-        }
+
         if (length > 0 && size > 0) {
             host[length++] = '.';
         }
-        memcpy(host + length, part, size);
+        memcpy(host + length, label, size);
         length += size;
-        pattern = *end == '.' ? end + 1 : end;
+        pattern = *separator == '.' ? separator + 1 : separator;
     }
+
     host[length] = '\0';
     site_drop_port(host);
-    return number == 0 ? SLOTSHARE_OK : SLOTSHARE_FULL;
+    return number == 0 ? SLOTSHARE_OK : NO_MORE_HOSTS;
 }
 
 /* A position in the hosts of a site. */
-struct walk {
+struct host_iterator {
     const char *pattern; /* NULL: there are no more */
-    unsigned number, total;
+    unsigned number;     /* of the next host of this pattern */
+    unsigned steps;      /* over all patterns */
 };
 
-static struct walk host_iterator_begin(const char *site) {
-    static const char list[] = "mx_list:";
-    const bool listed = site != NULL && strncmp(site, list, strlen(list)) == 0;
-    return (struct walk){.pattern = listed ? site + strlen(list) : site};
+static struct host_iterator host_iterator_begin(const char *site) {
+    static const char prefix[] = "mx_list:";
+
+    if (site != NULL && strncmp(site, prefix, strlen(prefix)) == 0) {
+        site += strlen(prefix);
+    }
+    return (struct host_iterator){.pattern = site};
 }
 
-/* Write the next host. @return SLOTSHARE_OK; SLOTSHARE_FULL: there is none; SLOTSHARE_EINVAL: there
- * are too many */
-static int host_iterator_next(struct walk *walk, char host[HOST_BYTES]) {
-    enum { HOSTS_MAX = 4096 };
-    while (walk->pattern != NULL) {
-        if (walk->total++ == HOSTS_MAX) {
-            return SLOTSHARE_EINVAL;
+/* Write the next host. @return SLOTSHARE_OK; NO_MORE_HOSTS; TOO_MANY */
+static int host_iterator_next(struct host_iterator *hosts, char host[HOST_BYTES]) {
+    enum { HOSTS_MAX = 4096 }; /* the choices of a pattern multiply */
+
+    while (hosts->pattern != NULL) {
+        if (hosts->steps++ == HOSTS_MAX) {
+            return TOO_MANY;
         }
-        if (expand_host_pattern(walk->pattern, walk->number++, host) != SLOTSHARE_OK) {
-            const char *comma = strchr(walk->pattern, ',');
-            walk->pattern = comma != NULL ? comma + 1 : NULL;
-            walk->number = 0;
-        } else if (host[0] != '\0') {
+
+        const int result = expand_host_pattern(hosts->pattern, hosts->number++, host);
+        if (result != SLOTSHARE_OK) {
+            const char *comma = strchr(hosts->pattern, ',');
+            hosts->pattern = comma != NULL ? comma + 1 : NULL;
+            hosts->number = 0;
+        } else if (host[0] != '\0') { /* it is empty if all of its labels are omitted */
             return SLOTSHARE_OK;
         }
     }
-    return SLOTSHARE_FULL;
+    return NO_MORE_HOSTS;
 }
 
 static bool host_is_in_list(const char *list, const char *host) {
-    struct walk walk = host_iterator_begin(list);
+    struct host_iterator hosts = host_iterator_begin(list);
     char other[HOST_BYTES];
-    while (host_iterator_next(&walk, other) == SLOTSHARE_OK) {
+
+    while (host_iterator_next(&hosts, other) == SLOTSHARE_OK) {
         if (strcasecmp(other, host) == 0) {
             return true;
         }
@@ -115,59 +156,68 @@ enum {
     NAMINGS_MAX = SECTIONS_MAX /* each adds a section */
 };
 
-/* Counters, each once. */
-struct set {
-    unsigned count;
-    struct member {
-        uint32_t index, generation;
-    } member[COUNTERS_MAX];
+struct counter_id {
+    uint32_t index, generation;
 };
 
-/* The counters of a site. */
+/* Counters, each once. */
+struct counter_set {
+    unsigned count;
+    struct counter_id id[COUNTERS_MAX];
+};
+
+/* The counters of a site, while they are collected. */
 struct search {
     slotshare *handle;
     struct slotshare_connection to;
-    const char *skip;
+    const char *skip;         /* as in site_acquire() */
     slotshare_counters first; /* the counters of the first host; count 0: there was none yet */
-    struct set open, rates;
-    struct member spare; /* a counter without a limit */
-    bool has_spare, limited;
+    struct counter_set connections, rates;
+    struct counter_id spare; /* a counter of connections without a limit */
+    bool has_spare;
+    bool limited; /* some host has a limit */
     /* slotshare_message() finds limits by the names in a slot. So a connection has a slot for each
-     * host or domain whose messages have the limit of another section. */
+     * host or domain whose messages have the limit of another section. A *naming* has the names
+     * for one such slot. */
     unsigned naming_count, section_count;
     struct naming {
-        uint64_t sections; /* a set of indexes */
+        uint64_t sections; /* a bit for each index of `section` */
         slotshare_counters names;
     } naming[NAMINGS_MAX];
     uint64_t section[SECTIONS_MAX]; /* hashes of the limits' places in the configuration */
 };
 
-/* Add a counter if the set does not have it. @return SLOTSHARE_EINVAL: there are too many */
-static int add_counter_once(struct set *set, struct member member, bool in_front) {
+/* Add a counter if the set does not have it. @return SLOTSHARE_OK; TOO_MANY */
+static int add_counter_once(struct counter_set *set, struct counter_id id, bool in_front) {
     for (unsigned i = 0; i < set->count; i++) {
-        if (set->member[i].index == member.index) {
+        if (set->id[i].index == id.index) {
             return SLOTSHARE_OK;
         }
     }
     if (set->count == COUNTERS_MAX) {
-        return SLOTSHARE_EINVAL;
+        return TOO_MANY;
     }
-    set->member[set->count] = member;
+
+    set->id[set->count] = id;
     if (in_front) {
-        set->member[set->count] = set->member[0];
-        set->member[0] = member;
+        set->id[set->count] = set->id[0];
+        set->id[0] = id;
     }
     set->count++;
     return SLOTSHARE_OK;
 }
 
+enum { ONLY_IF_CLOSED = -1 }; /* as wait_ms: waiting for a rate limit is never futile */
+
 /* Is waiting in vain for a connection with this explanation? wait_ms: as limits_find_futile() */
 static bool waiting_is_futile(slotshare *handle, const struct slotshare_connection *to,
                               const struct slotshare_explanation *why, int64_t wait_ms) {
     struct limits_view limits;
+
     if (why->would_admit) {
         return false;
     }
+
     limits_from_explanation(handle, to, why, &limits);
     return limits_find_futile(&limits, wait_ms) != NULL;
 }
@@ -176,18 +226,23 @@ static bool waiting_is_futile(slotshare *handle, const struct slotshare_connecti
 static uint64_t bit_for_limit_section(struct search *search, const struct slotshare_limit *limit) {
     const uint64_t hash = XXH3_64bits_withSeed(limit->section, strlen(limit->section),
                                                get_limit_details(search->handle, limit, NULL).unit);
+
     unsigned i = 0;
     while (i < search->section_count && search->section[i] != hash) {
         i++;
     }
-    if (i == search->section_count && i < SECTIONS_MAX) {
+    if (i >= SECTIONS_MAX) {
+        return 0;
+    }
+
+    if (i == search->section_count) {
         search->section[search->section_count++] = hash;
     }
-    return i < SECTIONS_MAX ? UINT64_C(1) << i : 0;
+    return UINT64_C(1) << i;
 }
 
-/* An explanation shows a pace as a rate limit. With a slot for it, a message would take two turns.
- */
+/* Is this a limit of the configuration, and no pace? An explanation shows a pace as a rate limit.
+ * With a slot for it, a message would take two turns. */
 static bool is_configured_limit(slotshare *handle, const struct slotshare_limit *limit) {
     return limit->limit != SLOTSHARE_UNLIMITED &&
            (get_limit_details(handle, limit, NULL).flags & SLOTSHARE_DETAIL_PACE) == 0;
@@ -195,22 +250,23 @@ static bool is_configured_limit(slotshare *handle, const struct slotshare_limit 
 
 /* Count messages under these names, too, if they add a section. Further counters of one section
  * have the same limit, so the first one bounds them all.
- * @return SLOTSHARE_EINVAL: there are too many sections */
+ * @return SLOTSHARE_OK; TOO_MANY: of sections */
 static int add_names_for_message_limits(struct search *search, const slotshare_counters *counters,
                                         const struct slotshare_explanation *why) {
-    uint64_t sections = 0, known = 0;
-    unsigned kept = 0;
+    /* An explanation has the limits of messages after those of the connection. */
+    uint64_t sections = 0;
     for (uint32_t i = counters->count; i < why->count; i++) {
         if (!is_configured_limit(search->handle, &why->counter[i])) {
             continue;
         }
         const uint64_t bit = bit_for_limit_section(search, &why->counter[i]);
         if (bit == 0) {
-            return SLOTSHARE_EINVAL;
+            return TOO_MANY;
         }
         sections |= bit;
     }
 
+    uint64_t known = 0;
     for (unsigned i = 0; i < search->naming_count; i++) {
         known |= search->naming[i].sections;
     }
@@ -218,6 +274,8 @@ static int add_names_for_message_limits(struct search *search, const slotshare_c
         return SLOTSHARE_OK;
     }
 
+    /* The new naming replaces those that have no further section. */
+    unsigned kept = 0;
     for (unsigned i = 0; i < search->naming_count; i++) {
         if ((search->naming[i].sections & ~sections) != 0) {
             search->naming[kept++] = search->naming[i];
@@ -228,82 +286,131 @@ static int add_names_for_message_limits(struct search *search, const slotshare_c
     return SLOTSHARE_OK;
 }
 
+/* Add all counters of the first host, and of further hosts those that have a limit.
+ * @return SLOTSHARE_OK; TOO_MANY */
+static int add_counters(struct search *search, const slotshare_counters *counters,
+                        const struct slotshare_explanation *why, bool is_first_host) {
+    for (uint32_t i = 0; i < counters->count; i++) {
+        const struct counter_id id = {counters->counter[i].index, counters->counter[i].generation};
+        const bool limited = i < why->count && why->counter[i].limit != SLOTSHARE_UNLIMITED;
+        const bool is_rate = i >= counters->count - counters->rates;
+        if (!limited && !is_rate) {
+            search->spare = id;
+            search->has_spare = true;
+        }
+        if (!limited && !is_first_host) {
+            continue;
+        }
+
+        /* A release does not undo a rate limit. So begin with one that refuses. */
+        const bool is_refusing_rate = is_rate && limited && !why->counter[i].would_admit;
+        struct counter_set *set = is_rate ? &search->rates : &search->connections;
+        const int result = add_counter_once(set, id, is_refusing_rate);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+    }
+    return SLOTSHARE_OK;
+}
+
+static bool is_skipped_and_closed(const struct search *search,
+                                  const struct slotshare_explanation *why) {
+    return search->to.host != NULL && host_is_in_list(search->skip, search->to.host) &&
+           waiting_is_futile(search->handle, &search->to, why, ONLY_IF_CLOSED);
+}
+
 /* Add the limits of another host. A host without limits gets no counters, because receivers choose
- * the names of their hosts, and could fill the table. */
+ * the names of their hosts, and could fill the table.
+ * @return SLOTSHARE_OK; UNUSABLE_HOST; TOO_MANY; an error of the library */
 static int add_limits_of_host(struct search *search) {
     const bool is_first = search->first.count == 0;
     struct slotshare_explanation why;
     slotshare_counters counters;
+    int result;
+
     /* Find the first counters before any explanation, to notice if limits change meanwhile. */
-    int result =
-        is_first ? slotshare_counters_find(search->handle, &search->to, &counters) : SLOTSHARE_OK;
-    result = result == SLOTSHARE_OK ? slotshare_explain(search->handle, &search->to, &why) : result;
-    if (result != SLOTSHARE_OK || (!is_first && !has_limit(&why))) {
+    if (is_first) {
+        result = slotshare_counters_find(search->handle, &search->to, &counters);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+    }
+
+    result = slotshare_explain(search->handle, &search->to, &why);
+    if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (search->to.host != NULL && host_is_in_list(search->skip, search->to.host) &&
-        waiting_is_futile(search->handle, &search->to, &why, -1)) {
-        return SLOTSHARE_ENAME;
+    if (!is_first && !has_limit(&why)) {
+        return SLOTSHARE_OK;
     }
-    search->limited = search->limited || has_limit(&why);
+    if (is_skipped_and_closed(search, &why)) {
+        return UNUSABLE_HOST;
+    }
+    if (!search->limited) {
+        search->limited = has_limit(&why);
+    }
+
     if (is_first) {
         search->first = counters;
     } else {
         result = slotshare_counters_find(search->handle, &search->to, &counters);
-        if (result == SLOTSHARE_OK && counters.rules != search->first.rules) {
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+        if (counters.rules != search->first.rules) {
             return SLOTSHARE_ESTALE;
         }
     }
-    for (uint32_t i = 0; result == SLOTSHARE_OK && i < counters.count; i++) {
-        const struct member member = {counters.counter[i].index, counters.counter[i].generation};
-        const bool limited = i < why.count && why.counter[i].limit != SLOTSHARE_UNLIMITED;
-        const bool is_rate = i >= counters.count - counters.rates;
-        if (!limited && !is_rate) {
-            search->spare = member;
-            search->has_spare = true;
-        }
-        /* A release does not undo a rate limit. So begin with one that refuses. */
-        if (is_first || limited) {
-            result = add_counter_once(is_rate ? &search->rates : &search->open, member,
-                                      is_rate && limited && !why.counter[i].would_admit);
-        }
-    }
+
+    result = add_counters(search, &counters, &why, is_first);
     if (result != SLOTSHARE_OK) {
         return result;
     }
     return add_names_for_message_limits(search, &counters, &why);
 }
 
-/* Add the limits of a domain with each host of the site. */
+/* Add the limits of a domain with each host of the site, or without a host if none is usable. */
 static int add_limits_of_domain(struct search *search, const char *site, const char *domain) {
-    struct walk walk = host_iterator_begin(site);
+    struct host_iterator hosts = host_iterator_begin(site);
     char host[HOST_BYTES];
-    bool found = false;
-    int result = SLOTSHARE_OK;
+
     search->to.domain = domain;
     search->to.host = NULL;
     (void)omit_invalid_name(search->handle, &search->to); /* the limits of the hosts still count */
+
+    bool has_usable_host = false;
+    int result;
     search->to.host = host;
-    while (result == SLOTSHARE_OK && (result = host_iterator_next(&walk, host)) == SLOTSHARE_OK) {
+    while ((result = host_iterator_next(&hosts, host)) == SLOTSHARE_OK) {
         result = add_limits_of_host(search);
-        found = found || result == SLOTSHARE_OK;
-        /* No limit can apply to a host whose name no configuration can have, or that is skipped. */
-        result = result == SLOTSHARE_ENAME ? SLOTSHARE_OK : result;
+        if (result == SLOTSHARE_OK) {
+            has_usable_host = true;
+        } else if (result != UNUSABLE_HOST) {
+            break;
+        }
     }
     search->to.host = NULL;
-    return result != SLOTSHARE_FULL ? result : found ? SLOTSHARE_OK : add_limits_of_host(search);
+
+    if (result != NO_MORE_HOSTS) {
+        return result;
+    }
+    return has_usable_host ? SLOTSHARE_OK : add_limits_of_host(search);
 }
+
+/* ---- the limits of a site ---- */
 
 void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
                       char out[HOST_BYTES]) {
-    struct walk walk = host_iterator_begin(to->host);
+    struct host_iterator hosts = host_iterator_begin(to->host);
     struct slotshare_explanation why;
     char host[HOST_BYTES];
-    const struct slotshare_connection alone = {.binding = to->binding, .host = host};
+    const struct slotshare_connection without_domain = {.binding = to->binding, .host = host};
     bool limited = false;
+
     out[0] = '\0';
-    while (!limited && host_iterator_next(&walk, host) == SLOTSHARE_OK) {
-        limited = slotshare_explain(handle, &alone, &why) == SLOTSHARE_OK && has_limit(&why);
+    while (!limited && host_iterator_next(&hosts, host) == SLOTSHARE_OK) {
+        limited =
+            slotshare_explain(handle, &without_domain, &why) == SLOTSHARE_OK && has_limit(&why);
         if (limited || out[0] == '\0') {
             memcpy(out, host, strlen(host) + 1);
         }
@@ -312,42 +419,63 @@ void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
 
 /* Explain a connection to each host of its site in turn, or to no host if there is none.
  * @param to  its host is set to `host`, or NULL. @return false: there are no more */
-static bool explain_next_host_of_site(slotshare *handle, struct walk *walk,
+static bool explain_next_host_of_site(slotshare *handle, struct host_iterator *hosts,
                                       struct slotshare_connection *to, char host[HOST_BYTES],
                                       struct slotshare_explanation *why) {
-    const bool is_first = walk->total == 0;
+    const bool is_first_call = hosts->steps == 0;
+
     to->host = host;
-    while (host_iterator_next(walk, host) == SLOTSHARE_OK) {
+    while (host_iterator_next(hosts, host) == SLOTSHARE_OK) {
         if (slotshare_explain(handle, to, why) == SLOTSHARE_OK) {
             return true;
         }
     }
+
+    /* Make sure that the next call finds no host, and does not take itself for the first. */
     to->host = NULL;
-    walk->total = 1;
-    walk->pattern = NULL;
-    return is_first && slotshare_explain(handle, to, why) == SLOTSHARE_OK;
+    hosts->steps = 1;
+    hosts->pattern = NULL;
+    return is_first_call && slotshare_explain(handle, to, why) == SLOTSHARE_OK;
 }
 
+static bool explanation_has_counter(const struct slotshare_explanation *why, const char *counter) {
+    for (uint32_t i = 0; i < why->count; i++) {
+        if (strcmp(counter, why->counter[i].counter) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The limits of the domain are those that the same connection would not have without it. */
 int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connection *to,
                              bool *has_rate) {
     struct slotshare_explanation with, without;
-    struct slotshare_connection one = *to;
-    struct walk walk = host_iterator_begin(to->host);
+    struct slotshare_connection to_host = *to;
+    struct host_iterator hosts = host_iterator_begin(to->host);
     char host[HOST_BYTES];
     int lowest = SLOTSHARE_UNLIMITED;
-    while (explain_next_host_of_site(handle, &walk, &one, host, &with)) {
-        const struct slotshare_connection other = {.binding = one.binding, .host = one.host};
-        if (!has_limit(&with) || slotshare_explain(handle, &other, &without) != SLOTSHARE_OK) {
+
+    while (explain_next_host_of_site(handle, &hosts, &to_host, host, &with)) {
+        const struct slotshare_connection without_domain = {.binding = to_host.binding,
+                                                            .host = to_host.host};
+        if (!has_limit(&with) ||
+            slotshare_explain(handle, &without_domain, &without) != SLOTSHARE_OK) {
             continue;
         }
-        for (const struct slotshare_limit *at = with.counter; at < with.counter + with.count;
-             at++) {
-            bool own = is_configured_limit(handle, at);
-            for (uint32_t i = 0; i < without.count && own; i++) {
-                own = strcmp(at->counter, without.counter[i].counter) != 0;
+
+        for (const struct slotshare_limit *limit = with.counter; limit < with.counter + with.count;
+             limit++) {
+            if (!is_configured_limit(handle, limit) ||
+                explanation_has_counter(&without, limit->counter)) {
+                continue;
             }
-            lowest = own && (lowest < 0 || at->limit < lowest) ? at->limit : lowest;
-            *has_rate = *has_rate || (own && at->seconds != 0);
+            if (lowest < 0 || limit->limit < lowest) {
+                lowest = limit->limit;
+            }
+            if (limit->seconds != 0) {
+                *has_rate = true;
+            }
         }
     }
     return lowest;
@@ -356,52 +484,61 @@ int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connectio
 bool site_all_hosts_are_closed(slotshare *handle, const struct slotshare_connection *to,
                                int64_t within_ms) {
     struct slotshare_explanation why;
-    struct slotshare_connection one = *to;
-    struct walk walk = host_iterator_begin(to->host);
+    struct slotshare_connection to_host = *to;
+    struct host_iterator hosts = host_iterator_begin(to->host);
     char host[HOST_BYTES];
-    bool closed = false;
-    while (explain_next_host_of_site(handle, &walk, &one, host, &why)) {
-        closed = waiting_is_futile(handle, &one, &why, within_ms);
-        if (!closed) {
-            break;
+    bool has_closed_host = false;
+
+    while (explain_next_host_of_site(handle, &hosts, &to_host, host, &why)) {
+        if (!waiting_is_futile(handle, &to_host, &why, within_ms)) {
+            return false;
         }
+        has_closed_host = true;
     }
-    return closed;
+    return has_closed_host;
 }
 
 int site_count_message_for_sender(slotshare *handle, const struct slotshare_connection *to,
                                   enum counted_before before, int64_t *window_ms) {
     struct slotshare_explanation why;
-    struct slotshare_connection one = {.binding = to->binding, .domain = to->domain};
-    struct walk walk = host_iterator_begin(to->host);
-    char host[HOST_BYTES], chosen[HOST_BYTES] = "";
-    unsigned most = 0;
+    struct slotshare_connection to_host = {.binding = to->binding, .domain = to->domain};
+    struct host_iterator hosts = host_iterator_begin(to->host);
+    char host[HOST_BYTES];
+    char chosen[HOST_BYTES] = "";
+    unsigned limits_of_chosen = 0;
     bool is_closed = false;
+
     *window_ms = 0;
-    (void)omit_invalid_name(handle, &one);
-    while (explain_next_host_of_site(handle, &walk, &one, host, &why)) {
+    (void)omit_invalid_name(handle, &to_host);
+    while (explain_next_host_of_site(handle, &hosts, &to_host, host, &why)) {
         struct limits_view limits;
-        unsigned count = 0;
-        limits_from_explanation(handle, &one, &why, &limits);
-        for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
-            if (bound_is_by_sender(at)) {
-                count++;
-                is_closed = is_closed || at->is_closed;
-                *window_ms = at->window_ms > *window_ms ? at->window_ms : *window_ms;
+        unsigned sender_limits = 0;
+
+        limits_from_explanation(handle, &to_host, &why, &limits);
+        for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count;
+             bound++) {
+            if (!bound_is_by_sender(bound)) {
+                continue;
             }
+            sender_limits++;
+            if (bound->is_closed) {
+                is_closed = true;
+            }
+            *window_ms = MAX(bound->window_ms, *window_ms);
         }
-        if (one.host != NULL && (count > most || chosen[0] == '\0')) {
-            most = count;
+
+        if (to_host.host != NULL && (sender_limits > limits_of_chosen || chosen[0] == '\0')) {
+            limits_of_chosen = sender_limits;
             memcpy(chosen, host, strlen(host) + 1);
         }
     }
-    one.host = chosen;
+    to_host.host = chosen;
 
     if (before == COUNTED_NEVER || is_closed) {
-        return slotshare_count(handle, &one, 1, SLOTSHARE_COUNT_FOR_SENDER, NULL);
+        return slotshare_count(handle, &to_host, 1, SLOTSHARE_COUNT_FOR_SENDER, NULL);
     }
     if (before == COUNTED_FOR_EARLIER_ATTEMPT) {
-        return slotshare_count(handle, &one, 1,
+        return slotshare_count(handle, &to_host, 1,
                                SLOTSHARE_COUNT_FOR_SENDER | SLOTSHARE_COUNT_ATTEMPT, NULL);
     }
     return SLOTSHARE_OK;
@@ -410,76 +547,116 @@ int site_count_message_for_sender(slotshare *handle, const struct slotshare_conn
 void site_list_closed_hosts(slotshare *handle, const struct slotshare_connection *to,
                             const char *skip, char *out, size_t size) {
     struct slotshare_explanation why;
-    struct slotshare_connection one = *to;
-    struct walk walk = host_iterator_begin(to->host);
+    struct slotshare_connection to_host = *to;
+    struct host_iterator hosts = host_iterator_begin(to->host);
     char host[HOST_BYTES];
     size_t length = 0;
+
     out[0] = '\0';
-    while (explain_next_host_of_site(handle, &walk, &one, host, &why)) {
-        if (one.host != NULL && waiting_is_futile(handle, &one, &why, -1) &&
-            !host_is_in_list(skip, host) && length + 1 + strlen(host) < size) {
-            length +=
-                (size_t)snprintf(out + length, size - length, "%s%s", length > 0 ? "," : "", host);
+    while (explain_next_host_of_site(handle, &hosts, &to_host, host, &why)) {
+        if (to_host.host == NULL || !waiting_is_futile(handle, &to_host, &why, ONLY_IF_CLOSED)) {
+            continue;
+        }
+        if (!host_is_in_list(skip, host) && length + 1 + strlen(host) < size) {
+            const char *separator = length > 0 ? "," : "";
+            length += (size_t)snprintf(out + length, size - length, "%s%s", separator, host);
         }
     }
 }
 
 uint64_t site_limits_generation(slotshare *handle, const struct slotshare_connection *to) {
-    struct walk walk = host_iterator_begin(to->host);
+    struct host_iterator hosts = host_iterator_begin(to->host);
     char host[HOST_BYTES];
-    struct slotshare_connection first = {
-        to->binding, to->domain, host_iterator_next(&walk, host) == SLOTSHARE_OK ? host : NULL};
+    struct slotshare_connection to_first_host = {
+        .binding = to->binding,
+        .domain = to->domain,
+        .host = host_iterator_next(&hosts, host) == SLOTSHARE_OK ? host : NULL,
+    };
     slotshare_counters counters;
-    int result = SLOTSHARE_OK;
+    int result;
+
     do {
-        result = slotshare_counters_find(handle, &first, &counters);
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &first));
+        result = slotshare_counters_find(handle, &to_first_host, &counters);
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to_first_host));
     return result == SLOTSHARE_OK ? counters.rules : 0;
 }
 
 /* ---- slots ---- */
 
 /* Move the next counters of a set into a part. @return how many */
-static uint16_t fill_counter_batch(slotshare_counters *part, const struct set *set, unsigned *next,
-                                   unsigned most) {
+static uint16_t fill_counter_batch(slotshare_counters *part, const struct counter_set *set,
+                                   unsigned *next, unsigned max_count) {
     uint16_t count = 0;
-    for (; count < most && *next < set->count; count++, (*next)++) {
-        part->counter[part->count].index = set->member[*next].index;
-        part->counter[part->count++].generation = set->member[*next].generation;
+
+    while (count < max_count && *next < set->count) {
+        part->counter[part->count].index = set->id[*next].index;
+        part->counter[part->count++].generation = set->id[*next].generation;
+        count++;
+        (*next)++;
     }
     return count;
 }
 
-/* Acquire the counters in parts. Rates come last, because a release does not undo them. The cluster
- * counts refusals to find out how many slots a node wants, so ask `wanted` times. */
+/* The cluster counts refusals to find out how many slots a node wants, so ask `wanted` times. */
+static int acquire_part(const struct search *search, const slotshare_counters *part, int wanted,
+                        struct site_slots *out) {
+    if (out->count >= SITE_PARTS_MAX) {
+        return TOO_MANY;
+    }
+
+    int result = SLOTSHARE_FULL;
+    for (int i = 0; i < wanted && result == SLOTSHARE_FULL; i++) {
+        result = slotshare_counters_acquire(search->handle, part, &out->slot[out->count], 0);
+    }
+    if (result == SLOTSHARE_OK) {
+        out->count++;
+    }
+    return result;
+}
+
+/* Acquire the counters in parts, or none. Rates come last, because a release does not undo them. */
 static int acquire_in_batches(const struct search *search, int wanted, struct site_slots *out) {
-    unsigned open = 0, rates = 0;
+    unsigned next_connection = 0;
+    unsigned next_rate = 0;
     int result = SLOTSHARE_OK;
-    out->counting = search->has_spare || search->naming_count < search->open.count
-                        ? search->naming_count
-                        : search->open.count;
-    while (result == SLOTSHARE_OK && (open < search->open.count || rates < search->rates.count ||
-                                      out->count < out->counting)) {
-        const bool more_names = out->count + 1 < out->counting;
+
+    /* Each naming needs a slot, and each slot a counter of connections. The spare serves many. */
+    if (search->has_spare) {
+        out->counting = search->naming_count;
+    } else {
+        out->counting = MIN(search->naming_count, search->connections.count);
+    }
+
+    while (next_connection < search->connections.count || next_rate < search->rates.count ||
+           out->count < out->counting) {
+        const bool more_namings = out->count + 1 < out->counting;
         slotshare_counters part =
             out->count < out->counting ? search->naming[out->count].names : search->first;
         part.count = 0;
-        /* A slot cannot consist of rate limits alone. */
-        if (fill_counter_batch(&part, &search->open, &open,
-                               more_names ? 1 : SLOTSHARE_COUNTERS_MAX) == 0 &&
-            search->has_spare) {
+
+        /* Leave counters for the further namings. A slot cannot consist of rate limits alone. */
+        const unsigned max_connections = more_namings ? 1 : SLOTSHARE_COUNTERS_MAX;
+        const uint16_t connections =
+            fill_counter_batch(&part, &search->connections, &next_connection, max_connections);
+        if (connections == 0 && search->has_spare) {
             part.counter[0].index = search->spare.index;
             part.counter[part.count++].generation = search->spare.generation;
         }
-        part.rates = open == search->open.count && !more_names
-                         ? fill_counter_batch(&part, &search->rates, &rates, SLOTSHARE_COUNTERS_MAX)
-                         : 0;
-        result = out->count < SITE_PARTS_MAX ? SLOTSHARE_FULL : SLOTSHARE_EINVAL;
-        for (int i = 0; i < wanted && result == SLOTSHARE_FULL; i++) {
-            result = slotshare_counters_acquire(search->handle, &part, &out->slot[out->count], 0);
+
+        const bool only_rates_left = next_connection == search->connections.count && !more_namings;
+        if (only_rates_left) {
+            part.rates =
+                fill_counter_batch(&part, &search->rates, &next_rate, SLOTSHARE_COUNTERS_MAX);
+        } else {
+            part.rates = 0;
         }
-        out->count += result == SLOTSHARE_OK;
+
+        result = acquire_part(search, &part, wanted, out);
+        if (result != SLOTSHARE_OK) {
+            break;
+        }
     }
+
     if (result != SLOTSHARE_OK) {
         site_release(search->handle, out);
     }
@@ -490,15 +667,19 @@ int site_acquire(slotshare *handle, const struct slotshare_connection *to, const
                  const struct site_domain *others, int wanted, struct site_slots *out) {
     enum { TRIES = 100 };
     int result = SLOTSHARE_ESTALE; /* limits or counters have changed: find them again */
+
     out->count = 0;
     for (int i = 0; result == SLOTSHARE_ESTALE && i < TRIES; i++) {
         struct search search = {.handle = handle, .to = *to, .skip = skip};
+
         result = add_limits_of_domain(&search, to->host, to->domain);
-        for (const struct site_domain *at = others; at != NULL && result == SLOTSHARE_OK;
-             at = at->next) {
-            result = add_limits_of_domain(&search, to->host, at->name);
+        for (const struct site_domain *other = others; other != NULL && result == SLOTSHARE_OK;
+             other = other->next) {
+            result = add_limits_of_domain(&search, to->host, other->name);
         }
-        result = result == SLOTSHARE_OK ? acquire_in_batches(&search, wanted, out) : result;
+        if (result == SLOTSHARE_OK) {
+            result = acquire_in_batches(&search, wanted, out);
+        }
         out->limited = search.limited;
     }
     return result;
