@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Price each batch of a delivery, so that all its batches together count no more recipients than
+ * the domain has. */
 #include "tools/adapters/exim/service/account.h"
 
 #include "base/macros.h"
@@ -7,23 +9,25 @@ void account_begin_delivery(struct account *account, pid_t parent, unsigned rout
                             bool has_outcomes) {
     const struct account last = *account;
     *account = (struct account){.parent = parent, .recipients = routed};
+
+    /* The recipients of a forced delivery are unknown, so take what the last delivery has left. */
     if (has_outcomes && routed == 0) {
         account->recipients = last.recipients - MIN(last.recipients, last.delivered);
     }
 }
 
 struct cost account_price(const struct account *account, const struct limits_view *limits,
-                          unsigned most, unsigned ahead) {
-    const unsigned before = account->begun + ahead;
-    struct cost cost = {.recipients = most};
+                          unsigned max_recipients, unsigned ahead) {
+    const unsigned already_counted = account->begun + ahead;
+    struct cost cost = {.recipients = max_recipients};
     if (account->recipients == 0 || limits_find_closed(limits) != NULL) {
         return cost;
     }
 
     const bool has_same_limits =
         account->message_key == 0 || account->message_key == limits->message_key;
-    if (has_same_limits && before < account->recipients) {
-        cost.recipients = MIN(most, account->recipients - before);
+    if (has_same_limits && already_counted < account->recipients) {
+        cost.recipients = MIN(max_recipients, account->recipients - already_counted);
     }
     return cost;
 }

@@ -27,7 +27,7 @@ void account_begin_delivery(struct account *account, pid_t parent, unsigned rout
 /** Return what a batch with at most so many recipients costs.
  * @param ahead  recipients that are not counted yet, but come first */
 struct cost account_price(const struct account *account, const struct limits_view *limits,
-                          unsigned most, unsigned ahead);
+                          unsigned max_recipients, unsigned ahead);
 
 void account_note_counted(struct account *account, const struct limits_view *limits,
                           struct cost cost);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep a record of each transport, and turn Exim's events about it into one outcome. */
 #include "tools/adapters/exim/service/attempt.h"
 
 #include <stdio.h>
@@ -8,6 +9,7 @@
 
 #include "tools/adapters/socket/base/outcome.h"
 
+/* What one transport has done with its batch. The names are those of its latest host. */
 struct attempt {
     struct attempt *next;
     pid_t transport;
@@ -32,20 +34,41 @@ static struct attempt *find_attempt_of_transport(const struct service *service,
     return attempt;
 }
 
+/* Can this attempt, whose transport has ended, have had a recipient of the domain accepted? */
+static bool may_have_delivered(const struct service *service, const struct attempt *attempt,
+                               const struct request *request) {
+    if (attempt->undeferred <= 0 && !attempt->may_be_accepted) {
+        return false;
+    }
+    return strcmp(attempt->domain, empty_if_null(request->to.domain)) == 0 &&
+           exim_find_process(service, attempt->transport) == NULL;
+}
+
 /* Find an attempt that an event of the parent can be about, preferably one without a failure. */
 static struct attempt *find_ended_attempt(const struct service *service,
                                           const struct request *request) {
     const struct parent *parent = find_parent_delivery_process(service, request);
+    struct attempt *attempts = parent != NULL ? parent->attempts : NULL;
     struct attempt *best = NULL;
-    for (struct attempt *at = parent != NULL ? parent->attempts : NULL; at != NULL; at = at->next) {
-        if ((at->undeferred > 0 || at->may_be_accepted) &&
-            strcmp(at->domain, empty_if_null(request->to.domain)) == 0 &&
-            exim_find_process(service, at->transport) == NULL &&
-            (best == NULL || at->failure == MAIL_OUTCOMES)) {
-            best = at;
+
+    for (struct attempt *attempt = attempts; attempt != NULL; attempt = attempt->next) {
+        if (!may_have_delivered(service, attempt, request)) {
+            continue;
+        }
+        if (best == NULL || attempt->failure == MAIL_OUTCOMES) {
+            best = attempt;
         }
     }
     return best;
+}
+
+/* A bounce is reported by the parent, and any other failure by the transport. */
+static struct attempt *find_attempt_of_failure(const struct service *service,
+                                               const struct client *client, bool is_final) {
+    if (is_final) {
+        return find_ended_attempt(service, &client->request);
+    }
+    return find_attempt_of_transport(service, client);
 }
 
 void attempt_note_host(struct service *service, const struct client *client,
@@ -53,8 +76,12 @@ void attempt_note_host(struct service *service, const struct client *client,
     const struct request *request = &client->request;
     struct parent *parent = find_parent_delivery_process(service, request);
     struct attempt *attempt = find_attempt_of_transport(service, client);
+
     if (attempt == NULL) {
-        attempt = facts->has_outcomes && parent != NULL ? malloc(sizeof *attempt) : NULL;
+        if (!facts->has_outcomes || parent == NULL) {
+            return;
+        }
+        attempt = malloc(sizeof *attempt);
         if (attempt == NULL) {
             return;
         }
@@ -62,7 +89,10 @@ void attempt_note_host(struct service *service, const struct client *client,
         LL_PREPEND(parent->attempts, attempt);
     }
 
-    attempt->may_be_accepted |= attempt->undeferred > 0 && attempt->failure == MAIL_DEFERRED;
+    /* If the last host has deferred only some recipients, it may have accepted the others. */
+    if (attempt->undeferred > 0 && attempt->failure == MAIL_DEFERRED) {
+        attempt->may_be_accepted = true;
+    }
     attempt->undeferred = estimate_recipients(facts, 1);
     attempt->is_greeted = false;
 
@@ -92,8 +122,7 @@ void attempt_note_failure(const struct service *service, const struct client *cl
                           const char *event) {
     const char *reply = client->request.reply;
     const bool is_final = strcmp(event, "msg:fail:delivery") == 0;
-    struct attempt *attempt = is_final ? find_ended_attempt(service, &client->request)
-                                       : find_attempt_of_transport(service, client);
+    struct attempt *attempt = find_attempt_of_failure(service, client, is_final);
     if (attempt == NULL || (is_final && reply == NULL)) {
         return;
     }
@@ -107,7 +136,9 @@ void attempt_note_failure(const struct service *service, const struct client *cl
         attempt->failure = MAIL_UNREACHABLE;
     }
 
-    /* After 452, Exim can offer the recipient again in the same connection (smtp.c:1359). */
+    /* The first two events fail the whole batch. The others fail one recipient, but msg:rcpt:defer
+     * only repeats an earlier event. After 452, Exim can offer the recipient again in the same
+     * connection (smtp.c:1359). */
     if (strcmp(event, "msg:host:defer") == 0 || strcmp(event, "msg:defer") == 0) {
         attempt->undeferred = 0;
     } else if (strcmp(event, "msg:rcpt:defer") != 0 &&
@@ -118,8 +149,7 @@ void attempt_note_failure(const struct service *service, const struct client *cl
 
 bool attempt_has_other_recipients(const struct service *service, const struct client *client,
                                   bool is_final) {
-    const struct attempt *attempt = is_final ? find_ended_attempt(service, &client->request)
-                                             : find_attempt_of_transport(service, client);
+    const struct attempt *attempt = find_attempt_of_failure(service, client, is_final);
     if (attempt == NULL) {
         return is_final && part_of(&client->request)->account.delivered > 0;
     }

@@ -9,10 +9,12 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
+#include "base/macros.h"
 #include "tools/adapters/exim/service/queue_runs.h"
 #include "tools/adapters/socket/base/backlog.h"
 
-enum { PARTS = 1 << 15, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
+enum { PARTS = 1 << 15, HOSTS = 4096 }; /* the sizes of the caches */
+enum { HOLD_MAX_MS = 15 * 60 * 1000 };  /* longest time for which waiting mail is not routed */
 
 uint64_t exim_hash(const char *text, uint64_t seed) {
     text = empty_if_null(text);
@@ -22,6 +24,7 @@ uint64_t exim_hash(const char *text, uint64_t seed) {
 struct part *part_of(const struct request *request) {
     static struct part parts[PARTS];
     const uint64_t key = exim_hash(request->to.domain, exim_hash(request->message, 0));
+
     struct part *part = CACHE_PLACE(parts, key);
     if (part->cached.key != key) {
         *part = (struct part){.cached.key = key};
@@ -35,15 +38,17 @@ void part_postpone_for_lack_of_slot(const struct request *request) {
     struct part *part = part_of(request);
     const int64_t hold_ms = request->queued_ms / 4;
     const char *host = empty_if_null(request->to.host);
+
     part->is_postponed = true;
     part->stopped_host = exim_hash(host, 0);
-    part->held_until = service_clock() + (hold_ms < HOLD_MAX_MS ? hold_ms : HOLD_MAX_MS);
+    part->held_until = service_clock() + MIN(hold_ms, HOLD_MAX_MS);
     (void)snprintf(part->host, sizeof part->host, "%s", host);
 }
 
 struct host_notes *find_or_add_mx_host_state(const char *host) {
     static struct host_notes hosts[HOSTS];
     const uint64_t key = exim_hash(host, 0);
+
     struct host_notes *notes = CACHE_PLACE(hosts, key);
     if (notes->cached.key != key) {
         *notes = (struct host_notes){.cached = {key, HOST_NOTES_PLAIN}};
@@ -73,37 +78,54 @@ struct parent *find_parent_delivery_process(const struct service *service,
 
 /* ---- slots ---- */
 
-int64_t estimate_recipients(const struct facts *facts, int64_t least) {
+int64_t estimate_recipients(const struct facts *facts, int64_t min_recipients) {
     const struct part *part = part_of(&facts->request);
     const unsigned in_domain = part->recipients != 0 ? part->recipients : part->account.recipients;
     if (facts->is_single) {
         return 1;
     }
+
     int64_t count = in_domain != 0 ? in_domain : facts->request.recipients;
-    count = count > least ? count : least;
-    count = facts->max_rcpt != 0 && facts->max_rcpt < count ? facts->max_rcpt : count;
+    count = MAX(count, min_recipients);
+    if (facts->max_rcpt != 0) {
+        count = MIN(facts->max_rcpt, count);
+    }
     return clamp_recipient_count((unsigned)count);
 }
 
-struct cost price_batch(const struct service *service, const struct client *client,
-                        struct lease *ahead) {
-    const struct exim_process *process = exim_find_process(service, client->pid);
-    if (process != NULL && client->limits.message_key != 0 &&
-        client->limits.message_key == strtoull(process->transport.counted, NULL, 16)) {
-        return (struct cost){.recipients = count_recipients(&client->request),
-                             .quotas =
-                                 client->limits.has_quota ? QUOTAS_COUNTED : QUOTAS_WITH_ATTEMPT,
-                             .is_repeated = true};
-    }
+/* Have the same limits counted this transport's message, for another address? */
+static bool is_counted_for_other_address(const struct client *client,
+                                         const struct exim_process *process) {
+    return process != NULL && client->limits.message_key != 0 &&
+           client->limits.message_key == strtoull(process->transport.counted, NULL, 16);
+}
 
-    const struct part *part = part_of(&client->request);
+/* Sum up the recipients that leases have reserved for this part, and not yet counted. */
+static unsigned count_reserved_recipients(const struct part *part, struct lease *leases) {
     unsigned reserved = 0;
-    for (struct lease *lease = ahead; lease != NULL; lease = lease->next) {
+
+    for (struct lease *lease = leases; lease != NULL; lease = lease->next) {
         if (line_lease_of(lease)->exim.part == part->cached.key &&
             booking_is_reserved(&lease->booking)) {
             reserved += lease->booking.recipients;
         }
     }
+    return reserved;
+}
+
+struct cost price_batch(const struct service *service, const struct client *client,
+                        struct lease *ahead) {
+    const struct exim_process *process = exim_find_process(service, client->pid);
+    if (is_counted_for_other_address(client, process)) {
+        return (struct cost){
+            .recipients = count_recipients(&client->request),
+            .quotas = client->limits.has_quota ? QUOTAS_COUNTED : QUOTAS_WITH_ATTEMPT,
+            .is_repeated = true,
+        };
+    }
+
+    const struct part *part = part_of(&client->request);
+    const unsigned reserved = count_reserved_recipients(part, ahead);
     return account_price(&part->account, &client->limits, count_recipients(&client->request),
                          reserved);
 }
@@ -111,7 +133,8 @@ struct cost price_batch(const struct service *service, const struct client *clie
 void acquire_slot_until_process_exit(struct service *service, struct client *client,
                                      const struct request_hooks *hooks) {
     client->request.hooks = hooks;
-    client->request.until_exit = client->request.attempt = true;
+    client->request.attempt = true;
+    client->request.until_exit = true;
     client->deadline = service_clock() + client->request.wait_ms;
     answer_take_slot(service, client);
 }
@@ -128,11 +151,11 @@ uint64_t hash_limits_of_request(struct service *service, const struct request *r
 
 void record_limits_in_lease(struct service *service, const struct client *client,
                             struct lease *lease) {
-    struct line_lease *own = line_lease_of(lease);
-    own->exim.part = part_of(&client->request)->cached.key;
-    own->exim.limits = hash_limits_of_request(service, &client->request);
-    own->exim.message_key = client->limits.message_key;
-    own->exim.recipients = client->request.recipients;
+    struct line_lease *line = line_lease_of(lease);
+    line->exim.part = part_of(&client->request)->cached.key;
+    line->exim.limits = hash_limits_of_request(service, &client->request);
+    line->exim.message_key = client->limits.message_key;
+    line->exim.recipients = client->request.recipients;
 }
 
 /* ---- refusals ---- */
@@ -141,20 +164,24 @@ bool result_defers_mail(const struct request *request, int result) {
     return slotshare_must_hold(result) || request->needs_limits;
 }
 
-/* If each limit admits by now, or others have reserved it, name the last one. */
+/* Answer "no", and name the limit that refuses. If each limit admits by now, or others have
+ * reserved it, name the last one. */
 static void answer_with_blocking_limit(struct service *service, struct client *client) {
     struct slotshare_explanation why;
     struct limits_view limits;
     if (read_limits_of_request(service, &client->request, &why, &limits) != SLOTSHARE_OK ||
         limits.count == 0) {
         client_append(client, "no mail waits for a slot\n");
-    } else if (why.would_admit) {
-        client_append(client, "no mail waits for %s: other mail comes first\n",
-                      why.counter[limits.bound[limits.count - 1].index].section);
+        return;
+    }
+
+    if (why.would_admit) {
+        const struct slotshare_limit *last = &why.counter[limits.bound[limits.count - 1].index];
+        client_append(client, "no mail waits for %s: other mail comes first\n", last->section);
     } else {
         const struct slotshare_limit *limit = &why.counter[why.decisive];
-        client_append(client, "no mail waits for %s: %s\n",
-                      limit->section[0] != '\0' ? limit->section : limit->counter, why.reason);
+        const char *name = limit->section[0] != '\0' ? limit->section : limit->counter;
+        client_append(client, "no mail waits for %s: %s\n", name, why.reason);
     }
 }
 

@@ -136,7 +136,7 @@ struct parent *find_parent_delivery_process(const struct service *service,
                                             const struct request *request);
 
 /** Estimate the recipients of a connection, because Exim names them only if there is one. */
-int64_t estimate_recipients(const struct facts *facts, int64_t least);
+int64_t estimate_recipients(const struct facts *facts, int64_t min_recipients);
 
 /** The hook `price` of a batch. */
 struct cost price_batch(const struct service *service, const struct client *client,

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Find the domains of a message that can share its batches to a smarthost, and answer Exim's
+ * questions about each address. grouping.h defines members and leaders. */
 #include "tools/adapters/exim/service/grouping.h"
 
 #include <stdio.h>
@@ -9,6 +11,7 @@
 
 enum { MESSAGES = 1 << 12, DOMAINS = 1 << 14 };
 
+/* A name that no section mentions. It shows which limits any domain or host would have. */
 static const char any_name[] = "slotshare.invalid";
 
 /* If a message or one of its domains is forgotten, the domains stay apart in that delivery. */
@@ -34,7 +37,7 @@ static struct message {
 static struct domain {
     struct cached cached;
     bool is_member;
-    char previous[HOST_BYTES];
+    char previous[HOST_BYTES]; /* the member that was noted before this one; "": none */
 } domains[DOMAINS];
 
 static struct message *find_message(const struct request *request) {
@@ -43,6 +46,7 @@ static struct message *find_message(const struct request *request) {
     if (message->cached.key != key) {
         return NULL;
     }
+
     message->cached.used_at = service_clock();
     return message;
 }
@@ -77,10 +81,10 @@ void grouping_hold_with_leader(const struct request *request) {
     }
 
     const struct request of_leader = with_domain(request, message->leader);
-    const struct part first = *part_of(&of_leader);
-    struct part *own = part_of(request);
-    own->held_until = first.held_until;
-    memcpy(own->host, first.host, sizeof own->host);
+    const struct part leader = *part_of(&of_leader);
+    struct part *member = part_of(request);
+    member->held_until = leader.held_until;
+    memcpy(member->host, leader.host, sizeof member->host);
 }
 
 /* ---- sorting ---- */
@@ -93,11 +97,11 @@ static uint64_t key_of_limits(struct service *service, struct request request) {
     uint64_t key = 0;
     (void)read_limits_of_request(service, &request, &why, &limits);
 
-    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
-        const bool is_default = why.counter[at->index].scope == SLOTSHARE_SCOPE_GLOBAL &&
-                                !bound_counts_messages(at) && !at->is_closed;
-        if (!is_default && !bound_is_pace(at)) {
-            key += at->id;
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        const bool is_default = why.counter[bound->index].scope == SLOTSHARE_SCOPE_GLOBAL &&
+                                !bound_counts_messages(bound) && !bound->is_closed;
+        if (!is_default && !bound_is_pace(bound)) {
+            key += bound->id;
         }
     }
     return key;
@@ -123,7 +127,7 @@ static struct message *message_in_delivery(const struct client *client) {
     return message;
 }
 
-/* Exim names no host yet. */
+/* Decide whether a domain is a member, unless that is known. Exim names no host yet. */
 static void note_domain(struct service *service, struct request request, struct message *message) {
     const char *name = empty_if_null(request.to.domain);
     const uint64_t key = key_of_domain(message, name);
@@ -153,26 +157,30 @@ void grouping_answer_sort(struct service *service, struct client *client) {
     /* Exim sorts again before it turns to the fallback hosts. */
     if (message->decision.parent != client->pid) {
         note_domain(service, client->request, message);
-        message->routing.recipients += is_member(message, name);
+        if (is_member(message, name)) {
+            message->routing.recipients++;
+        }
     }
     client_append(client, is_member(message, name) ? "member\n" : "apart\n");
 }
 
 /* ---- the decision ---- */
 
-/* A part takes half of a limit, so that it need not wait until that is quite unused. */
+/* Reduce the size of a batch that exceeds a limit of recipients. It then takes half of that limit,
+ * so that it need not wait until the limit is quite unused. */
 static unsigned size_for_limits(struct service *service, const struct request *request,
-                                unsigned batch) {
+                                unsigned size) {
     struct slotshare_explanation why;
     struct limits_view limits = {0};
     (void)read_limits_of_request(service, request, &why, &limits);
 
-    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
-        if (at->unit == SLOTSHARE_UNIT_RECIPIENTS && at->limit > 0 && batch > (unsigned)at->limit) {
-            batch = MAX((unsigned)at->limit / 2, 1);
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (bound->unit == SLOTSHARE_UNIT_RECIPIENTS && bound->limit > 0 &&
+            size > (unsigned)bound->limit) {
+            size = MAX((unsigned)bound->limit / 2, 1);
         }
     }
-    return batch;
+    return size;
 }
 
 /* @return the domain that was noted before this one; "": none; NULL: it is forgotten */
@@ -182,6 +190,7 @@ static const char *previous_domain(const struct message *message, const char *na
     return domain->cached.key == key ? domain->previous : NULL;
 }
 
+/* Do the batches still fit the limits, and has no member got limits of its own? */
 static bool may_be_grouped(struct service *service, const struct request *request,
                            const struct message *message) {
     const unsigned size = message->decision.batch_size;
@@ -200,7 +209,8 @@ static bool may_be_grouped(struct service *service, const struct request *reques
         }
         name = previous_domain(message, name);
     }
-    return name != NULL && *name == '\0';
+    const bool is_list_complete = name != NULL && *name == '\0';
+    return is_list_complete;
 }
 
 /* The leader stays in later deliveries, because its account knows the recipients that are left. */
@@ -224,6 +234,14 @@ static void give_recipients_to_leader(struct service *service, const struct clie
     }
 }
 
+/* Has this delivery sorted several members, or has an earlier one chosen a leader? */
+static bool has_members_to_group(const struct message *message, pid_t parent) {
+    if (message->routing.parent != parent) {
+        return false;
+    }
+    return message->routing.domains > 1 || message->leader[0] != '\0';
+}
+
 void grouping_decide(struct service *service, const struct client *client,
                      const struct facts *facts) {
     struct message *message = find_message(&client->request);
@@ -235,8 +253,7 @@ void grouping_decide(struct service *service, const struct client *client,
     const bool is_first = decision->parent != client->pid;
     if (is_first) {
         *decision = (struct decision){.parent = client->pid};
-        message->is_grouped = message->routing.parent == client->pid &&
-                              (message->routing.domains > 1 || message->leader[0] != '\0');
+        message->is_grouped = has_members_to_group(message, client->pid);
     }
     if (message->is_grouped && is_first) {
         unsigned size = message->routing.recipients;
@@ -263,9 +280,13 @@ void grouping_decide(struct service *service, const struct client *client,
 void grouping_use_leader(struct client *client, struct facts *facts) {
     struct request *request = &client->request;
     const struct message *message = find_message(request);
-    if (message != NULL && message->leader[0] != '\0' && is_member(message, request->to.domain) &&
-        (message->is_grouped || request->to.domain == NULL)) {
-        facts->request.to.domain = request->to.domain = message->leader;
+    if (message == NULL || message->leader[0] == '\0' || !is_member(message, request->to.domain)) {
+        return;
+    }
+
+    if (message->is_grouped || request->to.domain == NULL) {
+        request->to.domain = message->leader;
+        facts->request.to.domain = message->leader;
         facts->max_rcpt = message->decision.batch_size;
     }
 }
@@ -275,7 +296,7 @@ bool grouping_has_leader(const struct request *request) {
     return message != NULL && message->leader[0] != '\0';
 }
 
-/* Leave them to the next delivery, which sorts them again. */
+/* Leave the members to the next delivery, which sorts them again. */
 static void postpone_members(const struct client *client, const struct message *message) {
     const char *name = message->routing.last_domain;
     for (unsigned i = 0; i < message->routing.domains && name != NULL; i++) {
@@ -286,7 +307,7 @@ static void postpone_members(const struct client *client, const struct message *
     }
 }
 
-/* The room of a batch is its least price: see account_price(). */
+/* A batch takes no more addresses than the least that it can cost: see account_price(). */
 void grouping_answer(struct service *service, struct client *client, const struct facts *facts) {
     struct message *message = find_message(&client->request);
     if (message == NULL || message->decision.parent != client->pid ||
@@ -296,7 +317,8 @@ void grouping_answer(struct service *service, struct client *client, const struc
     }
 
     /* The limits can have changed while this batch waited for its slot. */
-    if (message->is_grouped && message->decision.batched == message->decision.batch_begins &&
+    const bool is_batch_empty = message->decision.batched == message->decision.batch_begins;
+    if (message->is_grouped && is_batch_empty &&
         !may_be_grouped(service, &client->request, message)) {
         message->is_grouped = false;
         postpone_members(client, message);
@@ -308,12 +330,14 @@ void grouping_answer(struct service *service, struct client *client, const struc
 
     struct decision *decision = &message->decision;
     const unsigned expected = part_of(&client->request)->account.recipients;
-    unsigned room = (unsigned)estimate_recipients(facts, 1);
+    unsigned max_addresses = (unsigned)estimate_recipients(facts, 1);
     if (decision->batch_begins < expected) {
-        room = MIN(room, expected - decision->batch_begins);
+        max_addresses = MIN(max_addresses, expected - decision->batch_begins);
     }
 
-    const bool fits = decision->batched - decision->batch_begins < room;
-    decision->batched += fits;
+    const bool fits = decision->batched - decision->batch_begins < max_addresses;
+    if (fits) {
+        decision->batched++;
+    }
     client_append(client, fits ? "true\n" : "false\n");
 }

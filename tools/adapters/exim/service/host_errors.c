@@ -10,7 +10,7 @@
  *
  * An outage begins when its first failed connection was opened, and only a delivery ends it. A host
  * that hangs keeps slots from other mail, so a time-out counts from the last delivery. The
- * operator's retry rules always apply to old mail, so that bounces.
+ * operator's retry rules always apply to old mail, so that it can still bounce.
  */
 #include <errno.h>
 #include <string.h>
@@ -20,8 +20,8 @@
 
 enum {
     ADDRESSES = 4096,
-    SHORT_OUTAGE_MS = 120000, /* longer than a receiver's window of a minute */
-    OLD_MS = 24 * 60 * 60 * 1000
+    SHORT_OUTAGE_MS = 120000,    /* longer than a receiver's window of a minute */
+    OLD_MS = 24 * 60 * 60 * 1000 /* mail of this age gets no excuse */
 };
 
 struct address_notes {
@@ -33,6 +33,7 @@ struct address_notes {
 static struct address_notes *notes_of(const struct facts *facts) {
     static struct address_notes addresses[ADDRESSES];
     const uint64_t key = facts->address_key;
+
     struct address_notes *notes = CACHE_PLACE(addresses, key);
     if (notes->cached.key != key) {
         *notes = (struct address_notes){.cached.key = key};
@@ -58,15 +59,17 @@ bool host_errors_excuse(struct service *service, const struct facts *facts,
     if (is_first) {
         notes->failing_since = MAX(transport->connected_at, notes->delivered_at);
     }
+
     const bool has_timed_out = strstr(empty_if_null(facts->data), strerror(ETIMEDOUT)) != NULL;
     const int64_t since = has_timed_out ? notes->delivered_at : notes->failing_since;
-    if (since == 0 || service_clock() - since >= SHORT_OUTAGE_MS || request->queued_ms >= OLD_MS ||
-        parent == NULL) {
+    const bool is_short_outage = since != 0 && service_clock() - since < SHORT_OUTAGE_MS;
+    if (!is_short_outage || request->queued_ms >= OLD_MS || parent == NULL) {
         return false;
     }
 
-    /* Within that second, a queue runner passes over much mail, or sends it to a backup. That is
-     * wanted only after errors in a row that no throttle or pace slows down. */
+    /* During the second of the short retry rule, a queue runner passes over much mail, or sends it
+     * to a backup. That is wanted only after errors in a row that no throttle or pace slows down.
+     * Otherwise, hide the retry record from other mail. */
     const bool names_limit = refused_hosts_find_awaited(&service->reported, request->message,
                                                         empty_if_null(request->to.host)) != NULL;
     if (is_first || names_limit) {

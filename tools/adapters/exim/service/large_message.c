@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep one claim for each limit of recipients, on behalf of the oldest large message that the limit
+ * has refused. */
 #include "tools/adapters/exim/service/large_message.h"
 
 #include "base/macros.h"
@@ -9,14 +11,16 @@ enum {
     /* A claim lapses unless its message is refused again, because that may have been deleted. */
     QUEUE_RUNS_MS = 2 * 60 * 1000,
     UNROUTED_MS = 15 * 60 * 1000, /* mail for a full limit is not routed for up to so long */
-    AGE_ERROR_MS = 2000
+    AGE_ERROR_MS = 2000 /* only a message that is older by more than this takes over a claim */
 };
 
 static struct claim {
     struct cached cached; /* by the id of its limit */
     uint64_t part;        /* the message and its domain */
     int recipients;
-    int64_t arrived_at, fits_at, lapses_at;
+    int64_t arrived_at; /* when the message entered the queue */
+    int64_t fits_at; /* when it would fit without further mail; smaller messages pass until then */
+    int64_t lapses_at;
 } claims[CLAIMS];
 
 static int64_t all_lapse_at;
@@ -27,23 +31,26 @@ static uint64_t key_of_part(const struct request *request) {
 
 static struct claim *find_claim(const struct bound *bound) {
     struct claim *claim = CACHE_PLACE(claims, bound->id);
-    return claim->cached.key == bound->id && service_clock() < claim->lapses_at ? claim : NULL;
+    const bool is_valid = claim->cached.key == bound->id && service_clock() < claim->lapses_at;
+    return is_valid ? claim : NULL;
 }
 
+/* Claim a limit for this message, unless one that is about as old or older has the claim. */
 static void make_or_renew_claim(const struct request *request, const struct bound *bound) {
     const int64_t now_ms = service_clock();
-    const struct claim own = {
+    const struct claim wanted = {
         .cached.key = bound->id,
         .part = key_of_part(request),
         .arrived_at = now_ms - request->queued_ms,
         .fits_at = now_ms + (bound->retry_ms >= 0 ? bound->retry_ms : bound->window_ms)};
+
     struct claim *claim = find_claim(bound);
-    if (claim == NULL || own.arrived_at < claim->arrived_at - AGE_ERROR_MS) {
+    if (claim == NULL || wanted.arrived_at < claim->arrived_at - AGE_ERROR_MS) {
         claim = CACHE_PLACE(claims, bound->id);
-        *claim = own;
+        *claim = wanted;
     }
 
-    if (claim->part == own.part) {
+    if (claim->part == wanted.part) {
         claim->cached.used_at = now_ms;
         claim->recipients = (int)count_recipients(request);
         claim->lapses_at = now_ms + MIN(bound->window_ms, UNROUTED_MS) + QUEUE_RUNS_MS;
@@ -54,8 +61,10 @@ static void make_or_renew_claim(const struct request *request, const struct boun
 void large_message_note_request(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
-    if (count_recipients(request) == 1 ||
-        read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||
+    if (count_recipients(request) == 1) {
+        return;
+    }
+    if (read_limits_of_request(service, request, &why, &limits) != SLOTSHARE_OK ||
         limits_find_closed(&limits) != NULL) {
         return;
     }
@@ -78,11 +87,20 @@ void large_message_note_slot(const struct request *request, const struct limits_
     }
 }
 
-/* A claim that exceeds this host's share holds nothing back, because the share may never grow. */
+/* Would this request take capacity of a limit that another message has claimed? */
 static bool must_leave_capacity(const struct request *request, const struct bound *bound) {
     const struct claim *claim = find_claim(bound);
-    if (claim == NULL || claim->part == key_of_part(request) || service_clock() <= claim->fits_at ||
-        claim->recipients > bound->share || (bound->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0) {
+    if (claim == NULL || claim->part == key_of_part(request)) {
+        return false;
+    }
+    if (service_clock() <= claim->fits_at) {
+        return false;
+    }
+    /* A claim that exceeds this host's share holds nothing back: the share may never grow. */
+    if (claim->recipients > bound->share) {
+        return false;
+    }
+    if ((bound->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0) {
         return false;
     }
 

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Decide how long a transport waits for the slot of a further host, and whether its message is
+ * counted again there. */
 #include "tools/adapters/exim/service/next_host.h"
 
 #include <stdlib.h>
@@ -18,31 +20,37 @@ static struct limits_view limits_of(struct service *service, const struct reques
 }
 
 /* The library's queue counts all limits at once. So a message whose quotas are counted waits for a
- * rate outside of it, where all other mail comes first. It had better count its quotas anew, unless
- * they are so full that other mail could take its place there. */
+ * rate outside of that queue, where all other mail comes first. To get into the queue, the message
+ * should count its quotas again, unless they are so full that other mail could take its place in
+ * them. */
 static bool needs_place_in_line(const struct limits_view *limits, unsigned recipients) {
     bool awaits_rate = false;
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (bound_counts_accepted(at)) {
-            if (!bound_has_room(at, recipients)) {
+
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (bound_counts_accepted(bound)) {
+            if (!bound_has_room(bound, recipients)) {
                 return false;
             }
-        } else if (bound_counts_messages(at) && !bound_is_pace(at)) {
-            awaits_rate |= !at->admits || at->waiting > 0;
+        } else if (bound_counts_messages(bound) && !bound_is_pace(bound)) {
+            if (!bound->admits || bound->waiting > 0) {
+                awaits_rate = true;
+            }
         }
     }
     return limits->has_quota && awaits_rate;
 }
 
-/* A pace gets no long wait. It turns every few seconds, unless the receiver takes no mail at all.
- */
+/* Does each limit that refuses apply to the last host, too? A pace gets no long wait, because it
+ * has a turn every few seconds, unless the receiver takes no mail at all. */
 static bool waits_only_for_shared_limits(struct service *service, struct request request,
                                          const struct limits_view *limits, const char *last_host) {
     request.to.host = last_host;
     const struct limits_view last = limits_of(service, &request);
 
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (!at->admits && (bound_is_pace(at) || limits_find(&last, at->id) == NULL)) {
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (!bound->admits && (bound_is_pace(bound) || limits_find(&last, bound->id) == NULL)) {
             return false;
         }
     }
@@ -54,12 +62,18 @@ int64_t next_host_begin_wait(struct service *service, struct client *client,
     struct request *request = &client->request;
     const struct limits_view limits = limits_of(service, request);
     const uint64_t counted = strtoull(transport->counted, NULL, 16);
+
+    /* Count the message again if this host has other limits, or to join the library's queue. */
     const bool was_offered =
         transport->greeted_by != 0 && transport->greeted_by != transport->address;
     const bool joins_line = was_offered && refund_is_exact(service, client) &&
                             needs_place_in_line(&limits, count_recipients(request));
-    const bool counts_anew = counted != 0 && (counted != limits.message_key || joins_line);
-    const bool is_refunded = counts_anew && refund_before_counting_anew(service, client, counted);
+    const bool counts_again = counted != 0 && (counted != limits.message_key || joins_line);
+
+    bool is_refunded = false;
+    if (counts_again) {
+        is_refunded = refund_before_counting_anew(service, client, counted);
+    }
     if (is_refunded) {
         transport->counted[0] = '\0';
     }
@@ -69,12 +83,16 @@ int64_t next_host_begin_wait(struct service *service, struct client *client,
         request->counted = transport->counted;
     }
 
-    /* Without a refund, the last host may have taken some recipients, so a new start gets further.
-     */
-    if (transport->last_host[0] == '\0' || (counts_anew && !is_refunded)) {
+    if (transport->last_host[0] == '\0') {
         return WAIT_MS;
     }
-    return waits_only_for_shared_limits(service, *request, &limits, transport->last_host)
-               ? LONG_WAIT_MS
-               : WAIT_MS;
+    /* Without a refund, the last host may have taken some recipients. The next delivery then gets
+     * further than this one. */
+    if (counts_again && !is_refunded) {
+        return WAIT_MS;
+    }
+    if (waits_only_for_shared_limits(service, *request, &limits, transport->last_host)) {
+        return LONG_WAIT_MS;
+    }
+    return WAIT_MS;
 }

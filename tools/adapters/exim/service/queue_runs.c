@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: MIT */
+/* Warn if mail that has had no slot is overdue for a queue run, and Exim's daemon starts none. */
 #include "tools/adapters/exim/service/queue_runs.h"
 
 #include "shm/monitor/health/host.h"
 #include "tools/adapters/socket/base/backlog.h"
 
-enum { OVERDUE_MS = 90000 /* the minute between two queue runs, and some more */ };
+enum { OVERDUE_MS = 90000 }; /* the minute between two queue runs, and some more */
 
 static int64_t overdue_at; /* 0: no mail was deferred since the last runner */
 
@@ -23,9 +24,14 @@ void queue_runs_report(struct mail_report *report) {
         return;
     }
 
-    if (!host_lacks_process("exim*", "-q*") || !backlog_has_mail_since(overdue_at - OVERDUE_MS)) {
+    const bool has_queue_runs = !host_lacks_process("exim*", "-q*");
+    if (has_queue_runs || !backlog_has_mail_since(overdue_at - OVERDUE_MS)) {
         overdue_at = 0;
-    } else if (!host_lacks_process("exim*", "*")) { /* a stopped Exim has an alarm of its own */
+        return;
+    }
+
+    const bool is_exim_running = !host_lacks_process("exim*", "*");
+    if (is_exim_running) { /* a stopped Exim has an alarm of its own */
         mail_report_add_warning(
             report, "queue-runs",
             "no queue run retries the mail that has had no slot: start Exim's "

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Keep a bill for each part of a delivery: what the quotas have counted (its payments), and what
+ * receivers can have accepted (its batches). The difference is refunded. */
 #include "tools/adapters/exim/service/refund.h"
 
 #include <errno.h>
@@ -8,24 +10,26 @@
 
 #include "base/macros.h"
 
-enum { ALL = INT32_MAX };
+enum { ALL = INT32_MAX }; /* as a number of recipients: all that there are */
 
-/* Some batches. Each is a message to its receiver. */
+/* An amount of mail. Each batch is one message to its receiver. */
 struct volume {
     unsigned batches, recipients;
 };
 
+/* The recipients of one transport, and its current transaction. */
 struct batch {
     struct batch *next;
     pid_t transport;
-    unsigned most;        /* the estimate of its recipients */
-    unsigned offered;     /* at least so many are in this transaction; ALL */
-    unsigned deferred;    /* at least so many of those are not accepted; ALL */
-    uint64_t address;     /* hash of the host address of this transaction */
-    bool awaits_greeting; /* it sends nothing before that */
-    bool is_in_doubt;     /* this transaction has failed, but its content may have arrived */
+    unsigned max_recipients; /* the estimate of its recipients */
+    unsigned offered;        /* at least so many are in this transaction, or ALL */
+    unsigned deferred;       /* at least so many of those are not accepted, or ALL */
+    uint64_t address;        /* hash of the host address of this transaction */
+    bool awaits_greeting;    /* it sends nothing before the greeting */
+    bool is_in_doubt;        /* this transaction has failed, but its content may have arrived */
 };
 
+/* What one set of limits has counted for a batch. */
 struct payment {
     struct payment *next;
     struct receipt receipt;
@@ -65,80 +69,97 @@ static struct batch *find_batch(const struct bill *bill, pid_t transport) {
 /* ---- settling ---- */
 
 /* Return the most that receivers can have accepted or rejected, even if the parent was killed. */
-static struct volume most_accepted(const struct service *service, const struct bill *bill) {
-    struct volume most = {0};
-    unsigned rest = bill->recipients;
+static struct volume max_accepted(const struct service *service, const struct bill *bill) {
+    struct volume accepted = {0};
+    unsigned undeferred = bill->recipients;
     bool is_unknown = bill->is_incomplete;
-    for (const struct batch *at = bill->batches; at != NULL; at = at->next) {
-        is_unknown |= exim_find_process(service, at->transport) != NULL;
-        most.batches += at->deferred < at->most;
-        most.recipients += at->most - MIN(at->most, at->deferred);
-        rest -= at->deferred != ALL ? MIN(rest, at->deferred) : 0;
+
+    /* Nothing is certain while a transport or a lease of the part is left. */
+    for (const struct batch *batch = bill->batches; batch != NULL; batch = batch->next) {
+        if (exim_find_process(service, batch->transport) != NULL) {
+            is_unknown = true;
+        }
+        if (batch->deferred < batch->max_recipients) {
+            accepted.batches++;
+        }
+        accepted.recipients += batch->max_recipients - MIN(batch->max_recipients, batch->deferred);
+        if (batch->deferred != ALL) {
+            undeferred -= MIN(undeferred, batch->deferred);
+        }
     }
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
-        is_unknown |= line_lease_of(lease)->exim.part == bill->part && !lease_is_over(lease);
+        if (line_lease_of(lease)->exim.part == bill->part && !lease_is_over(lease)) {
+            is_unknown = true;
+        }
     }
 
-    most.recipients = MIN(most.recipients, rest);
-    if (is_unknown || bill->delivered > most.recipients) {
+    accepted.recipients = MIN(accepted.recipients, undeferred);
+    if (is_unknown || bill->delivered > accepted.recipients) {
         return (struct volume){ALL, ALL};
     }
 
-    most.recipients = MAX(most.recipients, bill->delivered + bill->rejected);
-    most.batches = MIN(most.batches, most.recipients);
-    return most;
+    accepted.recipients = MAX(accepted.recipients, bill->delivered + bill->rejected);
+    accepted.batches = MIN(accepted.batches, accepted.recipients);
+    return accepted;
 }
 
-/* Nobody says which batch was accepted, or where. So each set of limits keeps that much, and keeps
- * the newest counts, which are the last to leave a window. */
+/* Refund and free all payments of a bill, except for the volume `kept`. Exim does not say which
+ * batch was accepted, or where. So each set of limits keeps that much, and keeps the newest counts,
+ * which are the last to leave a window. */
 static void refund_all_but(struct service *service, struct bill *bill, struct volume kept,
                            uint64_t mail) {
     while (bill->payments != NULL) {
         const uint64_t key = bill->payments->message_key;
-        struct volume left = kept;
+        struct volume to_keep = kept;
+
         for (struct payment **link = &bill->payments; *link != NULL;) {
-            struct payment *at = *link;
-            if (at->message_key != key) {
-                link = &at->next;
+            struct payment *payment = *link;
+            if (payment->message_key != key) {
+                link = &payment->next;
                 continue;
             }
 
-            receipt_refund(&at->receipt, service->segment.handle,
-                           MAX(left.recipients, MIN(left.batches, 1U)), mail);
-            left.recipients -= MIN(left.recipients, at->recipients);
-            left.batches -= MIN(left.batches, 1U);
-            *link = at->next;
-            free(at);
+            receipt_refund(&payment->receipt, service->segment.handle,
+                           MAX(to_keep.recipients, MIN(to_keep.batches, 1U)), mail);
+            to_keep.recipients -= MIN(to_keep.recipients, payment->recipients);
+            to_keep.batches -= MIN(to_keep.batches, 1U);
+            *link = payment->next;
+            free(payment);
         }
     }
 }
 
 static void settle(struct service *service, struct bill *bill, uint64_t mail) {
-    refund_all_but(service, bill, most_accepted(service, bill), mail);
+    refund_all_but(service, bill, max_accepted(service, bill), mail);
+
     while (bill->batches != NULL) {
         struct batch *batch = bill->batches;
         bill->batches = batch->next;
         free(batch);
     }
-    bill->delivered = bill->rejected = 0;
+    bill->rejected = 0;
+    bill->delivered = 0;
 }
 
 static bool has_single_batch(const struct bill *bill) {
-    return bill != NULL && bill->batches != NULL && bill->batches->next == NULL &&
-           bill->payments != NULL && bill->payments->next == NULL;
+    if (bill == NULL || bill->batches == NULL || bill->batches->next != NULL) {
+        return false;
+    }
+    return bill->payments != NULL && bill->payments->next == NULL;
 }
 
 bool refund_is_exact(const struct service *service, const struct client *client) {
     return has_single_batch(find_bill(service, &client->request));
 }
 
-/* Nobody says which payment was for which batch. The larger ones cover any of the others. */
+/* Exim does not say which payment was for which batch. So take the smallest, because each larger
+ * one covers any of the other batches. */
 static struct payment *find_smallest_payment(const struct bill *bill, uint64_t message_key) {
     struct payment *smallest = NULL;
-    for (struct payment *at = bill->payments; at != NULL; at = at->next) {
-        if (at->message_key == message_key &&
-            (smallest == NULL || at->recipients < smallest->recipients)) {
-            smallest = at;
+    for (struct payment *payment = bill->payments; payment != NULL; payment = payment->next) {
+        if (payment->message_key == message_key &&
+            (smallest == NULL || payment->recipients < smallest->recipients)) {
+            smallest = payment;
         }
     }
     return smallest;
@@ -148,7 +169,7 @@ bool refund_before_counting_anew(struct service *service, const struct client *c
                                  uint64_t message_key) {
     struct bill *bill = find_bill(service, &client->request);
     const struct batch *batch = find_batch(bill, client->pid);
-    if (batch == NULL || bill->is_incomplete || batch->offered < batch->most) {
+    if (batch == NULL || bill->is_incomplete || batch->offered < batch->max_recipients) {
         return false;
     }
     if (hash_limits_of_request(service, &client->request) == 0) {
@@ -171,7 +192,8 @@ bool refund_before_counting_anew(struct service *service, const struct client *c
 void refunds_finish(struct service *service, struct parent *parent) {
     while (parent->bills != NULL) {
         struct bill *bill = parent->bills;
-        settle(service, bill, bill->batches != NULL ? parent->message : REFUND_SENDER_NOW);
+        const uint64_t mail = bill->batches != NULL ? parent->message : REFUND_SENDER_NOW;
+        settle(service, bill, mail);
         parent->bills = bill->next;
         free(bill);
     }
@@ -179,18 +201,36 @@ void refunds_finish(struct service *service, struct parent *parent) {
 
 /* ---- events ---- */
 
+/* @return NULL: out of memory */
+static struct bill *add_bill(struct parent *parent, const struct part *part) {
+    struct bill *bill = calloc(1, sizeof *bill);
+    if (bill == NULL) {
+        return NULL;
+    }
+
+    bill->part = part->cached.key;
+    bill->recipients = part->account.recipients != 0 ? part->account.recipients : ALL;
+    LL_PREPEND(parent->bills, bill);
+    return bill;
+}
+
 void refund_note_routed(struct service *service, const struct client *client,
                         const struct facts *facts, struct parent *parent) {
     struct part *part = part_of(&client->request);
     struct bill *bill = find_bill(service, &client->request);
+
     parent->batches++;
-    if (bill == NULL && facts->has_outcomes && (bill = calloc(1, sizeof *bill)) != NULL) {
-        bill->part = part->cached.key;
-        bill->recipients = part->account.recipients != 0 ? part->account.recipients : ALL;
-        LL_PREPEND(parent->bills, bill);
+    if (bill == NULL && facts->has_outcomes) {
+        bill = add_bill(parent, part);
     }
-    if (bill != NULL && parent->is_in_fallback && !bill->is_in_fallback && !part->is_postponed) {
-        bill->is_in_fallback = true; /* all its transports have ended, and it counts again */
+    if (bill == NULL) {
+        return;
+    }
+
+    /* Before the fallback hosts, all transports have ended, and the mail counts again. */
+    const bool begins_fallback = parent->is_in_fallback && !bill->is_in_fallback;
+    if (begins_fallback && !part->is_postponed) {
+        bill->is_in_fallback = true;
         settle(service, bill, REFUND_SENDER_NOW);
         part->account.begun = 0;
     }
@@ -204,6 +244,7 @@ void refund_note_counted(struct service *service, const struct client *client) {
     struct part *part = part_of(&client->request);
     struct bill *bill = find_bill(service, &client->request);
     const bool is_known = client->pid == part->parent || find_batch(bill, client->pid) != NULL;
+
     struct payment *payment = bill != NULL && is_known ? calloc(1, sizeof *payment) : NULL;
     if (payment != NULL) {
         payment->message_key = client->limits.message_key;
@@ -211,6 +252,7 @@ void refund_note_counted(struct service *service, const struct client *client) {
         receipt_open(&payment->receipt, service->segment.handle);
         LL_PREPEND(bill->payments, payment);
     }
+
     account_note_counted(&part->account, &client->limits, client->cost);
 }
 
@@ -232,9 +274,10 @@ bool refund_note_transaction(struct service *service, const struct client *clien
     if (bill == NULL) {
         return false;
     }
+
     if (batch == NULL) {
         add_batch(bill, (struct batch){.transport = client->pid,
-                                       .most = (unsigned)estimate_recipients(facts, 2),
+                                       .max_recipients = (unsigned)estimate_recipients(facts, 2),
                                        .offered = ALL,
                                        .address = address});
         return false;
@@ -250,7 +293,9 @@ bool refund_note_transaction(struct service *service, const struct client *clien
     batch->awaits_greeting = false;
 
     const bool was_in_doubt = batch->is_in_doubt;
-    bill->is_incomplete |= was_in_doubt;
+    if (was_in_doubt) {
+        bill->is_incomplete = true;
+    }
     batch->is_in_doubt = false;
     return was_in_doubt;
 }
@@ -280,9 +325,8 @@ void refund_note_refusal(struct service *service, const struct client *client) {
     }
 }
 
-/* Has the receiver certainly not kept the content? Unknown wording says no. The text is that of the
- * first recipient, so a reply to RCPT hides what has happened later, unless it ended the session.
- */
+/* Has the receiver certainly not kept the content? If the wording of the failure is unknown, it may
+ * have. */
 static bool has_failed_for_certain(const struct facts *facts) {
     static const char *const before_content[] = {"initial connection",
                                                  "EHLO ",
@@ -298,10 +342,16 @@ static bool has_failed_for_certain(const struct facts *facts) {
                                                  "MAIL FROM:",
                                                  "RCPT TO:",
                                                  " DATA"};
-    const char *text = empty_if_null(facts->data), *reply = facts->request.reply;
+    const char *text = empty_if_null(facts->data);
+    const char *reply = facts->request.reply;
+
+    /* The text is that of the first recipient. So a reply to RCPT hides what has happened later,
+     * unless it ended the session. */
     if (reply != NULL) {
-        return strstr(text, "after RCPT TO") == NULL ||
-               (strncmp(reply, "421", 3) == 0 && strcmp(facts->event, "msg:host:defer") == 0);
+        if (strstr(text, "after RCPT TO") == NULL) {
+            return true;
+        }
+        return strncmp(reply, "421", 3) == 0 && strcmp(facts->event, "msg:host:defer") == 0;
     }
 
     for (size_t i = 0; i < ARRAY_SIZE(before_content); i++) {
@@ -309,7 +359,9 @@ static bool has_failed_for_certain(const struct facts *facts) {
             return text[0] != '2' && strstr(text, "end of data") == NULL;
         }
     }
-    for (int error = 1; error <= EHOSTUNREACH; error++) { /* only connect() has no other words */
+
+    /* Only a failure of connect() has no words besides those of its error number. */
+    for (int error = 1; error <= EHOSTUNREACH; error++) {
         if (strcmp(text, strerror(error)) == 0) {
             return true;
         }
@@ -320,15 +372,17 @@ static bool has_failed_for_certain(const struct facts *facts) {
 void refund_note_failure(struct service *service, const struct client *client,
                          const struct facts *facts) {
     struct batch *batch = find_batch(find_bill(service, &client->request), client->pid);
-    if (batch == NULL || strcmp(facts->event, "msg:rcpt:defer") == 0) { /* that one only repeats */
+    if (batch == NULL || strcmp(facts->event, "msg:rcpt:defer") == 0) { /* a repeated event */
         return;
     }
 
     if (strcmp(facts->event, "msg:rcpt:host:defer") == 0) {
-        batch->deferred += batch->deferred != ALL;
+        if (batch->deferred != ALL) {
+            batch->deferred++;
+        }
     } else if (batch->awaits_greeting || has_failed_for_certain(facts)) {
         defer_transaction(batch);
-    } else if (batch->deferred < MIN(batch->offered, batch->most)) {
+    } else if (batch->deferred < MIN(batch->offered, batch->max_recipients)) {
         batch->is_in_doubt = true;
     }
 }
@@ -337,8 +391,11 @@ void refund_note_failure(struct service *service, const struct client *client,
 void refund_note_close(struct service *service, const struct client *client,
                        const struct facts *facts) {
     const struct parent *parent = find_parent_delivery_process(service, &client->request);
-    if (parent != NULL && empty_if_null(facts->data)[0] != '\0' &&
-        (parent->batches == 1 || !has_failed_for_certain(facts))) {
+    if (parent == NULL || empty_if_null(facts->data)[0] == '\0') {
+        return;
+    }
+
+    if (parent->batches == 1 || !has_failed_for_certain(facts)) {
         refund_note_failure(service, client, facts);
     }
 }
@@ -346,8 +403,13 @@ void refund_note_close(struct service *service, const struct client *client,
 void refund_note_recipient(struct service *service, const struct request *request,
                            enum mail_outcome outcome) {
     struct bill *bill = find_bill(service, request);
-    if (bill != NULL) {
-        bill->delivered += outcome == MAIL_ACCEPTED;
-        bill->rejected += outcome == MAIL_REJECTED;
+    if (bill == NULL) {
+        return;
+    }
+
+    if (outcome == MAIL_ACCEPTED) {
+        bill->delivered++;
+    } else if (outcome == MAIL_REJECTED) {
+        bill->rejected++;
     }
 }

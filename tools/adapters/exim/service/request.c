@@ -57,11 +57,19 @@ static const struct key_value_row rows[] = {
     {0}};
 #undef AT
 
+/* ---- parsing ---- */
+
 /* @return the receiver's reply in Exim's text about a failure; NULL: it has none */
 static const char *find_smtp_reply_in_error_text(const char *text) {
-    while (text != NULL && (text = strstr(text, ": ")) != NULL) {
+    while (text != NULL) {
+        text = strstr(text, ": ");
+        if (text == NULL) {
+            break;
+        }
+
         text += 2;
-        if ((text[0] == '4' || text[0] == '5') && strspn(text, "0123456789") == 3) {
+        const bool is_refusal = text[0] == '4' || text[0] == '5';
+        if (is_refusal && strspn(text, "0123456789") == 3) {
             break;
         }
     }
@@ -75,24 +83,27 @@ static const char *parse_exim_request_fields(struct facts *facts, char *words) {
     *facts = (struct facts){.request = {.verb = "exim", .wait_ms = -1, .waiters = WAITERS},
                             .event = "",
                             .burst_ms = -1};
+
     char *data = strstr(words, " data="); /* it lasts to the end of the line */
     if (data != NULL) {
         *data++ = '\0';
         facts->data = data + strlen("data=");
     }
     source_list_unwrap(words);
-    const char *wrong = key_value_parse(rows, facts, words, " \t\r");
+    const char *invalid_word = key_value_parse(rows, facts, words, " \t\r");
+
     if (facts->burst_ms < 0) { /* a wait that is set alone applies to all deliveries */
         facts->burst_ms = request->wait_ms < 0 ? BURST_MS : 0;
     }
     if (request->wait_ms < 0) {
         request->wait_ms = WAIT_MS;
     }
+
     facts->address_key = exim_hash(facts->address, exim_hash(request->to.host, 0));
     request->reply = find_smtp_reply_in_error_text(data);
     request->needs_limits = facts->place.config != NULL || facts->else_hold ||
                             (facts->missing != NULL && strcmp(facts->missing, "hold") == 0);
-    return wrong;
+    return invalid_word;
 }
 
 static bool is_ip_address(const char *text) {
@@ -111,12 +122,14 @@ static void set_binding_and_sender_identity(struct request *request, const struc
     request->to.binding = sender_word_join(request->to.binding, request->sender, request->identity);
 }
 
-/* A new message delays no other mail, so it can wait longer. */
+/* Make the client's request. A delivery without a queue runner delays no other mail, so it can wait
+ * longer. */
 static void fill_request_from_exim_fields(struct client *client, const struct facts *facts) {
     struct request *request = &client->request;
     *request = facts->request;
     set_binding_and_sender_identity(request, facts);
     request->sender = NULL;
+
     request->burst = !facts->is_runner && facts->burst_ms != 0;
     if (request->burst) {
         request->wait_ms = facts->burst_ms;
@@ -127,8 +140,9 @@ static void fill_request_from_exim_fields(struct client *client, const struct fa
     client->counter[0] = '\0';
 }
 
-static bool setting_differs_from_own(const char *asked, const char *own, const char *usual) {
-    return asked != NULL && strcmp(asked, own != NULL ? own : usual) != 0;
+static bool setting_differs_from_own(const char *asked, const char *actual,
+                                     const char *by_default) {
+    return asked != NULL && strcmp(asked, actual != NULL ? actual : by_default) != 0;
 }
 
 static bool is_for_other_segment(const struct service *service, const struct facts *facts) {
@@ -138,14 +152,17 @@ static bool is_for_other_segment(const struct service *service, const struct fac
 }
 
 static void answer_settings_check(struct service *service, struct client *client,
-                                  const char *wrong) {
-    if (wrong != NULL) {
-        client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n", wrong);
+                                  const char *invalid_word) {
+    if (invalid_word != NULL) {
+        client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n",
+                      invalid_word);
     } else {
         ensure_retry_rule_socket_listens(service);
         client_append(client, "ok stuck=%" PRId64 "\n", backlog_stuck_s(service));
     }
 }
+
+/* ---- events ---- */
 
 /* If several MX hosts defer a message at MAIL or DATA, Exim tells only the last reply. A pace would
  * take the other attempts for accepted, and never pause. So that reply stands for theirs, too. */
@@ -163,17 +180,19 @@ static void report_replies_of_earlier_hosts(struct service *service, const struc
     }
 }
 
-/* A pace must not hold mail that some of its recipients accept. msg:rcpt:defer only repeats. */
+/* Does this event refuse only some recipients of a batch? Its reply is then not reported, because a
+ * pace must not delay mail that other recipients accept. msg:rcpt:defer only repeats an earlier
+ * event. */
 static bool refuses_only_some(const struct service *service, const struct client *client,
                               const char *event) {
     if (strcmp(event, "msg:fail:delivery") == 0) {
         return attempt_has_other_recipients(service, client, true);
     }
-    if (strcmp(event, "msg:rcpt:host:defer") != 0) {
-        return strcmp(event, "msg:rcpt:defer") == 0;
+    if (strcmp(event, "msg:rcpt:host:defer") == 0) {
+        return strncmp(empty_if_null(client->request.reply), "45", 2) == 0 &&
+               attempt_has_other_recipients(service, client, false);
     }
-    return strncmp(empty_if_null(client->request.reply), "45", 2) == 0 &&
-           attempt_has_other_recipients(service, client, false);
+    return strcmp(event, "msg:rcpt:defer") == 0;
 }
 
 static void note_host_error(struct service *service, const struct facts *facts,
@@ -185,13 +204,21 @@ static void note_host_error(struct service *service, const struct facts *facts,
     }
 }
 
-/* The events about a failure. A refusal has such events, too. */
+static void note_deferred_recipient(struct envelope *envelope, const struct request *request) {
+    envelope->deferred++;
+    if (strncmp(empty_if_null(request->reply), "452", 3) == 0) {
+        envelope->with_452++;
+    }
+}
+
+/* Answer the events about a failure. Exim also raises them if one of our limits has refused. */
 static void report_smtp_failure_event(struct service *service, struct client *client,
                                       const struct facts *facts) {
     struct exim_process *process = exim_find_process(service, client->pid);
     const bool was_refused =
         facts->is_refused || (process != NULL && process->transport.verdict >= HOST_RENEWED);
     const bool is_partial = refuses_only_some(service, client, facts->event);
+
     if (strcmp(facts->event, "msg:fail:delivery") == 0) {
         refund_note_recipient(service, &client->request, MAIL_REJECTED);
     }
@@ -200,9 +227,7 @@ static void report_smtp_failure_event(struct service *service, struct client *cl
         attempt_note_failure(service, client, facts->event);
     }
     if (process != NULL && strcmp(facts->event, "msg:rcpt:host:defer") == 0) {
-        struct envelope *envelope = &process->transport.envelope;
-        envelope->deferred++;
-        envelope->with_452 += strncmp(empty_if_null(client->request.reply), "452", 3) == 0;
+        note_deferred_recipient(&process->transport.envelope, &client->request);
     }
 
     struct part *part = part_of(&client->request);
@@ -227,7 +252,10 @@ static void answer_delivered_recipient(struct service *service, struct client *c
     const struct request *request = &client->request;
     attempt_note_delivery(service, request);
     part_of(request)->greetings = 0;
-    const bool is_first = part_of(request)->account.delivered++ == 0;
+
+    struct account *account = &part_of(request)->account;
+    const bool is_first = account->delivered == 0;
+    account->delivered++;
     refund_note_recipient(service, request, MAIL_ACCEPTED);
 
     client_append(client, "ok");
@@ -244,6 +272,7 @@ static void exim_free_process_state(struct service *service, struct exim_process
     free(process);
 }
 
+/* Answer the events for which the service keeps a record of the process. */
 static void dispatch_delivery_event(struct service *service, struct client *client,
                                     const struct facts *facts) {
     struct process *process = watch_for_process_exit(service, client->pid);
@@ -254,12 +283,15 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
     if (process == NULL || process->exim == NULL) {
         client_append(client, "no mail waits: slotshare-socket cannot see this process. Run it in "
                               "Exim's PID namespace, or in a parent of that\n");
-    } else if (strcmp(facts->event, "routed") == 0) {
+        return;
+    }
+
+    if (strcmp(facts->event, "routed") == 0) {
         ensure_retry_rule_socket_listens(service);
         exim_answer_after_routing(service, client, facts, &process->exim->parent);
     } else if (strcmp(facts->event, "host") == 0) {
-        service->delivery_at =
-            service_clock(); /* also if Exim skips the host, because it is down */
+        /* This counts as a delivery even if Exim skips the host, because it is down. */
+        service->delivery_at = service_clock();
         exim_answer_before_trying_host(service, client, facts, process);
     } else if (strcmp(facts->event, "tcp:connect") == 0) {
         exim_answer_tcp_connect_event(service, client, facts, process);
@@ -277,19 +309,27 @@ static void dispatch_delivery_event(struct service *service, struct client *clie
     }
 }
 
+/* The event "address": Exim is about to route an address. */
+static void answer_address_event(struct service *service, struct client *client,
+                                 const struct facts *facts) {
+    const bool is_started = starts_note_attempt(service, client, facts);
+    if (facts->is_runner && !is_started) {
+        queue_runs_note_runner();
+    }
+
+    grouping_hold_with_leader(&client->request);
+    exim_answer_before_routing(service, client, facts);
+}
+
 void exim_answer(struct service *service, struct client *client, char *words) {
     struct facts facts;
-    const char *wrong = parse_exim_request_fields(&facts, words);
+    const char *invalid_word = parse_exim_request_fields(&facts, words);
     fill_request_from_exim_fields(client, &facts);
     service->names_messages = true;
     service->server = "Exim";
+
     if (strcmp(facts.event, "address") == 0) {
-        const bool is_started = starts_note_attempt(service, client, &facts);
-        if (facts.is_runner && !is_started) {
-            queue_runs_note_runner();
-        }
-        grouping_hold_with_leader(&client->request);
-        exim_answer_before_routing(service, client, &facts);
+        answer_address_event(service, client, &facts);
         return;
     }
     if (strcmp(facts.event, "sort") == 0) {
@@ -309,7 +349,7 @@ void exim_answer(struct service *service, struct client *client, char *words) {
     } else if (strcmp(facts.event, "group") == 0) {
         grouping_answer(service, client, &facts);
     } else if (strcmp(facts.event, "check") == 0) {
-        answer_settings_check(service, client, wrong);
+        answer_settings_check(service, client, invalid_word);
     } else if (strcmp(facts.event, "msg:delivery") == 0) {
         host_errors_note_delivery(&facts);
         answer_delivered_recipient(service, client, &facts);

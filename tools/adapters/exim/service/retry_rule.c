@@ -36,11 +36,13 @@ void parent_record_host_or_domain(struct parent *parent, enum name_kind kind, co
     if (parent == NULL || parent_has_host_or_domain(parent, kind, text)) {
         return;
     }
+
     struct name *name = malloc(sizeof *name);
     if (name == NULL) {
         parent->is_incomplete = true;
         return;
     }
+
     *name = (struct name){.next = parent->names, .kind = kind};
     (void)snprintf(name->text, sizeof name->text, "%s", empty_if_null(text));
     parent->names = name;
@@ -56,18 +58,24 @@ void parent_free_names(struct parent *parent) {
 
 /* ---- the pattern ---- */
 
-/* Each version of Exim spells a host that is only an IP address in another way. */
+/* Can this name stand in the pattern as it is? An IP address cannot, because each version of Exim
+ * spells such a host in another way. */
 static bool is_plain_name(const char *text) {
     static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
-    return text[strspn(text, plain)] == '\0' && text[strspn(text, "0123456789.")] != '\0';
+    if (text[strspn(text, plain)] != '\0') {
+        return false;
+    }
+
+    const bool is_ip_address = text[strspn(text, "0123456789.")] == '\0';
+    return !is_ip_address;
 }
 
 /* @return false: the pattern must match everything */
 static bool write_retry_rule_pattern(const struct parent *parent, FILE *out) {
     for (const struct name *name = parent->names; name != NULL; name = name->next) {
         if (name->kind == POSTPONED_HOST) {
-            /* If it has deferred the text for another batch, the next delivery of this message
-             * would skip it (retry.c:244). */
+            /* If this host has deferred the content of another batch, the next delivery of this
+             * message would skip the host (retry.c:244). */
             if (is_plain_name(name->text) && !find_or_add_mx_host_state(name->text)->has_failed) {
                 (void)fprintf(out, "*@%s : ", name->text);
             }
@@ -89,10 +97,12 @@ void exim_answer_retry_rule_query(struct service *service) {
     socklen_t size = sizeof peer;
     char text[16 * LINE_BYTES];
     long length = -1;
+
     const int fd = accept4(service->listen_open, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
     if (fd < 0) {
         return;
     }
+
     const bool is_known = getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0;
     const struct exim_process *process = is_known ? exim_find_process(service, peer.pid) : NULL;
     FILE *out = process != NULL ? fmemopen(text, sizeof text, "w") : NULL;
@@ -102,12 +112,18 @@ void exim_answer_retry_rule_query(struct service *service) {
         }
         (void)fclose(out);
     }
+
+    /* If in doubt, let the rule match everything: an early retry is better than a bounce. */
     const bool fits = length >= 0 && length < (long)sizeof text - 1;
-    (void)send(fd, fits ? text : "*", fits ? (size_t)length : 1, MSG_NOSIGNAL);
+    if (fits) {
+        (void)send(fd, text, (size_t)length, MSG_NOSIGNAL);
+    } else {
+        (void)send(fd, "*", 1, MSG_NOSIGNAL);
+    }
     (void)close(fd);
 }
 
-/* Only hosts with Exim need it, so the first delivery opens it. */
+/* Only hosts with Exim need this socket, so the first delivery opens it. */
 void ensure_retry_rule_socket_listens(struct service *service) {
     enum { RETRY_MS = 10000, DIRECTORY_MODE = 0755, SOCKET_MODE = 0666 };
     static int64_t retry_at;
@@ -117,13 +133,15 @@ void ensure_retry_rule_socket_listens(struct service *service) {
         return;
     }
     retry_at = service_clock() + RETRY_MS;
+
     const int directory_length = (int)(file - service->socket);
     (void)snprintf(path, sizeof path, "%.*s-open", directory_length, service->socket);
     if (mkdir(path, DIRECTORY_MODE) == 0) {
         (void)chmod(path, DIRECTORY_MODE);
     }
+
     (void)snprintf(path, sizeof path, "%.*s-open%s", directory_length, service->socket, file);
-    (void)unlink(path); /* it belongs to the service that has the other socket */
+    (void)unlink(path); /* it is ours, because we have the main socket */
     if (!service_listen(service, path, SOCKET_MODE, &service->listen_open)) {
         (void)close(service->listen_open);
         service->listen_open = -1;

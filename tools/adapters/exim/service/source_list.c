@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Rewrite the setting source= in a request of Exim, so that a list of one address is parsed as a
+ * plain word. */
 #include "tools/adapters/exim/service/source_list.h"
 
 #include <arpa/inet.h>
@@ -16,19 +18,20 @@ static bool is_address(const char *text) {
 
 /* Copy the first item of a list, in which a doubled separator stands for itself.
  * @return the text after it */
-static char *read_item(char *at, char separator, char out[INET6_ADDRSTRLEN]) {
+static char *read_item(char *next, char separator, char out[INET6_ADDRSTRLEN]) {
     size_t length = 0;
-    while (*at != '\0' && !isspace((unsigned char)*at) && length < INET6_ADDRSTRLEN - 1) {
-        if (*at == separator) {
-            if (at[1] != separator) {
+
+    while (*next != '\0' && !isspace((unsigned char)*next) && length < INET6_ADDRSTRLEN - 1) {
+        if (*next == separator) {
+            if (next[1] != separator) {
                 break;
             }
-            at++;
+            next++;
         }
-        out[length++] = *at++;
+        out[length++] = *next++;
     }
     out[length] = '\0';
-    return at;
+    return next;
 }
 
 void source_list_unwrap(char *words) {
@@ -38,16 +41,17 @@ void source_list_unwrap(char *words) {
     }
     value += strlen(key);
 
-    char *at = value + strspn(value, blanks);
+    /* A list that begins with "<" and a punctuation mark has that as its separator. */
+    char *next = value + strspn(value, blanks);
     char separator = ':';
-    if (at[0] == '<' && ispunct((unsigned char)at[1])) {
-        separator = at[1];
-        at += 2;
-        at += strspn(at, blanks);
+    if (next[0] == '<' && ispunct((unsigned char)next[1])) {
+        separator = next[1];
+        next += 2;
+        next += strspn(next, blanks);
     }
 
     char address[INET6_ADDRSTRLEN];
-    char *end = read_item(at, separator, address);
+    char *end = read_item(next, separator, address);
     if (!is_address(address) || end[strspn(end, blanks)] == separator) {
         return;
     }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Remember the messages that a limit has left in Exim's queue, and choose which of them a
+ * successful delivery starts. */
 #include "tools/adapters/exim/service/starts.h"
 
 #include <ctype.h>
@@ -51,8 +53,9 @@ static struct start {
 } starts[STARTS_MAX];
 
 static bool is_running(const struct service *service, pid_t pid) {
-    for (const struct process *at = service->processes; at != NULL; at = at->next) {
-        if (at->pid == pid && at->pidfd >= 0) {
+    for (const struct process *process = service->processes; process != NULL;
+         process = process->next) {
+        if (process->pid == pid && process->pidfd >= 0) {
             return true;
         }
     }
@@ -65,12 +68,17 @@ static uint64_t key_of_message(const struct request *request) {
 
 /* ---- the started messages ---- */
 
+static bool start_has_ended(const struct service *service, const struct start *start, int64_t now) {
+    if (start->step == START_NAMED) {
+        return now >= start->silent_at;
+    }
+    return !is_running(service, start->parent);
+}
+
 static void forget_ended_starts(const struct service *service) {
     const int64_t now = service_clock();
     for (struct start *start = starts; start < starts + STARTS_MAX; start++) {
-        const bool has_ended = start->step == START_NAMED ? now >= start->silent_at
-                                                          : !is_running(service, start->parent);
-        if (has_ended) {
+        if (start_has_ended(service, start, now)) {
             *start = (struct start){0};
         }
     }
@@ -80,6 +88,7 @@ static void forget_ended_starts(const struct service *service) {
 static struct start *find_unused_start(void) {
     struct start *unused = NULL;
     int unrouted = 0;
+
     for (struct start *start = starts; start < starts + STARTS_MAX; start++) {
         if (start->step == START_UNUSED) {
             unused = start;
@@ -90,12 +99,13 @@ static struct start *find_unused_start(void) {
     return unrouted < UNROUTED_MAX ? unused : NULL;
 }
 
+/* @return false: the client's message is not one that was started */
 static bool note_step_of_start(struct service *service, const struct client *client,
                                bool is_routed) {
     const uint64_t message = key_of_message(&client->request);
     for (struct start *start = starts; start < starts + STARTS_MAX; start++) {
-        const bool is_own = start->step == START_NAMED || start->parent == client->pid;
-        if (start->message == message && is_own) {
+        const bool may_be_client = start->step == START_NAMED || start->parent == client->pid;
+        if (start->message == message && may_be_client) {
             (void)watch_for_process_exit(service, client->pid);
             start->parent = client->pid;
             start->step = is_routed ? START_ROUTED : START_ROUTING;
@@ -107,6 +117,7 @@ static bool note_step_of_start(struct service *service, const struct client *cli
 
 /* ---- the candidates ---- */
 
+/* In a form, "-" stands for itself, and anything else for a letter or a digit. */
 static bool has_form(const char *id, const char *form) {
     for (; *form != '\0'; id++, form++) {
         const bool fits = *form == '-' ? *id == '-' : isalnum((unsigned char)*id) != 0;
@@ -121,7 +132,10 @@ static void add_candidate(struct service *service, const struct client *client, 
                           uint64_t crowded_host) {
     const struct request *request = &client->request;
     const char *id = empty_if_null(request->message);
-    if (!part_of(request)->can_start || (!has_form(id, SHORT_ID) && !has_form(id, LONG_ID))) {
+    if (!part_of(request)->can_start) {
+        return;
+    }
+    if (!has_form(id, SHORT_ID) && !has_form(id, LONG_ID)) {
         return;
     }
     const struct backlog_class *class = backlog_class_of_request(service, request);
@@ -149,8 +163,13 @@ void starts_note_failure(struct service *service, const struct client *client) {
     const struct request *request = &client->request;
     const char *host = empty_if_null(request->to.host);
     const struct parent *parent = find_parent_delivery_process(service, request);
-    if (parent != NULL && parent_has_host_or_domain(parent, EXCUSED_HOST, host) &&
-        refused_hosts_find_awaited(&service->reported, request->message, host) != NULL) {
+    if (parent == NULL || !parent_has_host_or_domain(parent, EXCUSED_HOST, host)) {
+        return;
+    }
+
+    const bool has_named_limit =
+        refused_hosts_find_awaited(&service->reported, request->message, host) != NULL;
+    if (has_named_limit) {
         add_candidate(service, client, service_clock() + SHORT_RETRY_MS, exim_hash(host, 0));
     }
 }
@@ -159,6 +178,8 @@ bool starts_note_attempt(struct service *service, const struct client *client,
                          const struct facts *facts) {
     const uint64_t key = key_of_message(&client->request);
     struct candidate *candidate = CACHE_PLACE(candidates, key);
+
+    /* Another delivery has taken up the message, so it needs no start. */
     if (candidate->cached.key == key && candidate->parent != client->pid) {
         *candidate = (struct candidate){0};
     }
@@ -193,11 +214,15 @@ static struct candidate *find_candidate(const struct service *service,
     struct candidate *best = NULL;
     const int64_t now = service_clock();
     int64_t best_at = now - KEPT_MS;
-    for (struct candidate *at = candidates; at < candidates + CANDIDATES; at++) {
-        const int64_t due_at = at->cached.used_at;
-        if (at->cached.key != 0 && due_at > best_at && due_at <= now && is_wanted(search, at) &&
-            !is_running(service, at->parent)) {
-            best = at;
+
+    for (struct candidate *candidate = candidates; candidate < candidates + CANDIDATES;
+         candidate++) {
+        const int64_t due_at = candidate->cached.used_at;
+        if (candidate->cached.key == 0 || due_at <= best_at || due_at > now) {
+            continue;
+        }
+        if (is_wanted(search, candidate) && !is_running(service, candidate->parent)) {
+            best = candidate;
             best_at = due_at;
         }
     }
@@ -218,28 +243,33 @@ static bool has_room(struct service *service, const struct candidate *candidate,
         return false;
     }
 
+    /* Count the started messages that have the same limits. */
     int started = 0;
     int unrouted = 0;
     for (const struct start *start = starts; start < starts + STARTS_MAX; start++) {
         if (start->step != START_UNUSED && limits_find(&limits, start->limit) != NULL) {
             started++;
-            unrouted += start->step != START_ROUTED;
+            if (start->step != START_ROUTED) {
+                unrouted++;
+            }
         }
     }
 
     bool limits_connections = false;
-    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
         /* A receiver that has a pace has refused mail for its speed. */
-        if (bound_is_pace(at) || bound_is_futile_to_wait_for(at, settings->wait_ms)) {
+        if (bound_is_pace(bound) || bound_is_futile_to_wait_for(bound, settings->wait_ms)) {
             return false;
         }
 
-        const int cost = bound_cost_of_message(at, candidate->recipients);
-        const int fitting = MAX(at->share - at->in_use, 0) / cost;
-        if (at->waiting + unrouted >= fitting + MIN(settings->waiters, WAITERS_MAX)) {
+        const int cost = bound_cost_of_message(bound, candidate->recipients);
+        const int fitting = MAX(bound->share - bound->in_use, 0) / cost;
+        if (bound->waiting + unrouted >= fitting + MIN(settings->waiters, WAITERS_MAX)) {
             return false;
         }
-        limits_connections |= at->window_ms == 0;
+        if (bound->window_ms == 0) {
+            limits_connections = true;
+        }
     }
     return limits_connections || started < UNLIMITED_MAX;
 }
@@ -247,8 +277,10 @@ static bool has_room(struct service *service, const struct candidate *candidate,
 void starts_append_ids(struct service *service, struct client *client, const struct facts *facts) {
     struct slotshare_explanation why;
     struct search search = {.host = exim_hash(client->request.to.host, 0)};
-    if (!facts->can_start || service_clock() >= candidates_until ||
-        read_limits_of_request(service, &client->request, &why, &search.limits) != SLOTSHARE_OK) {
+    if (!facts->can_start || service_clock() >= candidates_until) {
+        return;
+    }
+    if (read_limits_of_request(service, &client->request, &why, &search.limits) != SLOTSHARE_OK) {
         return;
     }
     if (search.limits.count == 0) {
@@ -259,7 +291,10 @@ void starts_append_ids(struct service *service, struct client *client, const str
     int named = 0;
     while (named < PER_DELIVERY && search.full_count < FULL_CLASSES_MAX) {
         struct start *start = find_unused_start();
-        struct candidate *candidate = start != NULL ? find_candidate(service, &search) : NULL;
+        if (start == NULL) {
+            return;
+        }
+        struct candidate *candidate = find_candidate(service, &search);
         if (candidate == NULL) {
             return;
         }

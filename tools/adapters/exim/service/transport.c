@@ -14,7 +14,11 @@
 #include "tools/adapters/socket/base/backlog.h"
 #include "tools/adapters/socket/line/counting.h"
 
-enum { GREETED_MS = 5000, RENEWED_MS = 10000, ADDRESSES = 4096 };
+enum {
+    GREETED_MS = 5000,  /* longest wait for a rate limit while a connection is open */
+    RENEWED_MS = 10000, /* see renewed_until */
+    ADDRESSES = 4096
+};
 
 /* If a refused address has a retry record that is due, Exim renews that one (smtp.c:5767). Other
  * mail would skip the address for a second, and go to the backup. So it is refused until this time,
@@ -35,11 +39,13 @@ static void mark_host_refused(struct service *service, const struct request *req
                               struct transport *transport) {
     struct parent *parent = find_parent_delivery_process(service, request);
     struct part *part = part_of(request);
+
     transport->verdict = HOST_REFUSED;
     part->is_postponed = true;
     if (part->probe.host != 0) {
         part->stopped_host = part->probe.host;
     }
+
     parent_record_host_or_domain(parent, REFUSED_HOST, request->to.host);
     record_refused_domains(parent, request);
     if (parent != NULL && parent->is_in_fallback) { /* Exim has regrouped the addresses */
@@ -57,6 +63,7 @@ static void on_slot_refused(struct service *service, struct client *client, int 
         process->transport.verdict = HOST_RENEWED;
         renewed_until[process->transport.address % ADDRESSES] = service_clock() + RENEWED_MS;
     }
+
     if (result == SLOTSHARE_ERECIPIENTS) {
         enum { OVERSIZED_MS = 60 * 60 * 1000 };
         part_of(&client->request)->oversized =
@@ -74,34 +81,66 @@ static void on_slot_granted(struct service *service, const struct client *client
     record_limits_in_lease(service, client, lease);
 }
 
-static const struct request_hooks delivery_hooks = {on_slot_granted, on_slot_refused, price_batch,
-                                                    refund_note_counted};
+static const struct request_hooks delivery_hooks = {.granted = on_slot_granted,
+                                                    .refused = on_slot_refused,
+                                                    .price = price_batch,
+                                                    .counted = refund_note_counted};
 static const struct request_hooks callout_hooks = {.refused = answer_no_slot};
 
 /* ---- choosing a host ---- */
 
+static bool is_reservation_of_part(struct lease *lease, uint64_t part) {
+    return !lease_is_over(lease) && line_lease_of(lease)->exim.is_unclaimed &&
+           line_lease_of(lease)->exim.part == part;
+}
+
 /* Batches of one part can have different hosts, so prefer a reservation with the same limits. */
 static void claim_reservation(struct service *service, const struct request *request,
                               const struct process *process) {
-    const uint64_t part = part_of(request)->cached.key,
-                   limits = hash_limits_of_request(service, request);
+    const uint64_t part = part_of(request)->cached.key;
+    const uint64_t limits = hash_limits_of_request(service, request);
     struct lease *best = NULL;
+
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
-        if (!lease_is_over(lease) && line_lease_of(lease)->exim.is_unclaimed &&
-            line_lease_of(lease)->exim.part == part &&
-            (best == NULL || line_lease_of(best)->exim.limits != limits ||
-             line_lease_of(lease)->exim.limits == limits)) {
+        if (!is_reservation_of_part(lease, part)) {
+            continue;
+        }
+        if (best == NULL || line_lease_of(best)->exim.limits != limits ||
+            line_lease_of(lease)->exim.limits == limits) {
             best = lease;
         }
     }
+
     if (best != NULL) {
         line_lease_of(best)->exim.is_unclaimed = false;
         best->process = process;
     }
 }
 
-/* retry_include_ip_address. Exim expands it before it tries or skips an address, and again after a
- * failure if the address has had no retry record. */
+/* Handle the first request of a transport. */
+static void begin_transport(struct service *service, struct client *client,
+                            const struct facts *facts, struct process *process) {
+    const struct request *request = &client->request;
+    struct probe *probe = &part_of(request)->probe;
+    if (probe->transport == 0) {
+        probe->transport = client->pid;
+    }
+    claim_reservation(service, request, process);
+
+    if (facts->is_connected) { /* it has inherited a connection, so tcp:connect will not come */
+        attempt_note_host(service, client, facts);
+        (void)refund_note_transaction(service, client, facts);
+    }
+}
+
+static bool may_be_refused_for_other_batch(const struct parent *parent,
+                                           const struct request *request) {
+    return parent == NULL || parent->is_incomplete ||
+           parent_has_host_or_domain(parent, REFUSED_HOST, request->to.host);
+}
+
+/* Answer Exim's option retry_include_ip_address. Exim expands it before it tries or skips an
+ * address, and again after a failure if the address has had no retry record. */
 void exim_answer_before_trying_host(struct service *service, struct client *client,
                                     const struct facts *facts, struct process *process) {
     const struct request *request = &client->request;
@@ -110,45 +149,47 @@ void exim_answer_before_trying_host(struct service *service, struct client *clie
     const uint64_t address = facts->address_key;
     const bool is_new = address != transport->address;
     const bool hides_error = !is_new && transport->step == TRANSPORT_HIDING_ERROR;
+
     if (transport->address == 0) {
-        struct probe *probe = &part_of(request)->probe;
-        probe->transport = probe->transport != 0 ? probe->transport : client->pid;
-        claim_reservation(service, request, process);
-        if (facts->is_connected) {
-            attempt_note_host(service, client, facts);
-            (void)refund_note_transaction(service, client, facts);
-        }
+        begin_transport(service, client, facts, process);
     }
     if (transport->verdict == HOST_RENEWED && !is_new) {
         renewed_until[address % ADDRESSES] = 0;
     }
+
     /* Exim silently skips a host that was refused for another batch (retry.c:161), unless it has
      * another key. If it skips a doubtful host even so, that is a refusal for this batch, too. */
-    if (transport->verdict != HOST_ALLOWED || facts->is_refused ||
-        (is_new && renewed_until[address % ADDRESSES] > service_clock())) {
+    const bool was_refused = transport->verdict != HOST_ALLOWED || facts->is_refused;
+    if (was_refused || (is_new && renewed_until[address % ADDRESSES] > service_clock())) {
         mark_host_refused(service, request, transport);
-    } else if (is_new && (parent == NULL || parent->is_incomplete ||
-                          parent_has_host_or_domain(parent, REFUSED_HOST, request->to.host))) {
+    } else if (is_new && may_be_refused_for_other_batch(parent, request)) {
         transport->verdict = HOST_DOUBTFUL;
         part_of(request)->is_postponed = true;
         record_refused_domains(parent, request);
     }
+
     transport->address = address;
     transport->step = TRANSPORT_CHOOSING;
-    client_append(client, transport->verdict == HOST_ALLOWED && !hides_error ? "ok\n" : "no\n");
+    const bool uses_usual_retry_key = transport->verdict == HOST_ALLOWED && !hides_error;
+    client_append(client, uses_usual_retry_key ? "ok\n" : "no\n");
 }
 
 /* ---- a connection ---- */
 
-/* A lease that is tied keeps its slot as long as the connection lasts. */
+static bool has_counted_message(struct lease *lease) {
+    return line_lease_of(lease)->exim.message_key != 0 && !booking_is_reserved(&lease->booking) &&
+           lease->until > service_clock();
+}
+
+/* End the leases of a transport, and remember which limits have counted its message. A lease that
+ * is tied keeps its slot as long as the connection lasts. */
 static void end_leases(struct service *service, struct process *process) {
     struct transport *transport = &process->exim->transport;
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         if (lease->process != process) {
             continue;
         }
-        if (line_lease_of(lease)->exim.message_key != 0 && !booking_is_reserved(&lease->booking) &&
-            lease->until > service_clock()) {
+        if (has_counted_message(lease)) {
             (void)snprintf(transport->counted, sizeof transport->counted, "%" PRIx64,
                            line_lease_of(lease)->exim.message_key);
         }
@@ -163,6 +204,7 @@ static void count_message(struct service *service, struct client *client, struct
         client_append(client, "ok\n");
         return;
     }
+
     memcpy(client->lease_id, lease->id, sizeof client->lease_id);
     client->request.id = client->lease_id;
     client->request.recipients = line_lease_of(lease)->exim.recipients;
@@ -174,10 +216,16 @@ static void count_message(struct service *service, struct client *client, struct
 /* Is this the reservation for such a connection, or the slot of an unreachable address? */
 static bool lease_matches_connection(struct service *service, struct lease *lease,
                                      const struct request *request) {
-    return lease != NULL && lease->until > service_clock() &&
-           lease->segment == service->segment.generation &&
-           line_lease_of(lease)->exim.recipients >= request->recipients &&
-           line_lease_of(lease)->exim.limits != 0 &&
+    if (lease == NULL || lease->until <= service_clock()) {
+        return false;
+    }
+    if (lease->segment != service->segment.generation) {
+        return false;
+    }
+    if (line_lease_of(lease)->exim.recipients < request->recipients) {
+        return false;
+    }
+    return line_lease_of(lease)->exim.limits != 0 &&
            line_lease_of(lease)->exim.limits == hash_limits_of_request(service, request);
 }
 
@@ -185,38 +233,37 @@ static bool lease_matches_connection(struct service *service, struct lease *leas
  * pipelines, it ignores a refusal there (smtp.c:760). */
 static bool can_count_message_at_greeting(const struct facts *facts,
                                           const struct transport *transport) {
-    enum { SMTP = 25, SUBMISSION = 587, OTHER = 2525 };
-    return !facts->is_callout && !transport->pipelines &&
-           (facts->port == SMTP || facts->port == SUBMISSION || facts->port == OTHER);
+    enum { SMTP = 25, SUBMISSION = 587, ALTERNATIVE_SMTP = 2525 };
+    if (facts->is_callout || transport->pipelines) {
+        return false;
+    }
+    return facts->port == SMTP || facts->port == SUBMISSION || facts->port == ALTERNATIVE_SMTP;
 }
 
-/* tcp:connect */
-void exim_answer_tcp_connect_event(struct service *service, struct client *client,
-                                   const struct facts *facts, struct process *process) {
+/* The transport has been refused an earlier host. The answer names the limit of that one. */
+static void refuse_further_host(struct service *service, struct client *client,
+                                struct process *process, struct transport *transport) {
     struct request *request = &client->request;
-    struct transport *transport = &process->exim->transport;
-    struct lease *lease = find_own_lease(service, client);
-    request->recipients = estimate_recipients(facts, 2);
-    request->sends = !can_count_message_at_greeting(facts, transport);
-    request->waiters = request->burst = 0;
-    if (facts->is_callout) {
-        end_leases(service, process);
-        request->wait_ms = facts->request.wait_ms;
-        acquire_slot_until_process_exit(service, client, &callout_hooks);
-        return;
+    const struct part *part = part_of(request);
+
+    end_leases(service, process);
+    mark_host_refused(service, request, transport);
+    if (part->host[0] != '\0') {
+        request->to.host = part->host;
     }
-    if (is_refused(transport) || facts->is_refused) {
-        const struct part *part = part_of(request);
-        end_leases(service, process);
-        mark_host_refused(service, request, transport);
-        request->to.host = part->host[0] != '\0' ? part->host : request->to.host;
-        answer_no_slot(service, client, SLOTSHARE_FULL);
-        return;
-    }
+    answer_no_slot(service, client, SLOTSHARE_FULL);
+}
+
+/* Update the records of the host, the transport and its bill, because Exim tries this host. */
+static void note_connection_attempt(struct service *service, struct client *client,
+                                    const struct facts *facts, struct transport *transport) {
+    const struct request *request = &client->request;
+
     struct host_notes *notes = find_or_add_mx_host_state(request->to.host);
     notes->has_failed = false;
     notes->has_alias = request->alias != NULL;
     notes->cached.used_at = notes->has_alias ? service_clock() : HOST_NOTES_PLAIN;
+
     transport->verdict = HOST_ALLOWED;
     transport->step = TRANSPORT_CONNECTING;
     transport->connected_at = service_clock();
@@ -235,19 +282,46 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
     if (!transport->pipelines) {
         refund_await_greeting(service, client);
     }
+}
 
-    const bool has_slot = lease_matches_connection(service, lease, request);
-    if (!has_slot) {
-        end_leases(service, process);
-        request->wait_ms = next_host_begin_wait(service, client, transport);
-    }
+static void remember_host(struct transport *transport, const struct request *request) {
     (void)snprintf(transport->last_host, sizeof transport->last_host, "%s",
                    empty_if_null(request->to.host));
-    if (!has_slot) {
+}
+
+/* Answer tcp:connect: use the reserved slot if it fits this connection, or wait for another. */
+void exim_answer_tcp_connect_event(struct service *service, struct client *client,
+                                   const struct facts *facts, struct process *process) {
+    struct request *request = &client->request;
+    struct transport *transport = &process->exim->transport;
+    struct lease *lease = find_own_lease(service, client);
+
+    request->recipients = estimate_recipients(facts, 2);
+    request->sends = !can_count_message_at_greeting(facts, transport);
+    request->burst = 0;
+    request->waiters = 0;
+
+    if (facts->is_callout) {
+        end_leases(service, process);
+        request->wait_ms = facts->request.wait_ms;
+        acquire_slot_until_process_exit(service, client, &callout_hooks);
+        return;
+    }
+    if (is_refused(transport) || facts->is_refused) {
+        refuse_further_host(service, client, process, transport);
+        return;
+    }
+
+    note_connection_attempt(service, client, facts, transport);
+    if (!lease_matches_connection(service, lease, request)) {
+        end_leases(service, process);
+        request->wait_ms = next_host_begin_wait(service, client, transport);
+        remember_host(transport, request);
         acquire_slot_until_process_exit(service, client, &delivery_hooks);
         return;
     }
 
+    remember_host(transport, request);
     lease->until = INT64_MAX;
     line_lease_of(lease)->exim.recipients = request->recipients;
     count_message(service, client, request->sends ? lease : NULL);
@@ -257,39 +331,53 @@ void exim_answer_tcp_connect_event(struct service *service, struct client *clien
 static void tie_lease_to_tcp_connection(struct service *service, struct lease *lease,
                                         const char *text) {
     struct connection_ends ends;
-    if (lease != NULL && text != NULL && connection_parse_endpoints(&ends, text) &&
-        connection_state(&ends) != CONNECTION_UNKNOWN) {
+    if (lease == NULL || text == NULL) {
+        return;
+    }
+
+    if (connection_parse_endpoints(&ends, text) && connection_state(&ends) != CONNECTION_UNKNOWN) {
         lease_tie(service, lease, &ends);
     }
 }
 
-/* smtp:connect and smtp:ehlo */
+/* Answer smtp:connect, which has the receiver's banner, and smtp:ehlo. */
 void exim_answer_smtp_greeting_event(struct service *service, struct client *client,
                                      const struct facts *facts, struct transport *transport) {
     struct lease *lease = find_own_lease(service, client);
     const bool is_banner = !facts->is_callout && strcmp(facts->event, "smtp:connect") == 0;
+
     if (is_banner && transport->step == TRANSPORT_UNKNOWN) { /* so its message was not counted */
         mark_host_refused(service, &client->request, transport);
         client_append(client, "no mail waits, because slotshare-socket has just restarted\n");
-    } else if (is_banner && transport->step < TRANSPORT_CONNECTING) {
+        return;
+    }
+    if (is_banner && transport->step < TRANSPORT_CONNECTING) {
         transport->pipelines = true; /* only then does this event precede tcp:connect */
         client_append(client, "ok\n");
-    } else {
-        struct probe *probe = &part_of(&client->request)->probe;
-        probe->host = probe->transport == client->pid ? 0 : probe->host;
-        part_of(&client->request)->greetings += is_banner;
-        transport->greeted_by = transport->address;
-        attempt_note_greeting(service, client);
-        refund_note_greeting(service, client);
-        if (lease != NULL && !lease_is_tied(lease) && !facts->has_outcomes) {
-            backlog_note_sent(service, &client->request);
-        }
-        tie_lease_to_tcp_connection(service, lease, client->request.ends);
-        count_message(service, client, lease);
+        return;
     }
+
+    struct probe *probe = &part_of(&client->request)->probe;
+    if (probe->transport == client->pid) { /* the batches behind the probe can go ahead */
+        probe->host = 0;
+    }
+    struct part *part = part_of(&client->request);
+    if (is_banner) {
+        part->greetings++;
+    }
+
+    transport->greeted_by = transport->address;
+    attempt_note_greeting(service, client);
+    refund_note_greeting(service, client);
+    if (lease != NULL && !lease_is_tied(lease) && !facts->has_outcomes) {
+        backlog_note_sent(service, &client->request);
+    }
+
+    tie_lease_to_tcp_connection(service, lease, client->request.ends);
+    count_message(service, client, lease);
 }
 
-/* tcp:close */
+/* After tcp:close, the transport can turn to another host. */
 void exim_handle_tcp_close_event(struct service *service, struct process *process) {
     process->exim->transport.step = TRANSPORT_CHOOSING;
     process->exim->transport.pipelines = false;
@@ -310,11 +398,16 @@ static bool has_limits_of_last_connection(struct service *service, const struct 
  * sender, or all limits, if they count no messages. @return as slotshare_count() */
 static int count_further_message(struct service *service, struct slotshare_connection to,
                                  const struct limits_view *limits, int64_t stage) {
-    bool counts = false, counts_sender = false;
-    for (const struct bound *at = limits->bound; at < limits->bound + limits->count; at++) {
-        if (at->unit == SLOTSHARE_UNIT_MESSAGES && (stage == 0 || bound_counts_accepted(at))) {
-            counts = true;
-            counts_sender |= bound_is_by_sender(at);
+    bool counts_messages = false;
+    bool counts_sender = false;
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (bound->unit == SLOTSHARE_UNIT_MESSAGES &&
+            (stage == 0 || bound_counts_accepted(bound))) {
+            counts_messages = true;
+            if (bound_is_by_sender(bound)) {
+                counts_sender = true;
+            }
         }
     }
 
@@ -323,7 +416,10 @@ static int count_further_message(struct service *service, struct slotshare_conne
         (void)snprintf(binding, sizeof binding, "%.*s", (int)strcspn(to.binding, ","), to.binding);
         to.binding = binding;
     }
-    return counts ? count_stage(service->segment.handle, to, 1, stage, NULL) : SLOTSHARE_OK;
+    if (!counts_messages) {
+        return SLOTSHARE_OK;
+    }
+    return count_stage(service->segment.handle, to, 1, stage, NULL);
 }
 
 /* A refusal here is no failure of the host: Exim writes no retry record, and tries no backup. */
@@ -332,6 +428,7 @@ static void wait_for_further_message(struct service *service, struct client *cli
     struct slotshare_connection to = names_for_limits(service, request);
     struct slotshare_explanation why;
     struct limits_view limits;
+
     int result = explain_connection(service, &to, 1, &why, &limits);
     if (result == SLOTSHARE_OK) {
         result = count_further_message(service, to, &limits, request->stage);
@@ -346,6 +443,7 @@ static void wait_for_further_message(struct service *service, struct client *cli
     if (may_wait && schedule_request_retry(service, client, wait_for_further_message)) {
         return;
     }
+
     if (result_defers_mail(request, result)) {
         part_postpone_for_lack_of_slot(request);
         refund_note_refusal(service, client);
@@ -353,14 +451,15 @@ static void wait_for_further_message(struct service *service, struct client *cli
     answer_no_slot(service, client, result);
 }
 
-/* authenticated_sender, before each MAIL FROM but the first. After a 452 to some recipients, Exim
- * offers them to that host again (smtp.c:1359). It offers all deferred ones to the next host, which
- * its connection has counted as an attempt. To a quota, that is a further message only if the last
- * host has taken others. */
+/* Answer Exim's option authenticated_sender, before each MAIL FROM but the first. After a 452 to
+ * some recipients, Exim offers them to that host again (smtp.c:1359). It offers all deferred ones
+ * to the next host, which its connection has counted as an attempt. To a quota, that is a further
+ * message only if the last host has taken others. */
 void exim_answer_further_message(struct service *service, struct client *client,
                                  const struct facts *facts, struct transport *transport) {
     const struct envelope last = transport->envelope;
     const bool is_split = last.deferred > 0 && last.deferred < last.left;
+
     transport->envelope = (struct envelope){.left = is_split ? last.deferred : last.left};
     if (!facts->has_moved) {
         (void)refund_note_transaction(service, client, facts);

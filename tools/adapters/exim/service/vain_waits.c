@@ -10,7 +10,7 @@
  */
 #include "tools/adapters/exim/service/delivery.h"
 
-enum { WAITS = 1024, KEPT_MS = 30000 };
+enum { WAITS = 1024, KEPT_MS = 30000 }; /* how many waits are remembered, and for how long */
 
 static struct vain_wait {
     struct cached cached;
@@ -25,10 +25,12 @@ static uint64_t key_of_quotas(struct service *service, const struct request *req
 
     uint64_t key = 0;
     bool all_have_room = true;
-    for (const struct bound *at = limits.bound; at < limits.bound + limits.count; at++) {
-        if (bound_counts_accepted(at)) {
-            key += at->id;
-            all_have_room &= bound_has_room(at, count_recipients(request));
+    for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
+        if (bound_counts_accepted(bound)) {
+            key += bound->id;
+            if (!bound_has_room(bound, count_recipients(request))) {
+                all_have_room = false;
+            }
         }
     }
     return all_have_room ? 0 : key;
@@ -46,6 +48,9 @@ void vain_waits_note(struct service *service, const struct client *client) {
 bool vain_waits_cover(struct service *service, const struct request *request) {
     const uint64_t key = key_of_quotas(service, request);
     const struct vain_wait *wait = CACHE_PLACE(waits, key);
-    return key != 0 && wait->cached.key == key && count_recipients(request) >= wait->recipients &&
+    if (key == 0 || wait->cached.key != key) {
+        return false;
+    }
+    return count_recipients(request) >= wait->recipients &&
            service_clock() - wait->cached.used_at < KEPT_MS;
 }
