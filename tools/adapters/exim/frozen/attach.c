@@ -22,55 +22,70 @@ extern const char *expand_string_2(const char *text, void *is_plain) __attribute
  * wrong call ends the process. */
 void exim_log(const char *text) {
     enum { ESCAPE_BYTES = sizeof "\\x00" - 1, END_BYTES = sizeof "}}" };
-    char item[12 * TEXT_BYTES] = "${acl{accept logwrite = slotshare: \\$acl_arg1}{";
-    size_t length = strlen(item);
-    for (const char *at = text; *at != '\0' && length + ESCAPE_BYTES + END_BYTES <= sizeof item;
-         at++) {
-        length += (size_t)snprintf(item + length, ESCAPE_BYTES + 1, "\\x%02x", (unsigned char)*at);
+    char expansion[12 * TEXT_BYTES] = "${acl{accept logwrite = slotshare: \\$acl_arg1}{";
+    size_t length = strlen(expansion);
+
+    /* Escape every byte, so that Exim expands nothing in the text. */
+    for (const char *c = text; *c != '\0' && length + ESCAPE_BYTES + END_BYTES <= sizeof expansion;
+         c++) {
+        length +=
+            (size_t)snprintf(expansion + length, ESCAPE_BYTES + 1, "\\x%02x", (unsigned char)*c);
     }
-    memcpy(item + length, "}}", END_BYTES);
+    memcpy(expansion + length, "}}", END_BYTES);
+
     if (expand_string_2 != NULL) {
-        (void)expand_string_2(item, NULL);
+        (void)expand_string_2(expansion, NULL);
     } else if (expand_string != NULL) {
-        (void)expand_string(item);
+        (void)expand_string(expansion);
     } else {
         (void)fprintf(stderr, "slotshare: %s\n", text);
     }
 }
 
-/* Is this line new in the file of logged problems? Then add it. Another process that has the lock
- * is logging now. */
+/* Add a line to the file of logged problems, and return whether it is new there. If another process
+ * has the lock, that one is logging now, so the line does not count as new. */
 static bool record_logged_problem(const char *path, const char *line) {
     enum { MARK_BYTES = 8192 }; /* after so many bytes of different problems, log no more */
-    char old[MARK_BYTES + 1];
+    char logged[MARK_BYTES + 1];
     const int fd = open(path, O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, 0600);
     if (fd < 0) {
         return true; /* without the file, each process logs for itself */
     }
+
     bool is_new = false;
-    const ssize_t length = flock(fd, LOCK_EX | LOCK_NB) == 0 ? read(fd, old, MARK_BYTES) : -1;
-    if (length >= 0 && length < MARK_BYTES) {
-        old[length] = '\0';
-        is_new = strstr(old, line) == NULL && dprintf(fd, "%s\n", line) > 0;
+    ssize_t length = -1;
+    if (flock(fd, LOCK_EX | LOCK_NB) == 0) {
+        length = read(fd, logged, MARK_BYTES);
     }
+    if (length >= 0 && length < MARK_BYTES) {
+        logged[length] = '\0';
+        if (strstr(logged, line) == NULL) {
+            is_new = dprintf(fd, "%s\n", line) > 0;
+        }
+    }
+
     (void)close(fd);
     return is_new;
 }
 
 /* Log each problem once: by the first process that meets it. */
 static void log_problem(const struct settings *settings, int result, const char *reason) {
-    static int logged; /* the last one of this process */
+    static int last_result; /* the last problem of this process */
     char line[3 * TEXT_BYTES];
     (void)snprintf(line, sizeof line, "%.1000s; until this is fixed, mail is %s", reason,
                    describe_effect_on_mail(result, settings->hold != 0));
-    if (result != logged &&
-        (settings->mark == NULL || record_logged_problem(settings->mark, line))) {
-        exim_log(line);
+
+    if (result != last_result) {
+        const bool is_new = settings->mark == NULL || record_logged_problem(settings->mark, line);
+        if (is_new) {
+            exim_log(line);
+        }
     }
-    logged = result;
+    last_result = result;
 }
 
-/* If some processes can use the segment and others cannot, do not fill the log. */
+/* The file of logged problems is removed only when it is old. Otherwise, the log would fill if some
+ * processes can use the segment and others cannot. */
 static bool logged_problem_marker_is_old(const struct settings *settings) {
     enum { OLD_S = 60 };
     struct stat found;
@@ -82,7 +97,8 @@ int call_segment_and_log_errors(const struct settings *settings, struct call *ca
                                 int (*function)(struct call *)) {
     call->place = &settings->place;
     const int result = safe_call(call, function);
-    if (result == SLOTSHARE_ERECIPIENTS) { /* of one message, so no mark */
+
+    if (result == SLOTSHARE_ERECIPIENTS) { /* this is about one message, so log it each time */
         exim_log(call->reason);
     } else if (result < 0) {
         log_problem(settings, result, call->reason);

@@ -9,6 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "tools/adapters/exim/frozen/exim.h"
 #include "tools/adapters/lib/key_value.h"
 #include "tools/adapters/lib/recipient_count.h"
@@ -37,18 +38,24 @@ static const struct key_value_row rows[] = {
 
 /* Read the settings. An invalid one keeps its default and is logged. */
 static void settings_read(struct settings *out, const char *text) {
+    enum { DEFAULT_WAIT_MS = 5000, DEFAULT_WAITERS = 2 };
     static bool logged;
     char line[TEXT_BYTES];
-    *out = (struct settings){.wait_ms = 5000, .waiters = 2};
+
+    *out = (struct settings){.wait_ms = DEFAULT_WAIT_MS, .waiters = DEFAULT_WAITERS};
     (void)snprintf(out->text, sizeof out->text, "%s", text);
-    const char *wrong = key_value_parse(rows, out, out->text, " \t\r\n");
-    if (wrong != NULL && !logged) {
-        (void)snprintf(line, sizeof line, "the adapter knows no setting '%.200s'", wrong);
+    const char *invalid_word = key_value_parse(rows, out, out->text, " \t\r\n");
+    if (invalid_word != NULL && !logged) {
+        (void)snprintf(line, sizeof line, "the adapter knows no setting '%.200s'", invalid_word);
         exim_log(line);
         logged = true;
     }
+
+    /* Without burst=, an immediate delivery waits like any other. */
     out->immediate = out->immediate && out->burst_ms != 0;
-    out->wait_ms = out->immediate ? out->burst_ms : out->wait_ms;
+    if (out->immediate) {
+        out->wait_ms = out->burst_ms;
+    }
 }
 
 /* ---- the functions ---- */
@@ -68,26 +75,38 @@ static int set_expansion_result(unsigned char **yield, const char *text) {
 }
 
 static const char *argument_or_empty(int argc, unsigned char *argv[], int i) {
-    return argv != NULL && i < argc && i < ARGUMENTS_MAX && argv[i] != NULL ? (const char *)argv[i]
-                                                                            : "";
+    if (argv == NULL || i >= argc || i >= ARGUMENTS_MAX) {
+        return "";
+    }
+    return argv[i] != NULL ? (const char *)argv[i] : "";
 }
 
-/* Without a segment and a configuration, the operator's setting decides. */
-static bool result_without_segment(const struct settings *settings, int result) {
+/* Must the mail wait after this result? Without a segment and a configuration, the operator's
+ * setting decides. */
+static bool mail_must_wait(const struct settings *settings, int result) {
     return slotshare_must_hold(result) || (result != SLOTSHARE_OK && settings->hold);
 }
 
-static struct recipient_counts
-    looks; /* dlfunc has no place for data. Deliveries inherit it by fork() */
+/* The addresses that hold_domains was expanded for. dlfunc has no place for data, so this is
+ * global. Deliveries inherit it by fork(). */
+static struct recipient_counts looks;
 
 /* Return the most recipients that this connection can have. Exim has a local part only for one.
  * Forced deliveries ignore hold_domains, so then only the whole message is known. */
 static unsigned count_recipients(const struct settings *settings, const char *domain,
                                  const char *local_part) {
     const unsigned looked = recipient_count_get(&looks, NULL, domain);
-    const int64_t known = looked > 1 ? looked : settings->recipients > 2 ? settings->recipients : 2;
-    const int64_t most = local_part[0] != '\0' ? 1 : settings->max_rcpt;
-    return (unsigned)(most != 0 && most < known ? most : known);
+
+    int64_t count = looked;
+    if (looked <= 1) {
+        count = MAX(settings->recipients, 2);
+    }
+
+    const int64_t max_count = local_part[0] != '\0' ? 1 : settings->max_rcpt;
+    if (max_count != 0) {
+        count = MIN(max_count, count);
+    }
+    return (unsigned)count;
 }
 
 /* hold_domains: {BINDING}{DOMAIN}{HOSTS}{SETTINGS} -> "*": hold; "": do not.
@@ -104,14 +123,16 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     refused_hosts_init();
     settings_read(&settings, argument_or_empty(argc, argv, 3));
     recipient_count_add(&looks, NULL, connection.domain, getpid());
+
+    /* Hold the mail only if none of the hosts has a slot. */
     bool hold = false;
     do {
         hosts += strspn(hosts, blanks);
         const size_t length = strcspn(hosts, blanks);
         if (length < sizeof host) {
             (void)snprintf(host, sizeof host, "%.*s", (int)length, hosts);
-            hold =
-                result_without_segment(&settings, slot_check_available(&settings, &connection, 1));
+            const int result = slot_check_available(&settings, &connection, 1);
+            hold = mail_must_wait(&settings, result);
         }
         hosts += length;
     } while (hold && hosts[strspn(hosts, blanks)] != '\0');
@@ -126,9 +147,10 @@ static const char *acquire_or_refuse(const struct settings *settings,
                                      const struct slotshare_connection *connection,
                                      const char *ends, const char *local_part) {
     const struct slotshare_connection to = names_for_limits(settings, connection);
-    if (result_without_segment(
-            settings,
-            slot_acquire(settings, &to, count_recipients(settings, to.domain, local_part), ends))) {
+    const unsigned recipients = count_recipients(settings, to.domain, local_part);
+
+    const int result = slot_acquire(settings, &to, recipients, ends);
+    if (mail_must_wait(settings, result)) {
         refused_hosts_add(connection->host, recipient);
         return no_slot;
     }
@@ -142,6 +164,7 @@ static const char *reserve(const struct settings *settings,
     if (must_wait_for_earlier_refusal(connection->host, recipient, false)) {
         return "";
     }
+
     const char *refusal = acquire_or_refuse(settings, connection, "", local_part);
     slot_on_connection_failure(settings, connection); /* Exim may not open it after all */
     return refusal;
@@ -154,6 +177,7 @@ static const char *on_tcp_connect(const struct settings *settings,
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
     const bool is_forced = recipient_count_get(&looks, NULL, connection->domain) == 0;
     refused_hosts_on_connect(connection->host, ends);
+
     if (settings->deferred && !is_forced) {
         refused_hosts_pass_over();
         return "slotshare: retry time not reached for this host";
@@ -165,9 +189,13 @@ static const char *on_tcp_connect(const struct settings *settings,
     return acquire_or_refuse(settings, connection, ends, local_part);
 }
 
-/* Events with a reply, and the first digits of replies that are new in them. msg:host:defer: to the
- * greeting. msg:rcpt:host:defer: to RCPT. msg:defer: to MAIL, DATA and the final dot, and again to
- * the greeting. msg:fail:delivery: 5xx at any stage, or an earlier 4xx, after the last retry. */
+/* The events that have a reply, each with the first digits of the replies that are new in it:
+ *
+ *     msg:host:defer       the reply to the greeting
+ *     msg:rcpt:host:defer  the reply to RCPT
+ *     msg:defer            that to MAIL, DATA or the final dot, and again that to the greeting
+ *     msg:fail:delivery    a 5xx at any stage, or an earlier 4xx after the last retry
+ */
 static const char *const replies[][2] = {{"msg:host:defer", "45"},
                                          {"msg:rcpt:host:defer", "45"},
                                          {"msg:defer", "45"},
@@ -185,19 +213,24 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     const char *data = argument_or_empty(argc, argv, 6);
     struct settings settings;
     settings_read(&settings, argument_or_empty(argc, argv, 5));
+
     if (strcmp(event, "tcp:connect") == 0) {
         return set_expansion_result(yield, on_tcp_connect(&settings, &connection, ends, data));
     }
     if (strcmp(event, "reserve") == 0) {
         return set_expansion_result(yield, reserve(&settings, &connection, data));
     }
+
     refused_hosts_on_event(event, connection.domain);
     const struct slotshare_connection to = names_for_limits(&settings, &connection);
-    if ((strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) &&
-        result_without_segment(&settings, slot_on_smtp_greeting(&settings, &to))) {
-        refused_hosts_add(connection.host, recipient);
-        return set_expansion_result(yield, no_slot);
+    if (strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) {
+        const int result = slot_on_smtp_greeting(&settings, &to);
+        if (mail_must_wait(&settings, result)) {
+            refused_hosts_add(connection.host, recipient);
+            return set_expansion_result(yield, no_slot);
+        }
     }
+
     if (strcmp(event, "tcp:close") == 0) {
         slots_release_closed(&settings, &to, ends);
     }
@@ -205,7 +238,8 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     if (strcmp(event, "msg:defer") == 0) {
         slots_release_closed(&settings, &to, NULL);
     }
-    for (size_t i = 0; i < sizeof replies / sizeof replies[0]; i++) {
+
+    for (size_t i = 0; i < ARRAY_SIZE(replies); i++) {
         if (strcmp(event, replies[i][0]) == 0) {
             slot_on_connection_failure(&settings, &to);
             slot_report_smtp_reply(&settings, &to, data, replies[i][1]);
@@ -230,10 +264,10 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
  * address that was passed over, but not for the host's other addresses: under that key Exim could
  * find the record of another message, skip them, and deliver to the backup. */
 int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
-    const bool unasked = refused_hosts_on_retry_check(argument_or_empty(argc, argv, 0),
-                                                      argument_or_empty(argc, argv, 1),
-                                                      argument_or_empty(argc, argv, 2));
-    return set_expansion_result(yield, unasked ? "no" : "yes");
+    const bool was_not_tried = refused_hosts_on_retry_check(argument_or_empty(argc, argv, 0),
+                                                            argument_or_empty(argc, argv, 1),
+                                                            argument_or_empty(argc, argv, 2));
+    return set_expansion_result(yield, was_not_tried ? "no" : "yes");
 }
 
 /* Return the host that the mail of this process waits for, or "". {doubtful}: doubtful_host()
@@ -254,6 +288,6 @@ int slotshare_pending(unsigned char **yield, int argc, unsigned char *argv[]) {
 /* Return the pattern of the retry rule for such records. {domains}: for the recipients instead. */
 int slotshare_retry_pattern(unsigned char **yield, int argc, unsigned char *argv[]) {
     const bool of_domains = strcmp(argument_or_empty(argc, argv, 0), "domains") == 0;
-    return set_expansion_result(yield, of_domains ? refused_domains_retry_regex()
-                                                  : refused_hosts_retry_regex());
+    const char *regex = of_domains ? refused_domains_retry_regex() : refused_hosts_retry_regex();
+    return set_expansion_result(yield, regex);
 }

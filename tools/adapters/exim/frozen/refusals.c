@@ -22,8 +22,8 @@
 enum { DAY_S = 24 * 60 * 60 }; /* no delivery takes longer */
 
 /* dlfunc has no place for data, so this is global. */
-static struct refusals own; /* used if there is no memory to share */
-static struct refusals *shared = &own;
+static struct refusals unshared; /* used if there is no memory to share */
+static struct refusals *shared = &unshared;
 static pid_t parent;
 
 /* The table has several lists for the parent's message, each with a key of its own. */
@@ -73,14 +73,16 @@ void refused_hosts_init(void) {
     if (parent == getpid()) {
         return;
     }
+
     parent = getpid();
     for (int list = 0; list < LISTS; list++) {
         (void)snprintf(keys[list], KEY_BYTES, "%d %d %" PRId64, list, parent, clock_ms());
     }
-    if (shared == &own) {
-        void *made =
+
+    if (shared == &unshared) {
+        void *mapping =
             mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-        shared = made != MAP_FAILED ? made : &own;
+        shared = mapping != MAP_FAILED ? mapping : &unshared;
     }
 }
 
@@ -102,11 +104,13 @@ static void record_once(enum list list, const char *name) {
     }
 }
 
+/* Has the table overflowed? Any host may then have been refused. */
 static bool has_lost_rows(void) {
     return atomic_load(&shared->count) > REFUSALS_MAX;
 }
 
-/* A host that has failed only for another domain may have deferred just that text. */
+/* Are all hosts without a slot down for this domain? A host that has failed only for another domain
+ * may have deferred just that content. */
 static bool are_full_hosts_down(const char *domain) {
     const struct refusal *full = next_row(FULL, NULL);
     while (full != NULL && is_listed(DOWN, full->host)) {
@@ -115,17 +119,29 @@ static bool are_full_hosts_down(const char *domain) {
     return full == NULL && is_listed(FAILED, domain);
 }
 
-/* A router looks up the addresses of its hosts, but those of fallback hosts are left to the
- * transport. Exim regroups the recipients for these, so the whole domain waits. That ends if all
- * hosts have failed for a part of its mail, whose connections can be the very reason for the
- * refusal, and if all refused hosts are down. */
+/* Exim regroups the recipients for the fallback hosts, so the whole domain waits if some of its
+ * mail does. That ends if all hosts have failed for a part of its mail, whose connections can be
+ * the very reason for the refusal, and if all refused hosts are down. */
+static bool domain_waits_for_slot(const char *domain) {
+    if (has_lost_rows()) {
+        return true;
+    }
+    return is_listed(DOMAINS, domain) && !are_full_hosts_down(domain);
+}
+
 void refused_hosts_prepare_child(const char *host, const char *ip, const char *domain) {
     memset(&child, 0, sizeof child); /* a call-out can have used it */
+
+    /* A router looks up the addresses of its hosts, but those of fallback hosts are left to the
+     * transport. */
     const bool is_fallback = host[0] != '\0' && ip[0] == '\0';
-    const bool is_held =
-        is_fallback &&
-        (has_lost_rows() || (is_listed(DOMAINS, domain) && !are_full_hosts_down(domain)));
-    next_child = domain[0] == '\0' ? CHILD_UNKNOWN : is_held ? CHILD_HELD : CHILD_FREE;
+    const bool is_held = is_fallback && domain_waits_for_slot(domain);
+
+    if (domain[0] == '\0') {
+        next_child = CHILD_UNKNOWN;
+    } else {
+        next_child = is_held ? CHILD_HELD : CHILD_FREE;
+    }
 }
 
 static void await_host(const char *host) {
@@ -138,14 +154,16 @@ void refused_hosts_add(const char *host, const char *recipient) {
     if (parent == 0) {
         refused_hosts_init();
     }
+
     /* Call-outs run in the parent, and may ask the backup. */
     refused_hosts_record(shared, keys[REFUSED], is_transport_process() ? recipient : NULL, host,
                          DAY_S);
     record_once(UNASKED, host);
-    const char *at = recipient != NULL ? strrchr(recipient, '@') : NULL;
-    if (is_transport_process() && at != NULL) {
+
+    const char *at_sign = recipient != NULL ? strrchr(recipient, '@') : NULL;
+    if (is_transport_process() && at_sign != NULL) {
         record_once(FULL, host);
-        record_once(DOMAINS, at + 1);
+        record_once(DOMAINS, at_sign + 1);
         await_host(host);
         (void)snprintf(child.refused, sizeof child.refused, "%s", host);
     }
@@ -154,12 +172,14 @@ void refused_hosts_add(const char *host, const char *recipient) {
 const char *find_remote_endpoint(const char *ends) {
     for (int i = 0; i < 2; i++) {
         ends += strcspn(ends, " ");
-        ends += *ends == ' ';
+        if (*ends == ' ') {
+            ends += 1;
+        }
     }
     return ends;
 }
 
-/* ip: ends at a space */
+/* @param ip  ends at a space */
 static struct address make_address(const char *host, const char *ip) {
     struct address address;
     (void)snprintf(address.host, sizeof address.host, "%s", host);
@@ -167,7 +187,7 @@ static struct address make_address(const char *host, const char *ip) {
     return address;
 }
 
-/* Is `address` this one? If its IP address is not known, the host decides. */
+/* Are both the same address? If the IP address of the first is not known, the host decides. */
 static bool is_address(const struct address *address, const struct address *other) {
     return strcasecmp(address->host, other->host) == 0 &&
            (address->ip[0] == '\0' || strcmp(address->ip, other->ip) == 0);
@@ -195,11 +215,21 @@ void refused_hosts_pass_over(void) {
     child.is_selective = true;
 }
 
+/* Has this child failed at all of its hosts, for reasons other than a limit or some recipients? */
+static bool has_child_failed_everywhere(void) {
+    if (!is_transport_process() || next_child != CHILD_FREE) {
+        return false;
+    }
+    return child.awaited[0] == '\0' && !child.is_selective;
+}
+
 void refused_hosts_on_event(const char *event, const char *domain) {
-    child.is_selective = child.is_selective || strcmp(event, "msg:rcpt:host:defer") == 0;
+    if (!child.is_selective) {
+        child.is_selective = strcmp(event, "msg:rcpt:host:defer") == 0;
+    }
+
     /* Exim raises msg:defer when the last host has failed for the whole connection. */
-    if (strcmp(event, "msg:defer") == 0 && is_transport_process() && next_child == CHILD_FREE &&
-        child.awaited[0] == '\0' && !child.is_selective) {
+    if (strcmp(event, "msg:defer") == 0 && has_child_failed_everywhere()) {
         record_once(FAILED, domain);
         for (size_t i = 0; i < child.host_count; i++) {
             record_once(DOWN, child.hosts[i]);
@@ -219,7 +249,8 @@ bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *
     const struct address address = make_address(host, ip);
     const bool refused = has_lost_rows() || is_listed(REFUSED, host);
     settle_doubt(&address);
-    /* Exim asks again after a failed attempt. */
+
+    /* Exim asks again after a failed attempt, but the address just tried is not in doubt. */
     if (refused && is_transport_process() &&
         (ip[0] == '\0' || !is_address(&address, &child.tried))) {
         child.doubtful = address;
@@ -227,20 +258,34 @@ bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *
             record_once(DOMAINS, domain);
         }
     }
-    return refused || (is_listed(UNASKED, host) && (ip[0] == '\0' || is_listed(PASSED, ip)));
+
+    if (refused) {
+        return true;
+    }
+    return is_listed(UNASKED, host) && (ip[0] == '\0' || is_listed(PASSED, ip));
 }
 
 bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool is_equal) {
     if (!is_transport_process()) {
         return false;
     }
-    const struct refusal *of_recipient =
-        next_child == CHILD_UNKNOWN ? refused_hosts_find_awaited(shared, keys[REFUSED], recipient)
-                                    : NULL;
+
+    const struct refusal *of_recipient = NULL;
+    if (next_child == CHILD_UNKNOWN) {
+        of_recipient = refused_hosts_find_awaited(shared, keys[REFUSED], recipient);
+    }
     const bool waits = child.awaited[0] != '\0' ||
                        (of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0);
-    return next_child == CHILD_HELD ||
-           (waits && (!is_equal || strcasecmp(child.refused, host) == 0));
+
+    if (next_child == CHILD_HELD) {
+        return true;
+    }
+    if (!waits) {
+        return false;
+    }
+
+    /* Another host with the same MX priority may take the mail. */
+    return !is_equal || strcasecmp(child.refused, host) == 0;
 }
 
 /* To find a retry rule, Exim cuts the key of a record at a colon. What is left is not the host's
@@ -250,22 +295,26 @@ static bool is_name_garbled(const char *host) {
 }
 
 /* Return a regular expression that has the names of all rows of this list between two texts. If it
- * cannot name them all, return `any`, because an early retry is better than a bounce. */
+ * cannot name them all, return `match_all`, because an early retry is better than a bounce. */
 static const char *regex_of_refusals(enum list list, const char *before, const char *after,
-                                     const char *any) {
+                                     const char *match_all) {
     /* PCRE needs two bytes for each character, and refuses more than 64 KiB. */
-    enum { REGEX_BYTES = 16384, HOST_MAX = 2 * HOST_BYTES + 1, END = 32 };
+    enum { REGEX_BYTES = 16384, ESCAPED_HOST_BYTES = 2 * HOST_BYTES + 1, AFFIX_BYTES = 32 };
     static char text[REGEX_BYTES];
     if (has_lost_rows()) {
-        return any;
+        return match_all;
     }
+
     size_t length = 0;
     for (const struct refusal *refusal = next_row(list, NULL); refusal != NULL;
          refusal = next_row(list, refusal)) {
-        if (is_name_garbled(refusal->host) || length + HOST_MAX + END >= sizeof text) {
-            return any;
+        if (is_name_garbled(refusal->host) ||
+            length + ESCAPED_HOST_BYTES + AFFIX_BYTES >= sizeof text) {
+            return match_all;
         }
-        length += (size_t)snprintf(text + length, END, "%s", length == 0 ? before : "|");
+
+        const char *separator = length == 0 ? before : "|";
+        length += (size_t)snprintf(text + length, AFFIX_BYTES, "%s", separator);
         for (const char *host = refusal->host; *host != '\0'; host++) {
             /* A backslash before a character other than a letter or digit makes it literal. */
             if (!isalnum((unsigned char)*host)) {
@@ -274,8 +323,9 @@ static const char *regex_of_refusals(enum list list, const char *before, const c
             text[length++] = (char)tolower((unsigned char)*host);
         }
     }
+
     /* Without a name, match nothing. */
-    (void)snprintf(text + length, END, "%s", length != 0 ? after : "^(?!)");
+    (void)snprintf(text + length, AFFIX_BYTES, "%s", length != 0 ? after : "^(?!)");
     return text;
 }
 

@@ -21,6 +21,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "shm/system/clock.h"
 #include "shm/system/fd_passing.h"
 #include "tools/adapters/exim/frozen/exim.h"
@@ -56,6 +57,8 @@ static pid_t box_maker;
 void slots_prepare_for_fork(void) {
     char byte;
     size_t kept = 0;
+
+    /* Keep the box of the last child, and close those that are no longer needed. */
     if (box[0] >= 0 && box_count < BOXES_MAX) { /* otherwise, it stays open */
         boxes[box_count++] = box[0];
     }
@@ -68,10 +71,12 @@ void slots_prepare_for_fork(void) {
         }
     }
     box_count = kept;
+
     box_maker = getpid();
     /* Not close-on-exec, because the parent can continue with the connection as a new program. */
     if (socketpair(AF_UNIX, SOCK_SEQPACKET, 0, box) != 0) {
-        box[0] = box[1] = -1;
+        box[1] = -1;
+        box[0] = -1;
     }
 }
 
@@ -96,10 +101,13 @@ static void clear_stashed_descriptor(void) {
 static bool waiting_is_futile(const struct call *look, int64_t wait_ms) {
     static bool logged;
     char line[2 * TEXT_BYTES];
+
     const struct bound *futile = limits_find_futile(&look->limits, wait_ms);
     if (futile != NULL && !futile->is_closed && !logged) {
+        const char *counter = look->why.counter[futile->index].counter;
+        const int64_t retry_s = (futile->retry_ms + 999) / 1000;
         (void)snprintf(line, sizeof line, "mail waits for %s: the next can begin in %" PRId64 " s",
-                       look->why.counter[futile->index].counter, (futile->retry_ms + 999) / 1000);
+                       counter, retry_s);
         exim_log(line);
         logged = true;
     }
@@ -110,10 +118,14 @@ static bool waiting_is_futile(const struct call *look, int64_t wait_ms) {
 static bool has_too_many_waiters(const struct settings *settings,
                                  const struct slotshare_explanation *why) {
     const struct slotshare_limit *limit = &why->counter[why->decisive];
-    return !why->would_admit &&
-           limit->waiting >= (settings->immediate
-                                  ? max_waiters_for_new_mail(limit, settings->waiters)
-                                  : settings->waiters);
+    if (why->would_admit) {
+        return false;
+    }
+
+    if (settings->immediate) {
+        return limit->waiting >= max_waiters_for_new_mail(limit, settings->waiters);
+    }
+    return limit->waiting >= settings->waiters;
 }
 
 int slot_check_available(const struct settings *settings,
@@ -123,6 +135,7 @@ int slot_check_available(const struct settings *settings,
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     if (waiting_is_futile(&call, settings->wait_ms)) {
         return SLOTSHARE_FULL;
     }
@@ -134,8 +147,8 @@ struct attempt_call {
     struct call call;
     const char *alias;
     uint64_t retry_ms;
-    char counter[SLOTSHARE_COUNTER_MAX + 1]; /* that it waits for */
-    uint64_t takes;
+    char counter[SLOTSHARE_COUNTER_MAX + 1]; /* the counter that it waits for */
+    uint64_t acquires;                       /* how often that counter has been acquired */
 };
 
 static int call_resolve_alias(struct call *call) {
@@ -151,7 +164,9 @@ static int call_acquire_connection(struct call *call) {
         slotshare_acquire_until(call->handle, &call->connection, &held->slot, call->wait_ms, -1);
     if (result == SLOTSHARE_OK) {
         held->keep = slotshare_leave(call->handle);
-        call->handle = held->keep < 0 ? call->handle : NULL;
+        if (held->keep >= 0) { /* slotshare_leave() has used up the handle */
+            call->handle = NULL;
+        }
         held->handle = call->handle;
     }
     return result;
@@ -159,7 +174,7 @@ static int call_acquire_connection(struct call *call) {
 
 static int call_count_acquires(struct call *call) {
     struct attempt_call *attempt_call = (struct attempt_call *)call;
-    attempt_call->takes = count_acquires(call->handle, attempt_call->counter);
+    attempt_call->acquires = count_acquires(call->handle, attempt_call->counter);
     return SLOTSHARE_OK;
 }
 
@@ -183,6 +198,7 @@ static void release_slot(const struct settings *settings, struct slot *slot) {
     clear_stashed_descriptor();
     (void)call_segment_and_log_errors(settings, &call, call_release);
     (void)close(call.held.keep);
+
     slot->held.keep = 0;
     if (slot == attempt.unused) {
         attempt.unused = NULL;
@@ -193,8 +209,10 @@ static void release_slot(const struct settings *settings, struct slot *slot) {
 /* Will Exim have an event for the greeting? Not with TLS on connect, which uses other ports. */
 static bool can_count_at_greeting(const char *ends) {
     const char *port = strrchr(ends, ' ');
-    return is_transport_process() && !attempt.is_early && port != NULL &&
-           (strcmp(port, " 25") == 0 || strcmp(port, " 587") == 0 || strcmp(port, " 2525") == 0);
+    if (!is_transport_process() || attempt.is_early || port == NULL) {
+        return false;
+    }
+    return strcmp(port, " 25") == 0 || strcmp(port, " 587") == 0 || strcmp(port, " 2525") == 0;
 }
 
 /* Was the last slot of this delivery for the same host? */
@@ -202,19 +220,32 @@ static bool is_second_connection(const char *host) {
     return host != NULL && host[0] != '\0' && strcmp(attempt.host, host) == 0;
 }
 
-/* Return how long a request for a slot can wait, in ms. why: its limits now */
+/* Return how long a request for a slot can wait, in ms.
+ * @param look  has explained its limits */
 static int choose_wait_time_ms(const struct settings *settings, const struct call *look,
                                bool is_counted) {
-    /* Without a second connection, as after a failure of TLS or of the host's first address, the
-     * next run would repeat the first. */
-    enum { AGAIN_MS = 60000 };
+    /* A second connection to the same host follows a failure of TLS, or of the host's first
+     * address. It waits longer, because without it the next queue run would only repeat the first.
+     */
+    enum { SECOND_CONNECTION_MS = 60000 };
     const struct slotshare_explanation *why = &look->why;
-    const bool again = is_second_connection(look->connection.host);
-    const int64_t wait_ms = again ? AGAIN_MS : settings->wait_ms - waited_ms;
+    const bool is_second = is_second_connection(look->connection.host);
+    const int64_t wait_ms = is_second ? SECOND_CONNECTION_MS : settings->wait_ms - waited_ms;
+
     const bool is_futile = waiting_is_futile(look, is_counted ? -1 : wait_ms);
     /* The first check can have let this mail pass because of a later host. */
-    const bool crowded = !again && settings->waiters != 0 && has_too_many_waiters(settings, why);
-    return wait_ms <= 0 || is_futile || crowded ? 0 : (int)wait_ms;
+    const bool is_crowded =
+        !is_second && settings->waiters != 0 && has_too_many_waiters(settings, why);
+
+    if (wait_ms <= 0 || is_futile || is_crowded) {
+        return 0;
+    }
+    return (int)wait_ms;
+}
+
+static bool is_closed_now(const struct settings *settings, struct call *call) {
+    return call_segment_and_log_errors(settings, call, call_explain) == SLOTSHARE_OK &&
+           limits_find_closed(&call->limits) != NULL;
 }
 
 /* Wait for a slot as new mail does: see BURST_SLICE_MS. */
@@ -223,88 +254,135 @@ static int wait_while_slots_turn_over(const struct settings *settings, struct at
     struct call *call = &take->call;
     const int64_t end = clock_ms() + call->wait_ms;
     int result = SLOTSHARE_FULL;
+
     memcpy(take->counter, call->why.counter[call->why.decisive].counter, sizeof take->counter);
-    take->takes = UINT64_MAX;
+    take->acquires = UINT64_MAX;
     for (int64_t left = call->wait_ms; result == SLOTSHARE_FULL && left > 0;
          left = end - clock_ms()) {
-        const uint64_t before = take->takes;
+        const uint64_t before = take->acquires;
         if (call_segment_and_log_errors(settings, call, call_count_acquires) == SLOTSHARE_OK &&
-            take->takes == before) {
-            break;
+            take->acquires == before) {
+            break; /* nobody has got a slot during the last slice */
         }
+
         call->wait_ms = left < BURST_SLICE_MS ? (int)left : BURST_SLICE_MS;
         result = call_segment_and_log_errors(settings, call, function);
-        if (result == SLOTSHARE_FULL &&
-            call_segment_and_log_errors(settings, call, call_explain) == SLOTSHARE_OK &&
-            limits_find_closed(&call->limits) != NULL) {
+        if (result == SLOTSHARE_FULL && is_closed_now(settings, call)) {
             break;
         }
     }
     return result;
 }
 
+/* Try without a wait first, because count_acquires() reads the whole table. */
+static int acquire_for_new_mail(const struct settings *settings, struct attempt_call *take,
+                                int (*function)(struct call *)) {
+    struct call *call = &take->call;
+    const int wait_ms = call->wait_ms;
+    int result = SLOTSHARE_FULL;
+
+    call->wait_ms = 0;
+    if (call->why.would_admit) {
+        result = call_segment_and_log_errors(settings, call, function);
+    }
+    call->wait_ms = wait_ms;
+
+    if (result != SLOTSHARE_FULL) {
+        return result;
+    }
+    return wait_while_slots_turn_over(settings, take, function);
+}
+
 /* Acquire a slot, and count the message with it unless it is counted, or can be counted later. */
 static int acquire_slot_with_wait(const struct settings *settings, struct attempt_call *take,
-                                  bool later) {
+                                  bool may_count_later) {
     struct call *call = &take->call;
     int result = call_segment_and_log_errors(settings, call, call_explain);
     if (result != SLOTSHARE_OK) {
         return result;
     }
+
     const uint64_t key = call->limits.message_key;
     const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted;
-    later = later && !is_counted && key != 0 && call->limits.can_count_later;
+    const bool must_be_counted = key != 0 && !is_counted;
+    const bool counts_later = may_count_later && must_be_counted && call->limits.can_count_later;
     call->wait_ms = choose_wait_time_ms(settings, call, is_counted);
+
     /* slotshare_leave() uses up a handle. Open the one for the release now, because the next
      * delivery would wait for that later. */
-    slotshare *spare = !call->why.would_admit && call->wait_ms > 0 ? safe_call_take_spare() : NULL;
+    slotshare *spare = NULL;
+    if (!call->why.would_admit && call->wait_ms > 0) {
+        spare = safe_call_take_spare();
+    }
+
     const int64_t began = clock_ms();
-    int (*function)(struct call *) = later || is_counted ? call_acquire_connection : call_acquire;
+    int (*function)(struct call *) =
+        counts_later || is_counted ? call_acquire_connection : call_acquire;
     if (settings->immediate && call->wait_ms > 0 && !is_second_connection(call->connection.host)) {
-        /* Without a wait first, because count_acquires() reads the whole table. */
-        const int wait_ms = call->wait_ms;
-        call->wait_ms = 0;
-        result = call->why.would_admit ? call_segment_and_log_errors(settings, call, function)
-                                       : SLOTSHARE_FULL;
-        call->wait_ms = wait_ms;
-        result = result == SLOTSHARE_FULL ? wait_while_slots_turn_over(settings, take, function)
-                                          : result;
+        result = acquire_for_new_mail(settings, take, function);
     } else {
         result = call_segment_and_log_errors(settings, call, function);
     }
     waited_ms += clock_ms() - began;
     safe_call_return_spare(spare);
-    if (result == SLOTSHARE_OK) {
-        attempt.due = later ? key : 0;
-        attempt.counted = !later && key != 0 ? key : attempt.counted;
+    if (result != SLOTSHARE_OK) {
+        return result;
     }
-    return result;
+
+    attempt.due = counts_later ? key : 0;
+    if (!counts_later && key != 0) {
+        attempt.counted = key;
+    }
+    return SLOTSHARE_OK;
+}
+
+/* Can the slot of a connection that could not be opened serve this one? */
+static bool can_reuse_slot(const struct slot *slot, const char *host, const char *ends) {
+    if (slot == NULL || strcmp(attempt.host, host) != 0) {
+        return false;
+    }
+    return attempt.due == 0 || can_count_at_greeting(ends);
+}
+
+/* @return slots + SLOTS_MAX: all are in use */
+static struct slot *find_unused_entry(void) {
+    struct slot *slot = slots;
+    while (slot < slots + SLOTS_MAX && slot->held.keep != 0) {
+        slot++;
+    }
+    return slot;
+}
+
+/* Have others used the capacity on which a message relies that is yet to be counted? */
+static bool is_capacity_gone(const struct settings *settings, struct call *look) {
+    return attempt.due != 0 &&
+           call_segment_and_log_errors(settings, look, call_explain) == SLOTSHARE_OK &&
+           !look->limits.can_count_later;
 }
 
 int slot_acquire(const struct settings *settings, const struct slotshare_connection *connection,
                  unsigned recipients, const char *ends) {
     const char *host = connection->host != NULL ? connection->host : "";
     struct slot *slot = attempt.unused;
+
     reported[0] = '\0';
-    if (slot != NULL && strcmp(attempt.host, host) == 0 &&
-        (attempt.due == 0 || can_count_at_greeting(ends))) {
+    if (can_reuse_slot(slot, host, ends)) {
         clear_stashed_descriptor();
     } else {
-        slots_release_closed(settings, connection,
-                             NULL); /* of connections that could not be opened */
-        for (slot = slots; slot < slots + SLOTS_MAX && slot->held.keep != 0;) {
-            slot++;
-        }
+        /* Release the slots of connections that could not be opened. */
+        slots_release_closed(settings, connection, NULL);
+        slot = find_unused_entry();
         if (slot == slots + SLOTS_MAX) {
             return SLOTSHARE_FULL;
         }
+
         const struct call call = {.connection = *connection, .recipients = recipients, .until = -1};
-        struct attempt_call take = {.call = call}, look = {.call = call};
+        struct attempt_call take = {.call = call};
+        struct attempt_call look = {.call = call};
         int result = acquire_slot_with_wait(settings, &take, can_count_at_greeting(ends));
         slot->held = take.call.held;
-        if (result == SLOTSHARE_OK && attempt.due != 0 &&
-            call_segment_and_log_errors(settings, &look.call, call_explain) == SLOTSHARE_OK &&
-            !look.call.limits.can_count_later) { /* others have used it meanwhile */
+        if (result == SLOTSHARE_OK && is_capacity_gone(settings, &look.call)) {
+            /* Wait again, and count the message with the slot this time. */
             release_slot(settings, slot);
             result = acquire_slot_with_wait(settings, &look, false);
             slot->held = look.call.held;
@@ -313,10 +391,13 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
             attempt.due = 0;
             return result;
         }
-        (void)fcntl(slot->held.keep, F_SETFD, 0); /* cannot fail */
+        /* A program that gets the connection must inherit the slot. This cannot fail. */
+        (void)fcntl(slot->held.keep, F_SETFD, 0);
     }
+
     send_slot_descriptor_to_parent(slot->held.keep);
     (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
+
     /* A child must not inherit the host of a call-out. */
     (void)snprintf(attempt.host, sizeof attempt.host, "%s", is_transport_process() ? host : "");
     attempt.unused = is_transport_process() ? slot : NULL;
@@ -324,30 +405,54 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
     return SLOTSHARE_OK;
 }
 
+/* Count the message. While a rate limit refuses it, try again if that can succeed before `end`. */
+static int count_message_before(const struct settings *settings, struct attempt_call *count,
+                                int64_t end) {
+    enum { POLL_MS = 20 };
+
+    for (;;) {
+        const int result = call_segment_and_log_errors(settings, &count->call, call_count_message);
+        if (result != SLOTSHARE_FULL) {
+            return result;
+        }
+
+        const int64_t now = clock_ms();
+        const int64_t retry_ms = count->retry_ms != UINT64_MAX ? (int64_t)count->retry_ms : 0;
+        if (now + retry_ms >= end) {
+            return SLOTSHARE_FULL;
+        }
+        (void)poll(NULL, 0, POLL_MS);
+    }
+}
+
 int slot_on_smtp_greeting(const struct settings *settings,
                           const struct slotshare_connection *connection) {
-    enum { WAIT_MS = 5000, POLL_MS = 20 };
+    enum { WAIT_MS = 5000 };
     const struct slot *slot = attempt.unused;
     if (slot == NULL || !process_has_connection_to(slot->remote)) {
         /* smtp:ehlo follows smtp:connect in each session. Any other event has no connection yet. */
-        attempt.is_early = attempt.is_early || (is_transport_process() && !attempt.is_open);
+        if (!attempt.is_early) {
+            attempt.is_early = is_transport_process() && !attempt.is_open;
+        }
         return SLOTSHARE_OK;
     }
+
     const uint64_t due = attempt.due;
-    const int64_t end = clock_ms() + (settings->wait_ms < WAIT_MS ? settings->wait_ms : WAIT_MS);
+    const int64_t end = clock_ms() + MIN(settings->wait_ms, WAIT_MS);
     struct attempt_call count = {
         .call = {.connection = *connection, .held = slot->held, .recipients = attempt.recipients}};
-    int result = SLOTSHARE_OK;
+
     attempt.unused = NULL;
     attempt.due = 0;
     attempt.is_open = true;
-    while (due != 0 &&
-           (result = call_segment_and_log_errors(settings, &count.call, call_count_message)) ==
-               SLOTSHARE_FULL &&
-           clock_ms() + (count.retry_ms != UINT64_MAX ? (int64_t)count.retry_ms : 0) < end) {
-        (void)poll(NULL, 0, POLL_MS);
+    if (due == 0) {
+        return SLOTSHARE_OK;
     }
-    attempt.counted = due != 0 && result == SLOTSHARE_OK ? due : attempt.counted;
+
+    const int result = count_message_before(settings, &count, end);
+    if (result == SLOTSHARE_OK) {
+        attempt.counted = due;
+    }
     return result;
 }
 
@@ -360,6 +465,14 @@ void slot_on_connection_failure(const struct settings *settings,
     }
 }
 
+/* Is this ": " followed by three digits, of which the first is one of `digits`? */
+static bool precedes_reply_code(const char *colon, const char *digits) {
+    if (colon[2] == '\0' || strchr(digits, colon[2]) == NULL) {
+        return false;
+    }
+    return isdigit((unsigned char)colon[3]) && isdigit((unsigned char)colon[4]);
+}
+
 void slot_report_smtp_reply(const struct settings *settings,
                             const struct slotshare_connection *connection, const char *text,
                             const char *digits) {
@@ -368,34 +481,40 @@ void slot_report_smtp_reply(const struct settings *settings,
     if (host[0] != '\0' && strcmp(host, reported) == 0) {
         return;
     }
+
     /* "SMTP error from remote mail server after initial connection: 421 ..." */
-    for (const char *at = strstr(text, ": "); at != NULL; at = strstr(at + 2, ": ")) {
-        if (at[2] != '\0' && strchr(digits, at[2]) != NULL && isdigit((unsigned char)at[3]) &&
-            isdigit((unsigned char)at[4])) {
-            call.reply = at + 2;
-            if (call_segment_and_log_errors(settings, &call, call_report_closed) >
-                SLOTSHARE_REPLY_OTHER) {
-                (void)snprintf(reported, sizeof reported, "%s", host);
-            }
-            return;
+    for (const char *colon = strstr(text, ": "); colon != NULL; colon = strstr(colon + 2, ": ")) {
+        if (!precedes_reply_code(colon, digits)) {
+            continue;
         }
+
+        call.reply = colon + 2;
+        const int meaning = call_segment_and_log_errors(settings, &call, call_report_closed);
+        if (meaning > SLOTSHARE_REPLY_OTHER) {
+            (void)snprintf(reported, sizeof reported, "%s", host);
+        }
+        return;
     }
 }
 
-/* The receiver counts a connection until it has closed it, too. Most do so at once. closed: its
- * ends, but Exim may no longer know the remote one */
+/* The receiver counts a connection until it has closed it, too. Most do so at once.
+ * @param closed  the ends of the connection, but Exim may no longer know the remote one */
 static void wait_for_receiver_to_close(const struct slot *slot, const char *closed) {
     enum { FIRST_PAUSE_NS = 125000, LONGEST_PAUSE_NS = 1000000 };
     struct timespec pause = {.tv_nsec = FIRST_PAUSE_NS};
     const int64_t end = clock_ms() + CLOSE_MS;
     char text[TEXT_BYTES];
     struct connection_ends ends;
+
+    /* Join the local end that Exim names to the remote one of the slot. */
     (void)snprintf(text, sizeof text, "%.*s%s", (int)(find_remote_endpoint(closed) - closed),
                    closed, slot->remote);
+
     while (connection_parse_endpoints(&ends, text) &&
            connection_state(&ends) == CONNECTION_CLOSING && clock_ms() < end) {
         (void)nanosleep(&pause, NULL);
-        pause.tv_nsec *= pause.tv_nsec < LONGEST_PAUSE_NS ? 2 : 1;
+        const long factor = pause.tv_nsec < LONGEST_PAUSE_NS ? 2 : 1;
+        pause.tv_nsec *= factor;
     }
 }
 
@@ -405,6 +524,7 @@ void slots_release_closed(const struct settings *settings,
         if (slot->held.keep == 0 || process_has_connection_to(slot->remote)) {
             continue;
         }
+
         struct call call = {.connection = *connection};
         if (closed != NULL &&
             call_segment_and_log_errors(settings, &call, call_explain) == SLOTSHARE_OK &&
