@@ -10,36 +10,49 @@
 struct lender {
     pid_t pid;
     const struct slotshare_explanation *limits;
-    uint32_t counter; /* the index of the counter */
-    int64_t slots;
-    uint64_t found; /* hash of a counter with a slot to spare */
+    uint32_t counter;       /* the index of the counter */
+    int64_t slots;          /* how many slots the process has in that counter */
+    uint64_t spare_counter; /* hash of a counter with a slot to spare */
 };
 
-static int64_t count_flows_using_programs_own_slots(pid_t slot_owner, uint64_t counter) {
+/* Count the flows that borrow a slot of this counter from a process. A counter of 0 means any. */
+static int64_t count_borrowers(pid_t slot_owner, uint64_t counter) {
     const struct flow *flow;
     int64_t count = 0;
+
     cds_list_for_each_entry(flow, &flows, place) {
-        count += flow->claim == CLAIM_BORROWED && flow->slot_owner == slot_owner &&
-                 (counter == 0 || flow->borrowed_counter == counter);
+        const bool is_borrower = flow->claim == CLAIM_BORROWED && flow->slot_owner == slot_owner;
+        if (is_borrower && (counter == 0 || flow->borrowed_counter == counter)) {
+            count++;
+        }
     }
     return count;
 }
 
 static int count_slot_of_owning_program(const struct slotshare_slot_stat *slot, void *arg) {
     struct lender *lender = arg;
-    lender->slots += slot->pid == lender->pid && slot->counter == lender->counter;
+
+    if (slot->pid == lender->pid && slot->counter == lender->counter) {
+        lender->slots++;
+    }
     return 0;
 }
 
-static bool is_same_name(const char *one, const char *other) {
-    return one == NULL || other == NULL ? one == other : strcmp(one, other) == 0;
+static bool is_same_name(const char *name, const char *other) {
+    if (name == NULL || other == NULL) {
+        return name == other;
+    }
+    return strcmp(name, other) == 0;
 }
 
 /* The program may know its binding by another name than the gate, so compare only the rest. */
 static bool is_same_destination(const char *counter, const char *other) {
     struct name_parts a, b;
-    return name_split_counter(counter, &a) && name_split_counter(other, &b) &&
-           is_same_name(a.limit, b.limit) &&
+
+    if (!name_split_counter(counter, &a) || !name_split_counter(other, &b)) {
+        return false;
+    }
+    return is_same_name(a.limit, b.limit) &&
            is_same_name(a.connection.domain, b.connection.domain) &&
            is_same_name(a.connection.host, b.connection.host);
 }
@@ -48,59 +61,85 @@ static bool is_destination_connection_limit(const struct slotshare_limit *limit)
     return limit->seconds == 0 && limit_is_for_specific_receiver(limit);
 }
 
+/* Set `spare_counter` if the process has more slots in this counter than flows that borrow them. */
+static void look_for_spare_slot(struct lender *lender,
+                                const struct slotshare_counter_stat *counter) {
+    const uint64_t hash = limits_hash_name(counter->name) | UINT64_C(1) << 63; /* never 0 */
+
+    lender->counter = counter->index;
+    lender->slots = 0;
+    (void)slotshare_stat_slots(gate_segment.handle, count_slot_of_owning_program, lender);
+
+    const bool has_spare_slot = lender->slots > count_borrowers(lender->pid, hash);
+    lender->spare_counter = has_spare_slot ? hash : 0;
+}
+
+static bool counter_has_connections(const struct slotshare_counter_stat *counter) {
+    return counter->in_use > 0 && counter->seconds == 0;
+}
+
 static int find_programs_own_slot_in_counter(const struct slotshare_counter_stat *counter,
                                              void *arg) {
     struct lender *lender = arg;
-    for (uint32_t i = 0; counter->in_use > 0 && counter->seconds == 0 && i < lender->limits->count;
-         i++) {
+
+    for (uint32_t i = 0; counter_has_connections(counter) && i < lender->limits->count; i++) {
         const struct slotshare_limit *limit = &lender->limits->counter[i];
         if (is_destination_connection_limit(limit) &&
             is_same_destination(limit->counter, counter->name)) {
-            const uint64_t hash = limits_hash_name(counter->name) | UINT64_C(1) << 63; /* never 0 */
-            lender->counter = counter->index;
-            lender->slots = 0;
-            (void)slotshare_stat_slots(gate_segment.handle, count_slot_of_owning_program, lender);
-            lender->found =
-                lender->slots > count_flows_using_programs_own_slots(lender->pid, hash) ? hash : 0;
-            return lender->found != 0;
+            look_for_spare_slot(lender, counter);
+            return lender->spare_counter != 0;
         }
     }
     return 0;
 }
 
 static int64_t count_unused_slots(pid_t slot_owner) {
-    return slot_owner_count_slots(slot_owner) - count_flows_using_programs_own_slots(slot_owner, 0);
+    return slot_owner_count_slots(slot_owner) - count_borrowers(slot_owner, 0);
 }
 
 /* A slot for one destination does not cover a connection to another one that has its own limit. */
 enum loan borrowing_find_programs_free_slot(const struct flow *flow, uint64_t *counter) {
     struct lender lender = {.pid = flow->slot_owner};
-    bool has_own_limit = false;
+
     if (lender.pid == 0 || count_unused_slots(lender.pid) <= 0) {
         return LOAN_NO_SLOT;
     }
+
+    bool has_own_limit = false;
     lender.limits = &flow_look_up_limits(flow)->why;
     for (uint32_t i = 0; i < lender.limits->count; i++) {
-        has_own_limit =
-            has_own_limit || is_destination_connection_limit(&lender.limits->counter[i]);
+        if (!has_own_limit) {
+            has_own_limit = is_destination_connection_limit(&lender.limits->counter[i]);
+        }
     }
     if (has_own_limit) {
         (void)slotshare_stat_counters(gate_segment.handle, find_programs_own_slot_in_counter,
                                       &lender);
     }
-    *counter = lender.found;
-    return has_own_limit && lender.found == 0 ? LOAN_OTHER_RECEIVER : LOAN_POSSIBLE;
+
+    *counter = lender.spare_counter;
+    if (has_own_limit && lender.spare_counter == 0) {
+        return LOAN_OTHER_RECEIVER;
+    }
+    return LOAN_POSSIBLE;
 }
 
 /* If the program has released the slot or has ended, its connection needs one of the gate. Look
  * twice, because the gate may not know yet that another connection has ended. */
 void borrowing_recheck_borrowed_slot(struct flow *flow, int64_t now) {
-    if (now >= flow->look_at && gate_segment.result == SLOTSHARE_OK && flow->ends_at == 0) {
-        flow->look_at = now + CHECK_MS;
-        flow->doubts = count_unused_slots(flow->slot_owner) < 0 ? flow->doubts + 1 : 0;
-        if (flow->doubts > 1) {
-            flow->doubts = 0;
-            flow_release_slot(flow, CLAIM_MISSING);
-        }
+    if (now < flow->look_at || gate_segment.result != SLOTSHARE_OK || flow->ends_at != 0) {
+        return;
+    }
+    flow->look_at = now + CHECK_MS;
+
+    if (count_unused_slots(flow->slot_owner) < 0) {
+        flow->doubts++;
+    } else {
+        flow->doubts = 0;
+    }
+
+    if (flow->doubts > 1) {
+        flow->doubts = 0;
+        flow_release_slot(flow, CLAIM_MISSING);
     }
 }
