@@ -16,10 +16,10 @@
 #include "tools/adapters/gate/flows/flow.h"
 
 enum {
-    PASS_MS = 250,   /* between two searches for idle connections */
-    AHEAD_MS = 5000, /* a receiver has this time to close, before the waiter is refused */
-    EARLY_MS = 300,  /* before the deadline of a slot in excess */
-    LOST_MS = 30000, /* in a cluster, for connections with slots of a lost segment */
+    SEARCH_INTERVAL_MS = 250, /* between two searches for idle connections */
+    CLOSE_AHEAD_MS = 5000,    /* a receiver has this time to close, before the waiter is refused */
+    EARLY_MS = 300,           /* before the deadline of a slot in excess */
+    LOST_SEGMENT_MS = 30000,  /* in a cluster, for connections with slots of a lost segment */
     COUNTERS = 8192
 };
 
@@ -30,27 +30,48 @@ static int32_t total_demand;
 /* Return how long a waiter must have waited to be urgent. */
 static int64_t wait_before_eviction_ms(void) {
     const int64_t wait_ms = settings.slot_wait_ms;
-    return settings.ends_idle_early          ? 0
-           : wait_ms > AHEAD_MS * INT64_C(2) ? wait_ms - AHEAD_MS
-                                             : wait_ms / 2;
+
+    if (settings.ends_idle_early) {
+        return 0;
+    }
+    if (wait_ms > CLOSE_AHEAD_MS * INT64_C(2)) {
+        return wait_ms - CLOSE_AHEAD_MS;
+    }
+    return wait_ms / 2;
 }
 
 static enum smtp_phase smtp_phase_of_flow(const struct flow *flow, int64_t now) {
-    return flow->stage == FLOW_OPEN && now >= flow->spared_until ? settings.mode->phase(flow)
-                                                                 : SMTP_BUSY;
+    if (flow->stage != FLOW_OPEN || now < flow->spared_until) {
+        return SMTP_BUSY;
+    }
+    return settings.mode->phase(flow);
 }
 
 /* The less the gate knows, the longer it waits, because the program may be preparing a message. */
 bool flow_is_idle(const struct flow *flow, int64_t now) {
-    static const int times[] = {[SMTP_IDLE] = 1, [SMTP_UNKNOWN] = 5, [SMTP_IN_MAIL] = 30};
+    static const int idle_factor[] = {[SMTP_IDLE] = 1, [SMTP_UNKNOWN] = 5, [SMTP_IN_MAIL] = 30};
+
     const enum smtp_phase phase = smtp_phase_of_flow(flow, now);
-    return phase != SMTP_BUSY && now - flow->active_at >= times[phase] * settings.idle_ms;
+    if (phase == SMTP_BUSY) {
+        return false;
+    }
+    return now - flow->active_at >= idle_factor[phase] * settings.idle_ms;
 }
 
 static bool flow_is_silent_too_long(const struct flow *flow, int64_t now) {
-    return (flow->stage == FLOW_OPEN || flow->stage == FLOW_LEAVING) &&
-           now - flow->active_at >= REPLY_PATIENCE_MS && now - flow->since >= AHEAD_MS &&
-           (flow->spared_until != 0 || smtp_phase_of_flow(flow, now) == SMTP_BUSY);
+    if (flow->stage != FLOW_OPEN && flow->stage != FLOW_LEAVING) {
+        return false;
+    }
+    if (now - flow->active_at < REPLY_PATIENCE_MS || now - flow->since < CLOSE_AHEAD_MS) {
+        return false;
+    }
+
+    const bool has_ignored_fin = flow->spared_until != 0;
+    return has_ignored_fin || smtp_phase_of_flow(flow, now) == SMTP_BUSY;
+}
+
+static bool flow_can_be_evicted(const struct flow *flow, int64_t now) {
+    return flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now);
 }
 
 static bool evict_idle_flow(struct flow *flow) {
@@ -59,30 +80,51 @@ static bool evict_idle_flow(struct flow *flow) {
 
 /* ---- slots that other hosts need ---- */
 
-/* Return the time until the connection must be closed, in ms; INT64_MAX: there is no such time. */
+/* Return the time until the connection must be closed, in ms, or INT64_MAX if it has no deadline.
+ * This also updates `excess_at`. */
 static int64_t ms_until_forced_close(struct flow *flow, int64_t now) {
     uint64_t deadline = UINT64_MAX;
+
     if (gate_segment.result != SLOTSHARE_OK) {
-        return segment_facts.is_clustered ? gate_segment.failed_at + LOST_MS - now : INT64_MAX;
+        if (!segment_facts.is_clustered) {
+            return INT64_MAX;
+        }
+        return gate_segment.failed_at + LOST_SEGMENT_MS - now;
     }
-    const bool is_excess =
-        slotshare_excess(gate_segment.handle, flow->slot, &deadline) == SLOTSHARE_EXCESS;
-    flow->excess_at = !is_excess ? 0 : flow->excess_at != 0 ? flow->excess_at : now;
-    return is_excess && deadline != UINT64_MAX
-               ? (int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME) - EARLY_MS
-               : INT64_MAX;
+
+    if (slotshare_excess(gate_segment.handle, flow->slot, &deadline) != SLOTSHARE_EXCESS) {
+        flow->excess_at = 0;
+        return INT64_MAX;
+    }
+    if (flow->excess_at == 0) {
+        flow->excess_at = now;
+    }
+
+    if (deadline == UINT64_MAX) {
+        return INT64_MAX;
+    }
+    return (int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME) - EARLY_MS;
 }
 
+/* The nearer the deadline is, the less the gate waits for a good moment to close. */
 static void close_if_share_was_lost(struct flow *flow, int64_t now) {
     const int64_t left_ms = ms_until_forced_close(flow, now);
     const bool is_wanted =
         flow->excess_at != 0 && now - flow->excess_at >= wait_before_eviction_ms();
     const bool is_quiet =
         smtp_phase_of_flow(flow, now) != SMTP_BUSY && now - flow->active_at >= CHECK_MS;
+
     if (left_ms <= 0) {
         settings.mode->cut(flow, "the slot of this connection has ended, try again later");
-    } else if ((left_ms <= CLOSE_MS && is_quiet) ||
-               ((is_wanted || left_ms <= AHEAD_MS) && flow_is_idle(flow, now))) {
+        return;
+    }
+    if (left_ms <= CLOSE_MS && is_quiet) {
+        (void)evict_idle_flow(flow);
+        return;
+    }
+
+    const bool is_urgent = is_wanted || left_ms <= CLOSE_AHEAD_MS;
+    if (is_urgent && flow_is_idle(flow, now)) {
         (void)evict_idle_flow(flow);
     }
 }
@@ -92,6 +134,7 @@ static void close_if_share_was_lost(struct flow *flow, int64_t now) {
 /* Add a waiter, or with -1 a slot that is about to be free. */
 static void adjust_waiter_counts(const struct flow *flow, int32_t count) {
     const struct limits_view *limits = &flow_look_up_limits(flow)->view;
+
     total_demand += count;
     for (unsigned i = 0; i < limits->count; i++) {
         if (connection_limit_is_full(&limits->bound[i])) {
@@ -108,6 +151,7 @@ static bool slot_is_wanted_by_waiter(const struct flow *flow) {
             return true;
         }
     }
+
     /* A lost segment is replaced only when all its slots are free. */
     return gate_segment.result != SLOTSHARE_OK && total_demand > 0;
 }
@@ -120,6 +164,7 @@ struct other_waiters {
 
 static int collect_waiter_near_timeout(const struct slotshare_owner_stat *owner, void *arg) {
     struct other_waiters *waiters = arg;
+
     if (owner->waiting && owner->pid != getpid() &&
         owner->waiting_ms >= wait_before_eviction_ms()) {
         waiters->counter[waiters->count++] = owner->waiting_on;
@@ -129,8 +174,13 @@ static int collect_waiter_near_timeout(const struct slotshare_owner_stat *owner,
 
 static int add_other_programs_waiters(const struct slotshare_counter_stat *counter, void *arg) {
     const struct other_waiters *waiters = arg;
+
     for (size_t i = 0; i < waiters->count; i++) {
-        demand[limits_hash_name(counter->name) % COUNTERS] += waiters->counter[i] == counter->index;
+        const bool waits_here = waiters->counter[i] == counter->index;
+        int32_t *counter_demand = &demand[limits_hash_name(counter->name) % COUNTERS];
+        if (waits_here) {
+            (*counter_demand)++;
+        }
     }
     return 0;
 }
@@ -138,34 +188,46 @@ static int add_other_programs_waiters(const struct slotshare_counter_stat *count
 /* No connection ends for a waiter that has gone, for a program's second attempt, or for one that is
  * unlikely to succeed. */
 static bool waiter_justifies_eviction(const struct flow *flow, int64_t now) {
-    return flow->stage == FLOW_WAITING && now - flow->since >= wait_before_eviction_ms() &&
-           flow_admission_readiness(flow) == STANDING_READY &&
-           (settings.mode->still_waits == NULL || settings.mode->still_waits(flow, now));
+    if (flow->stage != FLOW_WAITING || now - flow->since < wait_before_eviction_ms()) {
+        return false;
+    }
+    if (flow_admission_readiness(flow) != STANDING_READY) {
+        return false;
+    }
+    return settings.mode->still_waits == NULL || settings.mode->still_waits(flow, now);
 }
 
-/* @return false: nobody is urgent */
+/* A connection that is slow to close may be checking a message. Then another one must go. */
+static bool slot_is_about_to_be_free(const struct flow *flow, int64_t now) {
+    const bool is_closing = flow->stage == FLOW_LEAVING || flow->stage == FLOW_CUT;
+
+    return flow->claim == CLAIM_HELD && now - flow->since < CLOSE_MS && is_closing;
+}
+
+/* Fill in `demand`. @return false if no waiter is urgent */
 static bool count_waiters_per_limit(int64_t now) {
-    enum { MOST = 1000 }; /* the oldest come first, and each costs time */
+    enum { WAITERS_MAX = 1000 }; /* the oldest come first, and each costs time */
     struct other_waiters others = {.count = 0};
     const struct flow *flow;
+
     memset(demand, 0, sizeof demand);
     total_demand = 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (total_demand < MOST && waiter_justifies_eviction(flow, now)) {
+        if (total_demand < WAITERS_MAX && waiter_justifies_eviction(flow, now)) {
             adjust_waiter_counts(flow, 1);
         }
     }
+
     if (gate_segment.result == SLOTSHARE_OK) {
         (void)slotshare_stat_owners(gate_segment.handle, collect_waiter_near_timeout, &others);
     }
     if (others.count > 0) {
         (void)slotshare_stat_counters(gate_segment.handle, add_other_programs_waiters, &others);
     }
+
     const bool has_demand = total_demand > 0 || others.count > 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        /* One that is slow to close may be checking a message. Then another must go. */
-        if (has_demand && flow->claim == CLAIM_HELD && now - flow->since < CLOSE_MS &&
-            (flow->stage == FLOW_LEAVING || flow->stage == FLOW_CUT)) {
+        if (has_demand && slot_is_about_to_be_free(flow, now)) {
             adjust_waiter_counts(flow, -1);
         }
     }
@@ -174,14 +236,15 @@ static bool count_waiters_per_limit(int64_t now) {
 
 /* @return whether a connection was ended */
 static bool evict_idle_flows_for_waiters(int64_t now) {
-    const int32_t before = total_demand;
+    const int32_t demand_before = total_demand;
     struct flow *flow;
+
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->claim != CLAIM_HELD ||
-            !(flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now)) ||
+        if (flow->claim != CLAIM_HELD || !flow_can_be_evicted(flow, now) ||
             !slot_is_wanted_by_waiter(flow)) {
             continue;
         }
+
         if (flow_is_silent_too_long(flow, now)) {
             settings.mode->cut(flow,
                                "others need this connection, which has been silent for too long");
@@ -190,21 +253,23 @@ static bool evict_idle_flows_for_waiters(int64_t now) {
             adjust_waiter_counts(flow, -1);
         }
     }
-    return total_demand != before;
+    return total_demand != demand_before;
 }
 
 void eviction_sweep(int64_t now) {
-    static int64_t pass_at;
+    static int64_t next_search_at;
     struct flow *flow;
     bool has_candidate = false;
+
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->claim == CLAIM_HELD && flow->stage != FLOW_CUT) {
             close_if_share_was_lost(flow, now);
-            has_candidate =
-                has_candidate || flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now);
+            if (!has_candidate) {
+                has_candidate = flow_can_be_evicted(flow, now);
+            }
         }
     }
-    if (!has_candidate || now < pass_at) {
+    if (!has_candidate || now < next_search_at) {
         return;
     }
 
@@ -214,25 +279,32 @@ void eviction_sweep(int64_t now) {
     }
 
     /* A waiter needs a moment to get the free slot, and must not end a second connection. */
-    pass_at = now + (has_evicted ? CHECK_MS : PASS_MS);
+    const int64_t pause_ms = has_evicted ? CHECK_MS : SEARCH_INTERVAL_MS;
+    next_search_at = now + pause_ms;
 }
 
 bool eviction_should_yield_slot(struct flow *flow, int64_t turn_ms) {
-    static int64_t count_at;
+    static int64_t next_count_at;
     const int64_t now = clock_ms();
-    if (flow->claim != CLAIM_HELD || flow->excess_at != 0) {
-        return flow->claim == CLAIM_HELD;
+
+    if (flow->claim != CLAIM_HELD) {
+        return false;
+    }
+    if (flow->excess_at != 0) {
+        return true;
     }
     if (now - flow->since < turn_ms) {
         return false;
     }
-    if (now >= count_at) {
-        count_at = now + PASS_MS;
+
+    if (now >= next_count_at) {
+        next_count_at = now + SEARCH_INTERVAL_MS;
         (void)count_waiters_per_limit(now);
     }
     if (!slot_is_wanted_by_waiter(flow)) {
         return false;
     }
+
     adjust_waiter_counts(flow, -1);
     return true;
 }
