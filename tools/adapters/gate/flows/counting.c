@@ -5,8 +5,9 @@
 #include "tools/adapters/gate/flows/flow.h"
 
 void counting_note_limits(struct flow *flow, const struct limits_view *limits) {
-    flow->counts =
-        (limits->units & 1U << SLOTSHARE_UNIT_MESSAGES) != 0 ? COUNTS_MESSAGES : COUNTS_CONNECTIONS;
+    const bool counts_messages = (limits->units & 1U << SLOTSHARE_UNIT_MESSAGES) != 0;
+
+    flow->counts = counts_messages ? COUNTS_MESSAGES : COUNTS_CONNECTIONS;
     if ((limits->units & 1U << SLOTSHARE_UNIT_RECIPIENTS) != 0) {
         flow->counts = COUNTS_RECIPIENTS;
     }
@@ -25,41 +26,54 @@ bool counting_refresh_limits(struct flow *flow) {
 int counting_admit_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
                                 enum smtp_step step) {
     const bool by_recipients = flow->counts == COUNTS_RECIPIENTS;
-    const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
-    int result = SLOTSHARE_OK;
-    if (flow->claim != CLAIM_HELD || (by_recipients ? step != STEP_TEXT : !begins)) {
+    const bool begins_message = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
+    const bool is_counted_here = by_recipients ? step == STEP_TEXT : begins_message;
+
+    if (flow->claim != CLAIM_HELD || !is_counted_here) {
         return SLOTSHARE_OK;
     }
+
+    int result = SLOTSHARE_OK;
     if (by_recipients) {
         result = slotshare_message_for(gate_segment.handle, flow->slot,
                                        clamp_recipient_count(smtp->recipients), NULL);
     } else if (flow->payment != PAYMENT_PAID) {
         result = slotshare_message(gate_segment.handle, flow->slot, NULL);
     }
-    if (result == SLOTSHARE_OK) { /* TLS can fail, and then a MAIL follows for the same count */
-        mark_first_message_counted(flow, !by_recipients && step != STEP_MAIL ? PAYMENT_PAID
-                                                                             : PAYMENT_NONE);
+    if (result != SLOTSHARE_OK) {
+        return result;
     }
-    return result;
+
+    /* TLS can fail. Then a MAIL follows, which must not be counted a second time. */
+    const bool mail_may_follow = !by_recipients && step != STEP_MAIL;
+    mark_first_message_counted(flow, mail_may_follow ? PAYMENT_PAID : PAYMENT_NONE);
+    return SLOTSHARE_OK;
 }
 
 const char *counting_delay_smtp_command(struct flow *flow, const struct smtp_tracker *smtp,
                                         int result) {
     static char reason[256];
     const int64_t now = clock_ms();
-    flow->paused_at = flow->paused_at != 0 ? flow->paused_at : now;
+
+    if (flow->paused_at == 0) {
+        flow->paused_at = now;
+    }
     const int64_t overdue_ms = now - flow->paused_at - settings.wait_ms;
-    /* A 421 must not take the place of a reply that the receiver owes, which may accept a message.
-     */
+
+    /* A 421 must not take the place of a reply that the receiver still owes, because that reply may
+     * accept a message. */
     if (smtp->awaited > 0 && smtp->messages > 0 && overdue_ms < REPLY_PATIENCE_MS) {
         return NULL;
     }
+
     if (result == SLOTSHARE_ERECIPIENTS) {
         explain_too_many_recipients(gate_segment.handle, reason, sizeof reason);
         return reason;
     }
-    return overdue_ms >= 0 ? "a limit for messages or recipients is exhausted, try again later"
-                           : NULL;
+    if (overdue_ms >= 0) {
+        return "a limit for messages or recipients is exhausted, try again later";
+    }
+    return NULL;
 }
 
 void counting_count_unseen_message(struct flow *flow) {
@@ -80,6 +94,7 @@ static void report_uncountable_messages(const struct flow *flow, bool is_likely_
     if (flow->counts == COUNTS_CONNECTIONS || flow->claim != CLAIM_HELD) {
         return;
     }
+
     const struct slotshare_explanation *why = &flow_look_up_limits(flow)->why;
     for (const struct slotshare_limit *limit = why->counter; limit < why->counter + why->count;
          limit++) {
@@ -98,7 +113,9 @@ void counting_note_stream_is_opaque(struct flow *flow) {
 
 void counting_note_opaque_reply(struct flow *flow) {
     enum { TURNS_OF_ONE_MESSAGE = 20 }; /* with the handshake, AUTH and a few recipients */
-    if (++flow->turns == TURNS_OF_ONE_MESSAGE) {
+
+    flow->turns++;
+    if (flow->turns == TURNS_OF_ONE_MESSAGE) {
         report_uncountable_messages(flow, true);
     }
 }
