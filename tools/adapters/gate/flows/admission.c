@@ -9,13 +9,16 @@ static const char no_slot[] = "no slot is free, try again later";
 
 /* ---- getting a slot ---- */
 
-static pid_t exhausted_asker; /* it had no slot to spare in this sweep */
+static pid_t owner_without_spare_slot; /* the last one found in this sweep; 0: none */
 
 static void admit_flow(struct flow *flow, enum flow_claim claim) {
     const bool is_new = flow->stage == FLOW_WAITING;
+
     flow_set_claim(flow, claim);
     if (is_new) {
-        flow->payment = claim == CLAIM_HELD ? flow->payment : PAYMENT_NONE;
+        if (claim != CLAIM_HELD) {
+            flow->payment = PAYMENT_NONE;
+        }
         flow_set_stage(flow, FLOW_CONNECTING);
         flow->active_at = flow->since;
     }
@@ -24,11 +27,12 @@ static void admit_flow(struct flow *flow, enum flow_claim claim) {
 
 static bool use_slot_held_by_program(struct flow *flow) {
     const enum loan loan = borrowing_find_programs_free_slot(flow, &flow->borrowed_counter);
+
     if (loan == LOAN_POSSIBLE) {
         flow_release_slot(flow, CLAIM_MISSING);
         admit_flow(flow, CLAIM_BORROWED);
     } else if (loan == LOAN_NO_SLOT) {
-        exhausted_asker = flow->slot_owner;
+        owner_without_spare_slot = flow->slot_owner;
     }
     return loan == LOAN_POSSIBLE;
 }
@@ -57,10 +61,14 @@ static bool flow_is_exempt(const struct flow *flow, const struct slotshare_expla
 static bool acquire_with_prepaid_message(struct flow *flow) {
     const struct slotshare_connection to = flow_connection_names(flow);
     slotshare_slot slot;
-    if (!prepaid_message_is_available(flow) ||
-        slotshare_acquire(gate_segment.handle, &to, &slot) != SLOTSHARE_OK) {
+
+    if (!prepaid_message_is_available(flow)) {
         return false;
     }
+    if (slotshare_acquire(gate_segment.handle, &to, &slot) != SLOTSHARE_OK) {
+        return false;
+    }
+
     flow_release_slot(flow, CLAIM_MISSING);
     flow->slot = slot;
     use_prepaid_message(flow);
@@ -81,10 +89,12 @@ static bool has_connection_rate_limit(const struct limits_view *limits) {
  * @return false: the flow must ask for its slot, as its payment says */
 static bool acquire_and_reserve_message(struct flow *flow, const struct limits_view *limits) {
     const struct slotshare_connection to = flow_connection_names(flow);
+
     flow->message_key = limits->message_key;
     if (acquire_with_prepaid_message(flow)) {
         return true;
     }
+
     if (!limits->can_count_later) {
         return false;
     }
@@ -92,11 +102,13 @@ static bool acquire_and_reserve_message(struct flow *flow, const struct limits_v
         flow->result = SLOTSHARE_FULL; /* the next sweep tries again */
         return true;
     }
+
     if (slotshare_acquire(gate_segment.handle, &to, &flow->slot) != SLOTSHARE_OK) {
         /* It may have to release its slot unused, and a connection rate would count that. */
         flow->payment = has_connection_rate_limit(limits) ? PAYMENT_WITH_SLOT : PAYMENT_AFTER_SLOT;
         return false;
     }
+
     booking_reserve(&flow->booking, limits, 1);
     flow->payment = PAYMENT_OWED;
     apply_acquire_result(flow, SLOTSHARE_OK);
@@ -109,10 +121,12 @@ static bool reserve_message_after_wait(struct flow *flow) {
         use_prepaid_message(flow);
         return true;
     }
+
     const struct limits_view *limits = &flow_look_up_limits(flow)->view;
     if (!limits->can_count_later || booking_find_exhausted_limit(NULL, limits, 1) != NULL) {
         return false;
     }
+
     booking_reserve(&flow->booking, limits, 1);
     flow->payment = PAYMENT_OWED;
     return true;
@@ -123,11 +137,13 @@ static void apply_slot_and_message_result(struct flow *flow, int result) {
     if (result == SLOTSHARE_OK && flow->payment == PAYMENT_WITH_SLOT) {
         flow->payment = PAYMENT_PAID;
         flow->paid_at = clock_ms();
-    } else if (result == SLOTSHARE_OK && flow->payment == PAYMENT_AFTER_SLOT &&
-               !reserve_message_after_wait(flow)) {
-        (void)slotshare_release(gate_segment.handle, flow->slot);
-        result = SLOTSHARE_FULL;
+    } else if (result == SLOTSHARE_OK && flow->payment == PAYMENT_AFTER_SLOT) {
+        if (!reserve_message_after_wait(flow)) {
+            (void)slotshare_release(gate_segment.handle, flow->slot);
+            result = SLOTSHARE_FULL;
+        }
     }
+
     apply_acquire_result(flow, result);
 }
 
@@ -140,28 +156,37 @@ static bool any_limit_has_waiters(const struct limits_view *limits) {
     return false;
 }
 
-/* may_queue: if no slot is free */
+/* Try to acquire a slot. If none is free and `may_queue` is set, join the library's queue. */
 static void ask_library_for_slot(struct flow *flow, bool may_queue) {
     const struct slotshare_connection to = flow_connection_names(flow);
     const bool with_message = flow->payment == PAYMENT_WITH_SLOT;
-    apply_slot_and_message_result(
-        flow, with_message ? slotshare_acquire_for(gate_segment.handle, &to, 1, &flow->slot, 0, -1)
-                           : slotshare_acquire(gate_segment.handle, &to, &flow->slot));
+    int result;
+
+    if (with_message) {
+        result = slotshare_acquire_for(gate_segment.handle, &to, 1, &flow->slot, 0, -1);
+    } else {
+        result = slotshare_acquire(gate_segment.handle, &to, &flow->slot);
+    }
+    apply_slot_and_message_result(flow, result);
     if (flow->result != SLOTSHARE_FULL || !may_queue) {
         return;
     }
-    const int result = with_message ? slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1)
-                                    : slotshare_queue_add(gate_segment.queue, &to, flow, -1);
+
+    if (with_message) {
+        result = slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1);
+    } else {
+        result = slotshare_queue_add(gate_segment.queue, &to, flow, -1);
+    }
     if (result == SLOTSHARE_OK) {
         flow_set_claim(flow, CLAIM_QUEUED);
     }
 }
 
-/* A limit for recipients counts a message at DATA, because only then are they known. */
 static void acquire_for_flow(struct flow *flow) {
     const struct flow_limits *known = flow_look_up_limits(flow);
     const struct limits_view *limits = &known->view;
     const bool is_new = flow->stage == FLOW_WAITING;
+
     counting_note_limits(flow, limits);
     if (flow_is_exempt(flow, &known->why)) {
         admit_flow(flow, CLAIM_NEEDLESS);
@@ -172,18 +197,24 @@ static void acquire_for_flow(struct flow *flow) {
         settings.mode->refuse(flow, no_slot);
         return;
     }
-    const bool stands_back = flow_admission_readiness(flow) == STANDING_HOPELESS;
-    if (stands_back && any_limit_has_waiters(limits)) {
+
+    /* An attempt at an address that does not answer takes only a slot that nobody waits for. */
+    const bool is_hopeless = flow_admission_readiness(flow) == STANDING_HOPELESS;
+    if (is_hopeless && any_limit_has_waiters(limits)) {
         return;
     }
+
+    /* A limit for recipients counts a message at DATA, because only then are they known. */
     if (is_new) {
         flow->payment = flow->counts == COUNTS_RECIPIENTS ? PAYMENT_NONE : PAYMENT_WITH_SLOT;
     }
+
     /* A SYN of TCP Fast Open carries data that cannot be held back, so count its message now. */
     const bool can_count_later = is_new && flow->counts == COUNTS_MESSAGES && !flow->has_early_data;
-    if (!can_count_later || !acquire_and_reserve_message(flow, limits)) {
-        ask_library_for_slot(flow, !stands_back);
+    if (can_count_later && acquire_and_reserve_message(flow, limits)) {
+        return;
     }
+    ask_library_for_slot(flow, !is_hopeless);
 }
 
 static bool choose_domain_and_host(struct flow *flow) {
@@ -200,9 +231,20 @@ void admission_request_slot(struct flow *flow) {
     flow->result = gate_segment.result;
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         admit_flow(flow, CLAIM_NEEDLESS); /* there are no limits */
-    } else if (gate_segment.result == SLOTSHARE_OK && choose_domain_and_host(flow) &&
-               flow_admission_readiness(flow) != STANDING_SECOND &&
-               !use_slot_held_by_program(flow)) {
+        return;
+    }
+    if (gate_segment.result != SLOTSHARE_OK) {
+        return;
+    }
+
+    if (!choose_domain_and_host(flow)) {
+        return;
+    }
+    if (flow_admission_readiness(flow) == STANDING_SECOND) {
+        return;
+    }
+
+    if (!use_slot_held_by_program(flow)) {
         acquire_for_flow(flow);
     }
 }
@@ -211,6 +253,7 @@ void admission_handle_granted_slots(struct watcher *self, uint32_t events) {
     struct slotshare_ready ready;
     (void)self;
     (void)events;
+
     while (slotshare_queue_next(gate_segment.queue, &ready) == SLOTSHARE_OK) {
         struct flow *flow = ready.cookie;
         flow->slot = ready.slot;
@@ -224,6 +267,7 @@ static bool cannot_succeed_in_time(struct flow *flow, int64_t now, int64_t left_
     if (flow->claim != CLAIM_QUEUED || now < flow->look_at) {
         return false;
     }
+
     flow->look_at = now + CHECK_MS;
     return limits_find_futile(&flow_look_up_limits(flow)->view, left_ms) != NULL;
 }
@@ -232,37 +276,52 @@ static const char *reason_for_no_slot(const struct flow *flow) {
     if (flow->result >= SLOTSHARE_OK) {
         return no_slot;
     }
-    return flow->result == gate_segment.result ? gate_segment.reason
-                                               : slotshare_strerror(flow->result);
+    if (flow->result == gate_segment.result) {
+        return gate_segment.reason;
+    }
+    return slotshare_strerror(flow->result);
 }
 
 void admission_begin_sweep(void) {
-    exhausted_asker = 0;
+    owner_without_spare_slot = 0;
+}
+
+static bool must_leave_queue(const struct flow *flow) {
+    return gate_segment.result != SLOTSHARE_OK ||
+           flow_admission_readiness(flow) == STANDING_HOPELESS;
+}
+
+static void refuse_if_wait_is_over(struct flow *flow, int64_t now) {
+    if (flow_admission_readiness(flow) == STANDING_SECOND) {
+        flow->since = now; /* it is not in the queue yet, so its --wait has not begun */
+    }
+
+    const int64_t left_ms = flow->since + settings.slot_wait_ms - now;
+    if (flow->stage != FLOW_WAITING) {
+        return;
+    }
+    if (left_ms <= 0 || cannot_succeed_in_time(flow, now, left_ms)) {
+        settings.mode->refuse(flow, reason_for_no_slot(flow));
+    }
 }
 
 void admission_check_flow(struct flow *flow, int64_t now) {
-    if (flow->claim == CLAIM_QUEUED && (gate_segment.result != SLOTSHARE_OK ||
-                                        flow_admission_readiness(flow) == STANDING_HOPELESS)) {
+    if (flow->claim == CLAIM_QUEUED && must_leave_queue(flow)) {
         flow_release_slot(flow, CLAIM_MISSING);
     }
     if (flow->claim == CLAIM_QUEUED && flow->payment == PAYMENT_WITH_SLOT) {
         (void)acquire_with_prepaid_message(flow);
     }
+
     if (flow->claim == CLAIM_MISSING) {
         admission_request_slot(flow);
     } else if (flow->claim == CLAIM_HELD) {
         expire_first_message_reservation(flow, now);
-    } else if (flow->claim == CLAIM_QUEUED && flow->slot_owner != exhausted_asker) {
+    } else if (flow->claim == CLAIM_QUEUED && flow->slot_owner != owner_without_spare_slot) {
         (void)use_slot_held_by_program(flow);
     } else if (flow->claim == CLAIM_BORROWED) {
         borrowing_recheck_borrowed_slot(flow, now);
     }
-    if (flow_admission_readiness(flow) == STANDING_SECOND) {
-        flow->since = now; /* it is not in the queue yet, so its --wait has not begun */
-    }
-    const int64_t left_ms = flow->since + settings.slot_wait_ms - now;
-    if (flow->stage == FLOW_WAITING &&
-        (left_ms <= 0 || cannot_succeed_in_time(flow, now, left_ms))) {
-        settings.mode->refuse(flow, reason_for_no_slot(flow));
-    }
+
+    refuse_if_wait_is_over(flow, now);
 }
