@@ -10,8 +10,8 @@
 enum {
     CREDITS = 256,
     CREDIT_MS = 3000,
-    ANSWER_MS = 1000, /* a SYN without an answer keeps its booking for so long */
-    MAIL_MS = 10000   /* and an open connection its reservation */
+    ANSWER_MS = 1000, /* how long a SYN without an answer keeps its reservation */
+    MAIL_MS = 10000   /* how long an open connection without a MAIL keeps its reservation */
 };
 
 static struct credit {
@@ -22,11 +22,16 @@ static int64_t credits_until; /* no credit is valid after this */
 
 /* ---- credits ---- */
 
+static bool credit_is_usable(const struct credit *credit, const struct flow *flow, int64_t now) {
+    return credit->paid_at != 0 && credit->key == flow->message_key &&
+           now < credit->paid_at + CREDIT_MS;
+}
+
 static struct credit *find_prepaid_message(const struct flow *flow) {
     const int64_t now = clock_ms();
+
     for (size_t i = 0; now < credits_until && i < CREDITS; i++) {
-        if (credits[i].paid_at != 0 && credits[i].key == flow->message_key &&
-            now < credits[i].paid_at + CREDIT_MS) {
+        if (credit_is_usable(&credits[i], flow, now)) {
             return &credits[i];
         }
     }
@@ -39,20 +44,25 @@ bool prepaid_message_is_available(const struct flow *flow) {
 
 void use_prepaid_message(struct flow *flow) {
     struct credit *credit = find_prepaid_message(flow);
-    flow->payment = credit != NULL ? PAYMENT_PAID : PAYMENT_OWED; /* or it has just expired */
-    if (credit != NULL) {
-        flow->paid_at = credit->paid_at;
-        credit->paid_at = 0;
+    if (credit == NULL) { /* the credit has just expired */
+        flow->payment = PAYMENT_OWED;
+        return;
     }
+
+    flow->payment = PAYMENT_PAID;
+    flow->paid_at = credit->paid_at;
+    credit->paid_at = 0;
 }
 
 /* ---- the end of a booking ---- */
 
 void mark_first_message_counted(struct flow *flow, enum flow_payment payment) {
     const bool was_owed = flow->payment == PAYMENT_OWED;
+
     booking_cancel(&flow->booking);
     flow->paid_at = 0;
     flow->payment = payment;
+
     if (was_owed && settings.mode->save != NULL) {
         settings.mode->save(flow);
     }
@@ -60,19 +70,25 @@ void mark_first_message_counted(struct flow *flow, enum flow_payment payment) {
 
 void cancel_first_message_reservation(struct flow *flow) {
     static size_t next; /* a ring, in which a new credit replaces the oldest */
+
     booking_cancel(&flow->booking);
-    if (flow->paid_at != 0) {
-        credits[next++ % CREDITS] = (struct credit){flow->message_key, flow->paid_at};
-        credits_until = clock_ms() + CREDIT_MS;
-        flow->paid_at = 0;
-        flow->payment = PAYMENT_OWED;
-        flow->is_dirty = true;
+    if (flow->paid_at == 0) {
+        return;
     }
+
+    /* The message was counted but has not begun, so leave its count to another flow. */
+    credits[next++ % CREDITS] = (struct credit){.key = flow->message_key, .paid_at = flow->paid_at};
+    credits_until = clock_ms() + CREDIT_MS;
+
+    flow->paid_at = 0;
+    flow->payment = PAYMENT_OWED;
+    flow->is_dirty = true;
 }
 
 void expire_first_message_reservation(struct flow *flow, int64_t now) {
-    if (flow->stage == FLOW_CONNECTING && flow->passed_at != 0 &&
-        now - flow->passed_at >= ANSWER_MS) {
+    const bool awaits_answer = flow->stage == FLOW_CONNECTING && flow->passed_at != 0;
+
+    if (awaits_answer && now - flow->passed_at >= ANSWER_MS) {
         cancel_first_message_reservation(flow);
     } else if (now - flow->since >= MAIL_MS) {
         booking_cancel(&flow->booking);
