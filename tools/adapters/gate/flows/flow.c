@@ -19,22 +19,33 @@ static size_t flow_count, waiting_count;
 struct flow flow_init_for_network_path(const struct path *path) {
     const union address *to = &path->tuple.to;
     struct flow flow = {.path = *path, .active_at = clock_ms()};
+
     gate_binding_of_address(&path->outer, flow.binding);
+
+    /* Until the flow has names, the receiver's address stands for both its host and its domain. */
     ip_format_address(to->any.sa_family, ip_bytes(&to->any), flow.names.host);
     memcpy(flow.names.domain, flow.names.host, NAME_BYTES);
     return flow;
 }
 
 struct flow *flow_add(const struct flow *initial) {
-    struct flow *flow =
-        flow_count < flows_most ? calloc(1, sizeof *flow + settings.mode->part_size) : NULL;
-    if (flow != NULL) {
-        *flow = *initial;
-        flow->wire = (void *)(flow + 1); /* or `relayed` */
-        flow->since = clock_ms();
-        cds_list_add_tail(&flow->place, &flows);
-        flow_count++;
-        waiting_count += flow->stage == FLOW_WAITING;
+    if (flow_count >= flows_most) {
+        return NULL;
+    }
+
+    /* The mode's part follows the flow in the same allocation. */
+    struct flow *flow = calloc(1, sizeof *flow + settings.mode->part_size);
+    if (flow == NULL) {
+        return NULL;
+    }
+    *flow = *initial;
+    flow->wire = (void *)(flow + 1); /* this also sets `relayed`, which is in the same union */
+    flow->since = clock_ms();
+
+    cds_list_add_tail(&flow->place, &flows);
+    flow_count++;
+    if (flow->stage == FLOW_WAITING) {
+        waiting_count++;
     }
     return flow;
 }
@@ -48,8 +59,13 @@ static bool claim_uses_segment(enum flow_claim claim) {
 }
 
 void flow_set_claim(struct flow *flow, enum flow_claim claim) {
-    gate_segment.uses -= claim_uses_segment(flow->claim);
-    gate_segment.uses += claim_uses_segment(claim);
+    if (claim_uses_segment(flow->claim)) {
+        gate_segment.uses -= 1;
+    }
+    if (claim_uses_segment(claim)) {
+        gate_segment.uses += 1;
+    }
+
     flow->claim = claim;
     flow->is_dirty = true;
 }
@@ -80,8 +96,13 @@ void flow_set_stage(struct flow *flow, enum flow_stage stage) {
         flow_release_slot(flow, stage == FLOW_WAITING ? CLAIM_MISSING : CLAIM_NEEDLESS);
     }
 
-    waiting_count -= flow->stage == FLOW_WAITING;
-    waiting_count += stage == FLOW_WAITING;
+    if (flow->stage == FLOW_WAITING) {
+        waiting_count -= 1;
+    }
+    if (stage == FLOW_WAITING) {
+        waiting_count += 1;
+    }
+
     flow->stage = stage;
     flow->since = clock_ms();
     flow->is_dirty = true;
@@ -96,7 +117,9 @@ void flow_end(struct flow *flow) {
 void flows_sweep(void) {
     const int64_t now = clock_ms();
     struct flow *flow, *next;
+
     admission_begin_sweep();
+
     /* Open connections without a slot come first in the list, so they are the first to get one. */
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->stage != FLOW_GONE) {
@@ -106,7 +129,9 @@ void flows_sweep(void) {
             admission_check_flow(flow, now);
         }
     }
+
     eviction_sweep(now);
+
     cds_list_for_each_entry_safe(flow, next, &flows, place) {
         if (flow->stage == FLOW_GONE) {
             cds_list_del(&flow->place);
@@ -119,6 +144,7 @@ void flows_sweep(void) {
 
 void flow_log_end(const struct flow *flow, const char *reason) {
     static int64_t quiet_until;
+
     if (clock_ms() >= quiet_until) {
         quiet_until = clock_ms() + CHECK_MS;
         service_log("%s to %s: %s", identity_split(flow->binding).binding, flow->names.host,
@@ -133,8 +159,9 @@ void flow_format_421(char out[PACKET_TEXT_MAX], const struct flow *flow, const c
 }
 
 void flow_report_reply(struct flow *flow, const char *line) {
-    enum { MOST = 200 }; /* because each costs time */
-    if (flow->claim == CLAIM_HELD && flow->reports < MOST) {
+    enum { REPORTS_MAX = 200 }; /* each report costs time */
+
+    if (flow->claim == CLAIM_HELD && flow->reports < REPORTS_MAX) {
         flow->reports++;
         (void)slotshare_report(gate_segment.handle, flow->slot, line);
     }
@@ -149,6 +176,7 @@ struct slotshare_connection flow_connection_names(const struct flow *flow) {
 const struct flow_limits *flow_look_up_limits(const struct flow *flow) {
     static struct flow_limits limits;
     const struct slotshare_connection to = flow_connection_names(flow);
+
     if (gate_segment.result != SLOTSHARE_OK ||
         slotshare_explain(gate_segment.handle, &to, &limits.why) != SLOTSHARE_OK) {
         limits.why.count = 0;
