@@ -22,14 +22,21 @@ void flows_check_invariants(void) {
         return;
     }
 
-    int64_t uses = 0, bookings = 0;
+    int64_t uses = 0;
+    int64_t bookings = 0;
     bool any_waits = false;
     const struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
         check_flow(flow);
-        uses += flow->claim == CLAIM_QUEUED || flow->claim == CLAIM_HELD;
-        bookings += booking_is_reserved(&flow->booking);
-        any_waits |= flow->stage == FLOW_WAITING;
+        if (flow->claim == CLAIM_QUEUED || flow->claim == CLAIM_HELD) {
+            uses++;
+        }
+        if (booking_is_reserved(&flow->booking)) {
+            bookings++;
+        }
+        if (flow->stage == FLOW_WAITING) {
+            any_waits = true;
+        }
     }
 
     INVARIANT(uses == gate_segment.uses);
