@@ -10,26 +10,38 @@
 static bool sees_sockets; /* without the module tcp_diag, every socket would seem to be gone */
 
 static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
-    struct sock_diag_traffic use = {0};
-    if (found->idiag_state != TCP_LISTEN) { /* the kernel offers a listener if there is no other */
-        (void)sock_diag_read_traffic(found, &use);
-        *(struct local_socket *)arg = (struct local_socket){
-            found->idiag_state, found->idiag_expires, found->idiag_retrans, found->idiag_wqueue,
-            use.sent_ms,        use.heard_ms,         found->idiag_inode,   found->idiag_uid};
+    struct local_socket *out = arg;
+    struct sock_diag_traffic traffic = {0};
+
+    /* The kernel offers a listener if no other socket matches. */
+    if (found->idiag_state == TCP_LISTEN) {
+        return true;
     }
+
+    (void)sock_diag_read_traffic(found, &traffic);
+    *out = (struct local_socket){.state = found->idiag_state,
+                                 .timer_ms = found->idiag_expires,
+                                 .retransmissions = found->idiag_retrans,
+                                 .unacked = found->idiag_wqueue,
+                                 .sent_ms = traffic.sent_ms,
+                                 .heard_ms = traffic.heard_ms,
+                                 .inode = found->idiag_inode,
+                                 .user = found->idiag_uid};
     return true;
 }
 
 void flows_probe_sock_diag(void) {
-    const struct inet_diag_req_v2 none = {.sdiag_family = AF_INET,
-                                          .idiag_states = 1U << TCP_LISTEN};
-    sees_sockets = sock_diag_query(&none, true, store_socket_info, &(struct local_socket){0});
+    const struct inet_diag_req_v2 listeners = {.sdiag_family = AF_INET,
+                                               .idiag_states = 1U << TCP_LISTEN};
+
+    sees_sockets = sock_diag_query(&listeners, true, store_socket_info, &(struct local_socket){0});
 }
 
 bool flow_query_local_socket(const struct path *path, struct local_socket *out) {
     const struct tuple *tuple = &path->tuple;
     const int family = tuple->to.any.sa_family;
-    struct inet_diag_req_v2 wanted = {
+
+    struct inet_diag_req_v2 request = {
         .sdiag_family = (uint8_t)family,
         .idiag_ext = 1 << (INET_DIAG_INFO - 1),
         .idiag_states = ~0U,
@@ -37,9 +49,15 @@ bool flow_query_local_socket(const struct path *path, struct local_socket *out) 
                .idiag_dport = tuple->to.v4.sin_port,
                .idiag_if = path->route.device,
                .idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}}};
-    memcpy(wanted.id.idiag_src, ip_bytes(&tuple->from.any), ip_size(family));
-    memcpy(wanted.id.idiag_dst, ip_bytes(&tuple->to.any), ip_size(family));
+    memcpy(request.id.idiag_src, ip_bytes(&tuple->from.any), ip_size(family));
+    memcpy(request.id.idiag_dst, ip_bytes(&tuple->to.any), ip_size(family));
+
     *out = (struct local_socket){0};
-    return sees_sockets && path->is_local &&
-           (sock_diag_query(&wanted, false, store_socket_info, out) || errno == ENOENT);
+    if (!sees_sockets || !path->is_local) {
+        return false;
+    }
+    if (sock_diag_query(&request, false, store_socket_info, out)) {
+        return true;
+    }
+    return errno == ENOENT; /* that is an answer, too: there is no such socket */
 }
