@@ -18,25 +18,37 @@ struct segment_facts segment_facts;
 
 static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
     struct segment_location place = settings.place;
-    int result = open_segment_at(&place, out, error, size);
     (void)self;
+
+    int result = open_segment_at(&place, out, error, size);
     if (result == SLOTSHARE_EGONE && place.config == NULL) {
-        /* On a single host, nobody else may create the segment. */
+        /* On a single host, there may be no other process that creates the segment. */
         place.config = conf_find_usual_file();
-        result = open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
+        if (open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK) {
+            result = SLOTSHARE_OK;
+        }
     }
+
     if (result != SLOTSHARE_OK) {
         keeper_hold_unadopted_slots(); /* without a segment, the slots cannot be taken over */
     }
     return result;
 }
 
+static bool take_over_inherited_slots(int kept) {
+    if (kept < 0 || settings.mode->take_over == NULL) {
+        return false;
+    }
+    return settings.mode->take_over(kept);
+}
+
 static void hand_slots_to_keeper(struct supervisor *self) {
     int kept = keeper_inherited_fd();
-    if (kept < 0 || settings.mode->take_over == NULL || !settings.mode->take_over(kept)) {
+    if (!take_over_inherited_slots(kept)) {
         keeper_hold_unadopted_slots();
         kept = slotshare_keep_fd(self->handle);
     }
+
     if (kept >= 0) {
         keeper_start(kept, settings.mode->take_over != NULL);
     }
@@ -78,6 +90,7 @@ void gate_segment_hand_over(void) {
     gate_unwatch_fd(slotshare_queue_fd(gate_segment.queue));
     slotshare_queue_close(gate_segment.queue);
     (void)close(slotshare_leave(gate_segment.handle));
+
     gate_segment.queue = NULL;
     gate_segment.handle = NULL;
 }
@@ -85,6 +98,7 @@ void gate_segment_hand_over(void) {
 bool gate_segment_maintain(void) {
     const int64_t now = clock_ms();
     struct slotshare_segment_stat stat;
+
     if (now >= gate_segment.due_at && supervisor_is_retiring(&gate_segment) &&
         gate_segment.uses == 0) {
         supervisor_close(&gate_segment);
@@ -92,15 +106,18 @@ bool gate_segment_maintain(void) {
             return false;
         }
     }
-    if (supervisor_open_or_check_segment(&gate_segment, now) &&
-        gate_segment.result == SLOTSHARE_OK) {
-        const int result = slotshare_stat_segment(gate_segment.handle, &stat);
-        gate_segment_note_result(result);
-        if (result == SLOTSHARE_OK) {
-            segment_facts =
-                (struct segment_facts){stat.incarnation + stat.rules, stat.clustered != 0};
-            reverse_names_refresh();
-        }
+
+    if (!supervisor_open_or_check_segment(&gate_segment, now) ||
+        gate_segment.result != SLOTSHARE_OK) {
+        return true;
+    }
+
+    const int result = slotshare_stat_segment(gate_segment.handle, &stat);
+    gate_segment_note_result(result);
+    if (result == SLOTSHARE_OK) {
+        segment_facts = (struct segment_facts){.rules = stat.incarnation + stat.rules,
+                                               .is_clustered = stat.clustered != 0};
+        reverse_names_refresh();
     }
     return true;
 }
