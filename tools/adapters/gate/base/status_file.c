@@ -12,22 +12,25 @@
 #include "shm/util/report_file.h"
 #include "tools/adapters/gate/gate.h"
 
-static int file = -1; /* open until the process ends, because that holds the lock */
+static int status_fd = -1; /* open until the process ends, because that holds the lock */
 static struct gate_report report;
-static int64_t noted_at[GATE_UNCOUNTED_MAX], untracked_at;
+static int64_t
+    noted_at[GATE_UNCOUNTED_MAX]; /* when each row of `report.uncounted` was last noted */
+static int64_t untracked_at; /* when a SYN was last dropped because conntrack does not follow it */
 
 static bool write_gate_status_file(void) {
     char text[GATE_REPORT_BYTES];
     const size_t size = gate_report_serialize(&report, settings.holds, text);
-    return report_write(file, text, size);
+    return report_write(status_fd, text, size);
 }
 
 bool status_publish(enum gate_mode mode) {
     char path[PATH_MAX];
+
     report.mode = mode;
     gate_file_path("gate", path);
-    file = report_open(path, REPORT_LOCK_OF_PROCESS);
-    if (file < 0 || !write_gate_status_file()) {
+    status_fd = report_open(path, REPORT_LOCK_OF_PROCESS);
+    if (status_fd < 0 || !write_gate_status_file()) {
         service_log("%s: %s; the gate needs to write to the directory of the segment", path,
                     strerror(errno));
         return false;
@@ -36,31 +39,42 @@ bool status_publish(enum gate_mode mode) {
 }
 
 void status_withdraw(void) {
-    (void)close(file);
-    file = -1;
+    (void)close(status_fd);
+    status_fd = -1;
+}
+
+/* Return the row of a section in `report.uncounted`, or else the row that it should get. */
+static size_t find_uncounted_row(const char *section) {
+    size_t index = 0;
+
+    while (index < report.uncounted_count &&
+           strcmp(report.uncounted[index].section, section) != 0) {
+        index++;
+    }
+    if (index == GATE_UNCOUNTED_MAX) {
+        index--; /* the last row shows the further limits in turn */
+    }
+    return index;
 }
 
 void status_note_uncounted_messages(const struct slotshare_limit *limit, bool is_likely_over) {
     char section[sizeof report.uncounted->section];
-    size_t at = 0;
     (void)snprintf(section, sizeof section, "%.*s", (int)sizeof section - 1, limit->section);
-    while (at < report.uncounted_count && strcmp(report.uncounted[at].section, section) != 0) {
-        at++;
-    }
-    if (at == GATE_UNCOUNTED_MAX) {
-        at--; /* the last place shows the further limits in turn */
-    }
-    struct gate_uncounted *row = &report.uncounted[at];
-    const bool is_new = at == report.uncounted_count || strcmp(row->section, section) != 0;
-    if (at == report.uncounted_count) {
+
+    const size_t index = find_uncounted_row(section);
+    struct gate_uncounted *row = &report.uncounted[index];
+    const bool is_new = index == report.uncounted_count || strcmp(row->section, section) != 0;
+    if (index == report.uncounted_count) {
         report.uncounted_count++;
         service_log("%s: %s counts a connection with TLS or BDAT as one message, because the gate "
                     "cannot see more; for an exact limit, send through a local Postfix",
                     section, limit->option);
     }
+
+    /* Milder evidence does not renew a note that the limit is likely to be exceeded. */
     const bool is_worse = is_likely_over && !row->is_likely_over;
     if (is_new || is_likely_over || !row->is_likely_over) {
-        noted_at[at] = clock_ms();
+        noted_at[index] = clock_ms();
     }
     if (is_new || is_worse) {
         memcpy(row->section, section, sizeof section);
@@ -79,10 +93,12 @@ void status_note_untracked_syn(void) {
 
 static void update_warning(void) {
     char text[SERVICE_WARNING_BYTES];
+
     service_recent_warning(text);
     if (gate_segment.result == SLOTSHARE_ESYSTEM) { /* `status` may well be able to open it */
         (void)snprintf(text, sizeof text, "mail waits: %.380s", gate_segment.reason);
     }
+
     if (strncmp(text, report.warning, sizeof report.warning - 1) != 0) {
         (void)snprintf(report.warning, sizeof report.warning, "%s", text);
         (void)write_gate_status_file();
@@ -91,15 +107,20 @@ static void update_warning(void) {
 
 void status_expire_old_notes(void) {
     enum { KEPT_MS = 3600000, UNTRACKED_MS = 600000 };
+
     update_warning();
+
     if (report.drops_untracked && clock_ms() - untracked_at >= UNTRACKED_MS) {
         report.drops_untracked = false;
         (void)write_gate_status_file();
     }
-    for (size_t at = report.uncounted_count; at-- > 0;) {
-        if (clock_ms() - noted_at[at] >= KEPT_MS) {
-            report.uncounted[at] = report.uncounted[--report.uncounted_count];
-            noted_at[at] = noted_at[report.uncounted_count];
+
+    for (size_t index = report.uncounted_count; index-- > 0;) {
+        if (clock_ms() - noted_at[index] >= KEPT_MS) {
+            /* The last row takes the place of the expired one. */
+            report.uncounted_count--;
+            report.uncounted[index] = report.uncounted[report.uncounted_count];
+            noted_at[index] = noted_at[report.uncounted_count];
             (void)write_gate_status_file();
         }
     }
