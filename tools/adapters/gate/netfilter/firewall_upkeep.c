@@ -19,34 +19,46 @@ static atomic_bool has_failed;
 
 /* The last turn comes after the request to stop, so a restart finds the rules that hold mail. */
 static void *keep_rules_current(void *arg) {
-    enum { RULES_MS = 2000 };
-    int64_t rules_at = clock_ms() + RULES_MS;
-    bool good = true;
-    for (bool stops = false; good && !stops;) {
-        stops = poll(&(struct pollfd){.fd = stop_fd, .events = POLLIN}, 1, SWEEP_MS) > 0;
-        good = firewall_reload_if_removed();
-        if (good && !stops && clock_ms() >= rules_at) {
-            good = firewall_update();
-            rules_at = clock_ms() + RULES_MS;
+    enum { UPDATE_INTERVAL_MS = 2000 };
+    int64_t update_at = clock_ms() + UPDATE_INTERVAL_MS;
+    bool is_loaded = true;
+    bool must_stop = false;
+
+    while (is_loaded && !must_stop) {
+        must_stop = poll(&(struct pollfd){.fd = stop_fd, .events = POLLIN}, 1, SWEEP_MS) > 0;
+
+        is_loaded = firewall_reload_if_removed();
+        if (is_loaded && !must_stop && clock_ms() >= update_at) {
+            is_loaded = firewall_update();
+            update_at = clock_ms() + UPDATE_INTERVAL_MS;
         }
     }
-    atomic_store(&has_failed, !good);
+
+    atomic_store(&has_failed, !is_loaded);
     return arg;
 }
 
 bool firewall_upkeep_start(void) {
     enum { STACK_BYTES = 1 << 20 }; /* the default of 8 MB would count against RLIMIT_DATA */
     pthread_attr_t attributes;
+
     (void)pthread_attr_init(&attributes);
     (void)pthread_attr_setstacksize(&attributes, STACK_BYTES);
+
     stop_fd = eventfd(0, EFD_CLOEXEC);
-    const int why =
-        stop_fd < 0 ? errno : pthread_create(&thread, &attributes, keep_rules_current, NULL);
-    (void)pthread_attr_destroy(&attributes);
-    if (why != 0) {
-        service_log("cannot start a thread for the firewall rules: %s", strerror(why));
+    int error;
+    if (stop_fd < 0) {
+        error = errno;
+    } else {
+        error = pthread_create(&thread, &attributes, keep_rules_current, NULL);
     }
-    return why == 0;
+    (void)pthread_attr_destroy(&attributes);
+
+    if (error != 0) {
+        service_log("cannot start a thread for the firewall rules: %s", strerror(error));
+        return false;
+    }
+    return true;
 }
 
 bool firewall_upkeep_has_failed(void) {
