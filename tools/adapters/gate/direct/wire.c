@@ -16,8 +16,10 @@ static struct flow *buckets[BUCKETS];
 
 /* ---- the table ---- */
 
+/* Return the link that points to the flow with this tuple, or else the NULL that ends its chain. */
 static struct flow **find_hash_chain_link(const struct tuple *tuple) {
     struct flow **link = &buckets[XXH3_64bits(tuple, sizeof *tuple) % BUCKETS];
+
     /* NOLINTNEXTLINE(bugprone-suspicious-memory-comparison,cert-*): see address_make() */
     while (*link != NULL && memcmp(&(*link)->path.tuple, tuple, sizeof *tuple) != 0) {
         link = &(*link)->wire->next;
@@ -31,10 +33,12 @@ struct flow *flow_find(const struct tuple *tuple) {
 
 struct flow *wire_add_flow(const struct flow *initial) {
     struct flow *flow = flow_add(initial);
-    if (flow != NULL) {
-        flow->wire->talk = SMTP_IDLE;
-        *find_hash_chain_link(&flow->path.tuple) = flow;
+    if (flow == NULL) {
+        return NULL;
     }
+
+    flow->wire->talk = SMTP_IDLE;
+    *find_hash_chain_link(&flow->path.tuple) = flow;
     return flow;
 }
 
@@ -43,6 +47,7 @@ void wire_remove_flow(struct flow *flow) {
     flow_drop_held_packet(flow);
     flow_store_erase(wire->row);
     *find_hash_chain_link(&flow->path.tuple) = wire->next;
+
     free(wire->inspection);
     wire->inspection = NULL;
 }
@@ -51,14 +56,17 @@ void wire_remove_flow(struct flow *flow) {
 
 void flow_hold_packet(struct flow *flow, const struct queued *queued) {
     struct wire *wire = flow->wire;
+
     flow_drop_held_packet(flow);
-    wire->held = (struct held_packet){queued->ticket, queued->packet, clock_ms()};
+    wire->held = (struct held_packet){
+        .ticket = queued->ticket, .packet = queued->packet, .since = clock_ms()};
+
     wire->held.packet.bytes = malloc(queued->packet.size);
-    if (wire->held.packet.bytes != NULL) {
-        memcpy(wire->held.packet.bytes, queued->packet.bytes, queued->packet.size);
-    } else {
-        flow_drop_held_packet(flow); /* TCP repeats it */
+    if (wire->held.packet.bytes == NULL) {
+        flow_drop_held_packet(flow); /* TCP will retransmit the packet */
+        return;
     }
+    memcpy(wire->held.packet.bytes, queued->packet.bytes, queued->packet.size);
 }
 
 void flow_accept_held_packet(struct flow *flow, bool is_edited) {
@@ -77,7 +85,12 @@ void flow_drop_held_packet(struct flow *flow) {
 unsigned flow_conntrack_labels(const struct flow *flow) {
     const bool is_inspected =
         flow->wire->inspection != NULL || flow->stage == FLOW_LEAVING || flow->stage == FLOW_CUT;
-    return IS_CHOSEN | IS_ADMITTED | (is_inspected ? IS_INSPECTED : 0U);
+
+    unsigned labels = IS_CHOSEN | IS_ADMITTED;
+    if (is_inspected) {
+        labels |= IS_INSPECTED;
+    }
+    return labels;
 }
 
 void flow_set_conntrack_labels(const struct flow *flow) {
@@ -89,17 +102,24 @@ void flow_set_conntrack_labels(const struct flow *flow) {
 bool flow_is_abandoned(const struct flow *flow) {
     enum { FRESH_MS = 20 }; /* most SYNs pass at once, and the question takes time */
     struct local_socket socket;
-    return clock_ms() - flow->wire->attempt.began_at > FRESH_MS &&
-           flow_query_local_socket(&flow->path, &socket) && socket.state != TCP_SYN_SENT;
+
+    if (clock_ms() - flow->wire->attempt.began_at <= FRESH_MS) {
+        return false;
+    }
+    return flow_query_local_socket(&flow->path, &socket) && socket.state != TCP_SYN_SENT;
 }
 
 bool flow_is_alive(const struct path *path) {
     struct local_socket socket;
     struct tracked entry;
+
     if (flow_query_local_socket(path, &socket)) {
         return socket.state == TCP_SYN_SENT || socket.state == TCP_ESTABLISHED ||
                socket.state == TCP_FIN_WAIT1 || socket.state == TCP_FIN_WAIT2;
     }
-    return conntrack_find(&path->tuple, path->zone, &entry) &&
-           (entry.state == TCP_CONNTRACK_SYN_SENT || conntrack_entry_is_open(&entry));
+
+    if (!conntrack_find(&path->tuple, path->zone, &entry)) {
+        return false;
+    }
+    return entry.state == TCP_CONNTRACK_SYN_SENT || conntrack_entry_is_open(&entry);
 }
