@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* The gate's keeper: a child process that holds its slots while no gate runs, and the socket over
+ * which it passes them to the next gate. */
 #include "tools/adapters/gate/keeper.h"
 
 #include <limits.h>
@@ -16,33 +18,42 @@
 
 /* ---- the socket ---- */
 
-/* The directory is writable for a group. */
+/* The socket's directory is writable for a group, so trust only a peer of this user, or root. */
 static bool is_same_user(int fd) {
     struct ucred peer;
-    return getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &(socklen_t){sizeof peer}) == 0 &&
-           (peer.uid == geteuid() || peer.uid == 0);
+
+    if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &(socklen_t){sizeof peer}) != 0) {
+        return false;
+    }
+    return peer.uid == geteuid() || peer.uid == 0;
 }
 
 /* @return a socket that listens, or is connected; -1: none */
 static int open_socket(bool listens) {
-    const struct timeval patience = {.tv_sec = 10};
+    const struct timeval timeout = {.tv_sec = 10};
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     const struct sockaddr *any = (const struct sockaddr *)&address;
     char path[PATH_MAX];
+
     gate_file_path("keep", path);
     if (strlen(path) >= sizeof address.sun_path) {
         return -1;
     }
     memcpy(address.sun_path, path, strlen(path));
+
     const int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0);
-    (void)setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
-    (void)setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof patience);
+    (void)setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
+    (void)setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof timeout);
+
+    bool is_ready;
     if (listens) {
         (void)unlink(path);
         (void)fchmod(fd, S_IRUSR | S_IWUSR);
+        is_ready = bind(fd, any, sizeof address) == 0 && listen(fd, 1) == 0;
+    } else {
+        is_ready = connect(fd, any, sizeof address) == 0 && is_same_user(fd);
     }
-    if (listens ? bind(fd, any, sizeof address) != 0 || listen(fd, 1) != 0
-                : connect(fd, any, sizeof address) != 0 || !is_same_user(fd)) {
+    if (!is_ready) {
         (void)close(fd);
         return -1;
     }
@@ -52,15 +63,16 @@ static int open_socket(bool listens) {
 /* ---- the child ---- */
 
 static struct path *open_flows;
-static size_t open_count, open_room;
+static size_t open_count, open_capacity;
 
 static void remember_open_flow(const struct path *path) {
-    struct path *copy = array_add(&open_flows, &open_count, &open_room, sizeof *copy);
+    struct path *copy = array_add(&open_flows, &open_count, &open_capacity, sizeof *copy);
     if (copy != NULL) {
         *copy = *path;
     }
 }
 
+/* Forget ended connections from the end of the list, until one is still open. */
 static bool has_open_connections(void) {
     while (open_count > 0 && !flow_is_alive(&open_flows[open_count - 1])) {
         open_count--;
@@ -80,15 +92,19 @@ static bool pass_slots_to_next_gate(int kept, int listener) {
 }
 
 static void wait_until_connections_end(int kept, int listener) {
-    enum { LOOK_MS = 200 };
+    enum { POLL_MS = 200 };
+
     conntrack_reset_after_fork();
     flow_store_each_flow_with_slot(remember_open_flow);
-    /* After a reset by the program, the receiver needs a moment to notice. */
+
+    /* `end` is INT64_MAX while a connection is open. Then CLOSE_MS follow, because after a reset by
+     * the program, the receiver needs a moment to notice. */
     for (int64_t end = open_count > 0 ? INT64_MAX : 0; clock_ms() < end;) {
-        if (poll(&(struct pollfd){.fd = listener, .events = POLLIN}, 1, LOOK_MS) > 0 &&
+        if (poll(&(struct pollfd){.fd = listener, .events = POLLIN}, 1, POLL_MS) > 0 &&
             pass_slots_to_next_gate(kept, listener)) {
             return;
         }
+
         end = end == INT64_MAX && !has_open_connections() ? clock_ms() + CLOSE_MS : end;
     }
 }
@@ -100,9 +116,11 @@ static bool fork_keeper(struct keeper *keeper, int kept, int listener, bool outl
     if (pid != 0) {
         return pid > 0;
     }
+
     redirect_stdio_to_null();
     close_other_descriptors((const int[]){keeper->lifeline, kept, listener}, 3);
     (void)keeper_wait_for_lifeline_close(keeper, -1);
+
     if (outlives) {
         wait_until_connections_end(kept, listener);
     } else { /* the kernel closes a relay's connections, and receivers need a moment to notice */
@@ -119,6 +137,7 @@ static int inherited = -1;
 
 static void ask_previous_keeper(void) {
     char byte;
+
     predecessor = open_socket(false);
     if (inherited < 0) {
         (void)fd_passing_receive(predecessor, &byte, 1, &inherited, 0);
@@ -143,6 +162,7 @@ static void dismiss_previous_keeper(void) {
 
 void keeper_hold_unadopted_slots(void) {
     struct keeper other = {0};
+
     if (inherited >= 0) {
         (void)fork_keeper(&other, inherited, -1, true);
         keeper_detach(&other);
@@ -156,6 +176,7 @@ void keeper_start(int kept, bool outlives) {
     if (!fork_keeper(&child, kept, listener, outlives)) {
         service_warn("cannot start slotshare-keep, so a restart of the gate can exceed a limit");
     }
+
     fd_store_replace(kept);
     (void)close(listener);
     if (kept != inherited) {
