@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: MIT */
+/* Netlink requests, dumps and attributes for netfilter's subsystems. */
 #include "tools/adapters/gate/netfilter/netlink.h"
 
 #include <arpa/inet.h>
@@ -8,24 +9,32 @@
 #include <unistd.h>
 
 int netlink_open(void) {
-    const int room = 16 << 20, yes = 1;
+    const int buffer_bytes = 16 << 20;
+    const int yes = 1;
+
     const int fd = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC, NETLINK_NETFILTER);
-    if (fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_RCVBUFFORCE, &room, sizeof room) != 0) {
-        (void)setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &room, sizeof room);
+    if (fd < 0) {
+        return fd;
     }
-    if (fd >= 0) { /* TCP repeats a packet that was lost, and logged ones are only hints */
-        (void)setsockopt(fd, SOL_NETLINK, NETLINK_NO_ENOBUFS, &yes, sizeof yes);
+
+    if (setsockopt(fd, SOL_SOCKET, SO_RCVBUFFORCE, &buffer_bytes, sizeof buffer_bytes) != 0) {
+        (void)setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &buffer_bytes, sizeof buffer_bytes);
     }
+
+    /* An overflow is no error: TCP repeats a lost packet, and logged packets are only hints. */
+    (void)setsockopt(fd, SOL_NETLINK, NETLINK_NO_ENOBUFS, &yes, sizeof yes);
     return fd;
 }
 
 struct nlmsghdr *netlink_begin_request(void *room, int subsystem, int type, int flags, int family,
                                        int id) {
     struct nlmsghdr *message = mnl_nlmsg_put_header(room);
-    struct nfgenmsg *kind = mnl_nlmsg_put_extra_header(message, sizeof *kind);
+    struct nfgenmsg *header = mnl_nlmsg_put_extra_header(message, sizeof *header);
+
     message->nlmsg_type = (uint16_t)(subsystem << 8 | type);
     message->nlmsg_flags = (uint16_t)(NLM_F_REQUEST | flags);
-    *kind = (struct nfgenmsg){(uint8_t)family, NFNETLINK_V0, htons((uint16_t)id)};
+    *header = (struct nfgenmsg){
+        .nfgen_family = (uint8_t)family, .version = NFNETLINK_V0, .res_id = htons((uint16_t)id)};
     return message;
 }
 
@@ -36,79 +45,93 @@ void netlink_put32(struct nlmsghdr *message, uint16_t type, uint32_t value) {
 /* The kernel answers before send() returns. */
 int netlink_send_and_receive(int fd, const void *requests, size_t size,
                              const struct nlmsghdr **answer) {
-    static union netlink_datagram in;
+    static union netlink_datagram datagram;
     int error = 0;
+
     if (send(fd, requests, size, 0) < 0) {
         return errno;
     }
-    const ssize_t got = recv(fd, &in, sizeof in, MSG_DONTWAIT);
-    if (got < 0 || !mnl_nlmsg_ok(&in.head, (int)got)) {
-        return got < 0 ? errno : EPROTO;
+
+    const ssize_t received = recv(fd, &datagram, sizeof datagram, MSG_DONTWAIT);
+    if (received < 0) {
+        return errno;
     }
-    if (in.head.nlmsg_type == NLMSG_ERROR) {
-        memcpy(&error, mnl_nlmsg_get_payload(&in.head), sizeof error);
+    if (!mnl_nlmsg_ok(&datagram.head, (int)received)) {
+        return EPROTO;
+    }
+
+    if (datagram.head.nlmsg_type == NLMSG_ERROR) {
+        memcpy(&error, mnl_nlmsg_get_payload(&datagram.head), sizeof error);
     }
     if (answer != NULL) {
-        *answer = &in.head;
+        *answer = &datagram.head;
     }
     return -error;
 }
 
 int netlink_request_with_retry(int fd, const void *requests, size_t size) {
     enum { TRIES = 40, PAUSE_MS = 50 };
-    int why = 0;
+    int error = 0;
+
     for (int i = 0; i < TRIES; i++) {
-        why = netlink_send_and_receive(fd, requests, size, NULL);
-        while (why != 0 && recv(fd, NULL, 0, MSG_DONTWAIT | MSG_TRUNC) > 0) {
+        error = netlink_send_and_receive(fd, requests, size, NULL);
+        while (error != 0 && recv(fd, NULL, 0, MSG_DONTWAIT | MSG_TRUNC) > 0) {
             /* a batch can have several errors */
         }
-        if (why != EPERM && why != EBUSY) {
+        if (error != EPERM && error != EBUSY) {
             break;
         }
         (void)poll(NULL, 0, PAUSE_MS);
     }
-    return why;
+    return error;
 }
 
 bool netlink_dump(const struct nlmsghdr *request,
                   void (*take)(const struct nlmsghdr *answer, void *arg), void *arg) {
-    static union netlink_datagram in;
+    static union netlink_datagram datagram;
     const int fd = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC, NETLINK_NETFILTER);
-    int last = fd >= 0 && send(fd, request, request->nlmsg_len, 0) > 0 ? 0 : NLMSG_ERROR;
-    while (last == 0) {
-        int size = (int)recv(fd, &in, sizeof in, 0);
-        last = size > 0 ? 0 : NLMSG_ERROR;
-        for (const struct nlmsghdr *at = &in.head; last == 0 && mnl_nlmsg_ok(at, size);
-             at = mnl_nlmsg_next(at, &size)) {
-            if (at->nlmsg_type < NLMSG_MIN_TYPE) {
-                last = at->nlmsg_type;
+    const bool is_sent = fd >= 0 && send(fd, request, request->nlmsg_len, 0) > 0;
+
+    /* The type of the control message that has ended the dump, or 0 while that goes on. */
+    int end_type = is_sent ? 0 : NLMSG_ERROR;
+    while (end_type == 0) {
+        int size = (int)recv(fd, &datagram, sizeof datagram, 0);
+        end_type = size > 0 ? 0 : NLMSG_ERROR;
+        for (const struct nlmsghdr *message = &datagram.head;
+             end_type == 0 && mnl_nlmsg_ok(message, size);
+             message = mnl_nlmsg_next(message, &size)) {
+            if (message->nlmsg_type < NLMSG_MIN_TYPE) {
+                end_type = message->nlmsg_type;
                 errno = EPROTO;
             } else {
-                take(at, arg);
+                take(message, arg);
             }
         }
     }
-    const int why = errno;
+
+    const int error = errno;
     (void)close(fd);
-    errno = why;
-    return last == NLMSG_DONE;
+    errno = error;
+    return end_type == NLMSG_DONE;
 }
 
 bool netlink_read(int fd, union netlink_datagram room[NETLINK_BATCH],
                   void (*take)(const struct nlmsghdr *message, void *arg), void *arg) {
     struct iovec parts[NETLINK_BATCH];
     struct mmsghdr batch[NETLINK_BATCH];
+
     for (int i = 0; i < NETLINK_BATCH; i++) {
         parts[i] = (struct iovec){&room[i], sizeof *room};
         batch[i] = (struct mmsghdr){.msg_hdr = {.msg_iov = &parts[i], .msg_iovlen = 1}};
     }
+
     const int count = recvmmsg(fd, batch, NETLINK_BATCH, MSG_DONTWAIT, NULL);
     for (int i = 0; i < count; i++) {
         int size = (int)batch[i].msg_len;
-        for (const struct nlmsghdr *at = &room[i].head; mnl_nlmsg_ok(at, size);
-             at = mnl_nlmsg_next(at, &size)) {
-            if (at->nlmsg_type >= NLMSG_MIN_TYPE) {
-                take(at, arg);
+        for (const struct nlmsghdr *message = &room[i].head; mnl_nlmsg_ok(message, size);
+             message = mnl_nlmsg_next(message, &size)) {
+            if (message->nlmsg_type >= NLMSG_MIN_TYPE) {
+                take(message, arg);
             }
         }
     }
@@ -117,11 +140,13 @@ bool netlink_read(int fd, union netlink_datagram room[NETLINK_BATCH],
 
 static const struct nlattr *find_attribute_in_range(const void *first, const void *end,
                                                     uint16_t type) {
-    for (const struct nlattr *at = first;
-         mnl_attr_ok(at, (int)((const char *)end - (const char *)at)); at = mnl_attr_next(at)) {
-        if (mnl_attr_get_type(at) == type) {
-            return at;
+    const struct nlattr *attribute = first;
+
+    while (mnl_attr_ok(attribute, (int)((const char *)end - (const char *)attribute))) {
+        if (mnl_attr_get_type(attribute) == type) {
+            return attribute;
         }
+        attribute = mnl_attr_next(attribute);
     }
     return NULL;
 }
@@ -132,9 +157,11 @@ const struct nlattr *netlink_find_attribute(const struct nlmsghdr *message, uint
 }
 
 const struct nlattr *netlink_find_nested_attribute(const struct nlattr *nest, uint16_t type) {
-    return nest != NULL ? find_attribute_in_range(mnl_attr_get_payload(nest),
-                                                  (const char *)nest + nest->nla_len, type)
-                        : NULL;
+    if (nest == NULL) {
+        return NULL;
+    }
+    return find_attribute_in_range(mnl_attr_get_payload(nest), (const char *)nest + nest->nla_len,
+                                   type);
 }
 
 bool netlink_copy_attribute(void *out, const struct nlattr *attribute, size_t size) {
