@@ -14,7 +14,8 @@
 #include "tools/adapters/gate/direct/wire.h"
 #include "tools/adapters/gate/netfilter/packet_log.h"
 
-static int log_fd = -1, queue_fd = -1;
+static int log_fd = -1;
+static int queue_fd = -1;
 
 /* ---- the self-test ---- */
 
@@ -33,28 +34,38 @@ static void answer_self_test_packet(struct queued *queued) {
     const struct tuple *tuple = &queued->packet.tuple;
     const struct flow flow =
         flow_init_for_network_path(&(struct path){.tuple = *tuple, .outer = tuple->from});
+
     packet_drop(&queued->ticket);
     probe.is_queued = true;
-    probe.error = refuse_syn(&flow, queued->packet.seq, "this address is for the gate's self-test")
-                      ? 0
-                      : errno;
+
+    const bool is_refused =
+        refuse_syn(&flow, queued->packet.seq, "this address is for the gate's self-test");
+    probe.error = is_refused ? 0 : errno;
 }
 
 /* ---- packets ---- */
 
-/* @return NULL: it is of no admitted flow */
+/* Find the flow of a packet, in either direction. @return NULL if no admitted flow has it */
 static struct flow *find_flow(const struct packet *packet, bool *is_reply) {
     const struct tuple reverse = tuple_reverse(&packet->tuple);
     struct flow *flow = flow_find(&packet->tuple);
+
     *is_reply = flow == NULL;
-    flow = flow != NULL ? flow : flow_find(&reverse);
-    return flow != NULL && flow->stage != FLOW_WAITING ? flow : NULL;
+    if (flow == NULL) {
+        flow = flow_find(&reverse);
+    }
+
+    if (flow == NULL || flow->stage == FLOW_WAITING) {
+        return NULL;
+    }
+    return flow;
 }
 
 static void warn_of_untracked_packet(const struct packet *packet) {
     enum { QUIET_MS = 60000 };
     static int64_t quiet_until;
     char address[INET6_ADDRSTRLEN];
+
     status_note_untracked_syn();
     if (clock_ms() >= quiet_until) {
         quiet_until = clock_ms() + QUIET_MS;
@@ -68,15 +79,19 @@ static void warn_of_untracked_packet(const struct packet *packet) {
 static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
     struct packet packet;
     bool is_reply;
+
     if (!packet_parse(bytes, size, &packet)) {
         return;
     }
+
     if (strcmp(prefix, LOG_UNTRACKED) == 0) {
         warn_of_untracked_packet(&packet);
     } else if (strncmp(prefix, LOG_ZONE, strlen(LOG_ZONE)) == 0) {
         syn_note_conntrack_zone(&packet, (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
     } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
-        probe.is_logged = probe.is_logged || is_self_test_packet(&packet);
+        if (!probe.is_logged && is_self_test_packet(&packet)) {
+            probe.is_logged = true;
+        }
         syn_record_source_before_nat(&packet);
     } else {
         struct flow *flow = find_flow(&packet, &is_reply);
@@ -102,6 +117,7 @@ static void inspect_packet(struct queued *queued) {
     if (flow->stage >= FLOW_LEAVING && handle_packet_of_closing_flow(flow, queued, is_reply)) {
         return;
     }
+
     if (flow->wire->inspection == NULL) {
         packet_accept(&queued->ticket, NULL);
     } else {
@@ -121,8 +137,10 @@ static void on_queued_packet(struct queued *queued) {
         inspect_packet(queued);
         return;
     }
-    read_logged_packets(NULL,
-                        0); /* it has this SYN before NAT, and the ends of earlier connections */
+
+    /* The log has this SYN as it was before NAT, and the ends of earlier connections. */
+    read_logged_packets(NULL, 0);
+
     if (is_self_test_packet(&queued->packet)) {
         answer_self_test_packet(queued);
     } else {
@@ -139,8 +157,10 @@ static void read_queued_packets(struct watcher *self, uint32_t events) {
     const bool is_busy = clock_ms() - read_at <= LINGER_MS;
     (void)self;
     (void)events;
+
     packet_queue_read(on_queued_packet);
     read_at = clock_ms();
+
     if (is_busy && !flows_are_waiting()) {
         (void)poll(&(struct pollfd){.fd = queue_fd, .events = POLLIN}, 1, LINGER_MS);
     }
@@ -158,7 +178,8 @@ static void check_flow(struct flow *flow, int64_t now) {
 }
 
 static void abort_flow(struct flow *flow, const char *reason) {
-    if (flow->stage != FLOW_CONNECTING) { /* that yields a slot of a full limit by itself */
+    /* A connecting flow yields the slot of a full limit by itself: see watch.c. */
+    if (flow->stage != FLOW_CONNECTING) {
         flow_reset(flow, reason, false);
     }
 }
@@ -169,52 +190,69 @@ static void abort_flow(struct flow *flow, const char *reason) {
  * had one. */
 static void restore_flow(struct flow *flow) {
     struct tracked entry;
+
     if (flow->claim != CLAIM_HELD) {
         flow->slot.tag = 0;
     }
     if (flow->claim == CLAIM_HELD || flow->claim == CLAIM_QUEUED) {
         flow->claim = CLAIM_MISSING;
     }
-    /* The last reply of a leaving flow needs the gate, also if the receiver has closed meanwhile.
-     */
-    const bool is_needed =
-        flow_is_alive(&flow->path) || flow->payment == PAYMENT_OWED ||
-        (flow->stage == FLOW_LEAVING && conntrack_find(&flow->path.tuple, flow->path.zone, &entry));
-    if (!is_needed) {
-        flow_end(flow);
+
+    if (flow_is_alive(&flow->path) || flow->payment == PAYMENT_OWED) {
+        return;
     }
+    /* The last reply of a leaving flow needs the gate, even if the receiver has closed by now. */
+    if (flow->stage == FLOW_LEAVING && conntrack_find(&flow->path.tuple, flow->path.zone, &entry)) {
+        return;
+    }
+    flow_end(flow);
 }
 
 static bool restored_flow_had_slot(const struct flow *flow) {
     return flow->claim == CLAIM_MISSING && flow->slot.tag != 0;
 }
 
-static bool take_over_previous_gate_flows(int kept) {
+/* A gate that was killed just now may not have ended completely, so try for a moment. */
+static int take_over_slots(int kept, slotshare_slot *slots, size_t count) {
     enum { TRIES = 40, PAUSE_MS = 50 };
-    struct flow *flow;
-    size_t count = 0;
+
+    int result = slotshare_take_over(gate_segment.handle, kept, slots, count);
+    for (int i = 0; i < TRIES && result == SLOTSHARE_ESYSTEM && errno == EBUSY; i++) {
+        (void)poll(NULL, 0, PAUSE_MS);
+        result = slotshare_take_over(gate_segment.handle, kept, slots, count);
+    }
+    return result;
+}
+
+static bool take_over_previous_gate_flows(int kept) {
     slotshare_slot *slots = calloc(FLOWS_MAX, sizeof *slots);
     if (slots == NULL) {
         return false;
     }
+
+    struct flow *flow;
+    size_t count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
         if (restored_flow_had_slot(flow)) {
             slots[count++] = flow->slot;
         }
     }
-    int result = slotshare_take_over(gate_segment.handle, kept, slots, count);
-    /* A gate that was killed just now may not have ended completely. */
-    for (int i = 0; i < TRIES && result == SLOTSHARE_ESYSTEM && errno == EBUSY; i++) {
-        (void)poll(NULL, 0, PAUSE_MS);
-        result = slotshare_take_over(gate_segment.handle, kept, slots, count);
-    }
-    count = 0;
+
+    const int result = take_over_slots(kept, slots, count);
+
+    /* The flows come in the same order as above. A slot that was not taken over has no tag. */
+    size_t next = 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (restored_flow_had_slot(flow) && result >= 0 && slots[count++].tag != 0) {
+        if (!restored_flow_had_slot(flow) || result < 0) {
+            continue;
+        }
+        const slotshare_slot *slot = &slots[next++];
+        if (slot->tag != 0) {
             flow_set_claim(flow, CLAIM_HELD);
             counting_precount_after_restart(flow);
         }
     }
+
     free(slots);
     return result >= 0;
 }
@@ -222,12 +260,15 @@ static bool take_over_previous_gate_flows(int kept) {
 /* A connection that is not in the store has passed while no gate ran, with --if-ended pass. */
 static void adopt_unknown_connection(const struct tracked *entry) {
     struct local_socket socket;
+
     if (!conntrack_entry_is_open(entry) || flow_find(&entry->tuple) != NULL) {
         return;
     }
+
     struct path path = {
         .tuple = entry->tuple, .outer = entry->outer, .zone = entry->zone, .is_local = true};
     path.is_local = flow_query_local_socket(&path, &socket) && socket.state != 0;
+
     struct flow initial = flow_init_for_network_path(&path);
     initial.stage = FLOW_OPEN;
     initial.slot_owner = slot_owner_find(&path);
@@ -238,8 +279,9 @@ static void adopt_unknown_connection(const struct tracked *entry) {
 
 static bool start_direct_mode(void) {
     enum { LOGGED_BYTES = 1600, LOGGED_AT_ONCE = 64 };
-    static struct watcher log_watcher = {read_logged_packets},
-                          queue_watcher = {read_queued_packets};
+    static struct watcher log_watcher = {read_logged_packets};
+    static struct watcher queue_watcher = {read_queued_packets};
+
     log_fd = packet_log_open((int)settings.listen - 1, LOGGED_BYTES, LOGGED_AT_ONCE);
     queue_fd = log_fd >= 0 ? packet_queue_open((int)settings.listen) : -1;
     if (queue_fd < 0 || !gate_watch_fd(log_fd, EPOLLIN, &log_watcher) ||
@@ -249,6 +291,7 @@ static bool start_direct_mode(void) {
                     (int)settings.listen - 1, (int)settings.listen, strerror(errno));
         return false;
     }
+
     settings.has_zones = conntrack_has_zones();
     return flow_store_open(restore_flow);
 }
@@ -260,18 +303,28 @@ static bool run_self_test(void) {
                                    .sin_port = htons((uint16_t)settings.listen),
                                    .sin_addr.s_addr = inet_addr(PROBE_ADDRESS)};
     const int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    struct pollfd wanted[] = {{.fd = fd, .events = POLLIN}, {.fd = queue_fd, .events = POLLIN}};
-    char first = '\0';
+    struct pollfd polled[] = {{.fd = fd, .events = POLLIN}, {.fd = queue_fd, .events = POLLIN}};
+    char first_byte = '\0';
+
     if (connect(fd, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EINPROGRESS) {
-        for (const int64_t end = clock_ms() + PROBE_MS; clock_ms() < end && wanted->revents == 0;) {
+        const int64_t end = clock_ms() + PROBE_MS;
+        while (clock_ms() < end && polled[0].revents == 0) {
             packet_queue_read(on_queued_packet);
-            (void)poll(wanted, 2, STEP_MS);
+            (void)poll(polled, 2, STEP_MS);
         }
-        (void)recv(fd, &first, 1, 0);
+        (void)recv(fd, &first_byte, 1, 0);
     }
+
     (void)close(fd);
     read_logged_packets(NULL, 0);
-    return first == '4';
+    return first_byte == '4';
+}
+
+static const char *self_test_failure(void) {
+    if (probe.error != 0) {
+        return strerror(probe.error);
+    }
+    return probe.is_logged ? "a SYN does not reach the queue" : "a SYN does not reach the log";
 }
 
 static bool check_conntrack_and_packet_path(void) {
@@ -281,13 +334,13 @@ static bool check_conntrack_and_packet_path(void) {
                     strerror(errno));
         return false;
     }
+
     flows_sweep(); /* before any new SYN is read */
+
     const bool is_refused = run_self_test();
     if (probe.is_logged != probe.is_queued || (probe.error != 0 && probe.error != EPERM)) {
         service_log("the self-test has failed: %s; use --relay on this kernel",
-                    probe.error != 0  ? strerror(probe.error)
-                    : probe.is_logged ? "a SYN does not reach the queue"
-                                      : "a SYN does not reach the log");
+                    self_test_failure());
         return false;
     }
     if (!is_refused) { /* mail does not use that interface, so it can still work */
@@ -311,11 +364,13 @@ static bool any_flow_is_half_closing(void) {
 static void stop_direct_mode(bool is_off) {
     enum { LEAVING_MS = 10000 };
     struct flow *flow;
+
     /* Without a gate, the program would ignore a late reply on a leaving connection. */
-    for (const int64_t end = clock_ms() + LEAVING_MS;
-         is_off && any_flow_is_half_closing() && clock_ms() < end;) {
+    const int64_t end = clock_ms() + LEAVING_MS;
+    while (is_off && any_flow_is_half_closing() && clock_ms() < end) {
         gate_handle_events(SWEEP_MS);
     }
+
     read_logged_packets(NULL, 0);
     cds_list_for_each_entry(flow, &flows, place) {
         if (is_off) {
@@ -329,7 +384,6 @@ static void stop_direct_mode(bool is_off) {
 const struct mode direct_mode = {.start = start_direct_mode,
                                  .take_over = take_over_previous_gate_flows,
                                  .check_path = check_conntrack_and_packet_path,
-
                                  .stop = stop_direct_mode,
                                  .part_size = sizeof(struct wire),
                                  .named = pair_happy_eyeballs_attempts,
