@@ -16,6 +16,7 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
+#include "base/macros.h"
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/direct/wire.h"
 
@@ -24,8 +25,8 @@ enum {
     PAIR_MS = 2000,        /* the longest delay of a fallback that RFC 8305 recommends */
     UNHELD_MS = 50,        /* a SYN that passes so soon has not lost its head start */
     LAST_RESORT_MS = 1000, /* a fallback has this time before the first attempt is refused */
-    SILENT_MS = 10000,     /* then attempts at a silent address queue again */
-    SUSPECT_MS = 60000,    /* and until then they get no 421 */
+    SILENT_MS = 10000,     /* for so long, attempts at a silent address do not queue */
+    SUSPECT_MS = 60000,    /* for so long, attempts at a silent address get no 421 */
     SILENT_ADDRESSES = 256
 };
 
@@ -43,9 +44,12 @@ static struct silence *find_silent_address_entry(const union address *address) {
 
 static bool address_ignored_syn_within(const struct flow *flow, int64_t ms) {
     const union address *to = &flow->path.tuple.to;
-    const struct silence *known = find_silent_address_entry(to);
-    return known->noted_at != 0 && clock_ms() - known->noted_at < ms &&
-           memcmp(&known->address.any, &to->any, address_size(to)) == 0;
+    const struct silence *entry = find_silent_address_entry(to);
+
+    if (entry->noted_at == 0 || clock_ms() - entry->noted_at >= ms) {
+        return false;
+    }
+    return memcmp(&entry->address.any, &to->any, address_size(to)) == 0;
 }
 
 static bool address_drops_syns(const struct flow *flow) {
@@ -55,6 +59,7 @@ static bool address_drops_syns(const struct flow *flow) {
 void note_unanswered_syn(const struct flow *flow) {
     const union address *to = &flow->path.tuple.to;
     const int64_t now = clock_ms();
+
     if (now - flow->since >= CLOSE_MS) {
         *find_silent_address_entry(to) = (struct silence){*to, now};
     }
@@ -68,18 +73,33 @@ void note_answered_syn(const struct flow *flow) {
 
 /* ---- pairs ---- */
 
-static int64_t last_began_at[2]; /* of IPv4 and of IPv6; it saves most searches */
+/* When the last attempt began, indexed by is_ipv6(). This saves most searches. */
+static int64_t last_began_at[2];
 
 static bool is_ipv6(const struct flow *flow) {
     return flow->path.tuple.to.any.sa_family == AF_INET6;
 }
 
-static bool are_dual_stack_alternatives(const struct flow *one, const struct flow *other) {
-    return is_ipv6(one) != is_ipv6(other) &&
-           one->path.tuple.to.v4.sin_port == other->path.tuple.to.v4.sin_port &&
-           one->path.is_local == other->path.is_local &&
-           one->wire->attempt.guest == other->wire->attempt.guest &&
-           strcmp(one->names.host, other->names.host) == 0;
+static bool are_dual_stack_alternatives(const struct flow *flow, const struct flow *other) {
+    if (is_ipv6(flow) == is_ipv6(other)) {
+        return false;
+    }
+    if (flow->path.tuple.to.v4.sin_port != other->path.tuple.to.v4.sin_port) {
+        return false;
+    }
+
+    const bool has_same_origin = flow->path.is_local == other->path.is_local &&
+                                 flow->wire->attempt.guest == other->wire->attempt.guest;
+    return has_same_origin && strcmp(flow->names.host, other->names.host) == 0;
+}
+
+static bool previous_flow_began_after(const struct cds_list_head *link, int64_t time) {
+    if (link->prev == &flows) {
+        return false;
+    }
+
+    const struct flow *previous = cds_list_entry(link->prev, struct flow, place);
+    return previous->wire->attempt.began_at > time;
 }
 
 /* Find the flows that began shortly before this one, and may be first attempts of its program.
@@ -87,26 +107,35 @@ static bool are_dual_stack_alternatives(const struct flow *one, const struct flo
 static int find_earlier_attempts(const struct flow *flow, bool (*is_wanted)(const struct flow *),
                                  struct flow *out[SIBLINGS_MAX]) {
     const int64_t earliest = flow->wire->attempt.began_at - PAIR_MS;
-    const struct cds_list_head *at = &flow->place;
-    int count = 0;
-    while (last_began_at[!is_ipv6(flow)] > earliest && at->prev != &flows &&
-           cds_list_entry(at->prev, struct flow, place)->wire->attempt.began_at > earliest) {
-        at = at->prev;
+
+    /* Go back to the oldest flow that is recent enough. */
+    const struct cds_list_head *link = &flow->place;
+    while (last_began_at[!is_ipv6(flow)] > earliest && previous_flow_began_after(link, earliest)) {
+        link = link->prev;
     }
-    for (; at != &flow->place && count < SIBLINGS_MAX; at = at->next) {
-        out[count] = cds_list_entry(at, struct flow, place);
-        count += are_dual_stack_alternatives(out[count], flow) && is_wanted(out[count]);
+
+    int count = 0;
+    for (; link != &flow->place && count < SIBLINGS_MAX; link = link->next) {
+        out[count] = cds_list_entry(link, struct flow, place);
+        if (are_dual_stack_alternatives(out[count], flow) && is_wanted(out[count])) {
+            count++;
+        }
     }
     return count;
 }
 
 static bool first_attempt_needs_head_start(const struct flow *first) {
     const struct attempt *attempt = &first->wire->attempt;
+
     if (first->passed_at == 0) {
         return first->stage <= FLOW_CONNECTING;
     }
-    return first->stage != FLOW_GONE && first->passed_at - attempt->began_at > UNHELD_MS &&
-           clock_ms() - first->passed_at < HEAD_START_MS;
+    if (first->stage == FLOW_GONE) {
+        return false;
+    }
+
+    const bool was_held = first->passed_at - attempt->began_at > UNHELD_MS;
+    return was_held && clock_ms() - first->passed_at < HEAD_START_MS;
 }
 
 static bool can_be_paired_with_fallback(const struct flow *first) {
@@ -116,6 +145,7 @@ static bool can_be_paired_with_fallback(const struct flow *first) {
 
 static uint32_t find_socket_inode(struct flow *flow) {
     struct local_socket socket;
+
     if (flow->wire->attempt.inode == 0 && flow_query_local_socket(&flow->path, &socket)) {
         flow->wire->attempt.inode = socket.inode;
     }
@@ -128,49 +158,70 @@ static uint32_t find_socket_inode(struct flow *flow) {
 static int choose_first_attempt(struct flow *flow, struct flow *const *firsts, int count) {
     uint32_t inodes[SIBLINGS_MAX] = {0};
     struct local_socket socket;
+
     if (!flow->path.is_local) {
         return flow->wire->attempt.guest != 0 ? 0 : -1;
     }
+
     for (int i = 0; i < count; i++) {
         inodes[i] = find_socket_inode(firsts[i]);
     }
-    return flow_query_local_socket(&flow->path, &socket) && socket.inode != 0
-               ? slot_owner_find_socket_of_same_process(socket.inode, socket.user, inodes)
-               : -1;
+    if (!flow_query_local_socket(&flow->path, &socket) || socket.inode == 0) {
+        return -1;
+    }
+    return slot_owner_find_socket_of_same_process(socket.inode, socket.user, inodes);
 }
 
 void pair_happy_eyeballs_attempts(struct flow *flow) {
     struct flow *firsts[SIBLINGS_MAX];
+
     last_began_at[is_ipv6(flow)] = clock_ms();
+
     const int count = find_earlier_attempts(flow, can_be_paired_with_fallback, firsts);
-    const int chosen = count > 0 ? choose_first_attempt(flow, firsts, count) : -1;
-    if (chosen >= 0 && chosen < count) {
-        firsts[chosen]->wire->attempt.role = ATTEMPT_FIRST;
-        flow->wire->attempt.role = ATTEMPT_FALLBACK;
-        flow->wire->attempt.first = firsts[chosen]->path.tuple;
+    if (count <= 0) {
+        return;
     }
+    const int chosen = choose_first_attempt(flow, firsts, count);
+    if (chosen < 0 || chosen >= count) {
+        return;
+    }
+
+    firsts[chosen]->wire->attempt.role = ATTEMPT_FIRST;
+    flow->wire->attempt.role = ATTEMPT_FALLBACK;
+    flow->wire->attempt.first = firsts[chosen]->path.tuple;
 }
 
-/* @return NULL: it has ended, its address is silent, or this flow is no fallback */
+/* @return NULL if this flow is no fallback, or if its first attempt has ended or goes to a silent
+ * address */
 static const struct flow *find_first_attempt(const struct flow *flow) {
-    const struct flow *first =
-        flow->wire->attempt.role == ATTEMPT_FALLBACK ? flow_find(&flow->wire->attempt.first) : NULL;
-    return first != NULL && first->wire->attempt.role == ATTEMPT_FIRST && !address_drops_syns(first)
-               ? first
-               : NULL;
+    if (flow->wire->attempt.role != ATTEMPT_FALLBACK) {
+        return NULL;
+    }
+
+    const struct flow *first = flow_find(&flow->wire->attempt.first);
+    if (first == NULL || first->wire->attempt.role != ATTEMPT_FIRST || address_drops_syns(first)) {
+        return NULL;
+    }
+    return first;
 }
 
 /* Mail from the other address is better than no mail. */
 static bool is_about_to_be_refused(const struct flow *first) {
     const int64_t half_ms = settings.slot_wait_ms / 2;
-    return first->stage == FLOW_WAITING &&
-           first->since + settings.slot_wait_ms - clock_ms() <=
-               (half_ms < LAST_RESORT_MS ? half_ms : LAST_RESORT_MS);
+
+    if (first->stage != FLOW_WAITING) {
+        return false;
+    }
+
+    const int64_t left_ms = first->since + settings.slot_wait_ms - clock_ms();
+    return left_ms <= MIN(half_ms, LAST_RESORT_MS);
 }
 
 enum standing classify_happy_eyeballs_attempt(const struct flow *flow) {
     const struct flow *first = find_first_attempt(flow);
-    if (first != NULL && flow->claim == CLAIM_MISSING && first_attempt_needs_head_start(first) &&
+    const bool is_unqueued_fallback = first != NULL && flow->claim == CLAIM_MISSING;
+
+    if (is_unqueued_fallback && first_attempt_needs_head_start(first) &&
         !is_about_to_be_refused(first)) {
         return STANDING_SECOND;
     }
@@ -189,11 +240,18 @@ static bool flow_awaits_syn_ack(const struct flow *flow) {
 void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason) {
     struct flow *earlier[SIBLINGS_MAX];
     const struct flow *first = find_first_attempt(flow);
+
     if (address_ignored_syn_within(flow, SUSPECT_MS)) {
         flow_end(flow); /* its next SYN asks again */
-    } else if ((first == NULL || first->stage != FLOW_WAITING) &&
-               find_earlier_attempts(flow, flow_awaits_syn_ack, earlier) == 0) {
-        flow_end(flow);
-        refuse_syn_and_log(flow, flow->wire->isn, reason);
+        return;
     }
+    if (first != NULL && first->stage == FLOW_WAITING) {
+        return;
+    }
+    if (find_earlier_attempts(flow, flow_awaits_syn_ack, earlier) != 0) {
+        return;
+    }
+
+    flow_end(flow);
+    refuse_syn_and_log(flow, flow->wire->isn, reason);
 }
