@@ -14,17 +14,21 @@
 #include <netinet/tcp.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/direct/wire.h"
 
 /* ---- letting the SYN pass ---- */
 
+/* Accept the held SYN, with the time of holding added to its timestamp. If none is held, the next
+ * one will pass. */
 static void let_held_syn_pass(struct flow *flow) {
     enum { MARGIN_MS = 20 }; /* a timestamp from the future would make the program reset */
     struct wire *wire = flow->wire;
     struct packet *syn = &wire->held.packet;
     const int64_t held_ms = clock_ms() - wire->held.since;
     uint32_t timestamp;
+
     if (syn->bytes == NULL) {
         wire->syn = SYN_AWAITED;
         return;
@@ -33,19 +37,28 @@ static void let_held_syn_pass(struct flow *flow) {
         wire->syn = SYN_LATER;
         flow->since = clock_ms();
     }
+
     const bool is_editable = packet_queue_can_edit() && packet_is_editable(syn);
-    const bool is_renewed = held_ms > MARGIN_MS && wire->has_fast_clock && is_editable &&
-                            packet_timestamp(syn, &timestamp);
-    if (is_renewed) {
-        packet_set_timestamp(syn, timestamp + (uint32_t)(held_ms - held_ms / 256 - MARGIN_MS));
+    const bool may_adjust = held_ms > MARGIN_MS && wire->has_fast_clock && is_editable;
+    const bool adjusts_timestamp = may_adjust && packet_timestamp(syn, &timestamp);
+    if (adjusts_timestamp) {
+        const int64_t advance_ms = held_ms - held_ms / 256 - MARGIN_MS;
+        packet_set_timestamp(syn, timestamp + (uint32_t)advance_ms);
     }
+
+    /* A note in the SYN makes the firewall label the connection as inspected (packet_queue.c). */
     const bool needs_inspection = wire->inspection != NULL;
     const bool has_note = needs_inspection && is_editable;
     if (has_note) {
         packet_set_note_in_urgent_pointer(syn, 1);
     }
-    flow_accept_held_packet(flow, is_renewed || has_note);
-    flow->passed_at = flow->passed_at != 0 ? flow->passed_at : clock_ms();
+
+    flow_accept_held_packet(flow, adjusts_timestamp || has_note);
+    if (flow->passed_at == 0) {
+        flow->passed_at = clock_ms();
+    }
+
+    /* If packets cannot be edited, each connection begins as inspected. */
     const bool is_inspected = has_note || !packet_queue_can_edit();
     if (is_inspected != needs_inspection) {
         flow_set_conntrack_labels(flow);
@@ -57,8 +70,10 @@ void syn_pass_admitted_flow(struct flow *flow, bool is_new) {
         flow_end(flow);
         return;
     }
+
     start_or_stop_message_counting(flow, is_new);
     flow_store_write(flow);
+
     if (is_new) {
         flow->wire->check_at = flow->since + CHECK_MS / 4;
         let_held_syn_pass(flow);
@@ -82,6 +97,7 @@ void syn_record_source_before_nat(const struct packet *packet) {
         (struct logged_syn){.seq = packet->seq, .tuple = packet->tuple};
 }
 
+/* Search the ring from its newest entry backwards. */
 static struct logged_syn *find_logged_syn(const struct packet *syn) {
     for (size_t age = 1; age <= LOGGED_SYNS && age <= logged_count; age++) {
         struct logged_syn *logged = &logged_syns[(logged_count - age) % LOGGED_SYNS];
@@ -107,15 +123,20 @@ static void hold_syn(struct flow *flow, const struct queued *queued) {
 
 static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
     enum { BEFORE_FIRST_TIMEOUT_MS = 700 };
-    const struct path path = {logged->tuple, queued->packet.tuple.from, queued->route, logged->zone,
-                              queued->is_local};
+    const struct path path = {.tuple = logged->tuple,
+                              .outer = queued->packet.tuple.from,
+                              .route = queued->route,
+                              .zone = logged->zone,
+                              .is_local = queued->is_local};
     const struct flow initial = flow_init_for_network_path(&path);
+
     struct flow *flow = wire_add_flow(&initial);
     if (flow == NULL) {
         packet_drop(&queued->ticket);
         refuse_syn_and_log(&initial, queued->packet.seq, TOO_MANY_FLOWS);
         return;
     }
+
     flow->wire->isn = queued->packet.seq;
     flow->wire->sent = flow->wire->isn + 1;
     flow->wire->attempt = (struct attempt){.began_at = flow->since, .guest = queued->guest};
@@ -123,19 +144,26 @@ static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
     flow->wire->has_fast_clock = path.is_local;
     flow->wire->check_at = flow->since + BEFORE_FIRST_TIMEOUT_MS;
     hold_syn(flow, queued);
+
     flow->slot_owner = slot_owner_find(&path);
     admission_request_slot(flow);
 }
 
-/* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show the rate limit. */
+/* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show their rate. */
 static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *syn) {
-    enum { ENOUGH_MS = 500 };
+    enum { MIN_GAP_MS = 500 };
     struct wire *wire = flow->wire;
     const int64_t between_ms = clock_ms() - wire->held.since;
     uint32_t first, second;
-    if (wire->held.packet.bytes != NULL && between_ms >= ENOUGH_MS &&
-        packet_timestamp(&wire->held.packet, &first) && packet_timestamp(syn, &second) &&
-        seq_after(second, first + (uint32_t)(between_ms * 3 / 4))) {
+
+    if (wire->held.packet.bytes == NULL || between_ms < MIN_GAP_MS) {
+        return;
+    }
+    if (!packet_timestamp(&wire->held.packet, &first) || !packet_timestamp(syn, &second)) {
+        return;
+    }
+
+    if (seq_after(second, first + (uint32_t)(between_ms * 3 / 4))) {
         wire->has_fast_clock = true;
     }
 }
@@ -149,28 +177,45 @@ static bool syn_has_different_nat_source(const struct flow *flow, const struct p
 /* A guest can repeat its SYN just before the held one passes. SNAT has then given it an address and
  * a port of its own, but the connection has those of the SYN that conntrack has recorded. */
 static bool is_duplicate_of_accepted_syn(const struct flow *flow, const struct packet *syn) {
+    const union address *outer = &flow->path.outer;
     struct tracked entry;
-    return flow->stage == FLOW_CONNECTING && flow->wire->isn == syn->seq &&
-           memcmp(&flow->path.outer.any, &syn->tuple.from.any, address_size(&flow->path.outer)) !=
-               0 &&
-           conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
+
+    if (flow->stage != FLOW_CONNECTING || flow->wire->isn != syn->seq) {
+        return false;
+    }
+    if (memcmp(&outer->any, &syn->tuple.from.any, address_size(outer)) == 0) {
+        return false;
+    }
+    return conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
+}
+
+/* Is the flow's port in use again, or is its slot for another source address? */
+static bool syn_replaces_flow(const struct flow *flow, const struct packet *syn) {
+    if (flow->wire->isn != syn->seq) {
+        return true;
+    }
+    return flow->stage == FLOW_CONNECTING && syn_has_different_nat_source(flow, syn);
 }
 
 /* The slot must be for the address from which the SYN leaves. */
 static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
     struct wire *wire = flow->wire;
     const bool has_moved = syn_has_different_nat_source(flow, &queued->packet);
-    const int64_t now = clock_ms(), gap_ms = now - wire->syn_at;
+    const int64_t now = clock_ms();
+    const int64_t gap_ms = now - wire->syn_at;
+
     measure_tcp_timestamp_rate(flow, &queued->packet);
-    wire->syn_gap_ms = gap_ms > wire->syn_gap_ms ? gap_ms : wire->syn_gap_ms;
+    wire->syn_gap_ms = MAX(gap_ms, wire->syn_gap_ms);
     wire->syn_at = now;
     if (wire->syn == SYN_FIRST) {
         wire->syn = SYN_LATER;
     }
+
     if (has_moved && wire->held.packet.bytes != NULL) {
         packet_drop(&queued->ticket); /* the earlier one keeps its place in the queue */
         return;
     }
+
     flow->path.outer = queued->packet.tuple.from;
     flow->path.route = queued->route;
     hold_syn(flow, queued);
@@ -185,24 +230,30 @@ static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
 
 void syn_handle(struct queued *queued) {
     const struct logged_syn *logged = find_logged_syn(&queued->packet);
-    struct flow *flow = logged != NULL ? flow_find(&logged->tuple) : NULL;
-    /* The log has overflowed, or another zone has the same addresses and ports, which other logged
-     * packets could not tell apart. TCP repeats the SYN. */
-    if (logged == NULL || (flow != NULL && flow->path.zone != logged->zone)) {
+    if (logged == NULL) { /* the log has overflowed; TCP repeats the SYN */
         packet_drop(&queued->ticket);
         return;
     }
-    if (flow != NULL && is_duplicate_of_accepted_syn(flow, &queued->packet)) {
-        packet_drop(&queued->ticket);
-        return;
-    }
-    if (flow != NULL &&
-        (flow->wire->isn != queued->packet.seq ||
-         (flow->stage == FLOW_CONNECTING && syn_has_different_nat_source(flow, &queued->packet)))) {
-        flow_end(flow); /* its port is in use again, or its slot is for another address */
-        flow = NULL;
-    }
+
+    struct flow *flow = flow_find(&logged->tuple);
     if (flow == NULL) {
+        begin_flow(logged, queued);
+        return;
+    }
+
+    /* If another zone has the same addresses and ports, other logged packets could not tell the two
+     * connections apart. */
+    if (flow->path.zone != logged->zone) {
+        packet_drop(&queued->ticket);
+        return;
+    }
+    if (is_duplicate_of_accepted_syn(flow, &queued->packet)) {
+        packet_drop(&queued->ticket);
+        return;
+    }
+
+    if (syn_replaces_flow(flow, &queued->packet)) {
+        flow_end(flow);
         begin_flow(logged, queued);
     } else if (flow->stage > FLOW_CONNECTING) { /* the answer was lost */
         packet_accept(&queued->ticket, NULL);
@@ -217,9 +268,12 @@ void syn_handle(struct queued *queued) {
 /* A guest says nothing when it gives up. But until then, TCP at most doubles the time between SYNs.
  * A waiter that has gone must not cost another program its idle connection. */
 static bool syn_retries_have_stopped(const struct flow *flow, int64_t now) {
-    enum { ENOUGH_MS = 500, MARGIN_MS = 2000 };
-    return !flow->path.is_local && flow->wire->syn_gap_ms >= ENOUGH_MS &&
-           now - flow->wire->syn_at > 2 * flow->wire->syn_gap_ms + MARGIN_MS;
+    enum { MIN_GAP_MS = 500, MARGIN_MS = 2000 };
+
+    if (flow->path.is_local || flow->wire->syn_gap_ms < MIN_GAP_MS) {
+        return false;
+    }
+    return now - flow->wire->syn_at > 2 * flow->wire->syn_gap_ms + MARGIN_MS;
 }
 
 /* Forget a program that has given up, and drop a local one's first SYN at the right moment. */
@@ -227,17 +281,24 @@ void syn_check_waiting_flow_if_due(struct flow *flow, int64_t now) {
     enum { DROP_AHEAD_MS = 200 };
     struct wire *wire = flow->wire;
     struct local_socket socket;
+
     if (now < wire->check_at) {
         return;
     }
     wire->check_at = now + CHECK_MS;
+
     if (!flow_query_local_socket(&flow->path, &socket)) {
         if (syn_retries_have_stopped(flow, now)) {
             flow_end(flow);
         }
-    } else if (socket.state != TCP_SYN_SENT) {
+        return;
+    }
+    if (socket.state != TCP_SYN_SENT) {
         flow_end(flow);
-    } else if (wire->syn != SYN_FIRST || socket.retransmissions > 1) {
+        return;
+    }
+
+    if (wire->syn != SYN_FIRST || socket.retransmissions > 1) {
         wire->syn = SYN_LATER;
     } else if (socket.timer_ms > DROP_AHEAD_MS) {
         wire->check_at = now + socket.timer_ms - DROP_AHEAD_MS;
@@ -250,7 +311,10 @@ void syn_check_waiting_flow_if_due(struct flow *flow, int64_t now) {
 /* A guest that still waits repeats its SYN within 3 s (RFC 6298). */
 bool syn_sender_still_waits(const struct flow *flow, int64_t now) {
     enum { REPEAT_MS = 3500 };
-    return (flow->path.is_local || flow->wire->syn_gap_ms != 0 ||
-            now - flow->wire->held.since < REPEAT_MS) &&
-           !flow_is_abandoned(flow);
+    const bool guest_sent_one_syn = !flow->path.is_local && flow->wire->syn_gap_ms == 0;
+
+    if (guest_sent_one_syn && now - flow->wire->held.since >= REPEAT_MS) {
+        return false;
+    }
+    return !flow_is_abandoned(flow);
 }
