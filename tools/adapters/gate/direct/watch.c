@@ -16,11 +16,15 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base/macros.h"
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/direct/wire.h"
 
-/* For a container's connection whose end conntrack cannot tell. */
-enum { UNSEEN_MS = 60000 };
+enum {
+    /* How long a container's connection keeps its slot if conntrack cannot tell its end. */
+    UNSEEN_END_MS = 60000,
+    REPLY_CODE_LENGTH = 3
+};
 
 /* ---- the end ---- */
 
@@ -28,13 +32,16 @@ static bool is_half_closed(const struct flow *flow) {
     return flow->wire->tracked > TCP_CONNTRACK_ESTABLISHED;
 }
 
+/* End the flow after CLOSE_MS, unless it is to end sooner. */
 static void schedule_flow_end(struct flow *flow, int64_t now) {
-    const bool is_sooner = flow->ends_at != 0 && flow->ends_at < now + CLOSE_MS;
-    flow->ends_at = is_sooner ? flow->ends_at : now + CLOSE_MS;
+    if (flow->ends_at == 0 || flow->ends_at >= now + CLOSE_MS) {
+        flow->ends_at = now + CLOSE_MS;
+    }
 }
 
 static bool is_limit_full(const struct flow *flow) {
     const struct limits_view *limits = &flow_look_up_limits(flow)->view;
+
     for (unsigned i = 0; i < limits->count; i++) {
         if (connection_limit_is_full(&limits->bound[i])) {
             return true;
@@ -46,6 +53,7 @@ static bool is_limit_full(const struct flow *flow) {
 /* Without LABEL_ADMITTED, the firewall drops a late SYN-ACK. One may have come just before. */
 static void revoke_admission(struct flow *flow) {
     struct tracked entry;
+
     conntrack_set_labels(&flow->path.tuple, flow->path.zone, IS_CHOSEN);
     if (conntrack_find(&flow->path.tuple, flow->path.zone, &entry) &&
         conntrack_entry_is_open(&entry)) {
@@ -56,27 +64,51 @@ static void revoke_admission(struct flow *flow) {
     }
 }
 
-/* entry: NULL: there is none, because the SYN was lost, is still to come, or was refused */
+static bool connect_has_failed(const struct tracked *entry, const struct local_socket *socket,
+                               bool has_socket, int64_t waited_ms) {
+    enum { CONNECT_TIMEOUT_MS = 135000 }; /* by then, Linux has given up */
+
+    if (entry != NULL && entry->state != TCP_CONNTRACK_SYN_SENT) {
+        return true;
+    }
+    if (has_socket) {
+        return socket->state != TCP_SYN_SENT;
+    }
+    return waited_ms >= CONNECT_TIMEOUT_MS;
+}
+
+/* The last row of the table above. */
+static bool unanswered_syn_must_yield(const struct flow *flow, int64_t waited_ms) {
+    if (waited_ms < CLOSE_MS || flow->wire->syn == SYN_AWAITED) {
+        return false;
+    }
+    return flow->claim != CLAIM_NEEDLESS && is_limit_full(flow);
+}
+
+/* `entry` is NULL if conntrack has none: the SYN was lost, is still to come, or was refused. */
 static void check_connecting_flow(struct flow *flow, const struct tracked *entry, int64_t now,
                                   bool is_reset) {
-    enum { CONNECT_MS = 135000 }; /* until Linux gives up */
     struct local_socket socket;
-    const bool is_known = flow_query_local_socket(&flow->path, &socket);
+    const bool has_socket = flow_query_local_socket(&flow->path, &socket);
     const int64_t waited_ms = now - flow->since;
+
     if ((entry != NULL && conntrack_entry_is_open(entry)) || socket.state == TCP_ESTABLISHED) {
         flow_set_stage(flow, FLOW_OPEN);
         note_answered_syn(flow);
-    } else if (is_reset || (entry != NULL && entry->state != TCP_CONNTRACK_SYN_SENT) ||
-               (is_known ? socket.state != TCP_SYN_SENT : waited_ms >= CONNECT_MS) ||
-               (waited_ms >= CLOSE_MS && flow->wire->syn != SYN_AWAITED &&
-                flow->claim != CLAIM_NEEDLESS && is_limit_full(flow))) {
+        return;
+    }
+
+    if (is_reset || connect_has_failed(entry, &socket, has_socket, waited_ms) ||
+        unanswered_syn_must_yield(flow, waited_ms)) {
         if (!is_reset && entry != NULL && entry->state == TCP_CONNTRACK_SYN_SENT) {
             note_unanswered_syn(flow);
         }
         revoke_admission(flow);
-    } else {
-        flow->wire->check_at = now + (waited_ms < CLOSE_MS ? CHECK_MS / 4 : CHECK_MS);
+        return;
     }
+
+    const int64_t interval_ms = waited_ms < CLOSE_MS ? CHECK_MS / 4 : CHECK_MS;
+    flow->wire->check_at = now + interval_ms;
 }
 
 static bool is_closed_by_receiver(const struct local_socket *socket) {
@@ -88,27 +120,35 @@ static bool is_closed_by_receiver(const struct local_socket *socket) {
  * ran. The counters have the resolution of a kernel tick, so a tie says nothing. */
 static void check_socket_still_exists(struct flow *flow, int64_t now) {
     struct local_socket socket;
+
     if (!flow_query_local_socket(&flow->path, &socket)) {
         return;
     }
     if (is_closed_by_receiver(&socket)) {
         schedule_flow_end(flow, now);
-    } else if (socket.sent_ms != socket.heard_ms) {
-        flow->wire->is_answered = socket.heard_ms < socket.sent_ms && socket.unacked == 0;
-        const int64_t active_at =
-            now - (flow->wire->is_answered ? socket.heard_ms : socket.sent_ms);
-        flow->active_at = active_at > flow->active_at ? active_at : flow->active_at;
+        return;
     }
+    if (socket.sent_ms == socket.heard_ms) {
+        return;
+    }
+
+    flow->wire->is_answered = socket.heard_ms < socket.sent_ms && socket.unacked == 0;
+    const uint32_t silent_ms = flow->wire->is_answered ? socket.heard_ms : socket.sent_ms;
+    flow->active_at = MAX(now - silent_ms, flow->active_at);
 }
 
 /* The entry was flushed, or has expired. The connection's next packet creates another. */
 static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
     struct wire *wire = flow->wire;
     struct local_socket socket;
-    wire->untracked_at = wire->untracked_at != 0 ? wire->untracked_at : now;
+
+    if (wire->untracked_at == 0) {
+        wire->untracked_at = now;
+    }
+
     if (flow_query_local_socket(&flow->path, &socket)) {
         check_socket_still_exists(flow, now);
-    } else if (is_half_closed(flow) || now - wire->untracked_at >= UNSEEN_MS) {
+    } else if (is_half_closed(flow) || now - wire->untracked_at >= UNSEEN_END_MS) {
         flow_end(flow);
     }
 }
@@ -117,10 +157,13 @@ static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
 static void check_whether_receiver_sent_fin(struct flow *flow, const struct tracked *entry,
                                             int64_t now) {
     struct local_socket socket;
+
     if (flow->wire->fin == FIN_OF_RECEIVER || entry->server_closed_first) {
         flow_end(flow);
     } else if (!flow_query_local_socket(&flow->path, &socket)) {
-        flow->ends_at = flow->ends_at != 0 ? flow->ends_at : now + UNSEEN_MS;
+        if (flow->ends_at == 0) {
+            flow->ends_at = now + UNSEEN_END_MS;
+        }
     } else if (is_closed_by_receiver(&socket)) {
         schedule_flow_end(flow, now);
     }
@@ -128,30 +171,37 @@ static void check_whether_receiver_sent_fin(struct flow *flow, const struct trac
 
 static void check_open_flow(struct flow *flow, const struct tracked *entry, int64_t now,
                             bool is_reset) {
-    enum { SOCKET_MS = 5000 };
+    enum { SOCKET_CHECK_MS = 5000 };
     struct wire *wire = flow->wire;
+
     wire->untracked_at = 0;
-    flow->active_at = entry->is_offloaded ? now : flow->active_at;
+    if (entry->is_offloaded) { /* its packets pass unseen, in a flowtable */
+        flow->active_at = now;
+    }
     wire->tracked = entry->state;
+
     if (entry->state == TCP_CONNTRACK_LAST_ACK || entry->state == TCP_CONNTRACK_TIME_WAIT) {
         check_whether_receiver_sent_fin(flow, entry, now);
         return;
     }
+
     /* A guest that has given up while it waited resets before the receiver has accepted it. */
     const bool is_unaccepted = !entry->is_assured && wire->sent == wire->isn + 1;
-    if (entry->state == TCP_CONNTRACK_CLOSE &&
-        (is_reset || wire->fin == FIN_OF_RECEIVER || is_unaccepted)) {
+    const bool receiver_is_done = is_reset || wire->fin == FIN_OF_RECEIVER || is_unaccepted;
+    if (entry->state == TCP_CONNTRACK_CLOSE && receiver_is_done) {
         flow_end(flow);
         return;
     }
+
     /* An entry that a reply has created again has the receiver as its client. */
     const bool is_reversed = entry->tuple.to.v4.sin_port != flow->path.tuple.to.v4.sin_port;
     if (entry->state == TCP_CONNTRACK_CLOSE || (entry->server_closed_first && !is_reversed)) {
         schedule_flow_end(flow, now);
     } else if (now >= wire->socket_at && now - flow->active_at >= CHECK_MS) {
-        wire->socket_at = now + SOCKET_MS;
+        wire->socket_at = now + SOCKET_CHECK_MS;
         check_socket_still_exists(flow, now);
     }
+
     if (entry->labels != flow_conntrack_labels(flow)) {
         flow_set_conntrack_labels(flow);
     }
@@ -161,6 +211,7 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
 static void check_flow(struct flow *flow, int64_t now, bool is_reset) {
     struct tracked entry;
     const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
+
     flow->wire->check_at = now + CHECK_MS;
     if (flow->stage == FLOW_CONNECTING) {
         check_connecting_flow(flow, is_tracked ? &entry : NULL, now, is_reset);
@@ -188,60 +239,92 @@ void check_admitted_flow_if_due(struct flow *flow, int64_t now) {
 
 /* ---- the conversation ---- */
 
+/* A connection that the gate could not half-close now counts as busy. */
 enum smtp_phase observed_smtp_phase_of_flow(const struct flow *flow) {
     const struct wire *wire = flow->wire;
-    const bool can_half_close = wire->is_answered && wire->has_numbers && !is_half_closed(flow) &&
-                                flow->ends_at == 0 && wire->untracked_at == 0 &&
-                                wire->held.packet.bytes == NULL;
-    return can_half_close ? wire->talk : SMTP_BUSY;
+
+    if (!wire->is_answered || !wire->has_numbers) {
+        return SMTP_BUSY;
+    }
+    if (is_half_closed(flow) || flow->ends_at != 0) {
+        return SMTP_BUSY;
+    }
+    if (wire->untracked_at != 0 || wire->held.packet.bytes != NULL) {
+        return SMTP_BUSY;
+    }
+    return wire->talk;
 }
 
 static bool starts_with(const char *text, size_t size, const char *word) {
     return size >= strlen(word) && strncasecmp(text, word, strlen(word)) == 0;
 }
 
+static bool has_error_code(const char *line) {
+    if (line[0] != '4' && line[0] != '5') {
+        return false;
+    }
+    return isdigit((unsigned char)line[1]) && isdigit((unsigned char)line[2]);
+}
+
 static void report_reply_lines(struct flow *flow, const char *text, size_t size) {
-    enum { CODE = 3 };
-    for (size_t at = 0; at + CODE < size;) {
-        const char *line = text + at, *end = memchr(line, '\n', size - at);
-        const size_t length = end != NULL ? (size_t)(end - line) + 1 : size - at;
-        if ((line[0] == '4' || line[0] == '5') && isdigit((unsigned char)line[1]) &&
-            isdigit((unsigned char)line[2])) {
+    size_t offset = 0;
+
+    while (offset + REPLY_CODE_LENGTH < size) {
+        const char *line = text + offset;
+        const char *end = memchr(line, '\n', size - offset);
+        const size_t length = end != NULL ? (size_t)(end - line) + 1 : size - offset;
+
+        if (has_error_code(line)) {
             char copy[PACKET_TEXT_MAX];
             (void)snprintf(copy, sizeof copy, "%.*s", (int)length, line);
             flow_report_reply(flow, copy);
         }
-        at += length;
+        offset += length;
     }
 }
 
 /* Does this text end with a line such as "220-", after which the receiver must go on? */
 static bool reply_is_unfinished(const char *text, size_t size) {
-    enum { CODE = 3 };
-    const char *end = size > 1 ? memrchr(text, '\n', size - 1) : NULL;
-    const size_t last = end != NULL ? (size_t)(end - text) + 1 : 0;
-    return last + CODE < size && text[last + CODE] == '-';
+    const char *previous_end = size > 1 ? memrchr(text, '\n', size - 1) : NULL;
+    const size_t last_line = previous_end != NULL ? (size_t)(previous_end - text) + 1 : 0;
+    const size_t separator = last_line + REPLY_CODE_LENGTH;
+
+    return separator < size && text[separator] == '-';
+}
+
+static bool is_tls_record(const char *text, size_t size) {
+    enum { TLS_HANDSHAKE = 0x16, TLS_DATA = 0x17, TLS_MAJOR = 3 };
+
+    if (size < 2) {
+        return false;
+    }
+    return (text[0] == TLS_HANDSHAKE || text[0] == TLS_DATA) && text[1] == TLS_MAJOR;
+}
+
+static bool is_transaction_command(const char *text, size_t size) {
+    return starts_with(text, size, "MAIL") || starts_with(text, size, "RCPT") ||
+           starts_with(text, size, "BDAT");
 }
 
 /* The log has only the beginning of each last packet of a write. That is enough to guess how soon
  * an idle connection may be ended. It is never the reason to believe that no reply is owed. */
 static void track_smtp_text(struct flow *flow, const struct packet *packet, bool is_reply) {
-    enum { TLS_HANDSHAKE = 0x16, TLS_DATA = 0x17, TLS_MAJOR = 3 };
     const char *text = (const char *)packet->bytes + packet->data_at;
     const size_t size = packet->size - packet->data_at;
-    if (is_reply && size >= 2 && (text[0] == TLS_HANDSHAKE || text[0] == TLS_DATA) &&
-        text[1] == TLS_MAJOR) {
-        flow->wire->talk = SMTP_UNKNOWN;
-    } else if (is_reply) {
-        if (starts_with(text, size, "3") || reply_is_unfinished(text, size)) {
-            wire_set_smtp_busy_guess(flow->wire, true);
-        }
-        report_reply_lines(flow, text, size);
-    } else {
-        wire_set_smtp_busy_guess(flow->wire, starts_with(text, size, "MAIL") ||
-                                                 starts_with(text, size, "RCPT") ||
-                                                 starts_with(text, size, "BDAT"));
+
+    if (!is_reply) {
+        wire_set_smtp_busy_guess(flow->wire, is_transaction_command(text, size));
+        return;
     }
+    if (is_tls_record(text, size)) {
+        flow->wire->talk = SMTP_UNKNOWN;
+        return;
+    }
+
+    if (starts_with(text, size, "3") || reply_is_unfinished(text, size)) {
+        wire_set_smtp_busy_guess(flow->wire, true);
+    }
+    report_reply_lines(flow, text, size);
 }
 
 static void track_payload_packet(struct flow *flow, const struct packet *packet, bool is_reply) {
@@ -250,10 +333,14 @@ static void track_payload_packet(struct flow *flow, const struct packet *packet,
     } else if (is_reply && !flow->wire->is_answered) {
         counting_note_opaque_reply(flow);
     }
-    flow->reports = is_reply ? flow->reports : 0;
-    if (!is_reply && flow->payment == PAYMENT_PAID) { /* inspected commands do not come here */
-        flow->payment = PAYMENT_NONE;
+
+    if (!is_reply) {
+        flow->reports = 0;
+        if (flow->payment == PAYMENT_PAID) { /* inspected commands do not come here */
+            flow->payment = PAYMENT_NONE;
+        }
     }
+
     flow->wire->is_answered = is_reply;
     flow->active_at = clock_ms();
     flow->is_dirty = true;
@@ -261,13 +348,18 @@ static void track_payload_packet(struct flow *flow, const struct packet *packet,
 
 static void follow_sequence_numbers(struct flow *flow, const struct packet *packet, bool is_reply) {
     struct wire *wire = flow->wire;
-    const uint32_t next = packet->seq + packet->data_size + ((packet->flags & FLAG_SYN) != 0);
+    const uint32_t syn_length = (packet->flags & FLAG_SYN) != 0 ? 1 : 0;
+    const uint32_t next = packet->seq + packet->data_size + syn_length;
+
     if (is_reply && !wire->has_numbers) {
         wire->has_numbers = true;
         wire->received = packet->seq;
         wire->acked = packet->ack;
-        wire->sent = wire->isn != 0 ? wire->sent : packet->ack;
+        if (wire->isn == 0) { /* the gate has not seen the SYN */
+            wire->sent = packet->ack;
+        }
     }
+
     uint32_t *known = is_reply ? &wire->received : &wire->sent;
     if (seq_after(next, *known)) {
         *known = next;
@@ -275,9 +367,12 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
             track_payload_packet(flow, packet, is_reply);
         }
     }
+
     if (is_reply && seq_after(packet->ack, wire->acked)) {
         wire->acked = packet->ack;
-        wire->sent = seq_after(packet->ack, wire->sent) ? packet->ack : wire->sent;
+        if (seq_after(packet->ack, wire->sent)) {
+            wire->sent = packet->ack;
+        }
     }
 }
 
@@ -285,10 +380,16 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
 static void note_fin(struct flow *flow, const struct packet *packet, bool is_reply) {
     struct wire *wire = flow->wire;
     const enum fin_seen fin = is_reply ? FIN_OF_RECEIVER : FIN_OF_PROGRAM;
+
     wire->check_at = 0; /* the other FIN usually comes before the next sweep */
-    if (is_reply ? (packet->flags & FLAG_ACK) == 0 : packet->is_forged) {
+
+    if (is_reply && (packet->flags & FLAG_ACK) == 0) {
         return;
     }
+    if (!is_reply && packet->is_forged) {
+        return;
+    }
+
     if (wire->fin == FIN_OF_NOBODY) {
         wire->fin = fin;
     } else if (wire->fin != fin) {
@@ -298,6 +399,7 @@ static void note_fin(struct flow *flow, const struct packet *packet, bool is_rep
 
 void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packet, bool is_reply) {
     const bool is_reset = (packet->flags & FLAG_RST) != 0;
+
     if (flow->stage == FLOW_CONNECTING && is_reply && !is_reset) {
         note_answered_syn(flow);
         flow_set_stage(flow, FLOW_OPEN);
@@ -306,6 +408,7 @@ void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packe
     if (flow->stage == FLOW_OPEN && !is_reset && (packet->flags & FLAG_ACK) != 0) {
         follow_sequence_numbers(flow, packet, is_reply);
     }
+
     if (is_reset) {
         check_flow(flow, clock_ms(), is_reply);
     } else if ((packet->flags & FLAG_FIN) != 0 && flow->stage == FLOW_OPEN) {
