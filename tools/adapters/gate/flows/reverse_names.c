@@ -29,66 +29,84 @@ struct known_names {
     struct dns_cache received, of_limits, limited;
 };
 static struct known_names *known;
-static int answers; /* the socket for them */
+static int answers_fd; /* the netfilter log that has the DNS answers */
 
 /* ---- the names of the limits ---- */
 
-/* The thread owns `path` while `looks` is set. Sequential consistency orders both. */
-static atomic_bool looks;
-static char path[CONF_PATH_MAX + 1];
-static int64_t began;      /* when the last thread did, in ms */
-static int64_t changed_at; /* when a thread began to look up the present limits, in ms */
+/* The thread owns `config_path` while `is_resolving` is set. Sequential consistency orders both. */
+static atomic_bool is_resolving;
+static char config_path[CONF_PATH_MAX + 1];
+static int64_t last_began_at; /* when the last thread began, in ms */
+static int64_t changed_at;    /* when a thread began to look up the present limits, in ms */
 
 static void look_up_host(const char *host) {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
-    struct addrinfo *all = NULL;
-    if (getaddrinfo(host, NULL, &hints, &all) == 0) {
-        for (const struct addrinfo *at = all; at != NULL; at = at->ai_next) {
-            dns_cache_store_host_address(&known->of_limits, host, at->ai_family,
-                                         ip_bytes(at->ai_addr));
-        }
-        freeaddrinfo(all);
+    struct addrinfo *addresses = NULL;
+
+    if (getaddrinfo(host, NULL, &hints, &addresses) != 0) {
+        return;
     }
+
+    for (const struct addrinfo *info = addresses; info != NULL; info = info->ai_next) {
+        dns_cache_store_host_address(&known->of_limits, host, info->ai_family,
+                                     ip_bytes(info->ai_addr));
+    }
+    freeaddrinfo(addresses);
 }
 
+/* Look up the MX hosts of a domain, or the domain itself if that query fails. */
 static void look_up_domain(const char *domain) {
     unsigned char answer[4096];
     char host[NS_MAXDNAME];
     ns_msg message;
     ns_rr record;
+
     const int length = res_query(domain, ns_c_in, ns_t_mx, answer, sizeof answer);
     if (length <= 0 || length > (int)sizeof answer || ns_initparse(answer, length, &message) != 0) {
         look_up_host(domain);
         return;
     }
+
     dns_cache_store_answer(&known->of_limits, answer, length);
     for (int i = 0; ns_parserr(&message, ns_s_an, i, &record) == 0; i++) {
-        if (ns_rr_type(record) == ns_t_mx && ns_rr_rdlen(record) > NS_INT16SZ &&
-            dn_expand(answer, answer + length, ns_rr_rdata(record) + NS_INT16SZ, host,
-                      sizeof host) > 0) {
+        if (ns_rr_type(record) != ns_t_mx || ns_rr_rdlen(record) <= NS_INT16SZ) {
+            continue;
+        }
+
+        /* The name of the host follows its 16-bit preference. */
+        const unsigned char *name = ns_rr_rdata(record) + NS_INT16SZ;
+        if (dn_expand(answer, answer + length, name, host, sizeof host) > 0) {
             look_up_host(host);
         }
     }
 }
 
-/* count: names so far. Long lists are spread over time. */
+/* `count` is the number of names so far. The lookups for a long list are spread over time. */
 static void look_up_name(const char *name, bool is_host, size_t *count) {
     enum { AT_ONCE = 500, PAUSE_MS = 50 };
-    if (name[0] != '\0' && name[0] != '*') {
-        (void)poll(NULL, 0, ++*count > AT_ONCE ? PAUSE_MS : 0);
-        (is_host ? look_up_host : look_up_domain)(name);
+
+    if (name[0] == '\0' || name[0] == '*') {
+        return;
     }
+
+    (*count)++;
+    const int pause_ms = *count > AT_ONCE ? PAUSE_MS : 0;
+    (void)poll(NULL, 0, pause_ms);
+
+    (is_host ? look_up_host : look_up_domain)(name);
 }
 
 static void *resolve_all_configured_names(void *arg) {
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
     size_t count = 0;
+
     (void)pthread_detach(pthread_self());
-    if (conf_load(path, &conf, &errors) != 0) {
+    if (conf_load(config_path, &conf, &errors) != 0) {
         service_log("limits apply only to names that programs look up: %s",
                     errors.count > 0 ? errors.line[0] : "out of memory");
     }
+
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         const struct slotshare_connection names = conf_limit_names(&conf->limit[i]);
         look_up_name(names.host, true, &count);
@@ -99,35 +117,50 @@ static void *resolve_all_configured_names(void *arg) {
             look_up_name(conf->selector[i].name, conf->selector[i].part == CONF_PART_HOST, &count);
         }
     }
+
     conf_errors_free(&errors);
     conf_free(conf);
-    atomic_store(&looks, false);
+    atomic_store(&is_resolving, false);
     return arg;
 }
 
 void reverse_names_refresh(void) {
-    enum { AGAIN_MS = 60000 };
-    static uint64_t followed;
+    enum { REFRESH_MS = 60000 };
+    static uint64_t resolved_rules;
     pthread_t thread;
-    if (atomic_load(&looks) || (segment_facts.rules == followed && clock_ms() < began + AGAIN_MS)) {
+
+    if (atomic_load(&is_resolving)) {
         return;
     }
-    began = clock_ms();
-    changed_at = segment_facts.rules != followed ? began : changed_at;
-    followed = segment_facts.rules;
-    (void)slotshare_file(gate_segment.handle, path, sizeof path);
-    atomic_store(&looks, true);
-    if (path[0] == '\0' || pthread_create(&thread, NULL, resolve_all_configured_names, NULL) != 0) {
-        atomic_store(&looks, false);
+    if (segment_facts.rules == resolved_rules && clock_ms() < last_began_at + REFRESH_MS) {
+        return;
+    }
+
+    last_began_at = clock_ms();
+    if (segment_facts.rules != resolved_rules) {
+        changed_at = last_began_at;
+    }
+    resolved_rules = segment_facts.rules;
+
+    (void)slotshare_file(gate_segment.handle, config_path, sizeof config_path);
+    atomic_store(&is_resolving, true);
+    if (config_path[0] == '\0' ||
+        pthread_create(&thread, NULL, resolve_all_configured_names, NULL) != 0) {
+        atomic_store(&is_resolving, false);
     }
 }
 
 /* ---- the choice ---- */
 
 static void cache_dns_packet(uint8_t *bytes, size_t size, const char *prefix) {
-    const uint8_t *payload = packet_payload(bytes, &size);
-    const unsigned char *answer = payload != NULL ? dns_find_answer(payload, &size) : NULL;
     (void)prefix;
+
+    const uint8_t *payload = packet_payload(bytes, &size);
+    if (payload == NULL) {
+        return;
+    }
+
+    const unsigned char *answer = dns_find_answer(payload, &size);
     if (answer != NULL) {
         dns_cache_store_sniffed_answer(&known->received, answer, (int)size);
     }
@@ -136,32 +169,49 @@ static void cache_dns_packet(uint8_t *bytes, size_t size, const char *prefix) {
 static void read_logged_dns_answers(struct watcher *self, uint32_t events) {
     (void)self;
     (void)events;
-    packet_log_read(answers, cache_dns_packet);
+    packet_log_read(answers_fd, cache_dns_packet);
+}
+
+/* Give the file its full size. @return 0, or an errno */
+static int prepare_names_file(int fd, struct stat *file) {
+    if (fstat(fd, file) != 0) {
+        return errno;
+    }
+
+    /* A file of another size is from another version. */
+    const bool has_known_size =
+        file->st_size == sizeof *known || file->st_size == offsetof(struct known_names, limited);
+    if (!has_known_size && ftruncate(fd, 0) != 0) {
+        return errno;
+    }
+
+    /* Allocate all pages now, so that a write to the mapping cannot fail. */
+    return posix_fallocate(fd, 0, sizeof *known);
 }
 
 bool reverse_names_start(void) {
     static struct watcher watcher = {read_logged_dns_answers};
     struct stat file;
+
     const int fd = gate_open_file("names");
     if (fd < 0) {
         return false;
     }
-    /* A file of another size is of another version. A write to a missing page must not fail. */
-    int why = fstat(fd, &file) == 0 && (file.st_size == sizeof *known ||
-                                        file.st_size == offsetof(struct known_names, limited) ||
-                                        ftruncate(fd, 0) == 0)
-                  ? posix_fallocate(fd, 0, sizeof *known)
-                  : errno;
+
+    int error = prepare_names_file(fd, &file);
     known = mmap(NULL, sizeof *known, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-    why = why == 0 && known == MAP_FAILED ? errno : why;
+    if (error == 0 && known == MAP_FAILED) {
+        error = errno;
+    }
     (void)close(fd);
-    if (why != 0) {
-        service_log("cannot store the names of addresses next to the segment: %s", strerror(why));
+    if (error != 0) {
+        service_log("cannot store the names of addresses next to the segment: %s", strerror(error));
         return false;
     }
+
     /* One packet in a batch, so that an answer is here before the program has it. */
-    answers = packet_log_open((int)settings.listen, UINT16_MAX, 1);
-    if (answers < 0 || !gate_watch_fd(answers, EPOLLIN, &watcher)) {
+    answers_fd = packet_log_open((int)settings.listen, UINT16_MAX, 1);
+    if (answers_fd < 0 || !gate_watch_fd(answers_fd, EPOLLIN, &watcher)) {
         service_log(
             "cannot read DNS answers from netfilter's log group %d: %s; the gate needs root or "
             "CAP_NET_ADMIN",
@@ -171,51 +221,69 @@ bool reverse_names_start(void) {
     return true;
 }
 
+enum { MX_HOST_POINTS = 1, LIMIT_POINTS = 2 };
+
 /* Rate names by the limits that are written for them. If these are equal, an MX host is more likely
  * than another name of its address. */
 static int score_names_by_limits(const char *binding, const struct names *names) {
     static struct slotshare_explanation why;
     const struct slotshare_connection connection = {binding, names->domain, names->host};
-    int points = strcmp(names->domain, names->host) != 0;
+    int points = strcmp(names->domain, names->host) != 0 ? MX_HOST_POINTS : 0;
+
     if (slotshare_explain(gate_segment.handle, &connection, &why) != SLOTSHARE_OK) {
         return -1;
     }
+
     for (uint32_t i = 0; i < why.count; i++) {
-        points += limit_is_for_specific_receiver(&why.counter[i]) ? 2 : 0;
+        if (limit_is_for_specific_receiver(&why.counter[i])) {
+            points += LIMIT_POINTS;
+        }
     }
     return points;
 }
 
+static bool are_same_names(const struct names *a, const struct names *b) {
+    return strcmp(a->domain, b->domain) == 0 && strcmp(a->host, b->host) == 0;
+}
+
 bool reverse_names_choose(struct flow *flow) {
-    enum { EACH = 16, PATIENCE_MS = 5000 };
+    enum { NAMES_PER_CACHE = 16, PATIENCE_MS = 5000 };
     const struct sockaddr *to = &flow->path.tuple.to.any;
-    struct names all[4 * EACH + 1];
+    struct names candidates[4 * NAMES_PER_CACHE + 1];
+
     /* Wait only for new limits. Otherwise a slow DNS would stall other mail each minute. */
-    const bool may_come = atomic_load(&looks) && clock_ms() < changed_at + PATIENCE_MS;
+    const bool names_may_come = atomic_load(&is_resolving) && clock_ms() < changed_at + PATIENCE_MS;
+
     read_logged_dns_answers(NULL, 0);
-    size_t received = dns_cache_find(&known->received, to, all, EACH);
-    received = dns_cache_add_other_domains(&known->received, all, received, received + EACH);
-    size_t count = received + dns_cache_find(&known->of_limits, to, all + received, EACH);
-    count += dns_cache_find(&known->limited, to, all + count, EACH);
-    if (count == 0 && may_come) {
+    size_t received = dns_cache_find(&known->received, to, candidates, NAMES_PER_CACHE);
+    received = dns_cache_add_other_domains(&known->received, candidates, received,
+                                           received + NAMES_PER_CACHE);
+    size_t count =
+        received + dns_cache_find(&known->of_limits, to, candidates + received, NAMES_PER_CACHE);
+    count += dns_cache_find(&known->limited, to, candidates + count, NAMES_PER_CACHE);
+    if (count == 0 && names_may_come) {
         return false;
     }
-    all[count] = flow->names; /* still the address, which can have a section, too */
+    candidates[count] = flow->names; /* still the address, which can have a section, too */
+
     size_t best = 0;
-    int most = -1;
+    int best_points = -1;
     for (size_t i = 0; i <= count; i++) {
         /* Each cache often has the same names, and a score takes time. */
-        const bool is_known = i > 0 && strcmp(all[i].domain, all[best].domain) == 0 &&
-                              strcmp(all[i].host, all[best].host) == 0;
-        const int points = is_known ? most : score_names_by_limits(flow->binding, &all[i]);
-        best = points > most ? i : best;
-        most = points > most ? points : most;
+        const bool is_repeated = i > 0 && are_same_names(&candidates[i], &candidates[best]);
+        const int points =
+            is_repeated ? best_points : score_names_by_limits(flow->binding, &candidates[i]);
+        if (points > best_points) {
+            best = i;
+            best_points = points;
+        }
     }
-    flow->names = all[best];
+    flow->names = candidates[best];
+
     if (best < received) {
         dns_cache_refresh_entry(&known->received, to, &flow->names);
     }
-    if (best < count && most > 1) {
+    if (best < count && best_points > MX_HOST_POINTS) {
         dns_cache_refresh_entry(&known->limited, to, &flow->names);
     }
     return true;
