@@ -16,6 +16,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "shm/system/clock.h"
 #include "shm/system/sock_diag.h"
 #include "shm/system/syscalls.h"
@@ -26,11 +27,12 @@
 
 enum { PATH_BYTES = 64 };
 
+/* What the gate asks the child. */
 struct question {
-    pid_t pid;       /* the process that holds slots; 0: the question is for a sibling */
-    uint32_t serves; /* nonzero: it is slotshare-socket, and holds them for its clients */
-    uint32_t inode;  /* the inode of the socket */
-    uid_t user;      /* the user of the socket */
+    pid_t pid;           /* the process that holds slots; 0: the question is for a sibling */
+    uint32_t is_service; /* nonzero: it is slotshare-socket, and holds them for its clients */
+    uint32_t inode;      /* the inode of the socket */
+    uid_t user;          /* the user of the socket */
     uint32_t others[SIBLINGS_MAX];
 };
 
@@ -61,16 +63,19 @@ static DIR *open_proc_fd_directory(pid_t pid) {
 static bool process_has_socket(pid_t pid, uint32_t wanted) {
     DIR *files = open_proc_fd_directory(pid);
     uint32_t inode = 0;
+
     while (inode != wanted && next_socket_of_process(files, &inode) >= 0) {
+        /* skip the other sockets */
     }
+
     if (files != NULL) {
         (void)closedir(files);
     }
     return inode == wanted;
 }
 
-static bool pid_is_not_in_list(const pid_t *all, size_t count, pid_t pid) {
-    while (count > 0 && all[count - 1] != pid) {
+static bool pid_is_not_in_list(const pid_t *pids, size_t count, pid_t pid) {
+    while (count > 0 && pids[count - 1] != pid) {
         count--;
     }
     return count == 0;
@@ -78,22 +83,24 @@ static bool pid_is_not_in_list(const pid_t *all, size_t count, pid_t pid) {
 
 /* List the processes that are connected to slotshare-socket. Only a copy of its socket tells the
  * process at the other end. @return their number */
-static size_t list_socket_service_clients(const struct question *question, pid_t *all,
-                                          size_t room) {
+static size_t list_socket_service_clients(const struct question *question, pid_t *pids,
+                                          size_t capacity) {
     const int service = (int)syscall(SYS_pidfd_open, question->pid, 0);
     DIR *files = open_proc_fd_directory(question->pid);
     uint32_t inode;
     size_t count = 0;
-    for (int fd; count < room && (fd = next_socket_of_process(files, &inode)) >= 0;) {
+
+    for (int fd; count < capacity && (fd = next_socket_of_process(files, &inode)) >= 0;) {
         const int copy = (int)syscall(SYS_pidfd_getfd, service, fd, 0);
         struct ucred peer;
         socklen_t size = sizeof peer;
         if (getsockopt(copy, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.pid > 0 &&
-            may_own_socket(peer.uid, question) && pid_is_not_in_list(all, count, peer.pid)) {
-            all[count++] = peer.pid;
+            may_own_socket(peer.uid, question) && pid_is_not_in_list(pids, count, peer.pid)) {
+            pids[count++] = peer.pid;
         }
         (void)close(copy);
     }
+
     if (files != NULL) {
         (void)closedir(files);
     }
@@ -101,15 +108,18 @@ static size_t list_socket_service_clients(const struct question *question, pid_t
     return count;
 }
 
+/* Search the process, or the clients of slotshare-socket, and their descendants, breadth first. */
 static bool process_tree_has_socket(const struct question *question) {
-    enum { FAMILY = 256 };
-    pid_t family[FAMILY] = {question->pid};
-    size_t count = question->serves ? list_socket_service_clients(question, family, FAMILY) : 1;
+    enum { FAMILY_MAX = 256 };
+    pid_t family[FAMILY_MAX] = {question->pid};
+    size_t count =
+        question->is_service ? list_socket_service_clients(question, family, FAMILY_MAX) : 1;
+
     for (size_t i = 0; i < count; i++) {
         if (process_has_socket(family[i], question->inode)) {
             return true;
         }
-        (void)add_children_of_process(family[i], family, &count, FAMILY);
+        (void)add_children_of_process(family[i], family, &count, FAMILY_MAX);
     }
     return false;
 }
@@ -119,17 +129,20 @@ struct sibling_search {
     int first;        /* index into `others`; SIBLINGS_MAX: none */
 };
 
-/* @return whether this process has the socket */
+/* Also note in `search` the first of the other sockets that this process has.
+ * @return whether it has the socket of the question */
 static bool search_process_for_socket(pid_t pid, const struct question *question,
                                       struct sibling_search *search) {
     DIR *files = open_proc_fd_directory(pid);
     struct stat process;
     uint32_t inode;
     bool found = false;
+
     search->first = SIBLINGS_MAX;
     if (files == NULL) {
         return false;
     }
+
     const bool may_own =
         fstat(dirfd(files), &process) == 0 && may_own_socket(process.st_uid, question);
     while (may_own && search->sockets_left-- > 0 && next_socket_of_process(files, &inode) >= 0) {
@@ -144,33 +157,38 @@ static bool search_process_for_socket(pid_t pid, const struct question *question
 
 /* The process is most likely the last one that was found, or else a young one. */
 static int find_socket_of_same_process(const struct question *question) {
-    enum { SOCKETS = 50000 };
-    static pid_t last;
-    struct sibling_search search = {.sockets_left = SOCKETS};
-    struct dirent **names = NULL;
-    bool found = search_process_for_socket(last, question, &search);
-    for (int i = found ? 0 : scandir("/proc", &names, NULL, versionsort); i-- > 0;) {
-        const pid_t pid = (pid_t)strtol(names[i]->d_name, NULL, 10);
+    enum { SOCKETS_MAX = 50000 };
+    static pid_t last_pid;
+    struct sibling_search search = {.sockets_left = SOCKETS_MAX};
+    struct dirent **entries = NULL;
+
+    bool found = search_process_for_socket(last_pid, question, &search);
+    for (int i = found ? 0 : scandir("/proc", &entries, NULL, versionsort); i-- > 0;) {
+        const pid_t pid = (pid_t)strtol(entries[i]->d_name, NULL, 10);
         if (!found && pid > 0 && search_process_for_socket(pid, question, &search)) {
             found = true;
-            last = pid;
+            last_pid = pid;
         }
-        free(names[i]);
+        free(entries[i]);
     }
-    free((void *)names);
+
+    free((void *)entries);
     return found && search.first < SIBLINGS_MAX ? search.first : -1;
 }
 
-/* gate: the socket on which it gets questions. @return false, and errno */
+/* Fork the child, which answers questions on the socket `gate`. @return false, and errno */
 static bool start_helper(int gate) {
     struct question question;
+
     const pid_t child = fork();
     if (child != 0) {
         return child > 0;
     }
+
     (void)prctl(PR_SET_NAME, "slotshare-find");
     redirect_stdio_to_null();
     close_other_descriptors(&gate, 1);
+
     while (read(gate, &question, sizeof question) == sizeof question) {
         const int answer = question.pid != 0 ? process_tree_has_socket(&question)
                                              : find_socket_of_same_process(&question);
@@ -181,12 +199,13 @@ static bool start_helper(int gate) {
 
 /* ---- the gate's side ---- */
 
-static int line = -1;
+static int helper_fd = -1;
 
 /* Some containers forbid the call that list_socket_service_clients() needs. */
 static void warn_if_pidfd_getfd_is_forbidden(void) {
     const int self = (int)syscall(SYS_pidfd_open, getpid(), 0);
     const int copy = (int)syscall(SYS_pidfd_getfd, self, self, 0);
+
     if (copy < 0) {
         service_log(
             "pidfd_getfd: %s; so clients of slotshare-socket need a second slot at the gate. "
@@ -202,13 +221,16 @@ bool slot_owner_start(void) {
     struct __user_cap_header_struct self = {.version = _LINUX_CAPABILITY_VERSION_3};
     struct __user_cap_data_struct caps[_LINUX_CAPABILITY_U32S_3] = {0};
     int pair[2];
+
     warn_if_pidfd_getfd_is_forbidden();
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0 ||
         !start_helper(pair[1]) || syscall(SYS_capget, &self, caps) != 0) {
         return false;
     }
     (void)close(pair[1]);
-    line = pair[0];
+    helper_fd = pair[0];
+
+    /* From here on, only the child has these rights. */
     caps->effective &= ~rights;
     caps->permitted &= ~rights;
     caps->inheritable &= ~rights;
@@ -218,30 +240,36 @@ bool slot_owner_start(void) {
 /* @return -1: the child has ended */
 static int ask_privileged_helper(const struct question *question) {
     int answer = -1;
-    return send(line, question, sizeof *question, MSG_NOSIGNAL) > 0 &&
-                   recv(line, &answer, sizeof answer, 0) == sizeof answer
-               ? answer
-               : -1;
+
+    if (send(helper_fd, question, sizeof *question, MSG_NOSIGNAL) <= 0) {
+        return -1;
+    }
+    if (recv(helper_fd, &answer, sizeof answer, 0) != sizeof answer) {
+        return -1;
+    }
+    return answer;
 }
 
 /* The gate waits for each answer, so a leaky bucket gives these searches a fifth of its time. */
 int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
                                            const uint32_t others[SIBLINGS_MAX]) {
-    enum { SHARE = 5, BURST_MS = 2000 };
+    enum { TIME_FACTOR = 5, BURST_MS = 2000 };
     static int64_t empty_at;
     struct question question = {.inode = inode, .user = user};
     const int64_t now = clock_ms();
-    if (empty_at - now > (int64_t)SHARE * BURST_MS) {
+
+    if (empty_at - now > (int64_t)TIME_FACTOR * BURST_MS) {
         return -1;
     }
+
     memcpy(question.others, others, sizeof question.others);
     const int answer = ask_privileged_helper(&question);
-    empty_at = (empty_at > now ? empty_at : now) + SHARE * (clock_ms() - now);
+    empty_at = MAX(empty_at, now) + TIME_FACTOR * (clock_ms() - now);
     return answer;
 }
 
 struct search {
-    const struct path *path; /* NULL: the kernel was asked for its socket */
+    const struct path *path; /* NULL once `question` has the inode and the user of its socket */
     struct question question;
 };
 
@@ -249,21 +277,28 @@ static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, v
     struct search *search = arg;
     char path[PATH_BYTES];
     struct stat process;
+
     if (owner->held == 0 || owner->pid == 0 || owner->pid == getpid()) {
         return 0;
     }
+
+    /* Ask the kernel for the socket only once, and only if there is an owner to check. */
     if (search->path != NULL) {
         struct local_socket socket;
         (void)flow_query_local_socket(search->path, &socket);
         *search = (struct search){.question = {.inode = socket.inode, .user = socket.user}};
     }
-    search->question.serves =
+
+    search->question.is_service =
         strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
     (void)snprintf(path, sizeof path, "/proc/%d", (int)owner->pid);
-    if (search->question.inode == 0 || stat(path, &process) != 0 ||
-        (!search->question.serves && !may_own_socket(process.st_uid, &search->question))) {
+    if (search->question.inode == 0 || stat(path, &process) != 0) {
         return 0;
     }
+    if (!search->question.is_service && !may_own_socket(process.st_uid, &search->question)) {
+        return 0;
+    }
+
     search->question.pid = owner->pid;
     if (ask_privileged_helper(&search->question) != 1) {
         search->question.pid = 0;
@@ -287,9 +322,11 @@ pid_t slot_owner_find(const struct path *path) {
     slotshare *handle = gate_segment.handle;
     struct search search = {.path = path};
     struct foreign_search foreign = {.self = getpid()};
+
     if (!path->is_local || gate_segment.result != SLOTSHARE_OK) {
         return 0;
     }
+
     if (slotshare_stat_slots(handle, check_if_slot_is_foreign, &foreign) != SLOTSHARE_OK ||
         foreign.found) {
         (void)slotshare_stat_owners(handle, check_if_owner_has_socket, &search);
@@ -304,7 +341,10 @@ struct sum {
 
 static int sum_slots_of_pid(const struct slotshare_owner_stat *owner, void *arg) {
     struct sum *sum = arg;
-    sum->held += owner->pid == sum->pid ? owner->held : 0;
+
+    if (owner->pid == sum->pid) {
+        sum->held += owner->held;
+    }
     return 0;
 }
 
