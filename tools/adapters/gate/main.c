@@ -13,6 +13,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "conf/base/array.h"
 #include "shm/monitor/gate_state.h"
 #include "shm/system/clock.h"
@@ -89,17 +90,23 @@ static const struct command command = {
 
 /* ---- the loop ---- */
 
-static int signals;
-static bool stopped, restarts; /* the first has precedence */
+static int signal_fd;
+static bool must_leave_loop; /* SIGHUP, SIGTERM or SIGINT has come */
+static bool must_switch_off; /* one of them was not SIGHUP, so the gate does not restart */
 
 static void read_signal(struct watcher *self, uint32_t events) {
     struct signalfd_siginfo info;
     (void)self;
     (void)events;
-    if (read(signals, &info, sizeof info) == sizeof info) {
-        stopped = stopped || info.ssi_signo != SIGHUP;
-        restarts = true;
+
+    if (read(signal_fd, &info, sizeof info) != sizeof info) {
+        return;
     }
+
+    if (!must_switch_off && info.ssi_signo != SIGHUP) {
+        must_switch_off = true;
+    }
+    must_leave_loop = true;
 }
 
 /* @return the exit status, unless the gate is switched off */
@@ -114,7 +121,8 @@ static int run_event_loop(void) {
         flows_sweep();
         flows_check_invariants();
         status_expire_old_notes();
-    } while (gate_segment_maintain() && !restarts && !firewall_upkeep_has_failed());
+    } while (gate_segment_maintain() && !must_leave_loop && !firewall_upkeep_has_failed());
+
     firewall_upkeep_stop();
     return firewall_upkeep_has_failed() ? EX_OSERR : EX_TEMPFAIL;
 }
@@ -129,45 +137,56 @@ static void publish_extra_ports(bool are_limited) {
 
 /* Child processes keep this mask, so they outlive a signal to the whole service. */
 static sigset_t block_signals(void) {
-    sigset_t ends;
-    (void)sigemptyset(&ends);
-    (void)sigaddset(&ends, SIGTERM);
-    (void)sigaddset(&ends, SIGINT);
-    (void)sigaddset(&ends, SIGHUP);
-    (void)pthread_sigmask(SIG_BLOCK, &ends, NULL);
-    return ends;
+    sigset_t signals;
+    (void)sigemptyset(&signals);
+    (void)sigaddset(&signals, SIGTERM);
+    (void)sigaddset(&signals, SIGINT);
+    (void)sigaddset(&signals, SIGHUP);
+    (void)pthread_sigmask(SIG_BLOCK, &signals, NULL);
+    return signals;
 }
 
 /* @return false, after a message */
 static bool start_gate(enum gate_mode chosen) {
     static struct watcher watcher = {read_signal};
-    const sigset_t ends = block_signals();
+    const sigset_t signals = block_signals();
+
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies, also after a restart */
+
     keeper_receive_previous_slots();
     flows_probe_sock_diag();
-    signals = signalfd(-1, &ends, SFD_CLOEXEC);
-    if (!slot_owner_start() || !gate_watch_fd(signals, EPOLLIN, &watcher)) {
+    signal_fd = signalfd(-1, &signals, SFD_CLOEXEC);
+    if (!slot_owner_start() || !gate_watch_fd(signal_fd, EPOLLIN, &watcher)) {
         service_log("cannot start: %s", strerror(errno));
         return false;
     }
-    return reverse_names_start() && settings.mode->start() && firewall_update() &&
-           status_publish(chosen) && gate_segment_maintain() &&
-           (settings.mode->check_path == NULL || settings.mode->check_path());
+
+    /* The mode must be ready before the firewall leads connections to it. */
+    if (!reverse_names_start() || !settings.mode->start() || !firewall_update()) {
+        return false;
+    }
+    if (!status_publish(chosen) || !gate_segment_maintain()) {
+        return false;
+    }
+    return settings.mode->check_path == NULL || settings.mode->check_path();
 }
 
 static int remove_rules_and_files(void) {
     static const char *const endings[] = {"gate", "keep", "flows"};
     char path[PATH_MAX];
+
     if (!firewall_remove()) {
         return EX_OSERR;
     }
+
     keeper_stop_previous();
-    for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
+    for (size_t i = 0; i < ARRAY_SIZE(endings); i++) {
         gate_file_path(endings[i], path);
         (void)unlink(path);
     }
     publish_extra_ports(false);
+
     const char *saved = gate_find_saved_firewall_file();
     if (saved != NULL) {
         service_log("%s has a copy of the gate's rules, which can fail to load, or stop all "
@@ -182,25 +201,30 @@ static int remove_rules_and_files(void) {
  * @return the exit status */
 static int await_stop(int status) {
     const struct timespec retry = {.tv_sec = 10};
+
     if (getenv("NOTIFY_SOCKET") == NULL || getenv("INVOCATION_ID") == NULL) {
         return status;
     }
-    const sigset_t ends = block_signals();
-    if (status == EX_USAGE) { /* no further start mends that */
+    const sigset_t signals = block_signals();
+    if (status == EX_USAGE) { /* another start would fail in the same way */
         service_log("mail waits; correct the options and restart the gate, or stop it");
         notify_systemd_blocking("READY=1\nSTATUS=Wrong options, so mail waits: see the log", -1);
     }
-    int got;
+
+    int signal_number;
     do {
-        got = sigtimedwait(&ends, NULL, status == EX_USAGE ? NULL : &retry);
-    } while (got < 0 && errno == EINTR);
-    return got == SIGTERM || got == SIGINT ? remove_rules_and_files()
-           : got == SIGHUP                 ? EX_TEMPFAIL
-                                           : status;
+        signal_number = sigtimedwait(&signals, NULL, status == EX_USAGE ? NULL : &retry);
+    } while (signal_number < 0 && errno == EINTR);
+
+    if (signal_number == SIGTERM || signal_number == SIGINT) {
+        return remove_rules_and_files();
+    }
+    return signal_number == SIGHUP ? EX_TEMPFAIL : status;
 }
 
 static int stop_gate_and_remove_rules(void) {
     pid_t pid = 0;
+
     if (gate_state_read(settings.segment, &pid) == GATE_RUNS &&
         (pid == 0 || kill(pid, SIGTERM) != 0)) {
         service_log(
@@ -208,6 +232,7 @@ static int stop_gate_and_remove_rules(void) {
             pid == 0 ? "it is in another container" : strerror(errno));
         return EX_OSERR;
     }
+
     while (gate_state_read(settings.segment, NULL) == GATE_RUNS) {
         (void)poll(NULL, 0, SWEEP_MS);
     }
@@ -223,19 +248,23 @@ static bool add_port(void *arg, const char *word) {
 static bool add_binding(void *arg, const char *word) {
     struct in6_addr bytes;
     int length = 0;
-    struct binding *new =
-        array_add(arg, &settings.binding_count, &settings.binding_room, sizeof *new);
-    if (new == NULL || sscanf(word, "%45[^=]=%128[!-~]%n", new->address, new->name, &length) != 2) {
+
+    struct binding *binding_entry =
+        array_add(arg, &settings.binding_count, &settings.binding_room, sizeof *binding_entry);
+    if (binding_entry == NULL || sscanf(word, "%45[^=]=%128[!-~]%n", binding_entry->address,
+                                        binding_entry->name, &length) != 2) {
         return false;
     }
-    const int family = ip_family(new->address);
-    return word[length] == '\0' && inet_pton(family, new->address, &bytes) == 1 &&
-           inet_ntop(family, &bytes, new->address, sizeof new->address) != NULL;
+
+    const int family = ip_family(binding_entry->address);
+    return word[length] == '\0' && inet_pton(family, binding_entry->address, &bytes) == 1 &&
+           inet_ntop(family, &bytes, binding_entry->address, sizeof binding_entry->address) != NULL;
 }
 
 /* @return an exit status; -1: go on */
 static int read_settings(int argc, char **argv) {
-    enum { IDLE_MS = 1000 };
+    enum { DEFAULT_IDLE_MS = 1000 };
+
     const int parsed = command_parse(&command, argc, argv, &settings, NULL);
     bridge_socket_path(settings.segment, settings.place.name, settings.place.directory);
     if (parsed >= 0) {
@@ -245,10 +274,14 @@ static int read_settings(int argc, char **argv) {
         printf("%s %s\n", service_program, slotshare_version());
         return command_flush_stdout(service_program, EX_OK);
     }
+
     settings.place.config = text_full_path(settings.place.config);
     settings.holds = strcmp(settings.if_ended, "wait") == 0;
     settings.ends_idle_early = settings.idle_ms != 0;
-    settings.idle_ms = settings.ends_idle_early ? settings.idle_ms : IDLE_MS;
+    if (!settings.ends_idle_early) {
+        settings.idle_ms = DEFAULT_IDLE_MS;
+    }
+
     if (!settings.holds && strcmp(settings.if_ended, "pass") != 0) {
         return command_print_usage_error(&command, "--if-ended takes wait or pass");
     }
@@ -261,19 +294,27 @@ static int read_settings(int argc, char **argv) {
     if (settings.segment[0] == '\0') {
         return command_print_usage_error(&command, "the path of the segment is too long");
     }
-    return settings.off || firewall_check_settings() ? -1 : EX_USAGE;
+    if (!settings.off && !firewall_check_settings()) {
+        return EX_USAGE;
+    }
+    return -1;
 }
 
 /* Refuse a connection before connect() gives up, which is after 2^(retries + 1) - 1 seconds. */
 static void cap_wait_below_connect_timeout(void) {
     enum { RETRIES_DEFAULT = 6 };
     char text[16] = "";
+
     const int fd = open("/proc/sys/net/ipv4/tcp_syn_retries", O_RDONLY | O_CLOEXEC);
     const long retries = read(fd, text, sizeof text - 1) > 0 ? strtol(text, NULL, 10) : 0;
     (void)close(fd);
-    if (retries > 0 && retries < RETRIES_DEFAULT &&
-        settings.wait_ms > ((INT64_C(2) << retries) - 2) * 1000) {
-        settings.slot_wait_ms = ((INT64_C(2) << retries) - 2) * 1000;
+    if (retries <= 0 || retries >= RETRIES_DEFAULT) {
+        return;
+    }
+
+    const int64_t longest_wait_ms = ((INT64_C(2) << retries) - 2) * 1000;
+    if (settings.wait_ms > longest_wait_ms) {
+        settings.slot_wait_ms = longest_wait_ms;
         service_log("programs wait for at most %d s, because net.ipv4.tcp_syn_retries is %ld; "
                     "raise that, or use --relay",
                     (int)(settings.slot_wait_ms / 1000), retries);
@@ -294,10 +335,11 @@ static bool can_forge_packets(void) {
 }
 
 static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *previous) {
-    const char *told = getenv(keep_relay);
+    const char *variable = getenv(keep_relay);
     const bool was_kept = previous->state != GATE_OFF &&
                           (previous->mode == GATE_UNTOLD || previous->mode == GATE_RELAY_KEPT);
-    const bool is_kept = told != NULL ? strcmp(told, "1") == 0 : was_kept;
+    const bool is_kept = variable != NULL ? strcmp(variable, "1") == 0 : was_kept;
+
     enum gate_mode chosen = GATE_RELAY;
     if (!settings.relay && settings.wait_ms <= SYN_WAIT_MAX_MS) {
         if (is_kept) {
@@ -306,6 +348,7 @@ static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *prev
             chosen = GATE_DIRECT;
         }
     }
+
     settings.relay = chosen != GATE_DIRECT;
     settings.mode = settings.relay ? &relay_mode : &direct_mode;
     settings.slot_wait_ms = settings.wait_ms;
@@ -317,15 +360,54 @@ static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *prev
     return chosen;
 }
 
+/* Undo a start that has failed. @return the exit status */
+static int clean_up_failed_start(const struct gate_report *previous, bool was_holding) {
+    status_withdraw();
+    if (previous->state == GATE_OFF && firewall_is_loaded()) {
+        supervisor_close(&gate_segment);
+        (void)remove_rules_and_files();
+    }
+
+    if (was_holding) {
+        return await_stop(EX_OSERR);
+    }
+    return EX_OSERR;
+}
+
+/* After the event loop, switch the gate off, or leave the rest to the next gate.
+ * @return the exit status */
+static int switch_off_or_restart(int status, char **argv) {
+    settings.mode->stop(must_switch_off);
+    if (must_switch_off || settings.mode->take_over == NULL) {
+        supervisor_close(&gate_segment);
+    } else {
+        gate_segment_hand_over();
+    }
+
+    if (must_switch_off) {
+        status = remove_rules_and_files();
+        service_log("off");
+    } else if (status == EX_TEMPFAIL && geteuid() == 0 && getenv("NOTIFY_SOCKET") == NULL) {
+        firewall_keep_only_hold_table();
+        (void)execvp(argv[0], argv); /* only root gets all its rights back this way */
+    }
+    return status;
+}
+
 int main(int argc, char **argv) {
     struct gate_report previous;
+
     stdio_guard_open();
-    int status = read_settings(argc, argv);
+    const int status = read_settings(argc, argv);
     gate_report_read(settings.segment, &previous);
     const bool was_holding = previous.state == GATE_ENDED_WAITS && !settings.off;
     if (status >= 0) {
-        return status == EX_USAGE && was_holding ? await_stop(status) : status;
+        if (status == EX_USAGE && was_holding) {
+            return await_stop(status);
+        }
+        return status;
     }
+
     if (settings.off) {
         return stop_gate_and_remove_rules();
     }
@@ -334,31 +416,15 @@ int main(int argc, char **argv) {
                     (int)previous.pid);
         return EX_OSERR;
     }
+
     if (!start_gate(choose_direct_or_relay_mode(&previous))) {
-        status_withdraw();
-        if (previous.state == GATE_OFF && firewall_is_loaded()) {
-            supervisor_close(&gate_segment);
-            (void)remove_rules_and_files();
-        }
-        return was_holding ? await_stop(EX_OSERR) : EX_OSERR;
+        return clean_up_failed_start(&previous, was_holding);
     }
     publish_extra_ports(true);
     notify_systemd_blocking("READY=1", -1);
     service_log("on; %sif this process is killed, mail %s", settings.relay ? "it is a relay; " : "",
                 settings.holds ? "waits" : "passes");
-    status = run_event_loop();
-    settings.mode->stop(stopped);
-    if (stopped || settings.mode->take_over == NULL) {
-        supervisor_close(&gate_segment);
-    } else {
-        gate_segment_hand_over();
-    }
-    if (stopped) {
-        status = remove_rules_and_files();
-        service_log("off");
-    } else if (status == EX_TEMPFAIL && geteuid() == 0 && getenv("NOTIFY_SOCKET") == NULL) {
-        firewall_keep_only_hold_table();
-        (void)execvp(argv[0], argv); /* only root gets all its rights back this way */
-    }
-    return status;
+
+    const int loop_status = run_event_loop();
+    return switch_off_or_restart(loop_status, argv);
 }
