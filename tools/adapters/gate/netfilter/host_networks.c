@@ -31,12 +31,13 @@ struct network_list {
 struct host_networks host_networks;
 
 /* On-link networks of `bridge` and `veth` interfaces that are no uplinks. */
-static struct network_list inner;
-static pthread_mutex_t inner_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct network_list container_networks;
+static pthread_mutex_t container_networks_lock = PTHREAD_MUTEX_INITIALIZER;
 
 static bool interface_has_driver(int fd, const char *name, const char *driver) {
     struct ethtool_drvinfo info = {.cmd = ETHTOOL_GDRVINFO};
     struct ifreq request = {.ifr_data = (void *)&info};
+
     (void)snprintf(request.ifr_name, sizeof request.ifr_name, "%s", name);
     return ioctl(fd, SIOCETHTOOL, &request) == 0 && strcmp(info.driver, driver) == 0;
 }
@@ -61,38 +62,55 @@ static bool hex_is_all_zero(const char *hex) {
     return hex[strspn(hex, "0")] == '\0';
 }
 
+/* Room for the hexadecimal fields of a route, with their NUL. */
+enum { HEX_ADDRESS_BYTES = 33, HEX_LENGTH_BYTES = 9 };
+
 /* Read a row of /proc/net/route, which has numbers in host order, or of /proc/net/ipv6_route.
- * @return false: it is no route */
+ * @return false if the row is no route */
 static bool read_route(const char *row, char name[IFNAMSIZ], struct host_network *out,
                        bool *has_gateway) {
-    char to[33], length[9], gateway[33];
+    char to[HEX_ADDRESS_BYTES];
+    char length[HEX_LENGTH_BYTES]; /* of the prefix; for IPv4, this is a netmask */
+    char gateway[HEX_ADDRESS_BYTES];
+
     if (out->family == AF_INET) {
-        if (sscanf(row, "%15s %8[0-9A-F] %8[0-9A-F] %*s %*s %*s %*s %8s", name, to, gateway,
-                   length) != 4) {
+        const int fields = sscanf(row, "%15s %8[0-9A-F] %8[0-9A-F] %*s %*s %*s %*s %8s", name, to,
+                                  gateway, length);
+        if (fields != 4) {
             return false;
         }
+
         const uint32_t address = (uint32_t)strtoul(to, NULL, 16);
         memcpy(out->address, &address, sizeof address);
         out->bits = (unsigned)__builtin_popcountl(strtoul(length, NULL, 16));
     } else {
-        if (sscanf(row, "%32s %2s %*s %*s %32s %*s %*s %*s %*s %15s", to, length, gateway, name) !=
-                4 ||
-            strlen(to) != 2 * sizeof out->address) {
+        const int fields =
+            sscanf(row, "%32s %2s %*s %*s %32s %*s %*s %*s %*s %15s", to, length, gateway, name);
+        if (fields != 4 || strlen(to) != 2 * sizeof out->address) {
             return false;
         }
+
         for (size_t i = 0; i < sizeof out->address; i++) {
             out->address[i] = (uint8_t)strtoul((char[]){to[2 * i], to[2 * i + 1], '\0'}, NULL, 16);
         }
         out->bits = (unsigned)strtoul(length, NULL, 16);
     }
+
     *has_gateway = !hex_is_all_zero(gateway);
     return true;
 }
 
+static bool is_container_interface(int fd, const char *name) {
+    return interface_has_driver(fd, name, "bridge") || interface_has_driver(fd, name, "veth");
+}
+
+/* Note the devices with a default route as uplinks, and add the on-link networks of container
+ * interfaces to `found`. */
 static void read_routes(int fd, int family, const char *path, struct network_list *found) {
     enum { LINK_LOCAL_OR_MULTICAST = 0xfe };
     FILE *routes = fopen(path, "re");
     char row[256];
+
     while (routes != NULL && fgets(row, sizeof row, routes) != NULL) {
         struct host_network network = {.family = family};
         char name[IFNAMSIZ];
@@ -100,68 +118,93 @@ static void read_routes(int fd, int family, const char *path, struct network_lis
         if (!read_route(row, name, &network, &has_gateway)) {
             continue;
         }
+
         if (network.bits == 0) {
             network.device = if_nametoindex(name);
             if (network.device != 0) {
                 add_device(&host_networks.uplinks, network.device);
             }
         } else if (!has_gateway && network.address[0] < LINK_LOCAL_OR_MULTICAST &&
-                   (interface_has_driver(fd, name, "bridge") ||
-                    interface_has_driver(fd, name, "veth"))) {
-            struct host_network *new =
-                array_add(&found->network, &found->count, &found->room, sizeof *new);
+                   is_container_interface(fd, name)) {
+            struct host_network *added =
+                array_add(&found->network, &found->count, &found->room, sizeof *added);
             network.device = if_nametoindex(name);
-            if (new != NULL) {
-                *new = network;
+            if (added != NULL) {
+                *added = network;
             }
         }
     }
+
     if (routes != NULL) {
         (void)fclose(routes);
     }
 }
 
+/* Keep only the networks whose device is known, and is no uplink. */
+static void remove_uplink_networks(struct network_list *list) {
+    size_t kept = 0;
+
+    for (size_t i = 0; i < list->count; i++) {
+        const struct host_network *network = &list->network[i];
+        if (network->device != 0 && !has_device(&host_networks.uplinks, network->device)) {
+            list->network[kept++] = *network;
+        }
+    }
+    list->count = kept;
+}
+
 void host_networks_read(void) {
     const int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    struct if_nameindex *all = if_nameindex();
+    struct if_nameindex *interfaces = if_nameindex();
     struct network_list found = {0};
-    size_t kept = 0;
+
     host_networks.uplinks.count = host_networks.bridges.count = 0;
-    for (const struct if_nameindex *at = all; at != NULL && at->if_index != 0; at++) {
-        if (interface_has_driver(fd, at->if_name, "bridge")) {
-            add_device(&host_networks.bridges, at->if_index);
+    for (const struct if_nameindex *interface = interfaces;
+         interface != NULL && interface->if_index != 0; interface++) {
+        if (interface_has_driver(fd, interface->if_name, "bridge")) {
+            add_device(&host_networks.bridges, interface->if_index);
         }
     }
+
     read_routes(fd, AF_INET, "/proc/net/route", &found);
     read_routes(fd, AF_INET6, "/proc/net/ipv6_route", &found);
-    for (size_t i = 0; i < found.count; i++) {
-        const struct host_network *network = &found.network[i];
-        if (network->device != 0 && !has_device(&host_networks.uplinks, network->device)) {
-            found.network[kept++] = *network;
-        }
-    }
-    found.count = kept;
-    (void)pthread_mutex_lock(&inner_lock);
-    free(inner.network);
-    inner = found;
-    (void)pthread_mutex_unlock(&inner_lock);
-    if (all != NULL) {
-        if_freenameindex(all);
+    remove_uplink_networks(&found);
+
+    (void)pthread_mutex_lock(&container_networks_lock);
+    free(container_networks.network);
+    container_networks = found;
+    (void)pthread_mutex_unlock(&container_networks_lock);
+
+    if (interfaces != NULL) {
+        if_freenameindex(interfaces);
     }
     (void)close(fd);
+}
+
+static bool has_network_prefix(const uint8_t *bytes, const struct host_network *network) {
+    const unsigned whole_bytes = network->bits / 8;
+    const unsigned further_bits = network->bits % 8;
+
+    if (memcmp(bytes, network->address, whole_bytes) != 0) {
+        return false;
+    }
+    if (further_bits == 0) {
+        return true;
+    }
+    return (bytes[whole_bytes] ^ network->address[whole_bytes]) >> (8 - further_bits) == 0;
 }
 
 bool host_network_contains_address(uint32_t device, const union address *address) {
     const uint8_t *bytes = ip_bytes(&address->any);
     bool found = false;
-    (void)pthread_mutex_lock(&inner_lock);
-    for (size_t i = 0; i < inner.count && !found; i++) {
-        const struct host_network *network = &inner.network[i];
-        const unsigned whole = network->bits / 8, rest = network->bits % 8;
+
+    (void)pthread_mutex_lock(&container_networks_lock);
+    for (size_t i = 0; i < container_networks.count && !found; i++) {
+        const struct host_network *network = &container_networks.network[i];
         found = network->device == device && network->family == address->any.sa_family &&
-                memcmp(bytes, network->address, whole) == 0 &&
-                (rest == 0 || (bytes[whole] ^ network->address[whole]) >> (8 - rest) == 0);
+                has_network_prefix(bytes, network);
     }
-    (void)pthread_mutex_unlock(&inner_lock);
+    (void)pthread_mutex_unlock(&container_networks_lock);
+
     return found;
 }
