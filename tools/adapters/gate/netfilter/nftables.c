@@ -50,54 +50,62 @@
 
 enum { ERROR_BYTES = 200 };
 
-static int line = -1; /* to its input and output */
-static pid_t child;
+static int nft_fd = -1; /* connected to the input and output of `nft -i` */
+static pid_t nft_pid;
 
 static bool start_nft(void) {
     static char *const arguments[] = {"nft", "-i", NULL};
     static char *const environment[] = {"HOME=/nonexistent", NULL}; /* for its history */
     posix_spawn_file_actions_t files;
     int pair[2];
-    int why = socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) == 0 ? 0 : errno;
-    if (why == 0) {
+
+    int error = socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) == 0 ? 0 : errno;
+    if (error == 0) {
         (void)posix_spawn_file_actions_init(&files);
         for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
             (void)posix_spawn_file_actions_adddup2(&files, pair[1], fd);
         }
-        why = posix_spawnp(&child, access("/usr/sbin/nft", X_OK) == 0 ? "/usr/sbin/nft" : "nft",
-                           &files, NULL, arguments, environment);
+
+        const char *program = access("/usr/sbin/nft", X_OK) == 0 ? "/usr/sbin/nft" : "nft";
+        error = posix_spawnp(&nft_pid, program, &files, NULL, arguments, environment);
         (void)posix_spawn_file_actions_destroy(&files);
         (void)close(pair[1]);
-        line = pair[0];
+        nft_fd = pair[0];
     }
-    if (why != 0) {
-        service_log("cannot start nft: %s; install the package nftables", strerror(why));
+
+    if (error != 0) {
+        service_log("cannot start nft: %s; install the package nftables", strerror(error));
     }
-    return why == 0;
+    return error == 0;
 }
 
 /* Run a line of commands, all or none. nft prints only errors, so a further command marks their
- * end. @return false, and the first error; "": there was no answer */
+ * end. @return false, with the first error in `error`, which is empty if nft did not answer */
 static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
     enum { ANSWER_MS = 60000 };
     static const char mark[] = "\ndescribe meta mark\n";
     char text[ERROR_BYTES];
     size_t length = 0;
+
     error[0] = '\0';
-    (void)send(line, commands, strlen(commands), MSG_NOSIGNAL);
-    (void)send(line, mark, strlen(mark), MSG_NOSIGNAL);
-    for (char byte; poll(&(struct pollfd){.fd = line, .events = POLLIN}, 1, ANSWER_MS) > 0 &&
-                    read(line, &byte, 1) == 1;) {
+    (void)send(nft_fd, commands, strlen(commands), MSG_NOSIGNAL);
+    (void)send(nft_fd, mark, strlen(mark), MSG_NOSIGNAL);
+
+    for (char byte; poll(&(struct pollfd){.fd = nft_fd, .events = POLLIN}, 1, ANSWER_MS) > 0 &&
+                    read(nft_fd, &byte, 1) == 1;) {
         text[length] = '\0';
         if (byte != '\n') {
             text[length] = byte;
-            length += length + 1 < sizeof text;
+            if (length + 1 < sizeof text) { /* a longer line is cut */
+                length++;
+            }
             continue;
         }
+
         length = 0;
         if (error[0] == '\0' && strstr(text, "Error: ") != NULL) {
             memcpy(error, text, sizeof text);
-        } else if (strstr(text, "meta expression") != NULL) {
+        } else if (strstr(text, "meta expression") != NULL) { /* the answer to `mark` */
             if (error[0] == '\0') {
                 return true;
             }
@@ -107,19 +115,23 @@ static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
     return false;
 }
 
-/* tries: the nft of a gate that was killed just now may still own the table
+/* Several `tries` are needed if the nft of a gate that was just killed may still own the table.
  * @return false, after a message */
 static bool run_nft(const char *commands, int tries) {
     enum { PAUSE_MS = 200 };
     char error[ERROR_BYTES];
-    if (line < 0 && !start_nft()) {
+
+    if (nft_fd < 0 && !start_nft()) {
         return false;
     }
+
     do {
         if (try_nft_commands(commands, error)) {
             return true;
         }
-    } while (--tries > 0 && error[0] != '\0' && poll(NULL, 0, PAUSE_MS) == 0);
+        tries--;
+    } while (tries > 0 && error[0] != '\0' && poll(NULL, 0, PAUSE_MS) == 0);
+
     service_warn(
         "cannot change the firewall: nft: %s; the gate needs root or CAP_NET_ADMIN, nftables "
         "1.0 and Linux 5.12",
@@ -129,20 +141,30 @@ static bool run_nft(const char *commands, int tries) {
 
 /* ---- the settings, as rules ---- */
 
-static bool is_number(const char *word, unsigned long most) {
-    return *word != '\0' && word[strspn(word, DIGITS)] == '\0' && strtoul(word, NULL, 10) <= most;
+static bool is_number(const char *word, unsigned long maximum) {
+    return *word != '\0' && word[strspn(word, DIGITS)] == '\0' &&
+           strtoul(word, NULL, 10) <= maximum;
 }
 
-/* field: saddr or daddr */
+/* Write a rule that accepts an address or a network. `field` is "saddr" or "daddr".
+ * @return false if the word is neither */
 static bool write_network_match(FILE *out, const char *field, const char *word) {
     char address[INET6_ADDRSTRLEN];
     struct in6_addr bytes;
     const size_t length = strcspn(word, "/");
     const bool v6 = ip_family(word) == AF_INET6;
+
     (void)snprintf(address, sizeof address, "%.*s", (int)length, word);
-    return length < sizeof address && inet_pton(v6 ? AF_INET6 : AF_INET, address, &bytes) == 1 &&
-           (word[length] == '\0' || is_number(word + length + 1, v6 ? 128 : 32)) &&
-           fprintf(out, "%s %s %s accept; ", v6 ? "ip6" : "ip", field, word) > 0;
+    if (length >= sizeof address || inet_pton(v6 ? AF_INET6 : AF_INET, address, &bytes) != 1) {
+        return false;
+    }
+
+    const unsigned long prefix_max = v6 ? 128 : 32;
+    if (word[length] != '\0' && !is_number(word + length + 1, prefix_max)) {
+        return false;
+    }
+
+    return fprintf(out, "%s %s %s accept; ", v6 ? "ip6" : "ip", field, word) > 0;
 }
 
 static bool write_destination_match(void *out, const char *word) {
@@ -153,10 +175,14 @@ static bool write_source_match(void *out, const char *word) {
     if (write_network_match(out, "saddr", word)) {
         return true;
     }
+
     const struct passwd *user = getpwnam(word);
-    return (user != NULL || is_number(word, INT32_MAX)) &&
-           fprintf(out, "meta skuid %lu accept; ",
-                   user != NULL ? user->pw_uid : strtoul(word, NULL, 10)) > 0;
+    if (user == NULL && !is_number(word, INT32_MAX)) {
+        return false;
+    }
+
+    const unsigned long uid = user != NULL ? user->pw_uid : strtoul(word, NULL, 10);
+    return fprintf(out, "meta skuid %lu accept; ", uid) > 0;
 }
 
 /* ---- this host, as rules ---- */
@@ -176,21 +202,25 @@ static void write_exempt_users(FILE *out, const char *group_name) {
     }
 }
 
-/* Mail to this host itself needs no slot. Its mail server acquires one when it delivers the mail.
- */
+/* Mail to this host itself needs no slot, because its mail server acquires one for the delivery. */
 static void write_local_address_exemptions(FILE *out) {
-    struct ifaddrs *all = NULL;
+    struct ifaddrs *interfaces = NULL;
     char text[INET6_ADDRSTRLEN];
-    (void)getifaddrs(&all);
-    for (const struct ifaddrs *own = all; own != NULL; own = own->ifa_next) {
-        const struct sockaddr *address = own->ifa_addr;
-        if (address != NULL && (own->ifa_flags & IFF_LOOPBACK) == 0 &&
-            inet_ntop(address->sa_family, ip_bytes(address), text, sizeof text) != NULL &&
+
+    (void)getifaddrs(&interfaces);
+    for (const struct ifaddrs *interface = interfaces; interface != NULL;
+         interface = interface->ifa_next) {
+        const struct sockaddr *address = interface->ifa_addr;
+        if (address == NULL || (interface->ifa_flags & IFF_LOOPBACK) != 0) {
+            continue;
+        }
+        if (inet_ntop(address->sa_family, ip_bytes(address), text, sizeof text) != NULL &&
             strncmp(text, "fe80:", strlen("fe80:")) != 0) {
             (void)write_destination_match(out, text);
         }
     }
-    freeifaddrs(all);
+    freeifaddrs(interfaces);
+
     (void)fputs("ip daddr 127.0.0.0/8 accept; ip6 daddr ::1 accept; ip6 daddr fe80::/10 accept; ",
                 out);
 }
@@ -201,6 +231,7 @@ static void write_interface_match(FILE *out, const char *side, uint32_t index) {
     static const char plain[] =
         "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ" DIGITS "._-+@";
     char name[IF_NAMESIZE];
+
     if (if_indextoname(index, name) != NULL && name[strspn(name, plain)] == '\0') {
         (void)fprintf(out, "%sname \"%s\" ", side, name);
     } else {
@@ -237,10 +268,12 @@ static bool write_match_chains(FILE *out) {
                                 "a user, an address or a network", write_source_match, out)) {
         return false;
     }
+
     write_exempt_users(out, "slotshare");
-    write_exempt_users(out,
-                       "slotshare-exempt"); /* such as Postfix, without access to the segment */
+    /* This group is for programs such as Postfix, which have no access to the segment. */
+    write_exempt_users(out, "slotshare-exempt");
     write_local_address_exemptions(out);
+
     (void)fputs("ct status dnat accept; goto lead; }; chain ports { ", out);
     for (uint32_t i = 0; i < MAIL_PORTS + settings.further.count; i++) {
         (void)fprintf(out, "tcp dport %u goto mail; ", smtp_ports_get(&settings.further, i));
@@ -250,18 +283,19 @@ static bool write_match_chains(FILE *out) {
 }
 
 static bool write_relay_match_rules(FILE *out, const char *type, int priority) {
-    const bool good = write_match_chains(out);
+    const bool ok = write_match_chains(out);
     (void)fprintf(out,
                   "chain host { type %s hook output priority %d; " SYN
                   "meta mark != %d goto ports; }; "
                   "chain containers { type %s hook prerouting priority %d; ",
                   type, priority, GATE_MARK, type, priority);
     write_accept_from_uplinks(out);
+
     /* The last test leaves out connections between containers of one network. */
     write_container_rules(out, "iif",
                           SYN "fib daddr type unicast fib daddr . iif oif missing goto ports");
     (void)fputs("}; ", out);
-    return good;
+    return ok;
 }
 
 /* The bucket has room for any SYN without data, and an empty datagram is smaller than any SYN. */
@@ -288,21 +322,25 @@ static void mark_hold_table_as_original(void) {
     if (!settings.holds) {
         return;
     }
+
     const int mark = GATE_MARK;
     const struct sockaddr_in to = {.sin_family = AF_INET,
                                    .sin_port = htons((uint16_t)settings.listen),
                                    .sin_addr.s_addr = inet_addr(PROBE_ADDRESS)};
     const int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    bool good = fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_MARK, &mark, sizeof mark) == 0;
-    for (int i = 0; good && i <= UNCLAIMED_BYTES / DATAGRAM_BYTES; i++) {
-        good = sendto(fd, "", 0, 0, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EPERM;
+
+    /* The chain `drain` drops each datagram, which sendto() reports as EPERM. */
+    bool ok = fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_MARK, &mark, sizeof mark) == 0;
+    for (int i = 0; ok && i <= UNCLAIMED_BYTES / DATAGRAM_BYTES; i++) {
+        ok = sendto(fd, "", 0, 0, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EPERM;
     }
-    if (!good && !has_failed) {
+
+    if (!ok && !has_failed) {
         service_log("cannot send to " PROBE_ADDRESS ": %s; until the interface lo is up, mail "
                     "passes if this process is killed",
                     strerror(errno));
     }
-    has_failed = !good;
+    has_failed = !ok;
     (void)close(fd);
 }
 
@@ -317,13 +355,18 @@ static bool write_relay_hold_table(FILE *out) {
         write_copy_detection_rules(out);
         (void)fputs("chain lead { " ACCEPT_IF_COPY "drop; }; ", out);
     }
-    return !settings.holds || write_relay_match_rules(out, "filter", AFTER_GATE);
+
+    if (!settings.holds) {
+        return true;
+    }
+    return write_relay_match_rules(out, "filter", AFTER_GATE);
 }
 
 /* With br_netfilter, the forward hook also sees frames that a bridge only switches. The rules name
  * each bridge, because Linux before 5.19 refuses `fib ... oif` in this hook. */
 static bool write_direct_match_rules(FILE *out, int priority) {
-    const bool good = write_match_chains(out);
+    const bool ok = write_match_chains(out);
+
     (void)fputs("chain guests { ", out);
     write_accept_from_uplinks(out);
     for (size_t i = 0; i < host_networks.bridges.count; i++) {
@@ -331,16 +374,16 @@ static bool write_direct_match_rules(FILE *out, int priority) {
         write_interface_match(out, "oif", host_networks.bridges.index[i]);
         (void)fputs("accept; ", out);
     }
+
     write_container_rules(out, "iif", "fib daddr type unicast goto ports");
     (void)fprintf(out,
                   "}; chain host { type filter hook output priority %d; " SYN "goto ports; }; "
                   "chain forwarded { type filter hook forward priority %d; " SYN "goto guests; }; ",
                   priority, priority);
-    return good;
+    return ok;
 }
 
-/* Not all kernels tell the log a packet's conntrack zone, so log a SYN once for each bit of that.
- */
+/* Not all kernels log a packet's conntrack zone, so log a SYN once for each bit of its zone. */
 static void write_conntrack_zone_log_rules(FILE *out, int group) {
     (void)fputs("chain zone { ct original zone 0 accept; ", out);
     for (unsigned bit = 1; bit <= UINT16_MAX; bit <<= 1) {
@@ -432,16 +475,21 @@ static char *write_nftables_tables(void) {
         service_log("out of memory");
         return NULL;
     }
+
     host_networks_read();
     (void)fputs("table " GATE " { flags owner; }; flush table " GATE "; table " GATE
                 " { flags owner; ",
                 out);
-    bool good = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
+    bool ok = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
     write_dns_log_rules(out, (int)settings.listen);
+
     (void)fputs("}; table " HOLD "; flush table " HOLD "; table " HOLD " { ", out);
-    good = good && (settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out));
+    if (ok) {
+        ok = settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out);
+    }
     (void)fputs(settings.holds ? "}; flush set " HOLD " copied" : "}", out);
-    if (fclose(out) != 0 || !good) {
+
+    if (fclose(out) != 0 || !ok) {
         free(text);
         return NULL;
     }
@@ -450,13 +498,15 @@ static char *write_nftables_tables(void) {
 
 bool firewall_check_settings(void) {
     char *text = write_nftables_tables();
-    const bool good = text != NULL;
+    const bool ok = text != NULL;
     free(text);
-    return good;
+    return ok;
 }
 
-static char *loaded;         /* the commands that were run last */
-static uint64_t loaded_hash; /* of the rules that they have put into slotshare_hold */
+/* ---- loading the tables ---- */
+
+static char *loaded_commands; /* the commands that were run last */
+static uint64_t loaded_hash;  /* of the rules that they have put into slotshare_hold */
 static bool is_loaded;
 
 static void add_rule_to_hash(const struct nlmsghdr *rule, void *arg) {
@@ -469,9 +519,10 @@ static void add_rule_to_hash(const struct nlmsghdr *rule, void *arg) {
 /* Hash the rules of slotshare_hold, which others can change. chain: NULL: all
  * @return 0: there are none; UINT64_MAX: they cannot be read */
 static uint64_t hash_hold_rules(const char *chain) {
-    union netlink_request room = {.bytes = {0}};
+    union netlink_request buffer = {.bytes = {0}};
     uint64_t hash = 0;
-    struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE,
+
+    struct nlmsghdr *request = netlink_begin_request(&buffer, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE,
                                                      NLM_F_DUMP, NFPROTO_INET, 0);
     mnl_attr_put_strz(request, NFTA_RULE_TABLE, "slotshare_hold");
     if (chain != NULL) {
@@ -481,7 +532,7 @@ static uint64_t hash_hold_rules(const char *chain) {
 }
 
 static bool load_tables(int tries) {
-    if (!run_nft(loaded, tries)) {
+    if (!run_nft(loaded_commands, tries)) {
         return false;
     }
     mark_hold_table_as_original();
@@ -489,27 +540,42 @@ static bool load_tables(int tries) {
     return true;
 }
 
+static void reap_ended_nft(void) {
+    service_log("nft has ended, so the rules are loaded again");
+    (void)close(nft_fd);
+    (void)waitpid(nft_pid, NULL, 0);
+    nft_fd = -1;
+}
+
+/* Are these the commands that were run last, and has nobody changed their rules since? */
+static bool rules_are_current(const char *commands) {
+    if (nft_fd < 0 || loaded_commands == NULL) {
+        return false;
+    }
+    return strcmp(commands, loaded_commands) == 0 && hash_hold_rules(NULL) == loaded_hash;
+}
+
 /* nft keeps each command in its history for ever, so load the rules only if they have changed. */
 bool firewall_update(void) {
     enum { FIRST_TRIES = 10 };
     char *text = write_nftables_tables();
-    if (line >= 0 && poll(&(struct pollfd){.fd = line}, 1, 0) > 0) {
-        service_log("nft has ended, so the rules are loaded again");
-        (void)close(line);
-        (void)waitpid(child, NULL, 0);
-        line = -1;
+    if (nft_fd >= 0 && poll(&(struct pollfd){.fd = nft_fd}, 1, 0) > 0) {
+        reap_ended_nft();
     }
-    if (text == NULL || (line >= 0 && loaded != NULL && strcmp(text, loaded) == 0 &&
-                         hash_hold_rules(NULL) == loaded_hash)) {
+
+    if (text == NULL || rules_are_current(text)) {
         free(text);
         mark_hold_table_as_original();
-        return line >= 0; /* if a user is unknown now, the rules stay */
+        return nft_fd >= 0; /* if a user is unknown now, the rules stay */
     }
-    free(loaded);
-    loaded = text;
-    const bool good = load_tables(is_loaded ? 1 : FIRST_TRIES);
-    is_loaded = is_loaded || good;
-    return good;
+
+    free(loaded_commands);
+    loaded_commands = text;
+    const bool ok = load_tables(is_loaded ? 1 : FIRST_TRIES);
+    if (ok) {
+        is_loaded = true;
+    }
+    return ok;
 }
 
 bool firewall_is_loaded(void) {
@@ -517,8 +583,16 @@ bool firewall_is_loaded(void) {
 }
 
 bool firewall_reload_if_removed(void) {
-    return hash_hold_rules(settings.relay ? "ends" : "host") != 0 || line < 0 || load_tables(1) ||
-           firewall_update();
+    /* In each mode, this chain of slotshare_hold always has a rule. */
+    const char *chain = settings.relay ? "ends" : "host";
+
+    if (hash_hold_rules(chain) != 0 || nft_fd < 0) {
+        return true;
+    }
+    if (load_tables(1)) {
+        return true;
+    }
+    return firewall_update();
 }
 
 void firewall_hold_new_connections(void) {
@@ -526,14 +600,14 @@ void firewall_hold_new_connections(void) {
 }
 
 void firewall_keep_only_hold_table(void) {
-    (void)close(line);
-    if (child > 0) {
-        (void)waitpid(child, NULL, 0);
+    (void)close(nft_fd);
+    if (nft_pid > 0) {
+        (void)waitpid(nft_pid, NULL, 0);
     }
 }
 
 bool firewall_remove(void) {
-    const bool good = run_nft("table " HOLD "; delete table " HOLD, 1);
+    const bool ok = run_nft("table " HOLD "; delete table " HOLD, 1);
     firewall_keep_only_hold_table();
-    return good;
+    return ok;
 }
