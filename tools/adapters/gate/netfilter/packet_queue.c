@@ -23,7 +23,7 @@
 #include "tools/adapters/gate/netfilter/conntrack.h"
 #include "tools/adapters/gate/netfilter/netlink.h"
 
-static int line = -1;
+static int queue_fd = -1;
 static int syn_queue;
 
 static int queue_number(enum queue queue) {
@@ -59,6 +59,7 @@ static void put_data_attribute(struct nlmsghdr *rule, uint16_t type, const void 
 static void put_comparison(struct nlmsghdr *rule, enum nft_cmp_ops operation, const void *mask,
                            const void *value, uint32_t size) {
     static const struct label_bits zero;
+
     struct expression expression = begin_expression(rule, "bitwise");
     netlink_put32(rule, NFTA_BITWISE_SREG, NFT_REG_1);
     netlink_put32(rule, NFTA_BITWISE_DREG, NFT_REG_1);
@@ -66,6 +67,7 @@ static void put_comparison(struct nlmsghdr *rule, enum nft_cmp_ops operation, co
     put_data_attribute(rule, NFTA_BITWISE_MASK, mask, size);
     put_data_attribute(rule, NFTA_BITWISE_XOR, &zero, size);
     end_expression(rule, expression);
+
     expression = begin_expression(rule, "cmp");
     netlink_put32(rule, NFTA_CMP_SREG, NFT_REG_1);
     netlink_put32(rule, NFTA_CMP_OP, operation);
@@ -89,14 +91,16 @@ static void put_tcp_match(struct nlmsghdr *rule) {
     netlink_put32(rule, NFTA_META_KEY, NFT_META_L4PROTO);
     netlink_put32(rule, NFTA_META_DREG, NFT_REG_1);
     end_expression(rule, expression);
+
     put_comparison(rule, NFT_CMP_EQ, &(uint8_t){UINT8_MAX}, &(uint8_t){IPPROTO_TCP}, 1);
 }
 
 /* direction: NFTA_PAYLOAD_DREG reads the field into the register, NFTA_PAYLOAD_SREG writes it */
-static void put_tcp_field(struct nlmsghdr *rule, uint16_t direction, uint32_t at, uint32_t size) {
+static void put_tcp_field(struct nlmsghdr *rule, uint16_t direction, uint32_t offset,
+                          uint32_t size) {
     const struct expression expression = begin_expression(rule, "payload");
     netlink_put32(rule, NFTA_PAYLOAD_BASE, NFT_PAYLOAD_TRANSPORT_HEADER);
-    netlink_put32(rule, NFTA_PAYLOAD_OFFSET, at);
+    netlink_put32(rule, NFTA_PAYLOAD_OFFSET, offset);
     netlink_put32(rule, NFTA_PAYLOAD_LEN, size);
     netlink_put32(rule, direction, NFT_REG_1);
     if (direction == NFTA_PAYLOAD_SREG) {
@@ -117,6 +121,7 @@ static void put_immediate_value(struct nlmsghdr *rule, const void *value, uint32
 static void put_label_and_flags_match(struct nlmsghdr *rule, unsigned labels, uint8_t mask,
                                       uint8_t flags) {
     const struct label_bits label = conntrack_label_bits(labels);
+
     put_conntrack_expression(rule, NFT_CT_LABELS, NFTA_CT_DREG);
     put_comparison(rule, NFT_CMP_EQ, &label, &label, sizeof label);
     put_tcp_match(rule);
@@ -132,7 +137,9 @@ static void put_set_conntrack_labels(struct nlmsghdr *rule, unsigned labels) {
 
 /* Match a packet with a note (packet.h), and leave that in the register. */
 static void put_packet_note_match(struct nlmsghdr *rule) {
-    const uint16_t all = UINT16_MAX, none = 0;
+    const uint16_t all = UINT16_MAX;
+    const uint16_t none = 0;
+
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_URGENT_AT, sizeof none);
     put_comparison(rule, NFT_CMP_NEQ, &all, &none, sizeof none);
 }
@@ -143,7 +150,7 @@ static void put_packet_note_removal(struct nlmsghdr *rule) {
     put_tcp_field(rule, NFTA_PAYLOAD_SREG, TCP_URGENT_AT, sizeof none);
 }
 
-static bool has_native_queue;
+static bool has_native_queue; /* false: use the xtables target NFQUEUE instead */
 static bool can_edit = true;
 
 bool packet_queue_can_edit(void) {
@@ -197,13 +204,17 @@ static void put_rule_to_set_inspected_label(struct nlmsghdr *rule) {
 /* The host's rules choose a conntrack zone by the interface, say, which a forged packet lacks. So
  * its note is the zone. The first zone that a rule sets counts. */
 static void put_rule_setting_conntrack_zone(struct nlmsghdr *rule) {
-    const uint16_t all = UINT16_MAX, window = htons(FORGED_WINDOW);
+    const uint16_t all = UINT16_MAX;
+    const uint16_t window = htons(FORGED_WINDOW);
+
+    /* Match a forged packet by its window. Without FLAG_URG, its urgent pointer is a note. */
     put_tcp_match(rule);
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_WINDOW_AT, sizeof window);
     put_comparison(rule, NFT_CMP_EQ, &all, &window, sizeof window);
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_FLAGS_AT, 1);
     put_comparison(rule, NFT_CMP_EQ, &(uint8_t){FLAG_URG}, &(uint8_t){0}, 1);
     put_packet_note_match(rule);
+
     put_conntrack_expression(rule, NFT_CT_ZONE, NFTA_CT_SREG);
     if (can_edit) { /* else the note stays, and TCP ignores it without FLAG_URG */
         put_packet_note_removal(rule);
@@ -212,7 +223,7 @@ static void put_rule_setting_conntrack_zone(struct nlmsghdr *rule) {
 
 static const char table[] = "slotshare_queue";
 
-/* Rules of one base chain follow each other. */
+/* The rules of one base chain must be adjacent. */
 static const struct rule {
     const char *chain;
     uint32_t hook;
@@ -237,6 +248,7 @@ static struct nlmsghdr *begin_next_batch_message(const struct nlmsghdr *last, in
 static void put_chain(struct nlmsghdr *request, const struct rule *rule) {
     mnl_attr_put_strz(request, NFTA_CHAIN_TABLE, table);
     mnl_attr_put_strz(request, NFTA_CHAIN_NAME, rule->chain);
+
     struct nlattr *nest = mnl_attr_nest_start(request, NFTA_CHAIN_HOOK);
     netlink_put32(request, NFTA_HOOK_HOOKNUM, rule->hook);
     netlink_put32(request, NFTA_HOOK_PRIORITY, (uint32_t)rule->priority);
@@ -246,94 +258,127 @@ static void put_chain(struct nlmsghdr *request, const struct rule *rule) {
 static void put_rule(struct nlmsghdr *request, const struct rule *rule) {
     mnl_attr_put_strz(request, NFTA_RULE_TABLE, table);
     mnl_attr_put_strz(request, NFTA_RULE_CHAIN, rule->chain);
+
     struct nlattr *nest = mnl_attr_nest_start(request, NFTA_RULE_EXPRESSIONS);
     rule->put(request);
     mnl_attr_nest_end(request, nest);
 }
 
-/* @return 0; an errno */
+/* Load the table with its chains and rules, in one batch. It belongs to the socket `owner`.
+ * @return 0, or an errno */
 static int load_table(int owner, int family) {
     enum { RULES = sizeof rules / sizeof *rules, OWNED = 2 /* NFT_TABLE_F_OWNER */ };
     union netlink_request batch[2 * RULES];
     memset(batch, 0, sizeof batch);
-    struct nlmsghdr *at =
+
+    struct nlmsghdr *message =
         netlink_begin_request(batch, 0, NFNL_MSG_BATCH_BEGIN, 0, AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
-    at = begin_next_batch_message(at, NFT_MSG_NEWTABLE, family);
-    mnl_attr_put_strz(at, NFTA_TABLE_NAME, table);
-    netlink_put32(at, NFTA_TABLE_FLAGS, OWNED);
+    message = begin_next_batch_message(message, NFT_MSG_NEWTABLE, family);
+    mnl_attr_put_strz(message, NFTA_TABLE_NAME, table);
+    netlink_put32(message, NFTA_TABLE_FLAGS, OWNED);
+
     for (size_t i = 0; i < RULES; i++) {
         if (rules[i].is_possible != NULL && !rules[i].is_possible()) {
             continue;
         }
         if (i == 0 || strcmp(rules[i].chain, rules[i - 1].chain) != 0) {
-            at = begin_next_batch_message(at, NFT_MSG_NEWCHAIN, family);
-            put_chain(at, &rules[i]);
+            message = begin_next_batch_message(message, NFT_MSG_NEWCHAIN, family);
+            put_chain(message, &rules[i]);
         }
-        at = begin_next_batch_message(at, NFT_MSG_NEWRULE, family);
-        put_rule(at, &rules[i]);
+        message = begin_next_batch_message(message, NFT_MSG_NEWRULE, family);
+        put_rule(message, &rules[i]);
     }
-    at->nlmsg_flags |= NLM_F_ACK;
-    at = netlink_begin_request(mnl_nlmsg_get_payload_tail(at), 0, NFNL_MSG_BATCH_END, 0, AF_UNSPEC,
-                               NFNL_SUBSYS_NFTABLES);
-    return netlink_request_with_retry(
-        owner, batch, (size_t)((char *)mnl_nlmsg_get_payload_tail(at) - (char *)batch));
+
+    /* Only the last message asks for an acknowledgement. */
+    message->nlmsg_flags |= NLM_F_ACK;
+    message = netlink_begin_request(mnl_nlmsg_get_payload_tail(message), 0, NFNL_MSG_BATCH_END, 0,
+                                    AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
+
+    const size_t size = (size_t)((char *)mnl_nlmsg_get_payload_tail(message) - (char *)batch);
+    return netlink_request_with_retry(owner, batch, size);
 }
 
+/* Try the expression `queue` first, and the xtables target if the kernel does not have it. */
 static int load_table_for_family(int owner, int family) {
     has_native_queue = true;
-    const int why = load_table(owner, family);
-    has_native_queue = why != ENOENT;
-    return has_native_queue ? why : load_table(owner, family);
+    const int error = load_table(owner, family);
+    has_native_queue = error != ENOENT;
+    if (has_native_queue) {
+        return error;
+    }
+    return load_table(owner, family);
 }
 
 /* ---- the queues ---- */
 
 static int bind_queue(enum queue queue) {
-    enum { MOST = 1 << 17 };
+    enum { QUEUE_LENGTH_MAX = 1 << 17 };
     const struct nfqnl_msg_config_cmd bind = {.command = NFQNL_CFG_CMD_BIND};
-    const struct nfqnl_msg_config_params copy = {htonl(UINT16_MAX), NFQNL_COPY_PACKET};
-    union netlink_request room = {.bytes = {0}};
-    struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_QUEUE, NFQNL_MSG_CONFIG,
+    const struct nfqnl_msg_config_params copy = {.copy_range = htonl(UINT16_MAX),
+                                                 .copy_mode = NFQNL_COPY_PACKET};
+    union netlink_request buffer = {.bytes = {0}};
+
+    struct nlmsghdr *request = netlink_begin_request(&buffer, NFNL_SUBSYS_QUEUE, NFQNL_MSG_CONFIG,
                                                      NLM_F_ACK, AF_UNSPEC, queue_number(queue));
     mnl_attr_put(request, NFQA_CFG_CMD, sizeof bind, &bind);
     mnl_attr_put(request, NFQA_CFG_PARAMS, sizeof copy, &copy);
-    netlink_put32(request, NFQA_CFG_QUEUE_MAXLEN, MOST);
+    netlink_put32(request, NFQA_CFG_QUEUE_MAXLEN, QUEUE_LENGTH_MAX);
     netlink_put32(request, NFQA_CFG_FLAGS, NFQA_CFG_F_UID_GID);
     netlink_put32(request, NFQA_CFG_MASK, NFQA_CFG_F_UID_GID);
-    return netlink_request_with_retry(line, request, request->nlmsg_len);
+    return netlink_request_with_retry(queue_fd, request, request->nlmsg_len);
+}
+
+/* @return 0, or an errno */
+static int load_tables(int owner) {
+    int error = load_table_for_family(owner, NFPROTO_IPV4);
+    if (error == EPERM) { /* see packet_queue_can_edit() */
+        can_edit = false;
+        error = load_table_for_family(owner, NFPROTO_IPV4);
+    }
+    if (error != 0) {
+        return error;
+    }
+
+    if (access("/proc/net/if_inet6", F_OK) != 0) {
+        return 0; /* this host has no IPv6 */
+    }
+    return load_table_for_family(owner, NFPROTO_IPV6);
 }
 
 int packet_queue_open(int number) {
     syn_queue = number;
-    line = netlink_open();
-    const int owner = netlink_open(); /* stays open */
-    int why = line < 0 || owner < 0 ? errno : bind_queue(QUEUE_SYN);
-    why = why == 0 ? bind_queue(QUEUE_INSPECTED) : why;
-    if (why == 0 && (why = load_table_for_family(owner, NFPROTO_IPV4)) == EPERM) {
-        can_edit = false;
-        why = load_table_for_family(owner, NFPROTO_IPV4);
+    queue_fd = netlink_open();
+    const int owner = netlink_open(); /* stays open, because the tables end with it */
+
+    int error = queue_fd < 0 || owner < 0 ? errno : bind_queue(QUEUE_SYN);
+    if (error == 0) {
+        error = bind_queue(QUEUE_INSPECTED);
     }
-    if (why == 0 && access("/proc/net/if_inet6", F_OK) == 0) {
-        why = load_table_for_family(owner, NFPROTO_IPV6);
+    if (error == 0) {
+        error = load_tables(owner);
     }
-    errno = why;
-    return why == 0 ? line : -1;
+
+    errno = error;
+    return error == 0 ? queue_fd : -1;
 }
 
 static void send_packet_verdict(struct ticket *ticket, uint32_t verdict,
                                 const struct packet *edited) {
-    static union netlink_datagram room;
+    static union netlink_datagram buffer;
+
     if (ticket->queue == QUEUE_NONE) {
         return;
     }
+
     const struct nfqnl_msg_verdict_hdr head = {htonl(verdict), htonl(ticket->id)};
-    struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_QUEUE, NFQNL_MSG_VERDICT, 0,
-                                                     AF_UNSPEC, queue_number(ticket->queue));
+    struct nlmsghdr *request = netlink_begin_request(&buffer, NFNL_SUBSYS_QUEUE, NFQNL_MSG_VERDICT,
+                                                     0, AF_UNSPEC, queue_number(ticket->queue));
     mnl_attr_put(request, NFQA_VERDICT_HDR, sizeof head, &head);
     if (edited != NULL) {
         mnl_attr_put(request, NFQA_PAYLOAD, edited->size, edited->bytes);
     }
-    (void)send(line, request, request->nlmsg_len, 0);
+
+    (void)send(queue_fd, request, request->nlmsg_len, 0);
     *ticket = (struct ticket){0};
 }
 
@@ -350,33 +395,42 @@ struct reader {
 };
 
 static void on_queue_message(const struct nlmsghdr *message, void *arg) {
-    const struct nfgenmsg *kind = mnl_nlmsg_get_payload(message);
+    const struct reader *reader = arg;
+    const struct nfgenmsg *header = mnl_nlmsg_get_payload(message);
     const struct nlattr *bytes = netlink_find_attribute(message, NFQA_PAYLOAD);
     struct queued queued = {
-        .ticket = {ntohs(kind->res_id) == syn_queue ? QUEUE_SYN : QUEUE_INSPECTED,
-                   netlink_get32(netlink_find_attribute(message, NFQA_PACKET_HDR))},
-        .route = {netlink_get32(netlink_find_attribute(message, NFQA_IFINDEX_OUTDEV)),
-                  netlink_get32(netlink_find_attribute(message, NFQA_MARK))},
+        .ticket.queue = ntohs(header->res_id) == syn_queue ? QUEUE_SYN : QUEUE_INSPECTED,
+        .ticket.id = netlink_get32(netlink_find_attribute(message, NFQA_PACKET_HDR)),
+        .route.device = netlink_get32(netlink_find_attribute(message, NFQA_IFINDEX_OUTDEV)),
+        .route.mark = netlink_get32(netlink_find_attribute(message, NFQA_MARK)),
         .is_local = netlink_find_attribute(message, NFQA_UID) != NULL};
+
     struct nfqnl_msg_packet_hw sender;
     if (netlink_copy_attribute(&sender, netlink_find_attribute(message, NFQA_HWADDR),
                                sizeof sender)) {
         memcpy(&queued.guest, sender.hw_addr, sizeof queued.guest);
     }
+
     if (bytes != NULL && packet_parse(mnl_attr_get_payload(bytes), mnl_attr_get_payload_len(bytes),
                                       &queued.packet)) {
-        ((const struct reader *)arg)->take(&queued);
-    } else { /* a SYN that passed would be a connection without a slot */
-        send_packet_verdict(&queued.ticket, queued.ticket.queue == QUEUE_SYN ? NF_DROP : NF_ACCEPT,
-                            NULL);
+        reader->take(&queued);
+        return;
     }
+
+    /* The packet cannot be parsed. A SYN that passed would be a connection without a slot. */
+    const uint32_t verdict = queued.ticket.queue == QUEUE_SYN ? NF_DROP : NF_ACCEPT;
+    send_packet_verdict(&queued.ticket, verdict, NULL);
 }
 
 void packet_queue_read(void (*take)(struct queued *queued)) {
-    enum { MOST = 256 / NETLINK_BATCH };
-    static union netlink_datagram room[NETLINK_BATCH];
+    enum { BATCHES_MAX = 256 / NETLINK_BATCH };
+    static union netlink_datagram buffer[NETLINK_BATCH];
     struct reader reader = {take};
-    for (int i = 0; i < MOST && netlink_read(line, room, on_queue_message, &reader); i++) {
+
+    for (int i = 0; i < BATCHES_MAX; i++) {
+        if (!netlink_read(queue_fd, buffer, on_queue_message, &reader)) {
+            break;
+        }
     }
 }
 
@@ -388,19 +442,22 @@ bool packet_send(const struct tuple *tuple, uint16_t zone, struct route route,
     const size_t size = packet_build(bytes, tuple, zone, fields);
     union address to = tuple->to;
     to.v4.sin_port = 0;
+
     const int fd = socket(to.any.sa_family, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_RAW);
     if (fd < 0) {
         return false;
     }
     (void)setsockopt(fd, SOL_SOCKET, SO_MARK, &route.mark, sizeof route.mark);
     (void)setsockopt(fd, SOL_SOCKET, SO_BINDTOIFINDEX, &route.device, sizeof route.device);
+
     /* For routing rules by source address. It fails for the address of a container. */
     union address from = tuple->from;
     from.v4.sin_port = 0;
     (void)bind(fd, &from.any, address_size(&from));
+
     const bool is_sent = sendto(fd, bytes, size, 0, &to.any, address_size(&to)) >= 0;
-    const int why = errno;
+    const int error = errno;
     (void)close(fd);
-    errno = why;
+    errno = error;
     return is_sent;
 }
