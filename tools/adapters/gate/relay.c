@@ -18,6 +18,7 @@
 
 #include <urcu/compiler.h>
 
+#include "base/macros.h"
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/flows/flow.h"
 #include "tools/adapters/gate/netfilter/conntrack.h"
@@ -42,7 +43,9 @@ struct side {
     struct watcher watcher;
     struct flow *flow;
     int fd;
-    bool has_data, hung_up, is_reset;
+    bool has_data; /* an event has come, and the socket may not have been emptied since */
+    bool hung_up;  /* the peer has closed its side, or the socket has an error */
+    bool is_reset; /* the socket has an error */
 };
 
 struct relayed {
@@ -152,7 +155,9 @@ static void close_server_side_early(struct flow *flow, const char *reason) {
 }
 
 static bool close_idle_connection(struct flow *flow, const char *reason) {
-    close_server_side_early(flow, smtp_tracker_can_reconnect(&flow->relayed->smtp) ? NULL : reason);
+    const bool can_park = smtp_tracker_can_reconnect(&flow->relayed->smtp);
+
+    close_server_side_early(flow, can_park ? NULL : reason);
     return true;
 }
 
@@ -173,31 +178,54 @@ static bool add_side_to_epoll(struct flow *flow, struct side *side, int fd) {
 }
 
 static bool set_relay_socket_options(int fd) {
-    const int yes = 1, room = 64 * 1024; /* a program must feel a slow receiver */
+    const int yes = 1;
+    const int buffer_bytes = 64 * 1024; /* small, because a program must feel a slow receiver */
+
     return setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &yes, sizeof yes) == 0 &&
-           setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &room, sizeof room) == 0 &&
-           setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &room, sizeof room) == 0 &&
+           setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &buffer_bytes, sizeof buffer_bytes) == 0 &&
+           setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &buffer_bytes, sizeof buffer_bytes) ==
+               0 &&
            setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &yes, sizeof yes) == 0;
+}
+
+static void refuse_after_socket_error(struct flow *flow) {
+    refuse_connection(flow, "4.4.1", strerror(errno));
 }
 
 static void connect_server(struct flow *flow, bool is_new) {
     if (!is_new) {
         return; /* it has only got another slot */
     }
-    const int yes = 1, mark = GATE_MARK;
+
+    const int yes = 1;
+    const int mark = GATE_MARK;
     const union address *to = &flow->path.tuple.to;
     union address from = flow->path.tuple.from;
     from.v4.sin_port = 0;
+
     const int fd = socket(to->any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     flow->relayed->server.fd = fd;
     flow->passed_at = flow->since;
+
     if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_MARK, &mark, sizeof mark) != 0 ||
         setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &yes, sizeof yes) != 0 ||
-        setsockopt(fd, IPPROTO_IP, IP_FREEBIND, &yes, sizeof yes) != 0 ||
-        (flow->path.is_local && bind(fd, &from.any, address_size(&from)) != 0) ||
-        (connect(fd, &to->any, address_size(to)) != 0 && errno != EINPROGRESS) ||
-        !set_relay_socket_options(fd) || !add_side_to_epoll(flow, &flow->relayed->server, fd)) {
-        refuse_connection(flow, "4.4.1", strerror(errno));
+        setsockopt(fd, IPPROTO_IP, IP_FREEBIND, &yes, sizeof yes) != 0) {
+        refuse_after_socket_error(flow);
+        return;
+    }
+
+    /* The connection of a local program keeps its source address. */
+    if (flow->path.is_local && bind(fd, &from.any, address_size(&from)) != 0) {
+        refuse_after_socket_error(flow);
+        return;
+    }
+    if (connect(fd, &to->any, address_size(to)) != 0 && errno != EINPROGRESS) {
+        refuse_after_socket_error(flow);
+        return;
+    }
+
+    if (!set_relay_socket_options(fd) || !add_side_to_epoll(flow, &flow->relayed->server, fd)) {
+        refuse_after_socket_error(flow);
     }
 }
 
@@ -223,7 +251,12 @@ static void consume_socket_data(struct side *side, ssize_t used, ssize_t size) {
 /* @return the bytes that the side has taken, or would have; 0: it has no room */
 static ssize_t forward_data(const struct side *to, ssize_t size) {
     const ssize_t sent = send(to->fd, chunk, (size_t)size, MSG_NOSIGNAL);
-    return sent >= 0 ? sent : errno == EAGAIN ? 0 : size; /* reading finds that it has ended */
+    if (sent >= 0) {
+        return sent;
+    }
+
+    /* After another error, reading from that side will find that it has ended. */
+    return errno == EAGAIN ? 0 : size;
 }
 
 static void report_reply(void *flow, const char *line) {
@@ -233,6 +266,7 @@ static void report_reply(void *flow, const char *line) {
 static void track_replies(struct flow *flow, size_t size) {
     struct smtp_tracker *smtp = &flow->relayed->smtp;
     const bool was_lost = smtp->is_lost;
+
     if (was_lost && !smtp->is_answered) {
         counting_note_opaque_reply(flow);
     }
@@ -245,6 +279,7 @@ static void track_replies(struct flow *flow, size_t size) {
 static void forward_from_server(struct flow *flow) {
     struct relayed *relayed = flow->relayed;
     ssize_t size;
+
     while ((size = peek_socket_data(&relayed->server)) > 0) {
         const ssize_t used =
             relayed->session == SESSION_LIVE ? forward_data(&relayed->client, size) : size;
@@ -254,28 +289,42 @@ static void forward_from_server(struct flow *flow) {
         track_replies(flow, (size_t)used);
         consume_socket_data(&relayed->server, used, size);
     }
-    if (size < 0 && flow->stage == FLOW_RESUMING) {
+    if (size >= 0) {
+        return;
+    }
+
+    if (flow->stage == FLOW_RESUMING) {
         abort_connection_with_reset(flow, "the receiver has closed a new connection");
-    } else if (size < 0 && is_parked_without_server(flow)) {
+    } else if (is_parked_without_server(flow)) {
         close_server(flow, FLOW_PARKED);
-    } else if (size < 0) {
+    } else {
         end_connection(flow);
     }
+}
+
+/* Between two messages, a session that can be resumed gives up its slot at no cost. */
+static bool should_park_before_mail(struct flow *flow, const struct smtp_tracker *smtp) {
+    if (smtp->messages == 0 || !smtp_tracker_can_reconnect(smtp)) {
+        return false;
+    }
+    return is_stopping || eviction_should_yield_slot(flow, TURN_MS);
 }
 
 /* Can the program make this step now? */
 static bool admit_smtp_command(struct flow *flow, enum smtp_step step) {
     const struct smtp_tracker *smtp = &flow->relayed->smtp;
-    if (step == STEP_MAIL && smtp->messages > 0 && smtp_tracker_can_reconnect(smtp) &&
-        (is_stopping || eviction_should_yield_slot(flow, TURN_MS))) {
+
+    if (step == STEP_MAIL && should_park_before_mail(flow, smtp)) {
         close_server_side_early(flow, NULL);
         return false;
     }
+
     const int result = counting_admit_smtp_command(flow, smtp, step);
     if (result == SLOTSHARE_OK) {
         flow->paused_at = 0;
         return true;
     }
+
     const char *reason = counting_delay_smtp_command(flow, smtp, result);
     if (reason != NULL) {
         close_server_side_early(flow, reason);
@@ -287,11 +336,14 @@ static void forward_from_client(struct flow *flow) {
     struct relayed *relayed = flow->relayed;
     struct smtp_tracker *smtp = &relayed->smtp;
     ssize_t size;
+
     while ((size = peek_socket_data(&relayed->client)) > 0) {
         if (!relayed->is_counted &&
             !admit_smtp_command(flow, smtp_tracker_classify_command(smtp, chunk, (size_t)size))) {
             return;
         }
+
+        /* Track on a copy, because the server's socket may take only a part of the data. */
         struct smtp_tracker after = *smtp;
         const ssize_t part = (ssize_t)smtp_tracker_on_command(&after, chunk, (size_t)size);
         const ssize_t used = forward_data(&relayed->server, part);
@@ -303,11 +355,13 @@ static void forward_from_client(struct flow *flow) {
             after = *smtp;
             (void)smtp_tracker_on_command(&after, chunk, (size_t)used);
         }
+
         if (after.is_lost && !smtp->is_lost) {
             counting_note_stream_is_opaque(flow);
         } else if (after.messages != smtp->messages) { /* a MAIL that came in pieces was no step */
             counting_count_unseen_message(flow);
         }
+
         *smtp = after;
         flow->reports = 0;
         consume_socket_data(&relayed->client, used, size);
@@ -324,22 +378,28 @@ static void finish_connect(struct flow *flow) {
     struct relayed *relayed = flow->relayed;
     union address peer;
     socklen_t size = sizeof peer;
+
+    /* A receiver that has sent a refusal and then a reset is no peer any more, but has left data.
+     */
     if (getpeername(relayed->server.fd, &peer.any, &size) == 0 ||
-        recv(relayed->server.fd, chunk, 1, MSG_PEEK) > 0) { /* a refusal, and then a reset */
+        recv(relayed->server.fd, chunk, 1, MSG_PEEK) > 0) {
         smtp_tracker_begin(&relayed->smtp);
         flow_set_stage(flow, is_parked_without_server(flow) ? FLOW_RESUMING : FLOW_OPEN);
         flow->active_at = flow->since;
     } else if (errno != EAGAIN) {
-        refuse_connection(flow, "4.4.1", strerror(errno));
+        refuse_after_socket_error(flow);
     }
 }
 
+/* On the new connection of a parked session, await the greeting, and then replay the EHLO. */
 static void resume_session(struct flow *flow) {
     struct relayed *relayed = flow->relayed;
     struct smtp_tracker *smtp = &relayed->smtp;
+
     if (smtp->awaited > 0) {
         return;
     }
+
     if (smtp->code / 100 != 2 || smtp->is_lost) {
         smtp->reply.text[strcspn(smtp->reply.text, "\r\n")] = '\0';
         close_server_side_early(flow, smtp->reply.text);
@@ -378,18 +438,28 @@ static void discard_client_data(struct flow *flow) {
     }
 }
 
-/* Do all that is possible now. */
+static bool program_has_given_up(struct flow *flow, struct side *client) {
+    if (flow->stage > FLOW_CONNECTING || !client->hung_up) {
+        return false;
+    }
+    return is_parked_without_server(flow) || peek_socket_data(client) <= 0;
+}
+
+/* Do all that is possible now, until the stage no longer changes. */
 static void advance_connection(struct flow *flow) {
     struct side *client = &flow->relayed->client;
-    for (enum flow_stage stage = FLOW_GONE; stage != flow->stage;) {
+    enum flow_stage stage = FLOW_GONE;
+
+    while (stage != flow->stage) {
         stage = flow->stage;
+
         /* A connection that has reached the receiver keeps its slot until that has closed it. */
         if (stage == FLOW_CONNECTING && !(client->hung_up && is_parked_without_server(flow))) {
             finish_connect(flow);
         }
-        if (flow->stage <= FLOW_CONNECTING && client->hung_up &&
-            (is_parked_without_server(flow) || peek_socket_data(client) <= 0)) {
-            end_connection(flow); /* the program has given up */
+
+        if (program_has_given_up(flow, client)) {
+            end_connection(flow);
         } else if (stage == FLOW_RESUMING || stage == FLOW_OPEN || stage == FLOW_LEAVING) {
             forward_from_server(flow);
         } else if (stage == FLOW_PARKED) {
@@ -397,6 +467,7 @@ static void advance_connection(struct flow *flow) {
         } else if (stage == FLOW_ENDING) {
             discard_client_data(flow);
         }
+
         if (stage == FLOW_RESUMING && flow->stage == FLOW_RESUMING) {
             resume_session(flow);
         } else if (stage == FLOW_OPEN && flow->stage == FLOW_OPEN) {
@@ -407,9 +478,17 @@ static void advance_connection(struct flow *flow) {
 
 static void on_socket_event(struct watcher *self, uint32_t events) {
     struct side *side = caa_container_of(self, struct side, watcher);
-    side->has_data = side->has_data || events != EPOLLOUT;
-    side->hung_up = side->hung_up || (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
-    side->is_reset = side->is_reset || (events & EPOLLERR) != 0;
+
+    if (events != EPOLLOUT) {
+        side->has_data = true;
+    }
+    if ((events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0) {
+        side->hung_up = true;
+    }
+    if ((events & EPOLLERR) != 0) {
+        side->is_reset = true;
+    }
+
     advance_connection(side->flow);
 }
 
@@ -421,13 +500,18 @@ static bool read_original_destination(int fd, struct path *path) {
     const int family = tuple->from.any.sa_family;
     union address local = {0};
     struct tracked entry;
-    socklen_t size = sizeof local, to_size = address_size(&tuple->from);
+    socklen_t size = sizeof local;
+    socklen_t to_size = address_size(&tuple->from);
+    const int level = family == AF_INET ? IPPROTO_IP : IPPROTO_IPV6;
+
     if (getsockname(fd, &local.any, &size) != 0 ||
-        getsockopt(fd, family == AF_INET ? IPPROTO_IP : IPPROTO_IPV6, ORIGINAL_ADDRESS, &tuple->to,
-                   &to_size) != 0 ||
-        ip_port(&tuple->to.any) == settings.listen) {
+        getsockopt(fd, level, ORIGINAL_ADDRESS, &tuple->to, &to_size) != 0) {
         return false;
     }
+    if (ip_port(&tuple->to.any) == settings.listen) { /* it has connected to the relay directly */
+        return false;
+    }
+
     path->outer = tuple->from;
     path->is_local = ip_is_loopback(&local.any);
     if (!path->is_local) { /* receivers see the address that the gate connects from */
@@ -437,8 +521,8 @@ static bool read_original_destination(int fd, struct path *path) {
         }
         (void)close(probe);
     } else if (conntrack_find(&(struct tuple){local, tuple->from}, 0, &entry)) {
-        tuple->from.v4.sin_port =
-            entry.tuple.from.v4.sin_port; /* the firewall can have changed it */
+        /* The firewall may have changed the source port. */
+        tuple->from.v4.sin_port = entry.tuple.from.v4.sin_port;
     }
     return true;
 }
@@ -452,6 +536,7 @@ static void begin_connection(int fd, const struct path *path) {
         (void)close(fd);
         return;
     }
+
     flow->relayed->server.fd = -1;
     if (add_side_to_epoll(flow, &flow->relayed->client, fd)) {
         flow->slot_owner = slot_owner_find(path);
@@ -470,6 +555,7 @@ static void accept_connections(int listener) {
         if (fd < 0) {
             return;
         }
+
         if (read_original_destination(fd, &path)) {
             begin_connection(fd, &path);
         } else {
@@ -482,6 +568,7 @@ static void accept_connections(int listener) {
 
 static void check_open_connection(struct flow *flow, int64_t now) {
     struct relayed *relayed = flow->relayed;
+
     (void)counting_refresh_limits(flow);
     if (relayed->client.is_reset) {
         reset_server_on_close(flow);
@@ -491,24 +578,36 @@ static void check_open_connection(struct flow *flow, int64_t now) {
     }
 }
 
+/* Close a connection that has been in its stage for too long. */
+static void check_stage_timeout(struct flow *flow, int64_t age_ms, bool awaits_reply) {
+    if (flow->stage == FLOW_CONNECTING || flow->stage == FLOW_RESUMING) {
+        if (age_ms >= CONNECT_MS) {
+            refuse_connection(flow, "4.4.1", strerror(ETIMEDOUT));
+        }
+    } else if (flow->stage == FLOW_LEAVING) {
+        const int64_t timeout_ms = awaits_reply ? REPLY_MS : CLOSE_MS;
+        if (is_parked_without_server(flow) && age_ms >= CLOSE_MS) {
+            close_server(flow, FLOW_PARKED);
+        } else if (age_ms >= timeout_ms) {
+            end_connection(flow);
+        }
+    } else if (flow->stage == FLOW_PARKED && age_ms >= PARKED_MS) {
+        end_connection(flow);
+    } else if (flow->stage == FLOW_ENDING && age_ms >= CLOSE_MS) {
+        flow_end(flow);
+    }
+}
+
 static void check_connection(struct flow *flow, int64_t now) {
     const struct relayed *relayed = flow->relayed;
     const int64_t age_ms = now - flow->since;
     const bool awaits_reply =
         relayed->session == SESSION_LIVE && !relayed->smtp.is_lost && relayed->smtp.awaited > 0;
+
     if (flow->stage == FLOW_OPEN) {
         check_open_connection(flow, now);
-    } else if ((flow->stage == FLOW_CONNECTING || flow->stage == FLOW_RESUMING) &&
-               age_ms >= CONNECT_MS) {
-        refuse_connection(flow, "4.4.1", strerror(ETIMEDOUT));
-    } else if (flow->stage == FLOW_LEAVING && is_parked_without_server(flow) &&
-               age_ms >= CLOSE_MS) {
-        close_server(flow, FLOW_PARKED);
-    } else if ((flow->stage == FLOW_LEAVING && age_ms >= (awaits_reply ? REPLY_MS : CLOSE_MS)) ||
-               (flow->stage == FLOW_PARKED && age_ms >= PARKED_MS)) {
-        end_connection(flow);
-    } else if (flow->stage == FLOW_ENDING && age_ms >= CLOSE_MS) {
-        flow_end(flow);
+    } else {
+        check_stage_timeout(flow, age_ms, awaits_reply);
     }
     advance_connection(flow);
 }
@@ -528,19 +627,22 @@ static void on_listener_ready(struct watcher *self, uint32_t events) {
 /* Containers reach the relay at the address of their network's interface, so it listens on all.
  * @return false, after a message */
 static bool open_relay_listener(struct listener *listener, int family) {
-    const int yes = 1, segment_bytes = GATE_SEGMENT_BYTES;
-    union address all = {
+    const int yes = 1;
+    const int segment_bytes = GATE_SEGMENT_BYTES;
+    union address any_address = {
         .v6 = {.sin6_family = (sa_family_t)family, .sin6_port = htons((uint16_t)settings.listen)}};
+
     const int fd = socket(family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     *listener = (struct listener){{on_listener_ready}, fd};
     if (fd < 0 && errno == EAFNOSUPPORT) {
         return true;
     }
+
     (void)setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &yes, sizeof yes);
     if (!set_relay_socket_options(fd) ||
         setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
         setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &segment_bytes, sizeof segment_bytes) != 0 ||
-        bind(fd, &all.any, address_size(&all)) != 0 || listen(fd, SOMAXCONN) != 0 ||
+        bind(fd, &any_address.any, address_size(&any_address)) != 0 || listen(fd, SOMAXCONN) != 0 ||
         !gate_watch_fd(fd, EPOLLIN, &listener->watcher)) {
         service_log(
             "cannot listen on port %d: %s; if no other gate runs, choose a port with --listen",
@@ -552,10 +654,10 @@ static bool open_relay_listener(struct listener *listener, int family) {
 
 /* Each relayed connection needs two descriptors. */
 static void raise_connection_limit(void) {
-    enum { OTHERS = 64 };
+    enum { OTHER_FDS = 64 };
     const uint64_t files = service_raise_fd_limit();
-    const uint64_t most = files > OTHERS ? (files - OTHERS) / 2 : 0;
-    flows_most = most < FLOWS_MAX ? (size_t)most : FLOWS_MAX;
+    const uint64_t connections = files > OTHER_FDS ? (files - OTHER_FDS) / 2 : 0;
+    flows_most = (size_t)MIN(connections, FLOWS_MAX);
 }
 
 static bool start_relay(void) {
@@ -577,7 +679,9 @@ static bool any_connection_is_busy(void) {
 
 /* Handle events until no connection is busy, for at most this time. */
 static void finish_busy_connections(int64_t for_ms) {
-    for (const int64_t end = clock_ms() + for_ms; any_connection_is_busy() && clock_ms() < end;) {
+    const int64_t end = clock_ms() + for_ms;
+
+    while (any_connection_is_busy() && clock_ms() < end) {
         gate_handle_events(SWEEP_MS);
         flows_sweep();
     }
@@ -600,9 +704,11 @@ static void end_all_connections(void) {
 static void stop_relay(bool is_off) {
     enum { FINISH_MS = 10000 };
     (void)is_off;
+
     is_stopping = true;
     firewall_hold_new_connections();
     finish_busy_connections(FINISH_MS);
+
     end_all_connections();
     finish_busy_connections(CLOSE_MS + SWEEP_MS);
 }
