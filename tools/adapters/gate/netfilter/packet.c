@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: MIT */
+/* Parse, edit and build the IP and TCP headers of packets. Each offset is checked against the size
+ * of the packet, because the input can be any bytes. */
 #include "tools/adapters/gate/netfilter/packet.h"
 
 #include <string.h>
 
+#include "base/macros.h"
 #include "shm/system/ip.h"
 
 /* Sizes of headers, and offsets in them. */
@@ -13,22 +16,22 @@ enum { TCP_SIZE = 20, TCP_SEQ = 4, TCP_ACK = 8, TCP_OFFSET = 12, TCP_FLAGS = 13 
 enum { TCP_WINDOW = 14, TCP_SUM = 16, TCP_URGENT = 18 };
 enum { TTL = 64 };
 
-static uint32_t get16(const uint8_t *at) {
-    return (uint32_t)at[0] << 8 | at[1];
+static uint32_t get16(const uint8_t *field) {
+    return (uint32_t)field[0] << 8 | field[1];
 }
 
-static uint32_t get32(const uint8_t *at) {
-    return get16(at) << 16 | get16(at + 2);
+static uint32_t get32(const uint8_t *field) {
+    return get16(field) << 16 | get16(field + 2);
 }
 
-static void put16(uint8_t *at, size_t value) {
-    at[0] = (uint8_t)(value >> 8);
-    at[1] = (uint8_t)value;
+static void put16(uint8_t *field, size_t value) {
+    field[0] = (uint8_t)(value >> 8);
+    field[1] = (uint8_t)value;
 }
 
-static void put32(uint8_t *at, uint32_t value) {
-    put16(at, value >> 16);
-    put16(at + 2, value);
+static void put32(uint8_t *field, uint32_t value) {
+    put16(field, value >> 16);
+    put16(field + 2, value);
 }
 
 static bool is_v4(const uint8_t *bytes) {
@@ -37,72 +40,109 @@ static bool is_v4(const uint8_t *bytes) {
 
 union address address_make(int family, const void *ip, const void *port) {
     union address out = {0};
+
     out.any.sa_family = (sa_family_t)family;
     memcpy(&out.v4.sin_port, port, sizeof out.v4.sin_port);
-    memcpy(family == AF_INET ? (void *)&out.v4.sin_addr : (void *)&out.v6.sin6_addr, ip,
-           ip_size(family));
+    void *out_ip = family == AF_INET ? (void *)&out.v4.sin_addr : (void *)&out.v6.sin6_addr;
+    memcpy(out_ip, ip, ip_size(family));
     return out;
 }
 
 /* ---- parsing ---- */
 
-/* Return the offset of the transport header, which is at most `size`; 0: there is none. */
-static size_t find_transport_header(const uint8_t *bytes, size_t size, int *protocol) {
-    enum { FRAGMENT_OFFSET = 0x1fff, EXTENSION_UNIT = 8 };
-    if (size >= V4_SIZE && is_v4(bytes)) {
-        const size_t at = (size_t)(bytes[0] & 0xf) * 4;
-        const bool is_first = (get16(bytes + V4_FRAGMENT) & FRAGMENT_OFFSET) == 0;
-        *protocol = bytes[V4_PROTOCOL];
-        return is_first && at >= V4_SIZE && at <= size ? at : 0;
-    }
-    if (size < V6_SIZE || bytes[0] >> 4 != 6) {
+static size_t skip_ipv4_header(const uint8_t *bytes, size_t size, int *protocol) {
+    enum { FRAGMENT_OFFSET = 0x1fff };
+    const size_t length = (size_t)(bytes[0] & 0xf) * 4;
+    const bool is_first_fragment = (get16(bytes + V4_FRAGMENT) & FRAGMENT_OFFSET) == 0;
+
+    *protocol = bytes[V4_PROTOCOL];
+    if (!is_first_fragment || length < V4_SIZE || length > size) {
         return 0;
     }
-    size_t at = V6_SIZE;
+    return length;
+}
+
+static bool is_ipv6_extension(int protocol) {
+    return protocol == IPPROTO_HOPOPTS || protocol == IPPROTO_ROUTING ||
+           protocol == IPPROTO_DSTOPTS;
+}
+
+static size_t skip_ipv6_headers(const uint8_t *bytes, size_t size, int *protocol) {
+    enum { EXTENSION_UNIT = 8 };
+    size_t offset = V6_SIZE;
+
     *protocol = bytes[V6_PROTOCOL];
-    while (at + EXTENSION_UNIT <= size &&
-           (*protocol == IPPROTO_HOPOPTS || *protocol == IPPROTO_ROUTING ||
-            *protocol == IPPROTO_DSTOPTS)) {
-        *protocol = bytes[at];
-        at += ((size_t)bytes[at + 1] + 1) * EXTENSION_UNIT;
+    while (offset + EXTENSION_UNIT <= size && is_ipv6_extension(*protocol)) {
+        *protocol = bytes[offset];
+        offset += ((size_t)bytes[offset + 1] + 1) * EXTENSION_UNIT;
     }
-    return at <= size ? at : 0;
+    return offset <= size ? offset : 0;
+}
+
+/* Return the offset of the transport header, which is at most `size`; 0: there is none. */
+static size_t find_transport_header(const uint8_t *bytes, size_t size, int *protocol) {
+    if (size >= V4_SIZE && is_v4(bytes)) {
+        return skip_ipv4_header(bytes, size, protocol);
+    }
+    if (size >= V6_SIZE && bytes[0] >> 4 == 6) {
+        return skip_ipv6_headers(bytes, size, protocol);
+    }
+    return 0;
 }
 
 /* Return the offset behind a TCP header; 0: the header is incomplete. */
-static size_t skip_tcp_header(const uint8_t *bytes, size_t size, size_t at) {
-    const size_t length = at + TCP_SIZE <= size ? (size_t)(bytes[at + TCP_OFFSET] >> 4) * 4 : 0;
-    return length >= TCP_SIZE && at + length <= size ? at + length : 0;
+static size_t skip_tcp_header(const uint8_t *bytes, size_t size, size_t tcp_at) {
+    if (tcp_at + TCP_SIZE > size) {
+        return 0;
+    }
+
+    const size_t length = (size_t)(bytes[tcp_at + TCP_OFFSET] >> 4) * 4;
+    if (length < TCP_SIZE || tcp_at + length > size) {
+        return 0;
+    }
+    return tcp_at + length;
 }
 
 const uint8_t *packet_payload(const uint8_t *bytes, size_t *size) {
     int protocol = 0;
-    size_t at = find_transport_header(bytes, *size, &protocol);
-    at = at == 0                   ? 0
-         : protocol == IPPROTO_TCP ? skip_tcp_header(bytes, *size, at)
-         : protocol == IPPROTO_UDP ? at + UDP_SIZE
-                                   : 0;
-    *size = at != 0 && at < *size ? *size - at : 0;
-    return *size > 0 ? bytes + at : NULL;
+    const size_t header_at = find_transport_header(bytes, *size, &protocol);
+
+    size_t data_at = 0;
+    if (header_at != 0 && protocol == IPPROTO_TCP) {
+        data_at = skip_tcp_header(bytes, *size, header_at);
+    } else if (header_at != 0 && protocol == IPPROTO_UDP) {
+        data_at = header_at + UDP_SIZE;
+    }
+
+    const bool has_payload = data_at != 0 && data_at < *size;
+    *size = has_payload ? *size - data_at : 0;
+    return *size > 0 ? bytes + data_at : NULL;
 }
 
 bool packet_parse(uint8_t *bytes, size_t size, struct packet *out) {
     int protocol = 0;
     const size_t tcp_at = find_transport_header(bytes, size, &protocol);
-    const size_t data_at =
-        tcp_at != 0 && protocol == IPPROTO_TCP ? skip_tcp_header(bytes, size, tcp_at) : 0;
+    if (tcp_at == 0 || protocol != IPPROTO_TCP) {
+        return false;
+    }
+    const size_t data_at = skip_tcp_header(bytes, size, tcp_at);
     if (data_at == 0) {
         return false;
     }
+
     const int family = is_v4(bytes) ? AF_INET : AF_INET6;
-    const uint8_t *source = bytes + (is_v4(bytes) ? V4_SOURCE : V6_SOURCE), *tcp = bytes + tcp_at;
+    const uint8_t *source = bytes + (is_v4(bytes) ? V4_SOURCE : V6_SOURCE);
+    const uint8_t *tcp = bytes + tcp_at;
     size_t total = is_v4(bytes) ? get16(bytes + V4_LENGTH) : get16(bytes + V6_LENGTH) + V6_SIZE;
-    total = total < data_at ? size : total; /* the field is 0 in a GSO packet above 64 kB */
+    if (total < data_at) { /* the length field is 0 in a GSO packet above 64 kB */
+        total = size;
+    }
+
     *out = (struct packet){
         .tuple = {address_make(family, source, tcp),
                   address_make(family, source + ip_size(family), tcp + sizeof(in_port_t))},
         .bytes = bytes,
-        .size = size < total ? size : total,
+        .size = MIN(size, total),
         .tcp_at = tcp_at,
         .data_at = data_at,
         .data_size = (uint32_t)(total - data_at),
@@ -115,22 +155,31 @@ bool packet_parse(uint8_t *bytes, size_t size, struct packet *out) {
 
 /* Return the offset of TSval; 0: there is none. */
 static size_t find_tcp_timestamp_option(const struct packet *packet) {
-    enum { END = 0, NOTHING = 1, TIMESTAMP = 8, TIMESTAMP_SIZE = 10 };
+    enum { OPTION_END = 0, OPTION_NOP = 1, OPTION_TIMESTAMP = 8, TIMESTAMP_SIZE = 10 };
     const uint8_t *bytes = packet->bytes;
-    size_t at = packet->tcp_at + TCP_SIZE;
-    while (at + TIMESTAMP_SIZE <= packet->data_at && bytes[at] != END) {
-        if (bytes[at] == TIMESTAMP && bytes[at + 1] == TIMESTAMP_SIZE) {
-            return at + 2;
+    size_t offset = packet->tcp_at + TCP_SIZE;
+
+    while (offset + TIMESTAMP_SIZE <= packet->data_at && bytes[offset] != OPTION_END) {
+        if (bytes[offset] == OPTION_TIMESTAMP && bytes[offset + 1] == TIMESTAMP_SIZE) {
+            return offset + 2;
         }
-        at += bytes[at] == NOTHING || bytes[at + 1] == 0 ? 1 : bytes[at + 1];
+
+        const bool has_no_length = bytes[offset] == OPTION_NOP || bytes[offset + 1] == 0;
+        const int option_size = has_no_length ? 1 : bytes[offset + 1];
+        offset += (size_t)option_size;
     }
     return 0;
 }
 
 bool packet_timestamp(const struct packet *packet, uint32_t *out) {
-    const size_t at = find_tcp_timestamp_option(packet);
-    *out = at != 0 ? get32(packet->bytes + at) : 0;
-    return at != 0;
+    const size_t offset = find_tcp_timestamp_option(packet);
+    if (offset == 0) {
+        *out = 0;
+        return false;
+    }
+
+    *out = get32(packet->bytes + offset);
+    return true;
 }
 
 /* ---- editing ---- */
@@ -138,21 +187,23 @@ bool packet_timestamp(const struct packet *packet, uint32_t *out) {
 static uint64_t sum_16_bit_words(const uint8_t *bytes, size_t size) {
     uint64_t sum = 0;
     for (size_t i = 0; i < size; i++) {
-        sum += i % 2 == 0 ? (uint32_t)bytes[i] << 8 : bytes[i];
+        const bool is_high_byte = i % 2 == 0;
+        const uint32_t value = is_high_byte ? (uint32_t)bytes[i] << 8 : bytes[i];
+        sum += value;
     }
     return sum;
 }
 
 /* Store the Internet checksum (RFC 1071) for this sum of words. */
-static void put_checksum(uint8_t *at, uint64_t sum) {
+static void put_checksum(uint8_t *field, uint64_t sum) {
     while (sum > UINT16_MAX) {
         sum = (sum & UINT16_MAX) + (sum >> 16);
     }
-    put16(at, ~sum);
+    put16(field, ~sum);
 }
 
-/* Write the length and the checksums. */
 static void write_length_and_checksums(uint8_t *bytes, size_t size, size_t tcp_at) {
+    /* TCP's checksum also covers a pseudo-header: the protocol, the length and both addresses. */
     uint64_t sum = IPPROTO_TCP + (size - tcp_at);
     if (is_v4(bytes)) {
         put16(bytes + V4_LENGTH, size);
@@ -163,19 +214,24 @@ static void write_length_and_checksums(uint8_t *bytes, size_t size, size_t tcp_a
         put16(bytes + V6_LENGTH, size - V6_SIZE);
         sum += sum_16_bit_words(bytes + V6_SOURCE, V6_SIZE - V6_SOURCE);
     }
+
     put16(bytes + tcp_at + TCP_SUM, 0);
     put_checksum(bytes + tcp_at + TCP_SUM, sum + sum_16_bit_words(bytes + tcp_at, size - tcp_at));
 }
 
 bool packet_is_editable(const struct packet *packet) {
-    return packet->size == packet->data_at + packet->data_size && packet->size <= UINT16_MAX &&
-           (is_v4(packet->bytes) || packet->tcp_at == V6_SIZE);
+    const bool is_complete = packet->size == packet->data_at + packet->data_size;
+
+    if (!is_complete || packet->size > UINT16_MAX) {
+        return false;
+    }
+    return is_v4(packet->bytes) || packet->tcp_at == V6_SIZE;
 }
 
 void packet_set_timestamp(struct packet *packet, uint32_t value) {
-    const size_t at = find_tcp_timestamp_option(packet);
-    if (at != 0) {
-        put32(packet->bytes + at, value);
+    const size_t offset = find_tcp_timestamp_option(packet);
+    if (offset != 0) {
+        put32(packet->bytes + offset, value);
         write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
     }
 }
@@ -206,15 +262,26 @@ void packet_truncate_payload(struct packet *packet, uint32_t data_size) {
 size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, uint16_t note,
                     const struct tcp_fields *fields) {
     const bool v4 = tuple->to.any.sa_family == AF_INET;
-    const size_t tcp_at = v4 ? V4_SIZE : V6_SIZE, ip = ip_size(tuple->to.any.sa_family);
-    const size_t text = fields->size < PACKET_TEXT_MAX ? fields->size : PACKET_TEXT_MAX;
+    const size_t tcp_at = v4 ? V4_SIZE : V6_SIZE;
+    const size_t address_bytes = ip_size(tuple->to.any.sa_family);
+    const size_t data_size = MIN(fields->size, PACKET_TEXT_MAX);
     uint8_t *tcp = out + tcp_at;
+
     memset(out, 0, tcp_at + TCP_SIZE);
-    out[0] = v4 ? 4 << 4 | V4_SIZE / 4 : 6 << 4;
-    out[v4 ? V4_TTL : V6_TTL] = TTL;
-    out[v4 ? V4_PROTOCOL : V6_PROTOCOL] = IPPROTO_TCP;
-    memcpy(tcp - 2 * ip, ip_bytes(&tuple->from.any), ip);
-    memcpy(tcp - ip, ip_bytes(&tuple->to.any), ip);
+    if (v4) {
+        out[0] = 4 << 4 | V4_SIZE / 4; /* the version, and the header's length in words */
+        out[V4_TTL] = TTL;
+        out[V4_PROTOCOL] = IPPROTO_TCP;
+    } else {
+        out[0] = 6 << 4;
+        out[V6_TTL] = TTL;
+        out[V6_PROTOCOL] = IPPROTO_TCP;
+    }
+
+    /* In both versions, the IP header ends with the source and the destination. */
+    memcpy(tcp - 2 * address_bytes, ip_bytes(&tuple->from.any), address_bytes);
+    memcpy(tcp - address_bytes, ip_bytes(&tuple->to.any), address_bytes);
+
     put16(tcp, ip_port(&tuple->from.any));
     put16(tcp + sizeof(in_port_t), ip_port(&tuple->to.any));
     put32(tcp + TCP_SEQ, fields->seq);
@@ -223,9 +290,11 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, ui
     tcp[TCP_FLAGS] = fields->flags;
     put16(tcp + TCP_WINDOW, FORGED_WINDOW);
     memcpy(tcp + TCP_URGENT, &note, sizeof note);
-    if (text > 0) {
-        memcpy(tcp + TCP_SIZE, fields->data, text);
+    if (data_size > 0) {
+        memcpy(tcp + TCP_SIZE, fields->data, data_size);
     }
-    write_length_and_checksums(out, tcp_at + TCP_SIZE + text, tcp_at);
-    return tcp_at + TCP_SIZE + text;
+
+    const size_t size = tcp_at + TCP_SIZE + data_size;
+    write_length_and_checksums(out, size, tcp_at);
+    return size;
 }
