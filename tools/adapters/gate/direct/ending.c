@@ -15,6 +15,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "base/macros.h"
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/direct/wire.h"
 
@@ -26,12 +27,12 @@ static void inject_packet_to_server(const struct flow *flow, struct tcp_fields f
     }
 }
 
-/* The packet has the receiver's view of the addresses, so that conntrack knows it and undoes NAT.
- */
+/* The packet has the addresses that the receiver sees, so that conntrack undoes NAT for it. */
 static void inject_packet_to_client(const struct flow *flow, struct tcp_fields fields) {
     const struct tuple reply = {flow->path.tuple.to, flow->path.outer};
     struct tracked entry;
     const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
+
     (void)packet_send(&reply, is_tracked ? entry.reply_zone : 0, (struct route){0}, &fields);
 }
 
@@ -42,17 +43,22 @@ void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
         packet_accept(ticket, edited);
         return;
     }
+
     packet_drop(ticket);
-    uint32_t at = 0;
+    uint32_t offset = 0;
     do {
-        const uint32_t left = edited->data_size - at;
-        const uint32_t size = left < PACKET_TEXT_MAX ? left : PACKET_TEXT_MAX;
-        const struct tcp_fields part = {size == left ? edited->flags : (uint8_t)FLAG_ACK,
-                                        edited->seq + at, edited->ack,
-                                        edited->bytes + edited->data_at + at, size};
+        const uint32_t left = edited->data_size - offset;
+        const uint32_t size = MIN(left, PACKET_TEXT_MAX);
+        const bool is_last = size == left;
+        const struct tcp_fields part = {.flags = is_last ? edited->flags : (uint8_t)FLAG_ACK,
+                                        .seq = edited->seq + offset,
+                                        .ack = edited->ack,
+                                        .data = edited->bytes + edited->data_at + offset,
+                                        .size = size};
+
         (is_reply ? inject_packet_to_client : inject_packet_to_server)(flow, part);
-        at += size;
-    } while (at < edited->data_size);
+        offset += size;
+    } while (offset < edited->data_size);
 }
 
 /* ---- refusing ---- */
@@ -60,12 +66,19 @@ void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
 bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason) {
     const struct tuple reply = tuple_reverse(&flow->path.tuple);
     char text[PACKET_TEXT_MAX];
+
     flow_format_421(text, flow, "4.3.2", reason);
-    const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, isn + 1, NULL, 0};
-    const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, isn + 1, text,
-                                       strlen(text)};
-    return conntrack_add_entry_for_refusal(&flow->path.tuple, flow->path.zone) &&
-           packet_send(&reply, flow->path.zone, (struct route){0}, &answer) &&
+    const struct tcp_fields answer = {.flags = FLAG_SYN | FLAG_ACK, .seq = 0, .ack = isn + 1};
+    const struct tcp_fields refusal = {.flags = FLAG_FIN | FLAG_PSH | FLAG_ACK,
+                                       .seq = 1,
+                                       .ack = isn + 1,
+                                       .data = text,
+                                       .size = strlen(text)};
+
+    if (!conntrack_add_entry_for_refusal(&flow->path.tuple, flow->path.zone)) {
+        return false;
+    }
+    return packet_send(&reply, flow->path.zone, (struct route){0}, &answer) &&
            packet_send(&reply, flow->path.zone, (struct route){0}, &refusal);
 }
 
@@ -80,8 +93,9 @@ void refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reaso
 /* ---- leaving ---- */
 
 static void send_fin(const struct flow *flow) {
-    inject_packet_to_server(flow, (struct tcp_fields){FLAG_FIN | FLAG_ACK, flow->wire->acked,
-                                                      flow->wire->received, NULL, 0});
+    inject_packet_to_server(flow, (struct tcp_fields){.flags = FLAG_FIN | FLAG_ACK,
+                                                      .seq = flow->wire->acked,
+                                                      .ack = flow->wire->received});
 }
 
 /* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
@@ -90,10 +104,12 @@ bool flow_half_close(struct flow *flow, const char *reason) {
     if (flow_query_local_socket(&flow->path, &socket) && socket.unacked > 0) {
         return false;
     }
+
     flow_log_end(flow, reason);
     flow_set_stage(flow, FLOW_LEAVING);
     flow->wire->forged = FORGED_FIN;
     flow->wire->check_at = flow->since + CHECK_MS;
+
     flow_store_write(flow);
     flow_set_conntrack_labels(flow);
     send_fin(flow);
@@ -108,14 +124,16 @@ static void cancel_half_close(struct flow *flow) {
 
 void continue_half_close(struct flow *flow, int64_t now) {
     enum { FIN_MS = 3000, SPARED_MS = 30000 };
+
     if (flow->wire->forged == FORGED_FIN_ACKED) {
         if (flow->wire->fin != FIN_OF_RECEIVER) {
-            /* Conntrack forgets a half-closed connection after a minute, and a reply can take ten.
-             */
+            /* Conntrack forgets a half-closed connection after a minute, but a reply can take ten
+             * minutes. */
             conntrack_set_established(&flow->path.tuple, flow->path.zone);
         }
         return;
     }
+
     if (now - flow->since < FIN_MS) {
         send_fin(flow);
     } else {
@@ -139,21 +157,29 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
     struct wire *wire = flow->wire;
     const struct packet packet = queued->packet;
     const bool has_fin = (packet.flags & FLAG_FIN) != 0;
-    const uint32_t next = packet.seq + packet.data_size + has_fin;
+    const uint32_t fin_length = has_fin ? 1 : 0;
+    const uint32_t next = packet.seq + packet.data_size + fin_length;
+
     if (packet.ack != wire->acked + 1) {
         /* It was sent before the FIN arrived, or is from flow_accept_edited_packet(). */
         if (!seq_after(packet.ack, wire->acked) && (!has_fin || packet.is_forged)) {
             packet_accept(&queued->ticket, NULL);
             return true;
         }
+
         wire->is_answered = false;
         cancel_half_close(flow);
         return false;
     }
-    wire->received = seq_after(next, wire->received) ? next : wire->received;
+
+    /* The receiver has acknowledged the gate's FIN. Hide that from the program. */
+    if (seq_after(next, wire->received)) {
+        wire->received = next;
+    }
     flow->is_dirty = true;
     wire->forged = FORGED_FIN_ACKED;
     accept_with_new_seq_ack(flow, queued, true, packet.seq, wire->acked);
+
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
         wire->fin = FIN_OF_RECEIVER;
         flow->ends_at = clock_ms() + LAST_ACK_MS;
@@ -165,6 +191,7 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
 static bool inspect_request_after_half_close(struct flow *flow, struct queued *queued) {
     struct wire *wire = flow->wire;
     const struct packet packet = queued->packet;
+
     if (packet.is_forged) {
         packet_accept(&queued->ticket, NULL);
         return true;
@@ -175,18 +202,20 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
         flow_set_conntrack_labels(flow);
         return false;
     }
+
     const bool is_last = wire->fin == FIN_OF_RECEIVER && packet.ack == wire->received;
     if (packet.data_size > 0 || (packet.flags & FLAG_FIN) != 0) {
         packet_drop(&queued->ticket);
         if (wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
             inject_packet_to_server(
-                flow, (struct tcp_fields){FLAG_ACK, wire->acked + 1, packet.ack, NULL, 0});
+                flow,
+                (struct tcp_fields){.flags = FLAG_ACK, .seq = wire->acked + 1, .ack = packet.ack});
         }
     } else {
-        accept_with_new_seq_ack(flow, queued, false,
-                                wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : packet.seq,
-                                packet.ack);
+        const uint32_t seq = wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : packet.seq;
+        accept_with_new_seq_ack(flow, queued, false, seq, packet.ack);
     }
+
     if (is_last) {
         conntrack_set_labels(&flow->path.tuple, flow->path.zone, IS_CHOSEN | IS_ADMITTED);
         flow_end(flow);
@@ -196,23 +225,35 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
 
 /* ---- cutting ---- */
 
+/* Return the sequence number that the receiver expects next. */
+static uint32_t seq_expected_by_receiver(const struct flow *flow) {
+    const struct wire *wire = flow->wire;
+
+    if (flow->stage != FLOW_LEAVING) {
+        return wire->sent;
+    }
+    return wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : wire->acked;
+}
+
 void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
     struct wire *wire = flow->wire;
     const struct packet *held = &wire->held.packet;
     const uint32_t written = held->bytes != NULL ? held->seq + held->data_size : wire->sent;
-    const uint32_t expected =
-        flow->stage == FLOW_LEAVING ? wire->acked + (wire->forged == FORGED_FIN_ACKED) : wire->sent;
+    const uint32_t expected = seq_expected_by_receiver(flow);
     char text[PACKET_TEXT_MAX];
+
     flow_log_end(flow, reason);
     flow_format_421(text, flow, "4.4.2", reason);
+
     flow_drop_held_packet(flow);
     flow_set_stage(flow, FLOW_CUT);
     flow->ends_at = flow->since + CLOSE_MS;
     wire->forged = with_reply ? FORGED_421 : FORGED_RESET;
     flow_set_conntrack_labels(flow);
+
     /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
      * for too old, and does not apply NAT to it. */
-    inject_packet_to_server(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL, 0});
+    inject_packet_to_server(flow, (struct tcp_fields){.flags = FLAG_RST, .seq = expected});
     inject_packet_to_client(
         flow, with_reply ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, wire->received,
                                                written, text, strlen(text)}
@@ -222,7 +263,7 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
 /* A reset needs the exact sequence number, which the gate may not know during a transfer. But each
  * packet of an end names the number that this end expects. */
 static void inspect_reset_flow(const struct flow *flow, struct queued *queued, bool is_reply) {
-    const struct tcp_fields reset = {FLAG_RST, queued->packet.ack, 0, NULL, 0};
+    const struct tcp_fields reset = {.flags = FLAG_RST, .seq = queued->packet.ack};
     if (is_reply) {
         const bool is_forged = queued->packet.is_forged;
         packet_accept(&queued->ticket, NULL); /* it may be the reply to a message */
@@ -231,8 +272,8 @@ static void inspect_reset_flow(const struct flow *flow, struct queued *queued, b
         }
     } else {
         packet_drop(&queued->ticket);
-        if (queued->packet.data_size > 0 &&
-            flow->wire->forged != FORGED_421) { /* a reset would overtake that */
+        /* A reset would overtake the 421. */
+        if (queued->packet.data_size > 0 && flow->wire->forged != FORGED_421) {
             inject_packet_to_client(flow, reset);
         }
     }
