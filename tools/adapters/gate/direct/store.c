@@ -12,6 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/macros.h"
 #include "tools/adapters/gate/direct/wire.h"
 
 /* A row of version 2. The fields mean the same as in struct flow and struct wire. Flags are bytes,
@@ -42,86 +43,106 @@ static int file = -1;
 static bool is_used[FLOWS_MAX];
 static uint32_t first_free; /* no row before it is free */
 
+/* Rows are numbered from 1, because 0 means that a flow has no row. */
 static off_t file_offset_of_row(uint32_t row) {
     return (off_t)(sizeof header + (row - 1) * sizeof(struct stored_flow));
 }
 
-static bool stored_flow_is_valid(const struct stored_flow *state) {
-    const int family = state->tuple.to.any.sa_family;
-    return (family == AF_INET || family == AF_INET6) && state->tuple.from.any.sa_family == family &&
-           state->outer.any.sa_family == family && state->stage > FLOW_WAITING &&
-           state->stage <= FLOW_CUT && state->claim <= CLAIM_NEEDLESS &&
-           state->binding[sizeof state->binding - 1] == '\0' &&
-           state->domain[NAME_BYTES - 1] == '\0' && state->host[NAME_BYTES - 1] == '\0';
+static bool stored_flow_is_valid(const struct stored_flow *stored) {
+    const int family = stored->tuple.to.any.sa_family;
+    if (family != AF_INET && family != AF_INET6) {
+        return false;
+    }
+    if (stored->tuple.from.any.sa_family != family || stored->outer.any.sa_family != family) {
+        return false;
+    }
+
+    const bool is_admitted = stored->stage > FLOW_WAITING && stored->stage <= FLOW_CUT;
+    if (!is_admitted || stored->claim > CLAIM_NEEDLESS) {
+        return false;
+    }
+
+    return stored->binding[sizeof stored->binding - 1] == '\0' &&
+           stored->domain[NAME_BYTES - 1] == '\0' && stored->host[NAME_BYTES - 1] == '\0';
 }
 
 static struct stored_flow flow_to_stored_row(const struct flow *flow) {
     const struct wire *wire = flow->wire;
-    struct stored_flow state = {.tuple = flow->path.tuple,
-                                .outer = flow->path.outer,
-                                .route = flow->path.route,
-                                .zone = flow->path.zone,
-                                .isn = wire->isn,
-                                .sent = wire->sent,
-                                .acked = wire->acked,
-                                .received = wire->received,
-                                .stage = (uint8_t)flow->stage,
-                                .claim = (uint8_t)flow->claim,
-                                .is_local = flow->path.is_local,
-                                .has_numbers = wire->has_numbers,
-                                .is_answered = wire->is_answered,
-                                .is_opaque = wire->talk == SMTP_UNKNOWN,
-                                .in_message = wire->talk == SMTP_IN_MAIL,
-                                .is_fin_acked = wire->forged == FORGED_FIN_ACKED,
-                                .slot_owner = flow->slot_owner,
-                                .active_at = flow->active_at,
-                                .borrowed_counter = flow->borrowed_counter,
-                                .slot = flow->slot,
-                                .owes_message = flow->payment == PAYMENT_OWED,
-                                .is_paid = flow->payment == PAYMENT_PAID};
-    memcpy(state.binding, flow->binding, sizeof state.binding);
-    memcpy(state.domain, flow->names.domain, NAME_BYTES);
-    memcpy(state.host, flow->names.host, NAME_BYTES);
-    return state;
+    struct stored_flow stored = {.tuple = flow->path.tuple,
+                                 .outer = flow->path.outer,
+                                 .route = flow->path.route,
+                                 .zone = flow->path.zone,
+                                 .isn = wire->isn,
+                                 .sent = wire->sent,
+                                 .acked = wire->acked,
+                                 .received = wire->received,
+                                 .stage = (uint8_t)flow->stage,
+                                 .claim = (uint8_t)flow->claim,
+                                 .is_local = flow->path.is_local,
+                                 .has_numbers = wire->has_numbers,
+                                 .is_answered = wire->is_answered,
+                                 .is_opaque = wire->talk == SMTP_UNKNOWN,
+                                 .in_message = wire->talk == SMTP_IN_MAIL,
+                                 .is_fin_acked = wire->forged == FORGED_FIN_ACKED,
+                                 .slot_owner = flow->slot_owner,
+                                 .active_at = flow->active_at,
+                                 .borrowed_counter = flow->borrowed_counter,
+                                 .slot = flow->slot,
+                                 .owes_message = flow->payment == PAYMENT_OWED,
+                                 .is_paid = flow->payment == PAYMENT_PAID};
+
+    memcpy(stored.binding, flow->binding, sizeof stored.binding);
+    memcpy(stored.domain, flow->names.domain, NAME_BYTES);
+    memcpy(stored.host, flow->names.host, NAME_BYTES);
+    return stored;
 }
 
-static struct path network_path_of_stored_flow(const struct stored_flow *state) {
-    return (struct path){state->tuple, state->outer, state->route, state->zone,
-                         state->is_local != 0};
+static struct path network_path_of_stored_flow(const struct stored_flow *stored) {
+    return (struct path){stored->tuple, stored->outer, stored->route, stored->zone,
+                         stored->is_local != 0};
+}
+
+static enum flow_payment payment_of_stored_flow(const struct stored_flow *stored) {
+    if (stored->owes_message != 0) {
+        return PAYMENT_OWED;
+    }
+    return stored->is_paid != 0 ? PAYMENT_PAID : PAYMENT_NONE;
 }
 
 /* @return NULL: another row has the same connection, or there is no memory */
-static struct flow *restore_flow_from_row(const struct stored_flow *state, uint32_t row) {
-    struct flow *flow =
-        flow_find(&state->tuple) == NULL
-            ? wire_add_flow(
-                  &(struct flow){.stage = state->stage, .path = network_path_of_stored_flow(state)})
-            : NULL;
+static struct flow *restore_flow_from_row(const struct stored_flow *stored, uint32_t row) {
+    if (flow_find(&stored->tuple) != NULL) {
+        return NULL;
+    }
+
+    struct flow *flow = wire_add_flow(
+        &(struct flow){.stage = stored->stage, .path = network_path_of_stored_flow(stored)});
     if (flow == NULL) {
         return NULL;
     }
+
     struct wire *wire = flow->wire;
     *wire = (struct wire){.row = row,
-                          .isn = state->isn,
-                          .sent = state->sent,
-                          .acked = state->acked,
-                          .received = state->received,
-                          .has_numbers = state->has_numbers != 0,
-                          .is_answered = state->is_answered != 0,
-                          .talk = state->is_opaque ? SMTP_UNKNOWN : SMTP_IDLE,
-                          .forged = state->is_fin_acked ? FORGED_FIN_ACKED : FORGED_FIN};
-    wire_set_smtp_busy_guess(wire, state->in_message != 0);
-    flow->claim = state->claim;
-    flow->payment = state->owes_message ? PAYMENT_OWED
-                    : state->is_paid    ? PAYMENT_PAID
-                                        : PAYMENT_NONE;
-    flow->slot_owner = state->slot_owner;
-    flow->active_at = state->active_at;
-    flow->borrowed_counter = state->borrowed_counter;
-    flow->slot = state->slot;
-    memcpy(flow->binding, state->binding, sizeof flow->binding);
-    memcpy(flow->names.domain, state->domain, NAME_BYTES);
-    memcpy(flow->names.host, state->host, NAME_BYTES);
+                          .isn = stored->isn,
+                          .sent = stored->sent,
+                          .acked = stored->acked,
+                          .received = stored->received,
+                          .has_numbers = stored->has_numbers != 0,
+                          .is_answered = stored->is_answered != 0,
+                          .talk = stored->is_opaque ? SMTP_UNKNOWN : SMTP_IDLE,
+                          .forged = stored->is_fin_acked ? FORGED_FIN_ACKED : FORGED_FIN};
+    wire_set_smtp_busy_guess(wire, stored->in_message != 0);
+
+    flow->claim = stored->claim;
+    flow->payment = payment_of_stored_flow(stored);
+    flow->slot_owner = stored->slot_owner;
+    flow->active_at = stored->active_at;
+    flow->borrowed_counter = stored->borrowed_counter;
+    flow->slot = stored->slot;
+
+    memcpy(flow->binding, stored->binding, sizeof flow->binding);
+    memcpy(flow->names.domain, stored->domain, NAME_BYTES);
+    memcpy(flow->names.host, stored->host, NAME_BYTES);
     flow->is_named = true;
     return flow;
 }
@@ -134,26 +155,38 @@ static bool has_current_header(int fd) {
 
 /* Read the next valid row after this one. @return its number; 0: there is none */
 static uint32_t read_next_row(int fd, uint32_t row, struct stored_flow *out) {
-    while (++row <= FLOWS_MAX &&
-           pread(fd, out, sizeof *out, file_offset_of_row(row)) == sizeof *out) {
+    for (;;) {
+        row++;
+        if (row > FLOWS_MAX) {
+            return 0;
+        }
+        if (pread(fd, out, sizeof *out, file_offset_of_row(row)) != sizeof *out) {
+            return 0;
+        }
         if (stored_flow_is_valid(out)) {
             return row;
         }
     }
-    return 0;
+}
+
+/* Leave only a header in the file. @return false, and errno */
+static bool reset_file(void) {
+    return ftruncate(file, 0) == 0 && pwrite(file, &header, sizeof header, 0) == sizeof header;
 }
 
 bool flow_store_open(void (*take)(struct flow *flow)) {
-    struct stored_flow state;
+    struct stored_flow stored;
+
     file = gate_open_file("flows");
-    if (file >= 0 && !has_current_header(file) &&
-        (ftruncate(file, 0) != 0 || pwrite(file, &header, sizeof header, 0) != sizeof header)) {
+    if (file >= 0 && !has_current_header(file) && !reset_file()) {
         service_warn("cannot store the list of connections next to the segment: %s",
                      strerror(errno));
         return false;
     }
-    for (uint32_t row = 0; (row = read_next_row(file, row, &state)) != 0;) {
-        struct flow *flow = restore_flow_from_row(&state, row);
+
+    uint32_t row = 0;
+    while ((row = read_next_row(file, row, &stored)) != 0) {
+        struct flow *flow = restore_flow_from_row(&stored, row);
         is_used[row - 1] = true;
         if (flow != NULL) {
             take(flow);
@@ -166,44 +199,58 @@ bool flow_store_open(void (*take)(struct flow *flow)) {
 
 void flow_store_each_flow_with_slot(void (*take)(const struct path *path)) {
     char name[PATH_MAX];
-    struct stored_flow state;
+    struct stored_flow stored;
+
     gate_file_path("flows", name);
     const int fd = open(name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     const bool is_current = has_current_header(fd);
-    for (uint32_t row = 0; is_current && (row = read_next_row(fd, row, &state)) != 0;) {
-        const struct path path = network_path_of_stored_flow(&state);
-        if (state.claim == CLAIM_HELD) {
+
+    uint32_t row = 0;
+    while (is_current && (row = read_next_row(fd, row, &stored)) != 0) {
+        const struct path path = network_path_of_stored_flow(&stored);
+        if (stored.claim == CLAIM_HELD) {
             take(&path);
         }
     }
     (void)close(fd);
 }
 
+/* There are at most FLOWS_MAX flows, so a row is always free. */
+static uint32_t allocate_row(void) {
+    while (is_used[first_free]) {
+        first_free++;
+    }
+    is_used[first_free] = true;
+    return first_free + 1;
+}
+
 void flow_store_write(struct flow *flow) {
     static bool has_failed;
-    const struct stored_flow state = flow_to_stored_row(flow);
-    if (flow->wire->row == 0) { /* there are at most FLOWS_MAX flows, so a row is free */
-        while (is_used[first_free]) {
-            first_free++;
-        }
-        is_used[first_free] = true;
-        flow->wire->row = first_free + 1;
+    const struct stored_flow stored = flow_to_stored_row(flow);
+
+    if (flow->wire->row == 0) {
+        flow->wire->row = allocate_row();
     }
-    const bool fails =
-        pwrite(file, &state, sizeof state, file_offset_of_row(flow->wire->row)) != sizeof state;
-    if (fails && !has_failed) {
+
+    const bool write_failed =
+        pwrite(file, &stored, sizeof stored, file_offset_of_row(flow->wire->row)) != sizeof stored;
+    if (write_failed && !has_failed) {
         service_warn("cannot store a connection next to the segment, so a restart of the gate can "
                      "exceed a limit; free some space in that directory");
     }
-    has_failed = fails;
-    flow->is_dirty = fails;
+    has_failed = write_failed;
+    flow->is_dirty = write_failed;
 }
 
 void flow_store_erase(uint32_t row) {
-    const sa_family_t none = AF_UNSPEC; /* a row begins with a family */
-    if (row != 0) {
-        (void)!pwrite(file, &none, sizeof none, file_offset_of_row(row));
-        is_used[row - 1] = false;
-        first_free = row - 1 < first_free ? row - 1 : first_free;
+    /* A row begins with an address family, so this value makes it invalid. */
+    const sa_family_t none = AF_UNSPEC;
+
+    if (row == 0) {
+        return;
     }
+
+    (void)!pwrite(file, &none, sizeof none, file_offset_of_row(row));
+    is_used[row - 1] = false;
+    first_free = MIN(row - 1, first_free);
 }
