@@ -1,0 +1,477 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Process joins at the coordinator. A member that this coordinator has not admitted yet sends a
+ * *join*, which lists all that it holds and asks for a session. The coordinator counts that in its
+ * accounts, and answers with an *admission*, which replaces all shares of the member.
+ */
+#include "base/macros.h"
+#include "bridge/core/internal.h"
+
+/* Note why a member gets no session, if it asks for one. */
+void refuse_join(struct core *core, const struct core_heartbeat *heartbeat, int rule,
+                 const char *reason) {
+    if (heartbeat->join != CORE_JOIN_NO) {
+        core->refusal = (struct core_refusal){"join", reason, heartbeat->from, rule};
+    }
+}
+
+/* ---- what a joining member holds ---- */
+
+/* Return the slots that a member with a session claims in its join. Rule 42: of a rate limit, that
+ * is only what it may send now, because its usage can stem from a higher limit, or be assumed. */
+static int32_t slots_reported_by_member(const struct account *account) {
+    bool is_rate = local_window_ms(account->counter) != 0;
+
+    return core_clamp(is_rate ? account->join_record->cap : account->join_record->held);
+}
+
+/* Return true if a join omits a quota although the member may have lent its base share before it
+ * was restarted. Rule 42: its session says nothing about such a loan. */
+static bool may_have_lent_unlisted_quota(const struct core_heartbeat *heartbeat,
+                                         const struct account *account) {
+    return heartbeat->grants_only && account->counter->usage_stored && account->join_record == NULL;
+}
+
+/* Rules 13 and 17: return the slots that leave `unaccounted` because this member has joined. These
+ * are only the slots that no unknown member can have. */
+static int32_t slots_accounted_for_by_join(const struct core_heartbeat *heartbeat,
+                                           const struct account *account,
+                                           const struct account_entry *entry) {
+    const int32_t held = entry->outstanding;
+    const int32_t reported = account->join_record != NULL ? slots_reported_by_member(account) : 0;
+    const bool is_rate = local_window_ms(account->counter) != 0;
+
+    if (may_have_lent_unlisted_quota(heartbeat, account)) {
+        return 0;
+    }
+
+    /* Without a session, unknown members may have its reserve, or slots that have drained since
+     * its last reading. */
+    if (heartbeat->join != CORE_JOIN_VALID) {
+        return 0;
+    }
+
+    /* It may have reported less than its base share or reserve to the previous coordinator. Then
+     * unknown members may have the rest. */
+    const bool may_have_freed_slots =
+        heartbeat->proposed != 0 || (is_rate && account->join_record != NULL);
+    return may_have_freed_slots ? MIN(reported, held) : held;
+}
+
+/* Remove from `unaccounted` what a member holds that was unknown until this join. Rule 47: a join
+ * in a session also tells of the grant limit of the previous coordinator. */
+static void subtract_from_unaccounted(struct core *core, const struct core_heartbeat *heartbeat,
+                                      struct account *account, const struct account_entry *entry) {
+    int64_t reserves_of_others = sum_reserves_of_unknown_members(core, account->counter, false);
+    if (peer_is_unknown_to_coordinator(entry->peer)) {
+        reserves_of_others -= entry->reserve;
+    }
+    const int32_t held = slots_accounted_for_by_join(heartbeat, account, entry);
+
+    account->unaccounted -= account->unaccounted_raised;
+    account->unaccounted_raised = 0;
+    if (heartbeat->join == CORE_JOIN_VALID && account->join_record != NULL) {
+        account_raise_grant_limit(account,
+                                  limit_encoded_in_grant_number(account->join_record->grant));
+    }
+
+    /* Of a rate limit, what was sent under an earlier limit may exceed the present one. */
+    const bool may_exceed_limit =
+        account->counter->limit.observed || local_window_ms(account->counter) != 0;
+    if (account->unaccounted < held && !may_exceed_limit && !core_any_config_pending(core)) {
+        core->stats.unaccounted_negative++;
+    }
+    account->unaccounted -= held;
+
+    /* The other unknown members have at least their reserves. */
+    if (account->unaccounted < reserves_of_others) {
+        account->unaccounted_raised = (int32_t)reserves_of_others - account->unaccounted;
+        account->unaccounted = (int32_t)reserves_of_others;
+    }
+}
+
+/* Return the most that a member can hold after a join without a session, given that it counts with
+ * `slots` so far. Such a join does not always list all that it has used of a rate limit. */
+static int32_t add_usage_omitted_from_join(const struct core *core,
+                                           const struct core_heartbeat *heartbeat,
+                                           const struct peer *peer, const struct account *account,
+                                           const struct account_entry *entry, int32_t slots) {
+    /* Rule 60: a partial list stands for at least the base share of each quota. */
+    if (join_may_omit_counter(peer, account->counter)) {
+        int32_t omitted = entry->base_share;
+        if (peer->lead.omits >= CORE_OMITS_ANY) {
+            omitted = core_max(entry->outstanding, omitted);
+        }
+        slots = core_max(slots, omitted);
+    }
+
+    /* Rule 31: a join from before a commit omits what is within the old reserve. */
+    if (heartbeat->epoch != core->committed.epoch && local_window_ms(account->counter) != 0) {
+        slots = core_max(slots, entry->outstanding);
+    }
+    return slots;
+}
+
+/* Return the fewest slots that a member counts with after a join in a session. */
+static int32_t min_slots_after_join(const struct core *core, const struct core_heartbeat *heartbeat,
+                                    const struct peer *peer, const struct account *account,
+                                    const struct account_entry *entry) {
+    const int32_t min_slots = min_slots_after_report(core, heartbeat, account, peer);
+
+    /* Rule 23: a member that has only promised the committed configuration goes to its base share
+     * when it learns of the commit. */
+    if (heartbeat->epoch != core->committed.epoch && min_slots < entry->base_share) {
+        return entry->base_share;
+    }
+    return min_slots;
+}
+
+/* Update the entry of a member that was known before this join. Its numbers fall only if its
+ * session has certainly ended, because only then does the join list all that it holds. */
+static void update_entry_of_known_member(uint64_t now, const struct core_heartbeat *heartbeat,
+                                         const struct peer *peer, bool new_boot,
+                                         const struct account *account, struct account_entry *entry,
+                                         int32_t outstanding, int32_t held) {
+    const bool session_has_ended = new_boot || peer->lead.state == PEER_LOST ||
+                                   peer->lead.state == PEER_GONE || heartbeat->leaving;
+    const bool may_have_used_more =
+        outstanding <= entry->outstanding && usage_may_predate_segment(now, account->counter, peer);
+
+    if ((session_has_ended && !may_have_used_more) || outstanding > entry->outstanding) {
+        entry->outstanding = outstanding;
+    }
+    entry->held = session_has_ended ? held : core_max(entry->held, held);
+}
+
+/* Count what a joining member holds of one counter. Rules 29 and 31: if the join has no record of
+ * it, the member holds its base share, or only its reserve if it has no session. */
+static void account_for_joining_member(struct core *core, uint64_t now,
+                                       const struct core_heartbeat *heartbeat,
+                                       const struct peer *peer, bool new_boot,
+                                       struct account *account) {
+    struct account_entry *entry = account_entry(core, account, peer);
+    const struct core_record *record = account->join_record;
+    const bool in_session = heartbeat->join == CORE_JOIN_VALID;
+
+    int32_t outstanding;
+    int32_t held;
+    if (record != NULL) {
+        outstanding = core_clamp(record->held);
+        held = outstanding;
+    } else if (in_session) {
+        outstanding = entry->base_share;
+        held = account_base_share(core, account, peer);
+    } else {
+        outstanding = entry->reserve;
+        held = 0;
+    }
+
+    if (in_session) {
+        outstanding =
+            core_max(outstanding, min_slots_after_join(core, heartbeat, peer, account, entry));
+    } else {
+        /* Rule 39: a member without a session will regain its whole reserve. */
+        outstanding = core_max(outstanding, entry->reserve);
+        outstanding =
+            add_usage_omitted_from_join(core, heartbeat, peer, account, entry, outstanding);
+    }
+
+    entry->recorded = false;
+    if (entry->peer == NULL) {
+        entry->peer = peer;
+        entry->outstanding = outstanding;
+        entry->held = held;
+        subtract_from_unaccounted(core, heartbeat, account, entry);
+    } else {
+        if (!in_session) {
+            account_reclaim_lent_reserve(core, account, peer);
+        }
+        update_entry_of_known_member(now, heartbeat, peer, new_boot, account, entry, outstanding,
+                                     held);
+    }
+    entry->usage_still_counts = false;
+
+    /* The join may report slots that have drained since, or a reserve that others still have. */
+    if (!account->excess_is_expected) {
+        account->excess_is_expected = account_free_slots(core, account) < 0;
+    }
+    if (record != NULL) {
+        store_reported_demand(core, entry, peer, record);
+    }
+    account_mark_dirty(core, account);
+}
+
+/* Count what a member holds of all contended counters, and of those that it reports. */
+void count_slots_held_by_member(struct core *core, uint64_t now,
+                                const struct core_heartbeat *heartbeat, const struct peer *peer,
+                                bool new_boot) {
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        core->lead.account[i].join_record = NULL;
+    }
+
+    for (uint32_t i = 0; i < heartbeat->records; i++) {
+        account_find_or_create(core, now, heartbeat->record[i].key)->join_record =
+            &heartbeat->record[i];
+    }
+
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        account_for_joining_member(core, now, heartbeat, peer, new_boot, &core->lead.account[i]);
+    }
+}
+
+/* ---- the admission ---- */
+
+/* Rule 17: a member that joins in a session keeps the part of its reserve that it already holds.
+ * Return that part. Others may have borrowed the rest (rule 39). */
+static int32_t reserve_not_lent_out(const struct core_heartbeat *heartbeat,
+                                    const struct account *account,
+                                    const struct account_entry *entry) {
+    int32_t held =
+        account->join_record != NULL ? slots_reported_by_member(account) : entry->base_share;
+
+    if (heartbeat->join != CORE_JOIN_VALID) {
+        return 0; /* what it reports may have drained since */
+    }
+    return may_have_lent_unlisted_quota(heartbeat, account) ? 0 : core_min(held, entry->reserve);
+}
+
+/* Rule 50: return the most that an admission gives of a lower grant limit, which is the new base
+ * share if that is free. In a session, the member keeps what it has, unless the account exceeds
+ * that limit. */
+static int32_t admission_share_under_lower_limit(const struct core *core,
+                                                 const struct account *account,
+                                                 const struct peer *peer) {
+    const int32_t held = account_entry(core, account, peer)->held;
+    const int32_t base_share = account_base_share(core, account, peer);
+    const int32_t guaranteed = peer->lead.reported ? core_min(held, base_share) : 0;
+    const int64_t available = held + free_slots_under_lower_limit(core, account);
+    const int32_t wanted = core_max(held, base_share);
+
+    return core_max(guaranteed, core_min((int32_t)available, wanted));
+}
+
+/* Rule 57: the admission tells a member that has lost its state the most that it can have used,
+ * which it then counts as sent. If it was unknown, that is all of `unaccounted`. */
+static void assume_usage_of_lost_state(const struct account *account, struct account_entry *entry) {
+    if (entry->peer->lead.joined == CORE_JOIN_FRESH) {
+        entry->outstanding = core_max(entry->outstanding, account->unaccounted);
+    }
+}
+
+/* Rule 17: an admission gives the member what it holds, and raises that to its base share as far as
+ * slots are free. Rule 47: slots of a higher limit count as free only once that is announced. */
+static void choose_admission_share(struct core *core, const struct core_heartbeat *heartbeat,
+                                   uint32_t index, struct account_entry *entry) {
+    const int64_t grantable = account_grantable_slots(core, &core->lead.account[index]);
+    /* Without a session, `outstanding` can be the reserve of a higher limit. */
+    const bool has_session = heartbeat->join == CORE_JOIN_VALID;
+    const int64_t free_slots =
+        has_session ? account_free_slots(core, &core->lead.account[index]) : grantable;
+
+    const int64_t below_base_share = entry->base_share - entry->outstanding;
+    const int64_t increase = MIN(below_base_share, grantable);
+    if (increase > 0) {
+        entry->outstanding += (int32_t)increase;
+    }
+    entry->share = entry->outstanding;
+
+    if (free_slots < 0) {
+        /* Others have a part of what this member reports: they have borrowed it, or it has drained
+         * and was granted again. So count it, but do not grant it. In a session, the member keeps
+         * what it has of its reserve. */
+        const int64_t fitting = entry->outstanding + free_slots;
+        const int32_t guaranteed =
+            reserve_not_lent_out(heartbeat, &core->lead.account[index], entry);
+        const int64_t share = MAX(fitting, guaranteed);
+        entry->share = (int32_t)MIN(share, entry->outstanding);
+    }
+}
+
+/* Rule 20: return the most that an admission gives of a throttled limit. Others may have all of it,
+ * so that is only what the member already holds in a session. */
+static int32_t admission_share_under_throttle(const struct core *core,
+                                              const struct core_heartbeat *heartbeat,
+                                              uint32_t index) {
+    if (heartbeat->join != CORE_JOIN_VALID || core->lead.account[index].join_record == NULL) {
+        return 0;
+    }
+    return slots_reported_by_member(&core->lead.account[index]);
+}
+
+/* Make the grant that the admission carries for the account with this index. */
+static void grant_at_admission(struct core *core, const struct core_heartbeat *heartbeat,
+                               const struct peer *peer, uint32_t index) {
+    const struct lead_state *lead = &core->lead;
+    struct account_entry *entry = account_entry(core, &lead->account[index], peer);
+
+    choose_admission_share(core, heartbeat, index, entry);
+    if (account_has_lower_grant_limit(&lead->account[index])) {
+        entry->share = core_min(
+            entry->share, admission_share_under_lower_limit(core, &lead->account[index], peer));
+    }
+    if (account_max_for_live_members(core, &lead->account[index]) != INT32_MAX) {
+        entry->share =
+            core_min(entry->share, admission_share_under_throttle(core, heartbeat, index));
+    }
+    if (peer->lead.lost_state && lead->account[index].counter->usage_stored) {
+        assume_usage_of_lost_state(&lead->account[index], entry);
+    }
+
+    account_assign_grant_number(core, &lead->account[index], entry);
+    entry->resend_due = CORE_NEVER; /* sent with the admission */
+}
+
+static void start_member_session(struct core *core, uint64_t now,
+                                 const struct core_heartbeat *heartbeat, struct peer *peer) {
+    peer->lead.state = PEER_LIVE;
+    peer->lead.last_ack = now;
+    peer->lead.left = false;
+    peer->lead.processed = 0;
+    /* Rule 39: after a time without a session, its reserve can be lent only once it has reported.
+     */
+    peer->lead.reported = heartbeat->join == CORE_JOIN_VALID;
+    peer->lead.session = ++core->lead.session_number;
+    peer->lead.grant_floor = core->lead.grant_sequence;
+
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        grant_at_admission(core, heartbeat, peer, i);
+    }
+
+    peer->lead.admit = true;
+    peer->lead.ack = heartbeat->sequence;
+    schedule_broadcast_at(core, now);
+    core->stats.admissions++;
+}
+
+/* ---- whether to admit the member ---- */
+
+/* Rule 40: just after an election, a member that may have borrowed a reserve is not admitted yet,
+ * because the lender may still join. Return true in that case. */
+static bool join_must_await_lenders(const struct core *core, uint64_t now,
+                                    const struct peer *peer) {
+    if (coordinator_knows_all_members(core) || now >= core->lead.since + core->timers.heartbeat) {
+        return false;
+    }
+
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        const struct account_entry *entry = account_entry(core, &core->lead.account[i], peer);
+        if (entry->outstanding > entry->reserve &&
+            account_free_slots(core, &core->lead.account[i]) < 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Rule 48: members pass on which ones the previous coordinator had named as gone, so that this one
+ * need not wait for those. */
+static void learn_gone_members(struct core *core, const struct core_heartbeat *heartbeat) {
+    if (heartbeat->join != CORE_JOIN_VALID || heartbeat->epoch != core->committed.epoch ||
+        core->lead.minority) {
+        return;
+    }
+
+    for (int i = 0; i < core->peers; i++) {
+        struct peer *peer = &core->peer[i];
+        if ((heartbeat->gone & peer->bit) != 0) {
+            peer->lead.was_gone = true;
+        }
+    }
+}
+
+/* Rule 48: a member that was named as gone is admitted only when nobody can pass that on to the
+ * next coordinator any more. Return true if a member with a session still could. */
+static bool may_be_reported_gone(const struct core *core, uint64_t now, const struct peer *peer) {
+    const uint64_t named_at = peer->lead.named_gone_at;
+
+    if (named_at == 0 || now > named_at + core_add_clock_drift(core->timers.session)) {
+        return false;
+    }
+
+    for (int i = 0; i < core->peers; i++) {
+        const struct coordinator_view *lead = &core->peer[i].lead;
+        const bool may_have_session = lead->state == PEER_LIVE || lead->state == PEER_LOST;
+        if (may_have_session && lead->contact <= named_at) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Take over all that a join says about the member. That counts even if it is not admitted. */
+static void learn_from_join(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
+                            struct peer *peer, bool new_boot) {
+    learn_gone_members(core, heartbeat);
+    peer->lead.omits = heartbeat->omits;
+    if (heartbeat->omits != CORE_OMITS_NOTHING && peer->lead.ended == 0) {
+        peer->lead.ended = now; /* what it omits can count for a window from now */
+    }
+
+    count_slots_held_by_member(core, now, heartbeat, peer, new_boot);
+    note_quota_report(core, heartbeat, peer);
+    offline_on_join(core, now, heartbeat);
+    if (heartbeat->lost_state) {
+        offline_note_ends_for_member(core, peer);
+    }
+
+    if (peer->lead.joined == CORE_JOIN_NO) {
+        peer->lead.joined = heartbeat->join;
+        peer->lead.grants_only = heartbeat->grants_only;
+    }
+}
+
+/* Rule 29: a member that leaves is lost at once. What it has in use above its reserve drains, and
+ * it has at most its reserve of the counters that it does not report. */
+static void acknowledge_leaving_member(struct core *core, uint64_t now,
+                                       const struct core_heartbeat *heartbeat, struct peer *peer) {
+    peer->lead.state = PEER_LOST;
+    peer->lead.left = true;
+    peer->lead.processed |= 1;
+    peer->lead.session = 0;
+    peer->lead.ended = now;
+    peer->lead.ack = heartbeat->sequence;
+    peer->lead.admit = false;
+    schedule_broadcast_at(core, now);
+}
+
+/* Count what the member holds, and admit it unless a rule makes it wait. */
+void process_join_request(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
+                          struct peer *peer, bool new_boot) {
+    const bool in_session = heartbeat->join == CORE_JOIN_VALID;
+    const enum peer_state old_state = peer->lead.state;
+
+    learn_from_join(core, now, heartbeat, peer, new_boot);
+    if (peer_is_unknown_to_coordinator(peer)) {
+        peer->lead.state = in_session ? PEER_LIVE : PEER_GONE;
+        peer->lead.last_ack = now;
+        accounts_shrink_unaccounted(core, now);
+    }
+    if (heartbeat->leaving) {
+        acknowledge_leaving_member(core, now, heartbeat, peer);
+        return;
+    }
+
+    if (!in_session && !coordinator_knows_all_members(core)) {
+        if (old_state != PEER_LIVE) {
+            peer->lead.state = PEER_GONE;
+        }
+        refuse_join(core, heartbeat, 13, "not all members are known since the take-over");
+        return;
+    }
+    if (may_be_reported_gone(core, now, peer)) {
+        peer->lead.last_ack = now; /* so it is not named any more */
+        refuse_join(core, heartbeat, 48, "a member can still report it as gone");
+        return;
+    }
+    if (in_session && join_must_await_lenders(core, now, peer)) {
+        refuse_join(core, heartbeat, 40, "it may have borrowed from members that have not joined");
+        return;
+    }
+
+    const bool was_written_off =
+        old_state == PEER_UNKNOWN_GONE || old_state == PEER_LOST || old_state == PEER_GONE;
+    if (in_session && was_written_off) {
+        core->stats.valid_gone++;
+    }
+    start_member_session(core, now, heartbeat, peer);
+}
