@@ -1,0 +1,355 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Build and send the heartbeats of this member. They renew its session or ask for a new one, and
+ * carry its records of the counters that the coordinator must know about.
+ */
+#include "bridge/core/internal.h"
+
+/* The value of quota_state.rates_sent_in once the coordinator has processed the report. */
+#define REPORT_PROCESSED UINT64_MAX
+
+const struct sent *find_sent_heartbeat(const struct core *core, uint64_t sequence) {
+    const struct sent *sent = &core->member.sent[sequence % SENT_RING];
+
+    return sequence != 0 && sent->sequence == sequence ? sent : NULL;
+}
+
+/* ---- records that a heartbeat can omit ----
+ *
+ * Every record is absolute, and a missing one means nothing. So records can be sent twice. A record
+ * is sent when it has changed, and again until it is acknowledged. After that, it is repeated now
+ * and then. */
+
+/* The interval depends on the counter, so that records which were sent together are repeated at
+ * different times. */
+static uint64_t record_resend_interval_ms(const struct core *core, const struct counter *counter) {
+    return REFRESH_MS + (uint64_t)(counter->hash % 16) * (core->timers.heartbeat / 2);
+}
+
+/* Rule 32: a record is sent when it has changed, until it has arrived, and then now and again. */
+static bool record_must_be_sent(const struct core *core, uint64_t now,
+                                const struct counter *counter, const struct core_record *record,
+                                bool has_shortage, bool is_regular) {
+    const struct sent *sent = find_sent_heartbeat(core, counter->sent_in);
+    const struct core_record *last = &counter->last;
+
+    if (sent == NULL) {
+        return true;
+    }
+    if (record->held != last->held || record->grant != last->grant ||
+        record->limit != last->limit) {
+        return true;
+    }
+    if (has_shortage != counter->reported_shortage || local_demand_has_fallen(core, now, counter)) {
+        return true;
+    }
+    if (now - sent->at > record_resend_interval_ms(core, counter)) {
+        return true;
+    }
+
+    /* Demand changes all the time, but seldom changes a share. So send it once per period. Rule 36:
+     * also send that more is in use, because the coordinator must know that this node uses its
+     * turn. */
+    if (is_regular) {
+        const bool demand_has_changed =
+            record->wants != last->wants || record->first != last->first;
+        const bool usage_has_risen = record->in_use > last->in_use;
+        if (demand_has_changed || usage_has_risen) {
+            return true;
+        }
+    }
+    return !sent->processed && now - sent->at >= UNACKED_MS;
+}
+
+/* ---- heartbeats ---- */
+
+/* Rule 2: workers can use the whole share until the session ends. So a join may say that it has
+ * ended only if the slots above the reserve were counted after that. Ask for such a scan if there
+ * was none. */
+static bool scan_is_complete(struct core *core) {
+    if (core->member.scan == SCAN_NEEDED &&
+        core_push_action(core, (struct core_action){.type = CORE_SCAN})) {
+        core->member.scan = SCAN_REQUESTED;
+    }
+    return core->member.scan == SCAN_DONE;
+}
+
+/* Return the current record of a counter. Rule 4: it confirms a grant only once the segment has
+ * applied it. */
+static struct core_record build_counter_record(const struct core *core, uint64_t now,
+                                               const struct counter *counter) {
+    return (struct core_record){
+        .key = counter->key,
+        .cap = local_usable_slots(core, now, counter),
+        .held = local_max_held_slots(core, now, counter),
+        .in_use = local_enforced_usage(core, now, counter),
+        .wants = core_max(counter->wants, counter->in_use),
+        .limit = counter->limit.slots,
+        .grant = local_last_grant(core, counter),
+        .offline = core->out.heartbeat.join != CORE_JOIN_NO ? counter->offline : 0,
+        .first = counter->first,
+    };
+}
+
+/* Rule 55: after a commit or an admission, send all records in one heartbeat, and repeat that until
+ * the coordinator has processed it. */
+static void report_all_rate_counters(struct core *core, uint64_t now) {
+    const struct sent *sent = find_sent_heartbeat(core, core->quota.rates_sent_in);
+
+    if (!core->quota.rates_read || core->out.heartbeat.join != CORE_JOIN_NO ||
+        core->quota.rates_sent_in == REPORT_PROCESSED) {
+        return;
+    }
+
+    if (sent != NULL && sent->processed) {
+        core->quota.rates_sent_in = REPORT_PROCESSED;
+    } else if (sent == NULL || now - sent->at >= UNACKED_MS) {
+        local_resend_records(core);
+        core->quota.rates_sent_in = core->out.heartbeat.sequence;
+        core->out.heartbeat.all_rates = true;
+        core->out.heartbeat.rates_excess = core->quota.rates_excess;
+        core->out.heartbeat.omits = core->quota.rates_omits;
+    }
+}
+
+/* Rule 55: a member that shuts down reports its quotas once more in its last join, which has all
+ * records anyway. A coordinator has reported only to itself, so its successor would otherwise wait
+ * for that report for as long as the host is off. */
+static bool final_join_reports_all_quotas(const struct core *core) {
+    const struct quota_state *quota = &core->quota;
+
+    if (!core->member.leaving || !quota->rates_read) {
+        return false;
+    }
+    if (quota->rates_assumed || quota->lost_state) {
+        return false;
+    }
+    return quota->rates_omits == CORE_OMITS_NOTHING &&
+           core->out.heartbeat.omits == CORE_OMITS_NOTHING;
+}
+
+/* Rule 31: return true if the coordinator assumes the right thing without a record, which is that
+ * this node keeps to its base share, or to its reserve if it has no session. */
+static bool needs_no_record(const struct core *core, uint64_t now, const struct counter *counter,
+                            bool has_shortage, bool in_session) {
+    if (counter->record != RECORD_NONE || counter->contended || counter->applying) {
+        return false;
+    }
+    if (has_shortage || counter->offline != 0) {
+        return false;
+    }
+
+    const int32_t in_use = local_enforced_usage(core, now, counter);
+    return in_use <= (in_session ? counter->base_share : counter->reserve);
+}
+
+/* Add the record of a watched counter to the outgoing heartbeat, if the coordinator needs it. */
+static void add_record_if_needed(struct core *core, uint64_t now, struct counter *counter,
+                                 bool in_session, bool is_join, bool is_regular) {
+    const bool is_open = counter->limit.slots > 0 || local_limit_rises(core, counter);
+    const bool has_shortage = counter->wants > local_usable_slots(core, now, counter) && is_open;
+
+    if (needs_no_record(core, now, counter, has_shortage, in_session)) {
+        counter->sent_in = 0;
+        counter->reported_shortage = false;
+        return;
+    }
+    if (!is_join && counter->unread && counter->record == RECORD_NONE) {
+        return; /* at its base share, and not read yet */
+    }
+
+    if (in_session && counter->record == RECORD_NONE && !counter->applying) {
+        /* Rule 5: create a record at the base share, so that the report can be compared with later
+         * grants. The segment does not need it, because it changes nothing there. */
+        counter->record = RECORD_HERE;
+        counter->grant = core->persistent.grant_floor;
+    }
+
+    struct core_record record = build_counter_record(core, now, counter);
+    if (is_join || record_must_be_sent(core, now, counter, &record, has_shortage, is_regular)) {
+        core->out.record[core->out.heartbeat.records++] = counter->last = record;
+        counter->sent_in = core->out.heartbeat.sequence;
+        counter->reported_shortage = has_shortage;
+    }
+}
+
+/* Rules 31 and 32: a join lists all records, and any other heartbeat only those that are due. */
+static void fill_heartbeat_records(struct core *core, uint64_t now, bool in_session) {
+    const bool is_join = core->out.heartbeat.join != CORE_JOIN_NO;
+    const bool is_regular = now >= core->member.regular_due;
+
+    if (is_regular) {
+        core->member.regular_due = now + core->timers.heartbeat;
+    }
+
+    core->out.heartbeat.records = 0;
+    for (uint32_t i = 0; i < core->watched_count; i++) {
+        struct counter *counter = &core->counter[core->watched[i]];
+        add_record_if_needed(core, now, counter, in_session, is_join, is_regular);
+    }
+
+    core->out.heartbeat.record = core->out.record;
+    core->stats.records += core->out.heartbeat.records;
+}
+
+static uint64_t next_heartbeat_number(struct core *core, uint64_t now) {
+    core->member.sequence++;
+    if (core->member.sequence > core->persistent.sequence) {
+        /* Reserve a block, so that the next bridge starts above all numbers that were sent. */
+        core->persistent.sequence = core->member.sequence + SEQUENCE_BLOCK;
+        core->persistent_dirty = true;
+    }
+
+    core->member.sent[core->member.sequence % SENT_RING] =
+        (struct sent){.sequence = core->member.sequence, .at = now};
+    return core->member.sequence;
+}
+
+static enum core_join choose_join_kind(const struct core *core, uint64_t now) {
+    struct core_session session = core->persistent.session;
+    struct core_term term = core->persistent.term;
+    const bool in_session = core_in_session(core, now);
+
+    if (!core->holds || core->change.foreign.epoch != 0) {
+        return CORE_JOIN_NO;
+    }
+    if (!in_session) {
+        return core->persistent.session_end == 0 ? CORE_JOIN_FRESH : CORE_JOIN_EXPIRED;
+    }
+    if (session.number == 0 || core_compare_terms(&session.term, &term) != 0) {
+        return CORE_JOIN_VALID; /* the present coordinator has not admitted this node */
+    }
+
+    /* Only an admission tells a node that has lost its state what to assume. So such a node joins
+     * even in a session, as after a restart of the bridge. */
+    const bool needs_admission =
+        core->quota.lost_state && core->change.foreign.epoch == 0 && core->holds;
+    return needs_admission ? CORE_JOIN_VALID : CORE_JOIN_NO;
+}
+
+/* Build the next heartbeat. Rule 22: it announces this node's promise, or else passes on that
+ * another member has promised this node's proposal. */
+static void fill_heartbeat(struct core *core, uint64_t now, enum core_join join) {
+    struct core_heartbeat *heartbeat = &core->out.heartbeat;
+    const bool is_ready = core->change.fits && core->change.promised;
+
+    *heartbeat = (struct core_heartbeat){
+        .from = core->self,
+        .boot = core->boot,
+        .generation = core->persistent.generation,
+        .sequence = next_heartbeat_number(core, now),
+        .term = core->persistent.term,
+        .session = core->persistent.session,
+        .epoch = core->committed.epoch,
+        .epoch_digest = core->committed.digest,
+        .proposed = core->pending.digest,
+        .ready = is_ready ? core->pending.epoch : 0,
+        .ready_digest = is_ready ? core->pending.digest : peers_promised_digest(core, now),
+        .vouched = peers_list_dead(core, now),
+        .vouched_dead = core->change.vouched,
+        .echo_term = core->member.echo_term,
+        .echo_time = core->member.echo_time,
+        .age = now - core->created,
+        .gone = join == CORE_JOIN_VALID ? core->member.gone_before : 0,
+        .served = members_that_held_shares(core),
+        .quarantined = core->committed.quarantined,
+        .quarantine_age = core->quota.quarantine_age,
+        .offline = offline_note_for_heartbeat(core, now),
+        .lost_state = core->quota.lost_state,
+        .grants_only = core->stores && core->persistent.starts_known == 0,
+        .omits = join != CORE_JOIN_NO ? omissions_in_join(core, join) : CORE_OMITS_NOTHING,
+        .join = join,
+        .leaving = core->member.leaving,
+    };
+    peers_count_links(core, now);
+    quarantine_get_ages(core, now, core->quota.quarantine_age);
+
+    if (core->holds && core->change.foreign.epoch == 0) {
+        heartbeat->all_rates = join != CORE_JOIN_NO && final_join_reports_all_quotas(core);
+        report_all_rate_counters(core, now);
+        fill_heartbeat_records(core, now, core_in_session(core, now));
+    }
+}
+
+/* A removed member also sends heartbeats. It may be the only one that knows of the commit. */
+static bool may_send_heartbeats(const struct core *core, uint64_t now) {
+    return now >= core->quiet_until && !core->member.admitting && !core->member.left;
+}
+
+/* Rule 60: a coordinator of an earlier version would take a partial join for a complete one. Return
+ * true if this join must wait for that reason. Without a session, ask for a new scan then. */
+static bool join_would_omit_counters(struct core *core, enum core_join join) {
+    if (join == CORE_JOIN_NO || core_may_omit_quotas(core) ||
+        omissions_in_join(core, join) == CORE_OMITS_NOTHING) {
+        return false;
+    }
+
+    if (join != CORE_JOIN_VALID) {
+        if (core->member.scan == SCAN_DONE) {
+            core->member.scan = SCAN_NEEDED;
+        }
+        (void)scan_is_complete(core);
+    }
+    return true;
+}
+
+/* Rule 2: a join without a session must list what is still in use. A node that has never had one
+ * needs that scan only while a configuration is pending, or if it stores the usage of quotas. */
+static bool join_needs_scan(const struct core *core, enum core_join join) {
+    if (join == CORE_JOIN_EXPIRED) {
+        return true;
+    }
+    return join == CORE_JOIN_FRESH && (core->pending.epoch != 0 || core->stores);
+}
+
+/* A coordinator processes its own heartbeats directly, and sends only one in each period. */
+static bool others_need_heartbeat(const struct core *core, uint64_t now) {
+    return !core_is_coordinator(core, now) ||
+           now >= core->member.heartbeat_sent + core->timers.heartbeat;
+}
+
+bool heartbeat_if_due(struct core *core, uint64_t now) {
+    /* A heartbeat that is still in the queue must not be overwritten. */
+    if (now < core->member.heartbeat_due || core->out.queued[CORE_SEND_HEARTBEAT]) {
+        return false;
+    }
+
+    core->member.heartbeat_due = now + core->timers.heartbeat;
+    core->member.heartbeat_next =
+        next_rate_limited_send_time(core, core->member.heartbeat_next, now);
+    if (!may_send_heartbeats(core, now)) {
+        return false;
+    }
+
+    const enum core_join join = choose_join_kind(core, now);
+    if (join_would_omit_counters(core, join)) {
+        return false;
+    }
+    if (join_needs_scan(core, join)) {
+        if (!scan_is_complete(core)) {
+            return false;
+        }
+        if (core->persistent.session.number != 0) {
+            /* This join ends the session, so no late acknowledgement may prolong it. */
+            core->persistent.session.number = 0;
+            core->persistent_dirty = true;
+        }
+    }
+
+    fill_heartbeat(core, now, join);
+    core_persist_state_if_dirty(core);
+    if (others_need_heartbeat(core, now)) {
+        if (!core_push_action(core, (struct core_action){.type = CORE_SEND_HEARTBEAT,
+                                                         .heartbeat = &core->out.heartbeat})) {
+            return false;
+        }
+        core->member.heartbeat_sent = now;
+        core->stats.heartbeats++;
+    }
+
+    if (core->member.leaving && core->member.leave_sequence == 0) {
+        core->member.leave_sequence = core->out.heartbeat.sequence;
+        core->member.left = !core->holds; /* without shares, it needs no acknowledgement */
+    }
+    return true;
+}
