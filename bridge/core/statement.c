@@ -55,8 +55,9 @@ void statement_draft(const struct core *core, uint64_t now, uint64_t taker[CORE_
     }
 }
 
-/* No statement can run meanwhile: a member that leaves forgets its part after the hand-over, and
- * its heir may have replaced that part. */
+/* Return true if the pending configuration adds or removes a holder of shares. No statement can run
+ * until its commit: a member that leaves forgets its part after the hand-over, and its heir may
+ * have replaced that part. */
 static bool share_holders_will_change(const struct core *core) {
     if (core->pending.members == 0) {
         return false;

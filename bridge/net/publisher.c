@@ -42,7 +42,7 @@ enum {
     /* Two connections of one member must both live for so long to count as two machines. The
        connection of a probe ends earlier. */
     TWIN_MS = 5000,
-    BACKLOG = 128, /* for listen(), and the most connections that one call accepts */
+    BACKLOG = 128, /* for listen(), and the most that one publisher_serve() accepts */
     ENDED = EPOLLRDHUP | EPOLLHUP | EPOLLERR, /* the events at the end of a connection */
 };
 

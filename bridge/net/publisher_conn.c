@@ -195,7 +195,7 @@ bool connection_read_greeting(struct connection *conn) {
 
 void connection_enqueue_message(struct connection *conn, struct message *message) {
     if (conn->queued == CONNECTION_QUEUE) {
-        /* The first message may be half sent, so it takes the place of the second one. */
+        /* Drop the second message, because the first one may be half sent. */
         const unsigned second = (conn->first + 1) % CONNECTION_QUEUE;
         message_unref(conn->queue[second]);
         conn->queue[second] = conn->queue[conn->first];

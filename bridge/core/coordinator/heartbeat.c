@@ -36,7 +36,8 @@ static bool needs_answer_to_confirm_note(const struct core *core,
            heartbeat->offline.id != core->quota.published.id;
 }
 
-/* The member has replaced its proposal, so forget what the previous one had allowed and stored. */
+/* The member has made, replaced or withdrawn a proposal. So forget the caps and the stored shares
+ * that it had reported before. */
 static void note_new_proposal(struct core *core, struct peer *peer) {
     peer->lead.grant_proposed = core->lead.grant_sequence;
 
@@ -74,8 +75,9 @@ static void store_reported_configs(struct core *core, uint64_t now,
                                               heartbeat->from, 22};
     }
 
-    /* Rules 22 and 25: a member acts on an agreement or a commit only if the message acknowledges
-     * its heartbeat. So it needs an answer even without a session. */
+    /* Rules 22 and 25: a member promises only if the announcement acknowledges its heartbeat. It
+     * needs the same proof of a missed commit, unless it has promised that configuration or is
+     * removed by it. So it needs an answer even without a session. */
     const bool needs_answer =
         change_is_under_way || needs_answer_to_confirm_note(core, heartbeat, peer);
     if (needs_answer && !committed_config_may_be_stale(core, peer)) {

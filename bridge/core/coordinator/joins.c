@@ -287,8 +287,9 @@ static void choose_admission_share(struct core *core, const struct core_heartbea
     }
 }
 
-/* Rule 20: return the most that an admission gives of a throttled limit. Others may have all of it,
- * so that is only what the member already holds in a session. */
+/* Rule 20: return the most that an admission gives of a throttled limit. A base share is a part of
+ * the whole limit, and others may have all of the throttled one. So the member gets only what it
+ * already holds in a session. */
 static int32_t admission_share_under_throttle(const struct core *core,
                                               const struct core_heartbeat *heartbeat,
                                               uint32_t index) {

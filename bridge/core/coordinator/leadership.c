@@ -6,7 +6,8 @@
 #include "bridge/core/internal.h"
 
 enum {
-    GIVE_WAY_SESSIONS = 5, /* a coordinator steps down for another member at most once in so many */
+    /* A coordinator steps down for another member at most once in so many session times. */
+    GIVE_WAY_SESSIONS = 5,
     PASSES_PER_SECOND = 1000 / FULL_PASS_MS,
 };
 

@@ -133,7 +133,8 @@ void offline_on_allocation(struct core *core, uint64_t now,
         return;
     }
 
-    /* Confirm a new note only if it answers a heartbeat, and no listed member was heard since. */
+    /* Confirm a new note only if the message answers a heartbeat, and no listed member was heard
+     * since that heartbeat was sent. */
     if (note->id != core->quota.offline.id) {
         if (answered == 0 || !members_are_silent_since(core, note->members, answered)) {
             return;

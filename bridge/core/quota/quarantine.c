@@ -416,7 +416,8 @@ int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const stru
     return sum;
 }
 
-/* Rule 55: that requires that all parts are counted, and that all holders have reported. */
+/* Rule 55: the accounts contain the usage of quarantined parts only if all parts are counted, and
+ * all holders have reported. */
 bool quarantined_usage_is_accounted(const struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         if (clamped_age_ms(now, core->quota.quarantine[i].uncounted) < for_ever) {
