@@ -1,0 +1,9 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Choose the configurations with which a member starts. */
+#include "bridge/daemon/internal.h"
+
+/** Choose the committed and the pending configuration from the stored ones and the file. Takes
+ * ownership of `file`. @return as daemon_open(). */
+int choose_startup_configs(struct daemon *daemon, struct config_version *file, bool found,
+                           char *error, size_t size);

@@ -1,0 +1,351 @@
+/* SPDX-License-Identifier: MIT */
+/* Open the segment, and create the protocol core with the shares that the segment holds. A new node
+ * starts a core without a segment, and another one after its first commit. */
+#include <errno.h>
+#include <string.h>
+#include <sys/eventfd.h>
+#include <sys/random.h>
+
+#include "base/macros.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/driver/notes.h"
+#include "bridge/daemon/overrides/from_single_host.h"
+#include "bridge/daemon/startup_segment.h"
+
+enum { DOORBELL_MS = 1000 }; /* the longest wait for the doorbell */
+
+/* ---- the core ---- */
+
+/* The default timers fit the default session, so a shorter session scales them down. */
+static struct core_timers timers_from_config(const struct conf *conf) {
+    struct core_timers timers = core_timers_default();
+    const uint32_t default_session = timers.session;
+    const uint32_t session = MIN(conf->session_ms, default_session);
+
+    timers.heartbeat = timers.heartbeat * session / default_session;
+    timers.leader = timers.leader * session / default_session;
+    timers.fresh = timers.fresh * session / default_session;
+
+    timers.drain = conf->drain_ms;
+    timers.session = conf->session_ms;
+    timers.take_over_after = conf->take_over_after_ms;
+    return timers;
+}
+
+static int create_protocol_core(struct daemon *daemon, char *error, size_t size) {
+    const struct configs *configs = &daemon->configs;
+
+    daemon->timers = timers_from_config(daemon_effective_config(daemon)->conf);
+    const uint64_t boot =
+        daemon->serving ? control_incarnation(daemon->control) : daemon->boot; /* random */
+    struct core_options options = {
+        .self = daemon->self,
+        .boot = boot,
+        .created = daemon->serving ? control_creation_time(daemon->control) : daemon->now,
+        .seed = daemon->now ^ boot,
+        .keys = daemon->keys_max,
+        .timers = daemon->timers,
+        .promised = configs->promised_at_start != 0,
+        .persistent = daemon->persistent,
+        .stores = true,
+        .notes = &daemon->notes,
+        .lost_state = daemon->checkpoint.unadmitted};
+
+    daemon_notes_load(daemon);
+    if (configs->committed.conf != NULL) {
+        config_version_membership(&configs->committed, configs->epoch, &options.committed);
+    }
+
+    if (configs->pending.conf != NULL) {
+        config_version_membership(&configs->pending, configs->promised_at_start, &options.pending);
+        options.pending.same_file =
+            config_version_same_file(&configs->pending, &configs->committed);
+    }
+
+    daemon->core = core_create(&options, daemon->now);
+    if (daemon->core == NULL) {
+
+        return text_format_error(
+            error, size,
+            "cannot start the protocol: out of memory, or more than %d members in the old "
+            "and the new configuration together",
+            CORE_MEMBERS_MAX);
+    }
+
+    /* Reset this, or the log would say that the last core's session and coordinator have ended. */
+    daemon->shown = (struct shown){0};
+    return 0;
+}
+
+struct restoring {
+    struct daemon *daemon;
+    const char *lost; /* a counter that could not be restored; NULL: none */
+};
+
+/* Give the core a share that an earlier bridge has left in the segment. @return nonzero: failed */
+static int restore_counter(const struct control_counter *counter, void *arg) {
+    struct restoring *restoring = arg;
+    struct daemon *daemon = restoring->daemon;
+    uint32_t key;
+
+    if (counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
+        core_counter_restore(daemon->core, key, counter->share, counter->grant, counter->in_use,
+                             counter->wants);
+    } else if (counter->limit < 0) {
+        control_forget_grant(daemon->control, counter->index); /* no rule counts it any more */
+    } else {
+        restoring->lost = counter->name;
+    }
+    return restoring->lost != NULL;
+}
+
+/* Create the core and its keys, and connect to the members. */
+static int start_core(struct daemon *daemon, char *error, size_t size) {
+    struct restoring restoring = {.daemon = daemon};
+
+    counter_ids_destroy(daemon->keys);
+    daemon->keys = NULL;
+    core_destroy(daemon->core);
+    daemon_read_clock(daemon);
+    if (create_protocol_core(daemon, error, size) != 0) {
+        return -1;
+    }
+
+    daemon->keys = counter_ids_create(daemon->keys_max, daemon->serving ? daemon->control : NULL,
+                                      daemon->core);
+    if (daemon->keys == NULL) {
+        return text_format_error(error, size, "out of memory");
+    }
+    if (daemon_sync_member_connections(daemon, error, size) != 0) {
+        return -1;
+    }
+    if (!daemon->serving) {
+        return 0;
+    }
+
+    control_each_granted_counter(daemon->control, restore_counter, &restoring);
+    if (restoring.lost != NULL) {
+        return text_format_error(error, size,
+                                 "cannot restore the share of %s that the segment holds: more than "
+                                 "%u contended counters",
+                                 restoring.lost, daemon->keys_max);
+    }
+
+    daemon_notes_restore_bounds(daemon);
+    if (daemon->configs.founded) {
+        core_report_long_downtime(daemon->core);
+    }
+
+    hand_over_restore_into_core(daemon);
+    quota_report_start(daemon);
+    return 0;
+}
+
+/* ---- the segment ---- */
+
+/* The segment's doorbell is not a file descriptor, so this thread waits for it, and wakes the main
+ * loop. */
+static void *run_doorbell_thread(void *arg) {
+    struct daemon *daemon = arg;
+
+    while (!atomic_load_explicit(&daemon->doorbell_stop, memory_order_acquire)) {
+        if (control_doorbell_wait(daemon->control, DOORBELL_MS)) {
+            (void)eventfd_write(daemon->doorbell_fd, 1); /* readable even if the counter is full */
+        }
+    }
+    return NULL;
+}
+
+int start_doorbell_thread(struct daemon *daemon, char *error, size_t size) {
+    errno = pthread_create(&daemon->doorbell, NULL, run_doorbell_thread, daemon);
+    if (errno != 0) {
+        return text_format_error(error, size, "cannot start a thread: %s", strerror(errno));
+    }
+
+    daemon->doorbell_runs = true;
+    return 0;
+}
+
+/* End the session. Members know shares that another proposal had lowered, and these may rise again
+ * only in a new session. */
+static void end_session(struct daemon *daemon) {
+    if (daemon_in_session(daemon)) {
+        daemon->persistent.session_end = daemon->now;
+        control_store_protocol_state(daemon->control, &daemon->persistent);
+    }
+}
+
+/* Make our pending configuration the segment's. */
+static int copy_pending_config_to_segment(struct daemon *daemon, char *error, size_t size) {
+    const struct config_version *pending = &daemon->configs.pending;
+    uint64_t segment_digest = control_pending_digest(daemon->control);
+
+    if (segment_digest == pending->digest) {
+        return 0;
+    }
+
+    if (segment_digest != 0) {
+        end_session(daemon);
+    }
+
+    if (pending->conf == NULL) {
+        control_withdraw_pending_config(daemon->control);
+    } else if (control_publish_pending_config(daemon->control, pending->conf, error, size) !=
+               SLOTSHARE_OK) {
+        return -1;
+    }
+
+    if (segment_digest != 0) {
+        control_restore_caps(daemon->control);
+    }
+    return 0;
+}
+
+int open_segment(struct daemon *daemon, char *error, size_t size) {
+    const struct configs *configs = &daemon->configs;
+    const int result = control_open_member_segment(daemon->control, configs->committed.conf,
+                                                   configs->pending.conf, error, size);
+
+    if (result != SLOTSHARE_OK) {
+        return result == SLOTSHARE_EBUSY ? NET_LATER : -1;
+    }
+
+    struct core_timers timers = timers_from_config(configs->committed.conf);
+    control_set_reserve_recovery_ms(daemon->control, core_reserve_recovery_ms(&timers));
+
+    struct core_persistent persistent;
+    control_load_protocol_state(daemon->control, &persistent);
+    const bool is_new_segment = persistent.generation == 1;
+    if (is_new_segment) {
+        daemon_close_scheduled_limits(daemon);
+    }
+    return 0;
+}
+
+int start_serving_segment(struct daemon *daemon, char *error, size_t size) {
+    struct configs *configs = &daemon->configs;
+
+    daemon->serving = true;
+    daemon->due.ceiling = true;
+    control_set_wait_reason(daemon->control, NULL);
+    daemon_read_clock(daemon);
+    control_load_protocol_state(daemon->control, &daemon->persistent);
+
+    if (control_pending_digest(daemon->control) == 0 &&
+        control_replace_equivalent_config(daemon->control, configs->committed.conf, error, size) !=
+            SLOTSHARE_OK) {
+        return -1;
+    }
+
+    if (copy_pending_config_to_segment(daemon, error, size) != 0) {
+        return -1;
+    }
+    if (checkpoint_load(daemon, false, error, size) != 0) {
+        return -1;
+    }
+    if (start_core(daemon, error, size) != 0) {
+        return -1;
+    }
+    return start_doorbell_thread(daemon, error, size);
+}
+
+/* single_host_changes: gets the overrides and the drain, if the segment was one of a single host */
+static int convert_and_serve_segment(struct daemon *daemon,
+                                     struct conf_changes *single_host_changes, char *error,
+                                     size_t size) {
+    if (control_convert_to_member(daemon->control, daemon->configs.committed.conf,
+                                  single_host_changes, error, size) != SLOTSHARE_OK) {
+        return -1;
+    }
+    if (open_segment(daemon, error, size) != 0) {
+        return -1;
+    }
+    if (start_serving_segment(daemon, error, size) != 0) {
+        return -1;
+    }
+
+    daemon_keep_single_host_changes(daemon, single_host_changes,
+                                    "made when this was a single host");
+    return 0;
+}
+
+int daemon_open_segment_and_core(struct daemon *daemon, char *error, size_t size) {
+    struct conf_changes single_host_changes;
+    const int result = convert_and_serve_segment(daemon, &single_host_changes, error, size);
+
+    conf_changes_free(&single_host_changes);
+    return result;
+}
+
+int start_as_new_member(struct daemon *daemon, char *error, size_t size) {
+    if (control_segment_exists(daemon->control) &&
+        !control_is_single_host_segment(daemon->control)) {
+        return text_format_error(
+            error, size,
+            "%s: there is a segment, but %s, with the committed configuration, is "
+            "missing. Restore that file; or end the processes that use the segment "
+            "(shmstat lists them) and remove it: the host then joins as a new one",
+            control_segment_path(daemon->control), state_path(daemon->state, STATE_COMMITTED));
+    }
+
+    if (getrandom(&daemon->boot, sizeof daemon->boot, 0) < 0) {
+        return text_format_error(error, size, "cannot get random numbers: %s", strerror(errno));
+    }
+
+    daemon->persistent.generation = 1;
+    return start_core(daemon, error, size);
+}
+
+/* ---- defaults of other versions ---- */
+
+/* Find the defaults of an earlier version under which `latest` has this digest.
+ * @return false: there are none, or out of memory */
+static bool find_defaults_matching_digest(const struct config_version *latest, uint64_t digest,
+                                          struct config_version *out) {
+    if (config_version_copy(out, latest) != 0) {
+        return false;
+    }
+
+    for (uint32_t i = latest->conf->defaults; i > 0 && out->digest != digest; i--) {
+        if (config_version_use_defaults(out, i - 1) != 0) {
+            break;
+        }
+    }
+
+    if (out->digest == digest) {
+        return true;
+    }
+
+    config_version_free(out);
+    return false;
+}
+
+int daemon_adopt_older_defaults(struct daemon *daemon, char *error, size_t size) {
+    struct configs *configs = &daemon->configs;
+    struct config_version matching;
+
+    daemon_each_member(daemon, member) {
+        const struct config_version *latest = daemon_latest_config(daemon);
+        if (member->differs.until == 0 || member->differs.compared || latest->conf == NULL) {
+            continue;
+        }
+
+        member->differs.compared = true;
+        if (!find_defaults_matching_digest(latest, member->differs.digest, &matching)) {
+            continue;
+        }
+
+        member->differs.until = 0;
+        if (configs->committed.conf == NULL && !configs->promised_at_start) {
+            /* The timers may differ, too, so this node starts again. */
+            config_version_move(&configs->pending, &matching);
+            return start_as_new_member(daemon, error, size);
+        }
+        if (conf_same_timers(latest->conf, matching.conf)) {
+            (void)daemon_propose_config(daemon, &matching, NULL);
+        }
+        config_version_free(&matching);
+    }
+    return 0;
+}

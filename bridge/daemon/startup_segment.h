@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The steps of the start that open the segment and create the protocol core. The main loop repeats
+ * some of them, or finishes them later. */
+#include "bridge/daemon/internal.h"
+
+/** @return 0; NET_LATER: processes still use a removed segment; -1. Otherwise error says why. */
+int open_segment(struct daemon *daemon, char *error, size_t size);
+/** Start to serve the open segment. */
+int start_serving_segment(struct daemon *daemon, char *error, size_t size);
+/** Start a new node, which has no segment until the others have committed a configuration. A single
+ * host continues with its own segment and limits until then. */
+int start_as_new_member(struct daemon *daemon, char *error, size_t size);
+/** Start the thread that waits for the doorbell. @return 0; -1: error says why. */
+int start_doorbell_thread(struct daemon *daemon, char *error, size_t size);
+
+/** Open the segment and create the core, replacing an existing one.
+ * @return 0; -1: error says why. */
+int daemon_open_segment_and_core(struct daemon *daemon, char *error, size_t error_size);
+/** If a member has the same file, but a version with other defaults, use the earlier ones.
+ * @return 0; -1: error says why the core cannot start again. */
+int daemon_adopt_older_defaults(struct daemon *daemon, char *error, size_t error_size);
