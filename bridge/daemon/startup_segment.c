@@ -8,6 +8,7 @@
 
 #include "base/macros.h"
 #include "bridge/daemon/base/members.h"
+#include "bridge/daemon/config/lower_limits.h"
 #include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/driver/notes.h"
 #include "bridge/daemon/overrides/from_single_host.h"

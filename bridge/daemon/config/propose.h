@@ -53,11 +53,6 @@ const char *daemon_reload_result_name(enum reload_result result);
 enum reload_result daemon_propose_config(struct daemon *daemon,
                                          struct config_version *config_version,
                                          struct conf_errors *errors);
-/** Enforce the lower limits of the queued configuration on this host, if it has changed
- * (due.ceiling). */
-void daemon_enforce_queued_lower_limits(struct daemon *daemon);
-/** Close all hours in a segment that was just created, until the members agree on the time. */
-void daemon_close_scheduled_limits(struct daemon *daemon);
 /** Load the file that a member has sent. After a commit, connect to its members, and load the file
  * that has waited for it. */
 void daemon_configs_reconcile(struct daemon *daemon);

@@ -10,6 +10,7 @@
 #include "base/macros.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
+#include "bridge/daemon/config/lower_limits.h"
 #include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/driver/override_list.h"
 #include "bridge/daemon/overrides/change_gossip.h"
