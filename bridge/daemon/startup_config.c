@@ -155,8 +155,8 @@ static int check_new_node_is_listed(const struct configs *configs,
     return DAEMON_MISCONFIGURED;
 }
 
-int choose_startup_configs(struct daemon *daemon, struct config_version *file, bool found,
-                           char *error, size_t size) {
+int daemon_choose_startup_configs(struct daemon *daemon, struct config_version *file, bool found,
+                                  char *error, size_t size) {
     struct configs *configs = &daemon->configs;
     uint64_t promised = 0;
 

@@ -5,5 +5,5 @@
 
 /** Choose the committed and the pending configuration from the stored ones and the file. Takes
  * ownership of `file`. @return as daemon_open(). */
-int choose_startup_configs(struct daemon *daemon, struct config_version *file, bool found,
-                           char *error, size_t size);
+int daemon_choose_startup_configs(struct daemon *daemon, struct config_version *file, bool found,
+                                  char *error, size_t size);

@@ -158,7 +158,7 @@ static void *run_doorbell_thread(void *arg) {
     return NULL;
 }
 
-int start_doorbell_thread(struct daemon *daemon, char *error, size_t size) {
+int daemon_start_doorbell_thread(struct daemon *daemon, char *error, size_t size) {
     errno = pthread_create(&daemon->doorbell, NULL, run_doorbell_thread, daemon);
     if (errno != 0) {
         return text_format_error(error, size, "cannot start a thread: %s", strerror(errno));
@@ -203,7 +203,7 @@ static int copy_pending_config_to_segment(struct daemon *daemon, char *error, si
     return 0;
 }
 
-int open_segment(struct daemon *daemon, char *error, size_t size) {
+int daemon_open_segment(struct daemon *daemon, char *error, size_t size) {
     const struct configs *configs = &daemon->configs;
     const int result = control_open_member_segment(daemon->control, configs->committed.conf,
                                                    configs->pending.conf, error, size);
@@ -224,7 +224,7 @@ int open_segment(struct daemon *daemon, char *error, size_t size) {
     return 0;
 }
 
-int start_serving_segment(struct daemon *daemon, char *error, size_t size) {
+int daemon_start_serving_segment(struct daemon *daemon, char *error, size_t size) {
     struct configs *configs = &daemon->configs;
 
     daemon->serving = true;
@@ -248,7 +248,7 @@ int start_serving_segment(struct daemon *daemon, char *error, size_t size) {
     if (start_core(daemon, error, size) != 0) {
         return -1;
     }
-    return start_doorbell_thread(daemon, error, size);
+    return daemon_start_doorbell_thread(daemon, error, size);
 }
 
 /* single_host_changes: gets the overrides and the drain, if the segment was one of a single host */
@@ -259,10 +259,10 @@ static int convert_and_serve_segment(struct daemon *daemon,
                                   single_host_changes, error, size) != SLOTSHARE_OK) {
         return -1;
     }
-    if (open_segment(daemon, error, size) != 0) {
+    if (daemon_open_segment(daemon, error, size) != 0) {
         return -1;
     }
-    if (start_serving_segment(daemon, error, size) != 0) {
+    if (daemon_start_serving_segment(daemon, error, size) != 0) {
         return -1;
     }
 
@@ -279,7 +279,7 @@ int daemon_open_segment_and_core(struct daemon *daemon, char *error, size_t size
     return result;
 }
 
-int start_as_new_member(struct daemon *daemon, char *error, size_t size) {
+int daemon_start_as_new_member(struct daemon *daemon, char *error, size_t size) {
     if (control_segment_exists(daemon->control) &&
         !control_is_single_host_segment(daemon->control)) {
         return text_format_error(
@@ -341,7 +341,7 @@ int daemon_adopt_older_defaults(struct daemon *daemon, char *error, size_t size)
         if (configs->committed.conf == NULL && !configs->promised_at_start) {
             /* The timers may differ, too, so this node starts again. */
             config_version_move(&configs->pending, &matching);
-            return start_as_new_member(daemon, error, size);
+            return daemon_start_as_new_member(daemon, error, size);
         }
         if (conf_same_timers(latest->conf, matching.conf)) {
             (void)daemon_propose_config(daemon, &matching, NULL);

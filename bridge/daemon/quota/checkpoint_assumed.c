@@ -65,7 +65,7 @@ void checkpoint_note_lost_state(struct daemon *daemon) {
     }
 }
 
-bool waits_for_unknown_usage(const struct daemon *daemon, uint32_t seconds) {
+bool checkpoint_waits_for_unknown_usage(const struct daemon *daemon, uint32_t seconds) {
     const uint32_t window_s = cap_min(control_unknown_usage_window_s(daemon->control), seconds);
 
     return window_s > CONF_SECONDS_STORED &&
@@ -88,7 +88,7 @@ static bool whole_limit_was_stated_since(const struct daemon *daemon, int64_t si
     return false;
 }
 
-void allow_use_of_unstored_quotas(struct daemon *daemon) {
+void checkpoint_allow_use_of_unstored_quotas(struct daemon *daemon) {
     const struct checkpoint *checkpoint = &daemon->checkpoint;
     struct control_assumed *assumed = &daemon->checkpoint.assumed;
     const int64_t now = (int64_t)daemon->now;
@@ -169,14 +169,14 @@ void checkpoint_assume_unknown_usage(struct daemon *daemon, uint32_t seconds) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     const uint32_t unknown_s = control_unknown_usage_window_s(daemon->control);
 
-    if (seconds > unknown_s || !waits_for_unknown_usage(daemon, seconds)) {
+    if (seconds > unknown_s || !checkpoint_waits_for_unknown_usage(daemon, seconds)) {
         return;
     }
 
     checkpoint_assume_base_shares(&checkpoint->assumed,
                                   (int64_t)control_creation_time(daemon->control), unknown_s);
     control_set_assumed_usage(daemon->control, &checkpoint->assumed);
-    allow_use_of_unstored_quotas(daemon);
+    checkpoint_allow_use_of_unstored_quotas(daemon);
     checkpoint_count_assumed_usage(daemon);
 
     /* Workers stop waiting only when all of that is on the disk. */
