@@ -521,7 +521,8 @@ static bool entry_matches_search(const json_t *entry, const char *find) {
            strcasestr(field_text(entry, "what"), find) != NULL;
 }
 
-/* Return whether a change still has an effect, or waits to have one. It is listed at any age. */
+/* Return whether a change is listed at any age: an override, throttle or drain that has not ended,
+ * or any change that still waits. */
 static bool is_current(const struct listing *listing, json_t *const *entry,
                        const struct change_status *change_status) {
     if (json_object_get(listing->live, field_text(*entry, "id")) != NULL) {

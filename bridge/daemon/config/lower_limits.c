@@ -96,7 +96,8 @@ void daemon_enforce_queued_lower_limits(struct daemon *daemon) {
         from = latest;
     }
     if (from == NULL && daemon->last_good.partial.conf != NULL) {
-        from = &daemon->last_good.partial; /* the last choice, because it may lack limits */
+        /* This comes last, because a truncated file may lack limits that the others have. */
+        from = &daemon->last_good.partial;
     }
     enforce_lower_limits_locally(daemon, from);
 }

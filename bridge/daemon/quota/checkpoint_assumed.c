@@ -110,7 +110,8 @@ void checkpoint_allow_use_of_unstored_quotas(struct daemon *daemon) {
         assumed->base_shares &&
         assumed->base_shares_since > (up_to != 0 ? now - conf_padded_window_ms(up_to) : since);
 
-    /* Count the crashes within the longest window. With 0, workers wait for the bridge. */
+    /* Count the crashes within the longest window. If this number is 0, a quota whose window
+     * reaches back to a fault waits for the bridge. */
     while (terms.crashes < assumed->crashes && assumed->crash[terms.crashes].since > window_start) {
         terms.crashes++;
     }
