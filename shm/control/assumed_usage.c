@@ -6,7 +6,7 @@
  * (rate_allowance_of_new_counter()).
  *
  * In the segment, assumed usage is like any other. The bridge keeps a note of it for monitoring. */
-#include "shm/control/sample.h"
+#include "shm/control/assumed_usage.h"
 
 #include <string.h>
 

@@ -4,7 +4,7 @@
 #include "shm/control/ceiling.h"
 
 #include "shm/api/readonly_view.h"
-#include "shm/control/sample.h"
+#include "shm/control/private.h"
 #include "shm/limits/caps.h"
 #include "shm/table/rate_window.h"
 #include "shm/table/throttle.h"

@@ -12,7 +12,7 @@
 #include "shm/api/config_source.h"
 #include "shm/api/reload.h"
 #include "shm/control/convert.h"
-#include "shm/control/sample.h"
+#include "shm/control/private.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/incompatible.h"
 #include "shm/segment/liveness.h"

@@ -11,7 +11,7 @@
 #include "shm/api/config_source.h"
 #include "shm/api/reload.h"
 #include "shm/control/convert.h"
-#include "shm/control/sample.h"
+#include "shm/control/private.h"
 #include "shm/segment/liveness.h"
 #include "shm/table/counter.h"
 #include "shm/table/throttle.h"

@@ -2,7 +2,7 @@
 /* The bridge reads the ring of outcomes with a cursor that it keeps in struct control. */
 #include "shm/control/outcomes.h"
 
-#include "shm/control/sample.h"
+#include "shm/control/private.h"
 
 bool control_next_outcome(struct control *control, struct outcome *out) {
     return outcome_ring_next(&control->handle->segment, &control->outcomes, out);

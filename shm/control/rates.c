@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /* The bridge's access to quotas (shm/table/rate_window.h): read their usage, extend the allowance
  * of workers, and add usage from before this segment existed, or from another node. */
-#include "shm/control/sample.h"
+#include "shm/control/private.h"
 
 #include "base/macros.h"
+#include "shm/control/assumed_usage.h"
 #include "shm/limits/caps.h"
 #include "shm/table/counter.h"
 #include "shm/wait/wait.h"

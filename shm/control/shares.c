@@ -4,7 +4,7 @@
  * coordinator has granted, and iterate over the counters that need attention, such as those that
  * have refused a caller.
  */
-#include "shm/control/sample.h"
+#include "shm/control/private.h"
 
 #include <string.h>
 #include <time.h>
@@ -12,6 +12,7 @@
 #include "base/macros.h"
 #include "conf/base/hash.h"
 #include "shm/api/readonly_view.h"
+#include "shm/control/assumed_usage.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/excess.h"
 #include "shm/table/capacity.h"

@@ -8,7 +8,7 @@
 
 #include "tests/limiter/model/genmc.h" /* before handle.h */
 
-#include "shm/control/sample.h"
+#include "shm/control/private.h"
 #include "shm/table/counter.h"
 #include "shm/table/slot.h"
 

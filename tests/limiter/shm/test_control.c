@@ -5,7 +5,7 @@
 
 #include <pthread.h>
 
-#include "shm/control/sample.h"
+#include "shm/control/private.h"
 
 #define MEMBERS                                                                                    \
     CLUSTER_OF_TWO                                                                                 \

@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Count usage that a host may have had, but has no record of. Private to shm/control. */
+#include "shm/control/private.h"
+
+/** Raise a quota to what control_set_assumed_usage() says. */
+void control_apply_assumed_usage(struct control *control, uint32_t index,
+                                 const struct counter_setup *setup);
+
+/** Note for monitoring that a part of what a quota counts is only assumed. */
+void assumed_usage_note(struct control *control, uint32_t index,
+                        const struct control_assumption *part);
+
+/** Read the parts that still count. @return their number */
+uint32_t assumed_usage_read(const struct control *control, uint32_t index, uint32_t in_use,
+                            struct control_assumption out[CONTROL_ASSUMPTIONS]);
+
+#define ALL_CAUSES UINT32_MAX
+
+/** Add them up. causes: a bit for each enum control_cause to include */
+struct control_assumed_sum assumed_usage_sum(const struct control *control, uint32_t index,
+                                             uint32_t in_use, uint32_t causes);
