@@ -1,0 +1,220 @@
+/* SPDX-License-Identifier: MIT */
+/* Estimate the demand for a counter, which the bridge reports to the coordinator. It follows from
+ * the slots in use, the threads that wait, and the refusals since the last readings (sample.h). */
+#include "shm/control/demand.h"
+
+#include "base/macros.h"
+#include "conf/base/hash.h"
+#include "shm/api/readonly_view.h"
+#include "shm/table/counter.h"
+#include "shm/table/rate_window.h"
+#include "shm/wait/fairness.h"
+
+enum {
+    RECENT_MS = 1000,   /* a refused caller is expected to try again for so long */
+    REJOIN_MS = 100,    /* after a long wait for a slot, the next caller is expected for so long */
+    POLL_MS = 10000,    /* the longest pause of a caller that polls */
+    COUNT_EVERY_MS = 5, /* the least time between two counts of the waiting threads */
+    ASK_MS = 500,       /* the length of a turn to ask for all that a message needs */
+};
+
+/* Count the waiting owners of each counter, unless that was done just before. */
+static void count_waiting_threads(struct control *control, uint64_t now) {
+    const struct segment *segment = &control->handle->segment;
+    if (control->round != 0 && now - control->counted < COUNT_EVERY_MS) {
+        return;
+    }
+
+    control->round++;
+    control->counted = now;
+
+    for (uint32_t i = 1; i < owner_count(segment); i++) {
+        uint32_t waiting = atomic_load_explicit(&segment->owners[i].waiting, memory_order_relaxed);
+        if (waiting != NONE && waiting <= segment->counter_max) {
+            struct sample *sample = &control->sample[waiting - 1];
+            /* A number from an earlier run is outdated, so the samples need not be cleared
+             * first. */
+            sample->waiting = sample->round == control->round ? sample->waiting + 1 : 1;
+            sample->round = control->round;
+        }
+    }
+}
+
+/* Return whether a connection was refused recently that also needs a slot of this counter. */
+static bool is_needed_by_refused_caller(const struct counter *counter) {
+    /* relaxed: control_each_refused_counter() orders this. The subtraction is unsigned, because the
+     * clock may wrap. */
+    uint32_t needed = atomic_load_explicit(&counter->needed, memory_order_relaxed);
+    return needed != 0 && (uint32_t)clock_coarse() - needed < RECENT_MS;
+}
+
+/* Note refusals that are new since the last reading. If they come after a pause, a caller polls. */
+static void note_new_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
+                              uint64_t pause_ms, uint64_t now) {
+    const uint64_t growth = refusals > sample->refusals ? refusals - sample->refusals : 1;
+    sample->recent = growth > COUNT_MAX ? COUNT_MAX : (uint32_t)growth;
+    sample->refusals = refusals;
+    sample->grown = now;
+    sample->refused_at = in_use;
+
+    if (pause_ms > RECENT_MS) {
+        sample->pause = pause_ms <= POLL_MS ? (uint32_t)pause_ms : 0;
+    }
+}
+
+/* Keep sample->recent for as long as the refused callers are expected back. One that polls is
+ * expected after the same pause as before, unless it has got a slot. Callers that wait are counted
+ * as waiters instead. */
+static void track_new_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
+                               bool waiting, uint64_t now) {
+    const uint64_t pause_ms = now - sample->grown;
+    if (refusals != sample->refusals) {
+        note_new_refusals(sample, refusals, in_use, pause_ms, now);
+    } else {
+        const bool has_got_slot = in_use > sample->refused_at;
+        const uint32_t poll_ms = has_got_slot ? 0 : sample->pause;
+        if (pause_ms > RECENT_MS + poll_ms) {
+            sample->recent = 0;
+        }
+    }
+
+    if (waiting) {
+        sample->pause = 0;
+    }
+}
+
+/* Waiters are refused again and again. If a long wait for a slot ends and no other one follows, the
+ * work has run out, so these refusals must not keep an idle slot from other nodes for RECENT_MS.
+ * Those of a short wait do, because its caller may have given up before a slot could arrive. */
+static void forget_refusals_of_ended_wait(struct sample *sample, bool waiting, uint64_t now) {
+    if (waiting) {
+        if (!sample->was_waiting) {
+            sample->waited_from = now;
+        }
+        sample->waited_until = now;
+    } else {
+        const bool are_of_long_wait = sample->grown >= sample->waited_from + RECENT_MS &&
+                                      sample->grown <= sample->waited_until;
+        if (are_of_long_wait && now - sample->waited_until > REJOIN_MS) {
+            sample->recent = 0;
+        }
+    }
+
+    sample->was_waiting = waiting;
+}
+
+/* Return how many more events of a rate limit this node wants, if its callers want `extra_demand`.
+ *
+ * A message needs capacity for all its recipients at once. If several nodes ask for that, each can
+ * get a part, and then none could ever send. So a node that gets too little asks only in some
+ * turns, by chance, and leaves the capacity to the others in between. */
+static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t in_use,
+                              int32_t extra_demand, uint64_t now) {
+    const struct segment *segment = &control->handle->segment;
+    struct counter *counter = &segment->counters[index];
+    struct sample *sample = &control->sample[index];
+    const int32_t message_size = (int32_t)rate_waiting_message_size(counter);
+    const int32_t claimed = (int32_t)rate_claimed_capacity(counter);
+    const uint32_t share = cap_share(atomic_load_explicit(&counter->cap, memory_order_relaxed));
+
+    /* A message with a claim is overdue, so other nodes must leave capacity for it, too. */
+    if (claimed > 1) {
+        return claimed > extra_demand ? claimed : extra_demand;
+    }
+
+    /* No large message waits. */
+    if (message_size <= 1 || extra_demand == 0) {
+        sample->short_since = extra_demand == 0 ? 0 : sample->short_since;
+        return extra_demand;
+    }
+
+    if (readonly_cluster_in_use(counter, in_use) + message_size >
+        control_counter_limit(control, control->name)) {
+        return 0; /* no share would help, and smaller messages elsewhere can use the rest */
+    }
+
+    /* Remember since when the share has been too small for the message. */
+    const bool is_short = (uint32_t)(in_use + message_size) > share;
+    sample->short_since = !is_short ? 0 : sample->short_since != 0 ? sample->short_since : now;
+
+    const struct ruleset rules = segment_rules(segment, NULL);
+    struct share_holders members;
+    uint64_t self;
+    (void)ruleset_members(&rules, &members, &self);
+
+    /* A node that gets too little asks in its first two turns. After that, it asks in one turn out
+     * of as many as there are members. */
+    const bool has_turn =
+        !is_short || now < sample->short_since + UINT64_C(2) * ASK_MS || members.count == 0 ||
+        hash_pair(segment->header->incarnation, now / ASK_MS) % members.count == 0;
+    return !has_turn ? 0 : message_size > extra_demand ? message_size : extra_demand;
+}
+
+int32_t estimate_counter_demand(struct control *control, uint32_t index, int32_t in_use) {
+    const struct counter *counter = &control->handle->segment.counters[index];
+    struct sample *sample = &control->sample[index];
+    uint64_t now = clock_boot();
+    uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_relaxed);
+    uint64_t refusals = atomic_load_explicit(&counter->refusals, memory_order_relaxed) +
+                        atomic_load_explicit(&counter->would_refuse, memory_order_relaxed);
+
+    /* If an observed limit were enforced, the connections above the share would be refused, and
+     * would try again. */
+    int32_t above_share = cap & CAP_OBSERVE && in_use > (int32_t)cap_share(cap)
+                              ? in_use - (int32_t)cap_share(cap)
+                              : 0;
+    in_use -= above_share;
+
+    uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
+    count_waiting_threads(control, now);
+
+    /* Forget what is known about a former counter in this entry. */
+    if (sample->generation != generation) {
+        sample->generation = generation;
+        sample->refusals = sample->grown = sample->recent = 0;
+        sample->was_waiting = false;
+    }
+
+    int32_t waiting = sample->round == control->round ? (int32_t)sample->waiting : 0;
+    track_new_refusals(sample, refusals, in_use, waiting > 0, now);
+    if (!counter_is_rate(&control->handle->segment, counter)) {
+        forget_refusals_of_ended_wait(sample, waiting > 0, now);
+    }
+
+    /* Waiters are among the refused callers, so take the larger number and not the sum. */
+    int32_t max_refused = in_use + 2;
+    int32_t refused = (int32_t)sample->recent < max_refused ? (int32_t)sample->recent : max_refused;
+    int32_t extra_demand = waiting > refused ? waiting : refused;
+    extra_demand = extra_demand == 0 && is_needed_by_refused_caller(counter) ? 1 : extra_demand;
+    if (counter_is_rate(&control->handle->segment, counter)) {
+        extra_demand = rate_demand_of(control, index, in_use, extra_demand, now);
+    }
+
+    int32_t demand = in_use + (above_share > extra_demand ? above_share : extra_demand);
+    return demand > CONF_LIMIT_MAX ? CONF_LIMIT_MAX : demand;
+}
+
+int32_t priority_demand_of(struct control *control, uint32_t index, int32_t in_use) {
+    const struct segment *segment = &control->handle->segment;
+    struct sample *sample = &control->sample[index];
+
+    if (priority_caller_is_waiting(&segment->counters[index])) {
+        const uint32_t waiting = fairness_count_priority_waiters(segment, index);
+        sample->first = in_use + (waiting > 1 ? (int32_t)waiting : 1);
+        sample->first_seen = clock_boot();
+    } else if (sample->first != 0) {
+        const bool is_recent = clock_boot() - sample->first_seen < RECENT_MS;
+        const int32_t kept = is_recent ? in_use : 0;
+        sample->first = MIN(kept, sample->first);
+    }
+
+    /* The claim of an overdue large message has priority, too. */
+    const struct counter *counter = &segment->counters[index];
+    if (counter_is_rate(segment, counter)) {
+        const int32_t claimed = (int32_t)rate_claimed_capacity(counter);
+        if (claimed > 1 && claimed > sample->first) {
+            return claimed;
+        }
+    }
+    return sample->first;
+}
