@@ -36,6 +36,8 @@
 #include "shm/segment/segment.h"
 #include "shm/table/counter.h"
 
+enum { CEILING_BUFFER = 2 }; /* the index of the ceiling rule set in segment.rules */
+
 /** This node's part of a counter's limit, according to one rule set. -1: unlimited */
 struct node_limit {
     int32_t limit;
