@@ -52,34 +52,34 @@ static bool is_needed_by_refused_caller(const struct counter *counter) {
 static void note_new_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
                               uint64_t pause_ms, uint64_t now) {
     const uint64_t growth = refusals > sample->refusals ? refusals - sample->refusals : 1;
-    sample->recent = growth > COUNT_MAX ? COUNT_MAX : (uint32_t)growth;
+    sample->recent_refusals = growth > COUNT_MAX ? COUNT_MAX : (uint32_t)growth;
     sample->refusals = refusals;
-    sample->grown = now;
-    sample->refused_at = in_use;
+    sample->last_refusal = now;
+    sample->in_use_at_refusal = in_use;
 
     if (pause_ms > RECENT_MS) {
-        sample->pause = pause_ms <= POLL_MS ? (uint32_t)pause_ms : 0;
+        sample->poll_ms = pause_ms <= POLL_MS ? (uint32_t)pause_ms : 0;
     }
 }
 
-/* Keep sample->recent for as long as the refused callers are expected back. One that polls is
- * expected after the same pause as before, unless it has got a slot. Callers that wait are counted
- * as waiters instead. */
+/* Keep sample->recent_refusals for as long as the refused callers are expected back. One that polls
+ * is expected after the same pause as before, unless it has got a slot. Callers that wait are
+ * counted as waiters instead. */
 static void track_new_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
                                bool waiting, uint64_t now) {
-    const uint64_t pause_ms = now - sample->grown;
+    const uint64_t pause_ms = now - sample->last_refusal;
     if (refusals != sample->refusals) {
         note_new_refusals(sample, refusals, in_use, pause_ms, now);
     } else {
-        const bool has_got_slot = in_use > sample->refused_at;
-        const uint32_t poll_ms = has_got_slot ? 0 : sample->pause;
+        const bool has_got_slot = in_use > sample->in_use_at_refusal;
+        const uint32_t poll_ms = has_got_slot ? 0 : sample->poll_ms;
         if (pause_ms > RECENT_MS + poll_ms) {
-            sample->recent = 0;
+            sample->recent_refusals = 0;
         }
     }
 
     if (waiting) {
-        sample->pause = 0;
+        sample->poll_ms = 0;
     }
 }
 
@@ -93,10 +93,10 @@ static void forget_refusals_of_ended_wait(struct sample *sample, bool waiting, u
         }
         sample->waited_until = now;
     } else {
-        const bool are_of_long_wait = sample->grown >= sample->waited_from + RECENT_MS &&
-                                      sample->grown <= sample->waited_until;
+        const bool are_of_long_wait = sample->last_refusal >= sample->waited_from + RECENT_MS &&
+                                      sample->last_refusal <= sample->waited_until;
         if (are_of_long_wait && now - sample->waited_until > REJOIN_MS) {
-            sample->recent = 0;
+            sample->recent_refusals = 0;
         }
     }
 
@@ -150,7 +150,7 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
     return !has_turn ? 0 : message_size > extra_demand ? message_size : extra_demand;
 }
 
-int32_t estimate_counter_demand(struct control *control, uint32_t index, int32_t in_use) {
+int32_t control_estimate_demand(struct control *control, uint32_t index, int32_t in_use) {
     const struct counter *counter = &control->handle->segment.counters[index];
     struct sample *sample = &control->sample[index];
     uint64_t now = clock_boot();
@@ -171,7 +171,7 @@ int32_t estimate_counter_demand(struct control *control, uint32_t index, int32_t
     /* Forget what is known about a former counter in this entry. */
     if (sample->generation != generation) {
         sample->generation = generation;
-        sample->refusals = sample->grown = sample->recent = 0;
+        sample->refusals = sample->last_refusal = sample->recent_refusals = 0;
         sample->was_waiting = false;
     }
 
@@ -183,7 +183,9 @@ int32_t estimate_counter_demand(struct control *control, uint32_t index, int32_t
 
     /* Waiters are among the refused callers, so take the larger number and not the sum. */
     int32_t max_refused = in_use + 2;
-    int32_t refused = (int32_t)sample->recent < max_refused ? (int32_t)sample->recent : max_refused;
+    int32_t refused = (int32_t)sample->recent_refusals < max_refused
+                          ? (int32_t)sample->recent_refusals
+                          : max_refused;
     int32_t extra_demand = waiting > refused ? waiting : refused;
     extra_demand = extra_demand == 0 && is_needed_by_refused_caller(counter) ? 1 : extra_demand;
     if (counter_is_rate(&control->handle->segment, counter)) {
@@ -194,27 +196,27 @@ int32_t estimate_counter_demand(struct control *control, uint32_t index, int32_t
     return demand > CONF_LIMIT_MAX ? CONF_LIMIT_MAX : demand;
 }
 
-int32_t priority_demand_of(struct control *control, uint32_t index, int32_t in_use) {
+int32_t control_priority_demand(struct control *control, uint32_t index, int32_t in_use) {
     const struct segment *segment = &control->handle->segment;
     struct sample *sample = &control->sample[index];
 
     if (priority_caller_is_waiting(&segment->counters[index])) {
         const uint32_t waiting = fairness_count_priority_waiters(segment, index);
-        sample->first = in_use + (waiting > 1 ? (int32_t)waiting : 1);
-        sample->first_seen = clock_boot();
-    } else if (sample->first != 0) {
-        const bool is_recent = clock_boot() - sample->first_seen < RECENT_MS;
+        sample->priority_slots = in_use + (waiting > 1 ? (int32_t)waiting : 1);
+        sample->priority_seen = clock_boot();
+    } else if (sample->priority_slots != 0) {
+        const bool is_recent = clock_boot() - sample->priority_seen < RECENT_MS;
         const int32_t kept = is_recent ? in_use : 0;
-        sample->first = MIN(kept, sample->first);
+        sample->priority_slots = MIN(kept, sample->priority_slots);
     }
 
     /* The claim of an overdue large message has priority, too. */
     const struct counter *counter = &segment->counters[index];
     if (counter_is_rate(segment, counter)) {
         const int32_t claimed = (int32_t)rate_claimed_capacity(counter);
-        if (claimed > 1 && claimed > sample->first) {
+        if (claimed > 1 && claimed > sample->priority_slots) {
             return claimed;
         }
     }
-    return sample->first;
+    return sample->priority_slots;
 }

@@ -167,9 +167,9 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .grant = has_grant ? atomic_load_explicit(&counter->grant, memory_order_relaxed) : 0,
         .quota = setup.now.seconds > CONF_SECONDS_STORED,
         .in_use = in_use,
-        .oldest_ms = control->sample[index].oldest,
-        .first = priority_demand_of(control, index, in_use),
-        .wants = estimate_counter_demand(control, index, in_use),
+        .oldest_ms = control->sample[index].oldest_ms,
+        .first = control_priority_demand(control, index, in_use),
+        .wants = control_estimate_demand(control, index, in_use),
         .assumed = assumed_usage_sum(control, index, (uint32_t)in_use, ALL_CAUSES)};
     return SLOTSHARE_OK;
 }

@@ -20,10 +20,10 @@ static void record_counter_in_use(struct control *control, uint32_t index, uint6
 
     if (sample->walk != control->walk) {
         sample->walk = control->walk;
-        sample->oldest = 0;
+        sample->oldest_ms = 0;
         control->used[control->used_count++] = index;
     }
-    sample->oldest = MAX(age_ms, sample->oldest);
+    sample->oldest_ms = MAX(age_ms, sample->oldest_ms);
 }
 
 /* List the counters with slots in use. This reads slots, not counters, because there can be many
@@ -261,7 +261,7 @@ static void list_rate_limits_in_use(struct control *control) {
         const bool is_throttled = in_use > 0 && READ(segment->counters[i].throttle) != 0;
         if (!READ(segment->counters[i].contended) && control->busy_count < segment->counter_max &&
             (is_throttled || (in_use >> rates->shift > 0 && rates->above++ < CONTROL_BUSY_RATES))) {
-            control->sample[i].oldest = 0;
+            control->sample[i].oldest_ms = 0;
             control->busy[control->busy_count++] = i;
         }
     }

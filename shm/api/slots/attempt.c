@@ -30,11 +30,11 @@ uint32_t find_priority_counters(const slotshare *handle, const slotshare_counter
 
 bool waiter_has_priority(const slotshare *handle, const slotshare_counters *counters,
                          struct waiter *waiter, uint32_t position) {
-    if (!waiter->knows_first) {
-        waiter->first = find_priority_counters(handle, counters);
-        waiter->knows_first = true;
+    if (!waiter->knows_priority) {
+        waiter->priority = find_priority_counters(handle, counters);
+        waiter->knows_priority = true;
     }
-    return (waiter->first >> position & 1) != 0;
+    return (waiter->priority >> position & 1) != 0;
 }
 
 /* Return whether the caller must leave the counter at `position` to priority callers, or to the
@@ -50,10 +50,10 @@ static bool must_yield_to_priority(const slotshare *handle, const slotshare_coun
         return false;
     }
 
-    const bool was_woken_here =
-        waiter->woken && position == waiter->at && position < count_connection_limits(counters);
+    const bool was_woken_here = waiter->woken && position == waiter->position &&
+                                position < count_connection_limits(counters);
     if (was_woken_here && wait_free_slot_is_claimed(entry)) {
-        wait_end_and_wake_next(&handle->segment, entry, waiter->seen,
+        wait_end_and_wake_next(&handle->segment, entry, waiter->futex_value,
                                counter_may_admit(handle, entry));
     }
     waiter->woken = false;
@@ -93,7 +93,7 @@ static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thre
     /* relaxed: affects only the order of callers, not how many slots they acquire */
     return !waiter->woken && wait_free_slot_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
-           (waiter->patient || !counter_may_admit(handle, entry) ||
+           (waiter->will_wait || !counter_may_admit(handle, entry) ||
             !wait_may_bypass_waiters(entry, &self->pass));
 }
 
@@ -206,9 +206,9 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
     }
 
     /* The counter where it waits, as long as that has no capacity. */
-    if (waiter->slept && waiter->at >= waiter->acquired.count &&
-        !counter_admits_now(handle, self, counters, waiter->at, waiter->recipients)) {
-        return waiter->at;
+    if (waiter->slept && waiter->position >= waiter->acquired.count &&
+        !counter_admits_now(handle, self, counters, waiter->position, waiter->recipients)) {
+        return waiter->position;
     }
 
     /* The rate limit that is exhausted for the longest time. */
@@ -259,7 +259,7 @@ void waiter_register_priority(const slotshare *handle, const struct thread *self
  * another limit is full at which it has no priority. Return whether that is so. */
 static bool is_blocked_by_other_limit(const slotshare *handle, const struct thread *self,
                                       const slotshare_counters *counters, struct waiter *waiter) {
-    for (uint32_t i = 0; !waiter->patient && i < counters->count; i++) {
+    for (uint32_t i = 0; !waiter->will_wait && i < counters->count; i++) {
         if (i != waiter->refused && !waiter_has_priority(handle, counters, waiter, i) &&
             !counter_admits_now(handle, self, counters, i, waiter->recipients)) {
             return true;
@@ -290,7 +290,7 @@ static uint64_t count_acquires_at_full_limits(const slotshare *handle, const str
 static bool tracks_other_message(const struct thread *self, const struct waiter *waiter,
                                  const struct rate_claim *claim, const struct counter *entry,
                                  uint32_t cost) {
-    if (waiter->patient || claim->counter == NULL || self->known >= claim->expires) {
+    if (waiter->will_wait || claim->counter == NULL || self->known >= claim->expires) {
         return false;
     }
     return !rate_claim_covers_counter(claim, entry) || claim->count > cost;

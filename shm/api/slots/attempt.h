@@ -19,7 +19,7 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
                     struct waiter *waiter, slotshare_slot *out);
 
 /** Return the set of counters at which the binding of a connection has priority, as in
- * waiter.first. */
+ * waiter.priority. */
 uint32_t find_priority_counters(const slotshare *handle, const slotshare_counters *counters);
 
 /** Announce that a caller wants the next slot of the counter at `position` (priority.h). */

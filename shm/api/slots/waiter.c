@@ -23,11 +23,11 @@ enum {
 /* End the wait at the counter where the waiter is. */
 static void stop_waiting_at_counter(slotshare *handle, const slotshare_counters *counters,
                                     struct waiter *waiter) {
-    struct counter *entry = counter_entry_at(handle, counters, waiter->at);
+    struct counter *entry = counter_entry_at(handle, counters, waiter->position);
 
     /* No release wakes the waiters of a rate limit, so there is no wake-up to pass on. */
-    if (waiter->at < count_connection_limits(counters)) {
-        wait_end_and_wake_next(&handle->segment, entry, waiter->seen,
+    if (waiter->position < count_connection_limits(counters)) {
+        wait_end_and_wake_next(&handle->segment, entry, waiter->futex_value,
                                counter_may_admit(handle, entry));
     }
 
@@ -39,7 +39,7 @@ void waiter_stop_waiting(slotshare *handle, struct thread *self, const slotshare
                          struct waiter *waiter) {
     stop_waiting_at_counter(handle, counters, waiter);
     release_acquired_slots(handle, self, &waiter->acquired, 0);
-    if (waiter->patient && counters->rates > 0) {
+    if (waiter->will_wait && counters->rates > 0) {
         rate_claim_withdraw(waiter->claim);
     }
     *waiter = (struct waiter){0};
@@ -50,14 +50,14 @@ void waiter_stop_waiting(slotshare *handle, struct thread *self, const slotshare
 static void begin_reservation_if_due(const slotshare *handle, const slotshare_counters *counters,
                                      struct waiter *waiter, bool has_claim) {
     if (waiter->slept) {
-        waiter->in_vain++;
+        waiter->futile_moves++;
     }
-    waiter->has_lost = waiter->has_lost || waiter->in_vain >= FUTILE_MOVES;
+    waiter->has_lost = waiter->has_lost || waiter->futile_moves >= FUTILE_MOVES;
     if (waiter->keeps_until != 0) {
         return;
     }
 
-    if (waiter->in_vain >= FUTILE_MOVES || has_claim ||
+    if (waiter->futile_moves >= FUTILE_MOVES || has_claim ||
         waiter_has_priority(handle, counters, waiter, waiter->refused)) {
         waiter->keeps_until = clock_boot() + ((uint64_t)KEEP_MS << waiter->lapsed);
     }
@@ -69,7 +69,7 @@ static void begin_reservation_if_due(const slotshare *handle, const slotshare_co
 static bool should_keep_rate_capacity(const slotshare *handle, const slotshare_counters *counters,
                                       const struct waiter *waiter, uint32_t left_index,
                                       bool has_claim) {
-    if (waiter->keeps_until == 0 || waiter->at < count_connection_limits(counters)) {
+    if (waiter->keeps_until == 0 || waiter->position < count_connection_limits(counters)) {
         return false;
     }
     if (waiter->refused >= count_connection_limits(counters)) {
@@ -90,8 +90,8 @@ static bool should_keep_rate_capacity(const slotshare *handle, const slotshare_c
 static void move_to_refusing_counter(slotshare *handle, struct thread *self,
                                      const slotshare_counters *counters, struct waiter *waiter) {
     const struct segment *segment = &handle->segment;
-    const uint32_t index = counters->counter[waiter->at].index;
-    struct counter *entry = counter_entry_at(handle, counters, waiter->at);
+    const uint32_t index = counters->counter[waiter->position].index;
+    struct counter *entry = counter_entry_at(handle, counters, waiter->position);
     const enum priority_turn turn = priority_whose_turn(entry);
     const bool has_claim = waiter->claim->counter == entry && waiter->claim->word != 0;
 
@@ -100,10 +100,11 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
     if (has_claim && !keeps_rate) {
         rate_claim_withdraw(waiter->claim);
     }
-    waiter->keeps_rate = keeps_rate ? waiter->at + 1 : 0;
+    waiter->keeps_rate = keeps_rate ? waiter->position + 1 : 0;
 
     if (priority_load_state(entry) != 0) {
-        priority_withdraw_waiter(entry, waiter_has_priority(handle, counters, waiter, waiter->at),
+        priority_withdraw_waiter(entry,
+                                 waiter_has_priority(handle, counters, waiter, waiter->position),
                                  fairness_count_priority_waiters(segment, index) > 0);
     }
     stop_waiting_at_counter(handle, counters, waiter);
@@ -111,13 +112,13 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
         wait_wake_all_of_counter(segment, entry); /* the others were passed over for this caller */
     }
 
-    waiter->at = waiter->refused;
-    record_refusal(handle, self, counters, waiter, waiter->at);
+    waiter->position = waiter->refused;
+    record_refusal(handle, self, counters, waiter, waiter->position);
 }
 
 /* End a reservation whose time is up. If it has kept anything, the next one lasts twice as long. */
 static void end_lapsed_reservation(struct waiter *waiter) {
-    if (waiter->lapsed < DOUBLINGS_MAX && (waiter->keeps | waiter->keeps_rate) != 0) {
+    if (waiter->lapsed < DOUBLINGS_MAX && (waiter->kept_slots | waiter->keeps_rate) != 0) {
         waiter->lapsed++;
     }
     if (waiter->keeps_rate != 0) {
@@ -126,7 +127,7 @@ static void end_lapsed_reservation(struct waiter *waiter) {
 
     waiter->keeps_until = 0;
     waiter->keeps_rate = 0;
-    waiter->in_vain = 0;
+    waiter->futile_moves = 0;
 }
 
 /* Return whether the waiter keeps a slot of each counter before the one where it waits. */
@@ -135,10 +136,10 @@ static bool should_keep_earlier_slots(const slotshare *handle, const slotshare_c
     if (waiter->keeps_until == 0 || waiter->paced_by.row != NULL) {
         return false;
     }
-    if (waiter->at == 0 || waiter->at >= count_connection_limits(counters)) {
+    if (waiter->position == 0 || waiter->position >= count_connection_limits(counters)) {
         return false;
     }
-    return should_keep_slot_while_waiting(&handle->segment, counters, waiter->at,
+    return should_keep_slot_while_waiting(&handle->segment, counters, waiter->position,
                                           waiter->acquired.count);
 }
 
@@ -157,8 +158,8 @@ static void update_slots_kept_by_waiter(slotshare *handle, struct thread *self,
     }
 
     const bool keeps_slots = should_keep_earlier_slots(handle, counters, waiter);
-    waiter->keeps = keeps_slots ? waiter->at : 0;
-    release_acquired_slots(handle, self, &waiter->acquired, waiter->keeps);
+    waiter->kept_slots = keeps_slots ? waiter->position : 0;
+    release_acquired_slots(handle, self, &waiter->acquired, waiter->kept_slots);
 }
 
 int waiter_try_acquire(slotshare *handle, struct thread *self, const slotshare_counters *counters,
@@ -169,7 +170,7 @@ int waiter_try_acquire(slotshare *handle, struct thread *self, const slotshare_c
         return result;
     }
 
-    *moved = waiter->refused != waiter->at;
+    *moved = waiter->refused != waiter->position;
     if (*moved) {
         move_to_refusing_counter(handle, self, counters, waiter);
     }
@@ -182,8 +183,8 @@ uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
     uint64_t wait_ms = REAP_EVERY_MS;
     if (waiter->paced_by.row != NULL) {
         wait_ms = paces_wait_ms(&waiter->paced_by, waiter->use);
-    } else if (waiter->at >= count_connection_limits(counters)) {
-        wait_ms = ms_until_waiter_admitted(handle, self, counters, waiter, waiter->at);
+    } else if (waiter->position >= count_connection_limits(counters)) {
+        wait_ms = ms_until_waiter_admitted(handle, self, counters, waiter, waiter->position);
     }
 
     if (wait_ms == 0) {
@@ -227,7 +228,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     bool is_clustered = segment_is_clustered(&handle->segment);
     int result;
 
-    waiter->at = waiter->refused;
+    waiter->position = waiter->refused;
     self->pass.owner = owner;
     const uint32_t binding = waiter_round_robin_hash(handle, packed_binding_name(counters));
 
@@ -236,14 +237,14 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     atomic_store_explicit(&owner->waits_since, since, memory_order_relaxed);
 
     for (;;) {
-        struct counter *entry = counter_entry_at(handle, counters, waiter->at);
-        atomic_store_explicit(&owner->waiting, counters->counter[waiter->at].index + 1,
+        struct counter *entry = counter_entry_at(handle, counters, waiter->position);
+        atomic_store_explicit(&owner->waiting, counters->counter[waiter->position].index + 1,
                               memory_order_relaxed);
 
         /* Register before the try, so that no release between the try and the sleep is missed. */
         uint32_t futex_value = wait_register(entry, WAIT_SLEEPERS);
         bool was_woken_here = waiter->woken && waiter->slept;
-        waiter->seen = was_woken_here ? waiter->seen : futex_value;
+        waiter->futex_value = was_woken_here ? waiter->futex_value : futex_value;
         bool moved;
         result = waiter_try_acquire(handle, self, counters, waiter, out, &moved);
 
@@ -261,26 +262,27 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         }
 
         if (counters->count > 1 && is_clustered) {
-            request_needed_shares(handle, counters, waiter, waiter->at);
+            request_needed_shares(handle, counters, waiter, waiter->position);
         }
         const uint64_t sleep_ms = waiter_max_sleep_ms(handle, self, counters, waiter);
         self->pass.binding =
-            binding +
-            (waiter_has_priority(handle, counters, waiter, waiter->at) ? FAIRNESS_PRIORITY : 0);
+            binding + (waiter_has_priority(handle, counters, waiter, waiter->position)
+                           ? FAIRNESS_PRIORITY
+                           : 0);
 
         waiter->woken = wait_sleep(entry, &futex_value, &self->pass, &waiter->turn,
                                    left_ms < sleep_ms ? left_ms : sleep_ms);
-        waiter->seen = futex_value;
+        waiter->futex_value = futex_value;
         waiter->slept = true;
     }
 
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
     /* The last refusal was for another reason than the one that is recorded. */
     if (result == SLOTSHARE_FULL && self->full_pace.row != waiter->paced_by.row) {
-        record_refusal(handle, self, counters, waiter, waiter->at);
+        record_refusal(handle, self, counters, waiter, waiter->position);
     }
     if (result == SLOTSHARE_OK) {
-        wait_record_served(counter_entry_at(handle, counters, waiter->at), &self->pass);
+        wait_record_served(counter_entry_at(handle, counters, waiter->position), &self->pass);
     }
     waiter_stop_waiting(handle, self, counters, waiter);
     return result;

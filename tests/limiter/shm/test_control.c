@@ -240,7 +240,7 @@ PLACE_TEST(a_refused_take_rings_and_is_wanted_once, clustered) {
 
 /* Return how many more slots are wanted, as if this time had passed since the last reading. */
 static int32_t wanted_after(struct control *control, uint64_t ms) {
-    control->sample[edge_of(control)].grown -= ms;
+    control->sample[edge_of(control)].last_refusal -= ms;
     const struct control_counter counter = read_edge(control);
     return counter.wants - counter.in_use;
 }
@@ -282,7 +282,7 @@ static void wait_in_vain(struct control *control, slotshare *handle, uint64_t ms
     assert_true(wanted_after(control, 0) > 0);
     slotshare_queue_close(queue);
     sample->refusals = stat_of(handle, "host:edge").refusals; /* as if read during the wait */
-    sample->waited_from = sample->grown - ms;
+    sample->waited_from = sample->last_refusal - ms;
     control->counted = 0;
 }
 
@@ -301,12 +301,12 @@ PLACE_TEST(the_demand_of_a_long_wait_ends_with_it, clustered) {
     session_until(control, control_now() + 600000);
     assert_int_equal(take_all(handle, slot), 8);
     wait_in_vain(control, handle, 500); /* its caller may poll */
-    assert_true(wanted_after_wait(control, 150) > 0 || control_now() - sample->grown > 1000);
+    assert_true(wanted_after_wait(control, 150) > 0 || control_now() - sample->last_refusal > 1000);
     wait_in_vain(control, handle, 5000);
     assert_int_equal(wanted_after_wait(control, 150), 0);
     assert_int_equal(take_all(handle, slot + 8), 0); /* a later refusal counts as usual */
     assert_int_equal(wanted_after(control, 0), 1);
-    assert_true(wanted_after_wait(control, 150) > 0 || control_now() - sample->grown > 1000);
+    assert_true(wanted_after_wait(control, 150) > 0 || control_now() - sample->last_refusal > 1000);
 }
 
 /* A slot above the share can be one that another node waits for. */
