@@ -379,7 +379,8 @@ static int32_t max_share_under_pending_limit(const struct counter_setup *setup,
 /* Pack a cap, lowered to the pending set unless that only observes. The cap refuses nothing only if
  * both sets observe. So a file that enforces a limit acts at once, and one that only observes it
  * acts after its commit.
- * @param grant_limit  the limit from which the share was granted; 0: there is no grant */
+ * @param grant_limit  the limit from which the share was granted; 0: the committed limit, or there
+ *                     is no grant */
 static uint64_t lower_cap_to_pending_limit(const struct counter_setup *setup, uint32_t share,
                                            uint32_t reserve, int32_t grant_limit) {
     const bool pending_applies = setup->changes && !setup->next.observed;

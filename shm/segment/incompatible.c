@@ -35,7 +35,7 @@ uint32_t incompatible_segment_close_if_unused(const struct segment *old, int fd)
         return users;
     }
 
-    /* Count again, because a process may have begun to use the segment just before it was closed.
+    /* Close the segment and count again, because a process may have begun to use it just before.
      * The further acquires of such a process fail. */
     segment_mark_closed(old);
     return count_attached_processes(old, fd);

@@ -33,8 +33,8 @@ static uint32_t hash_bucket_count_for(uint32_t counters) {
     return buckets;
 }
 
-/* Compute the offsets from the sizes of the tables, both to create and to check a segment. Tables
- * that begin at a page are rounded up to HEADER_BYTES. */
+/* Compute the offsets from the sizes of the tables, both to create and to check a segment. An
+ * offset that is rounded up to HEADER_BYTES begins a page of 4 KiB. */
 static void compute_offsets(struct segment_parts *parts) {
     uint64_t offset = HEADER_BYTES + REPORTS * sizeof(struct report);
     parts->owners_offset = offset;

@@ -206,8 +206,8 @@ uint64_t paces_wait_ms(const struct pace_hold *hold, enum pace_use use) {
         return stream.pause_ms;
     }
 
-    /* A caller that does not go first has its turn a little later, so that it loses to one that
-     * does. */
+    /* A caller that does not go first has its turn a little later while one that does is waiting. A
+     * stream with priority always yields in the turn that it leaves to others. */
     uint64_t turn = load(&row->turn);
     if (!goes_before_connections(hold, use)) {
         turn += hold->goes_first ? YIELD_MS : load(&row->yield);
@@ -365,7 +365,7 @@ void paces_merge(const struct segment *segment, const struct pace_news *news, ui
     (void)snprintf(names.host, sizeof names.host, "%s", news->host);
     back_off_sanitize_reply(names.reply, news->reply);
 
-    /* News that only repeats a known pace adds no row. Otherwise hosts would remind each other of a
+    /* News without a refusal or a pause adds no row. Otherwise hosts would remind each other of a
      * pace for ever. */
     const bool is_current = news->refusals > 0 || news->pause_ms > 0;
     struct pace_row *row = is_current ? find_or_add(segment, &names) : paces_find(segment, &names);

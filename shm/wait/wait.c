@@ -233,8 +233,8 @@ static void wake_waiter_if_any(const struct segment *segment, struct counter *co
         value = clear_wake_flags(counter, WAIT_SLEEPERS, 0);
     }
 
-    /* The slot is for a queue, or for a caller that does not wait. Set the flag again for the
-     * waiters that go on sleeping. */
+    /* If priority applies and no sleeper has the turn, the slot is for a queue, or for a caller
+     * that does not wait. Then set the flag again for the waiters that go on sleeping. */
     if (turn != PRIORITY_ANYBODY) {
         (void)wait_register(counter, WAIT_SLEEPERS);
     }

@@ -177,7 +177,8 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     uint64_t deadline = UINT64_MAX;
 
-    /* An override that has expired ends the session, so all that is lent would be in excess. */
+    /* Remove expired overrides first. On a single host they end the session, so all that is lent
+     * would be in excess. */
     if (segment_has_expired_override(segment)) {
         (void)reload_remove_expired_overrides(handle);
     }

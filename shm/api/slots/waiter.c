@@ -277,7 +277,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     }
 
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
-    /* The last refusal was for another reason than the one that is recorded. */
+    /* Record the last refusal if its pace is not the one that was recorded. */
     if (result == SLOTSHARE_FULL && self->full_pace.row != waiter->paced_by.row) {
         record_refusal(handle, self, counters, waiter, waiter->position);
     }
