@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Format text for terminals, shells and JSON, write times and durations, and build the paths of a
- * few files. */
+/* Format text for terminals, shells and JSON, and write times and durations. */
 #include "shm/util/text.h"
 
-#include <fcntl.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <stdarg.h>
@@ -13,7 +11,6 @@
 #include <string.h>
 #include <sys/ioctl.h>
 #include <time.h>
-#include <unistd.h>
 #include <wchar.h>
 #include <wctype.h>
 
@@ -331,50 +328,6 @@ json_t *text_to_json_string(const char *in) {
 
 json_t *text_json_if_nonempty(const char *in) {
     return *in != '\0' ? text_to_json_string(in) : NULL;
-}
-
-/* ---- paths, and files in /proc ---- */
-
-const char *text_full_path(const char *path) {
-    static char text[PATH_MAX];
-    if (path == NULL || path[0] == '/' || getcwd(text, sizeof text) == NULL) {
-        return path;
-    }
-
-    const size_t used = strlen(text);
-    const int length = snprintf(text + used, sizeof text - used, "/%s", path);
-    const bool fits = length > 0 && (size_t)length < sizeof text - used;
-    return fits ? text : path;
-}
-
-bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size) {
-    char path[64];
-    (void)snprintf(path, sizeof path, "/proc/%d/%s", (int)pid, name);
-
-    const int fd = open(path, O_RDONLY | O_CLOEXEC);
-    const ssize_t length = read(fd, out, size - 1);
-    (void)close(fd);
-
-    out[length > 0 ? length : 0] = '\0';
-    return length > 0;
-}
-
-uint32_t read_socket_inode_link(int directory, const char *path) {
-    static const char start[] = "socket:[";
-    char link[64] = "";
-
-    if (readlinkat(directory, path, link, sizeof link - 1) <= 0 ||
-        strncmp(link, start, strlen(start)) != 0) {
-        return 0;
-    }
-    return (uint32_t)strtoul(link + strlen(start), NULL, 10);
-}
-
-void path_beside_segment(const char *segment, const char *ending, char out[PATH_MAX]) {
-    const char *dot = strrchr(segment, '.');
-    const int stem_length = dot != NULL ? (int)(dot - segment) : 0;
-
-    (void)snprintf(out, PATH_MAX, "%.*s.%s", stem_length, segment, ending);
 }
 
 /* ---- quoting for a shell ---- */

@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: MIT */
+/* Build the paths of files beside a segment and of configuration files, and read files in /proc
+ * (text.h). */
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "shm/util/text.h"
+
+const char *text_full_path(const char *path) {
+    static char text[PATH_MAX];
+    if (path == NULL || path[0] == '/' || getcwd(text, sizeof text) == NULL) {
+        return path;
+    }
+
+    const size_t used = strlen(text);
+    const int length = snprintf(text + used, sizeof text - used, "/%s", path);
+    const bool fits = length > 0 && (size_t)length < sizeof text - used;
+    return fits ? text : path;
+}
+
+bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size) {
+    char path[64];
+    (void)snprintf(path, sizeof path, "/proc/%d/%s", (int)pid, name);
+
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    const ssize_t length = read(fd, out, size - 1);
+    (void)close(fd);
+
+    out[length > 0 ? length : 0] = '\0';
+    return length > 0;
+}
+
+uint32_t read_socket_inode_link(int directory, const char *path) {
+    static const char start[] = "socket:[";
+    char link[64] = "";
+
+    if (readlinkat(directory, path, link, sizeof link - 1) <= 0 ||
+        strncmp(link, start, strlen(start)) != 0) {
+        return 0;
+    }
+    return (uint32_t)strtoul(link + strlen(start), NULL, 10);
+}
+
+void path_beside_segment(const char *segment, const char *ending, char out[PATH_MAX]) {
+    const char *dot = strrchr(segment, '.');
+    const int stem_length = dot != NULL ? (int)(dot - segment) : 0;
+
+    (void)snprintf(out, PATH_MAX, "%.*s.%s", stem_length, segment, ending);
+}
