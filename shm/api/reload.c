@@ -78,7 +78,7 @@ struct change {
     const struct error_text *error;
     struct conf *conf; /* free it with conf_free() */
 
-    /* The arguments and results of the single edits. */
+    /* The arguments and results of the individual edits. */
     struct conf_override override;       /* the one to set or clear; without a scope: all */
     bool drained;                        /* for set_drained() */
     struct conf *file;                   /* to put in force instead; free it with conf_free() */

@@ -16,8 +16,8 @@
 
 enum {
     FORGET_MS = 24 * 60 * 60 * 1000, /* a row without a new reply for so long is forgotten */
-    SOURCE_BYTE =
-        CONF_REPLY_MAX, /* this byte of a row's reply, after the text, has hash_source() */
+    /* This byte of a row's reply, after the text, has hash_source(). */
+    SOURCE_BYTE = CONF_REPLY_MAX,
 };
 
 /* Hash the binding and address of a connection, because a receiver can block one address of this

@@ -9,8 +9,7 @@
 #include "shm/system/clock.h"
 
 enum {
-    PAUSE_FACTOR =
-        100, /* a pause is so many times the CPU time of a call, which keeps that below 1% */
+    PAUSE_FACTOR = 100,   /* a pause is so many times the CPU time of a call */
     PAUSE_MAX_MS = 10000, /* because a pause of the whole machine can count as CPU time */
 };
 

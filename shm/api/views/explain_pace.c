@@ -29,7 +29,7 @@ static bool read_pace(const struct segment *segment, struct pace_hold hold,
         return false;
     }
 
-    /* A stream has a pause of its own. Without one, the entry has the longest of all streams. */
+    /* A stream has a pause of its own. Without a stream, use the longest pause of all. */
     if (hold.stream != NULL) {
         const struct stream_state stream = stream_read(hold.stream);
         out->is_paused = stream.policy.is_paused;

@@ -26,7 +26,7 @@ enum {
     SAMPLES = 16,      /* the latest samples, which decide together */
     CONFIRMATIONS = 3, /* so many of them must have found a number of connections without a slot */
     PER_PROCESS_EVERY = 4, /* one of so many samples compares each process, which reads /proc */
-    IDLE_MS = 30000,   /* outside a cluster, a slot without a connection is idle after this time */
+    IDLE_MS = 30000,       /* `idle_ms` on a single host, or without a configuration */
     STUCK_FACTOR = 10, /* after so many times as long, its process is not expected to release it */
     ONCE_SAMPLES = 10, /* bypass_detect_once() takes so many samples */
     ONCE_PAUSE_MS = 100, /* with this pause between them */

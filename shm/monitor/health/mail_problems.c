@@ -93,7 +93,8 @@ static void add_failing_receiver(const char *server, const struct mail_failing *
 }
 
 static void add_stuck_mail_problems(const struct mail_report *report, struct problem_list *out) {
-    /* The row of all senders repeats the mail of the other rows, so it is only a fallback. */
+    /* The row of all senders repeats the mail of the other rows, including mail that limits
+     * hold. So it is only a fallback. */
     const struct mail_row *senders = mail_report_find_row(report, MAIL_ROW_OF_SENDERS);
     unsigned stuck = 0;
 

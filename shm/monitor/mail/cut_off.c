@@ -7,13 +7,13 @@
 #include "shm/util/cache.h"
 
 enum {
-    SILENCE_S = 20, /* the failures must have been enough for so long */
+    SILENCE_S = 20, /* the host is cut off so long after has_enough_failures() became true */
     LOST_DOMAINS_NEEDED = 2,
     RELAY_FAILURES_NEEDED = 3,
     DOMAINS_NEEDED = 5,          /* lost and unknown ones together */
     DOMAINS_NEEDED_AT_START = 3, /* the same, if no receiver has ever replied */
-    FIRST_ATTEMPT_S =
-        290, /* younger mail is no retry: servers retry after five minutes, or later */
+    /* Younger mail is no retry, because mail servers retry after five minutes, or later. */
+    FIRST_ATTEMPT_S = 290,
 };
 
 static struct domain {
@@ -24,7 +24,7 @@ static struct domain {
 /* The failures since the last reply of any receiver. */
 static struct silence {
     int64_t replied_at; /* 0: there was none yet */
-    int64_t first_at;   /* the failure with which there were enough of them */
+    int64_t first_at;   /* when has_enough_failures() became true */
     int64_t last_at;
     int64_t lost;     /* failed domains that had replied before */
     int64_t unknown;  /* other failed domains, counted only for new mail */

@@ -13,7 +13,7 @@
 
 enum {
     FAILURES = 4, /* after so many failed sessions, Postfix defers further mail untried */
-    FAILURES_OF_DOMAIN = 100, /* the same, for a single domain that no limit names */
+    FAILURES_OF_DOMAIN = 100, /* failed messages needed at a domain that no limit names */
     PATIENCE_S = 120,         /* a receiver is not failing for so long after it has accepted mail */
     GREYLISTING_S = 900,      /* replies 4xx count only once they have lasted so long */
 };

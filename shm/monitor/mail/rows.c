@@ -16,8 +16,8 @@ enum {
     MINUTE_MS = 60000,
     STUCK_S = 45,    /* with the pause until mail is seen again, this is about a minute */
     IN_VAIN_S = 300, /* slotshare is at fault if it holds a class so long without a reason */
-    MINOR_MAX =
-        5 /* minor rows in a report, for the estimate of mail that shares their rate limits */
+    /* A report has so many minor rows, for the estimate of mail that shares their rate limits. */
+    MINOR_MAX = 5
 };
 
 struct mail_rows {
