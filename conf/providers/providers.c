@@ -54,7 +54,8 @@ static bool have_same_header(const struct conf_limit *a, const struct conf_limit
 /* Does a limit of the operator take the place of one that an entry of the list has? */
 static bool replaces(const struct conf *own, const struct conf_limit *written,
                      const struct conf *entry, const struct conf_limit *listed) {
-    /* An unlimited section is an exemption, which stays or goes with its entry's [global]. */
+    /* An unlimited section is an exemption, which stays or goes with its entry's [global]. If the
+     * operator has a section with the same header, the parser drops the exemption. */
     if (listed->limit < 0) {
         return false;
     }

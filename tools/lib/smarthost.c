@@ -61,7 +61,8 @@ bool smarthost_counts_as_domain(slotshare *handle, struct slotshare_connection t
         return true;
     }
 
-    /* If the limits of connections change with a host that no section names, one is of hosts. */
+    /* The smarthost must have no limit of hosts. It has one if its limits of connections differ for
+     * a host that no section names. */
     to.host = "slotshare.invalid";
     return read_specific_limits(handle, to).connections == of_smarthost.connections;
 }
