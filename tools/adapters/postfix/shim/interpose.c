@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The functions of libc and OpenSSL that the shim replaces. Each calls the real function, tells the
- * rest of the shim what has happened, and keeps the errno of the real one. */
+/* The functions of libc and OpenSSL that the shim replaces. Unless it reports a refusal, each
+ * calls the real function, and keeps the errno of that. */
 #undef _FORTIFY_SOURCE   /* it defines open() and read() inline */
 #undef _FILE_OFFSET_BITS /* it renames open(), but both names are replaced */
 #undef _TIME_BITS

@@ -305,8 +305,8 @@ static void retry_after_detour(const struct job *job) {
     backlog_expect_more_deferrals();
 
     if (job->sent_to == NULL) {
-        /* A silent address has caused the detour, not a limit. If Postfix has tried other addresses
-         * since, a retry would only ask them again too soon. */
+        /* A silent address has caused the detour, not a limit. If Postfix has tried other
+         * addresses, a retry would only ask them again too soon. */
         if (job->visits.count == 0 && !job->was_put_off) {
             add_to_backlog(job, &job->detour, false);
         }

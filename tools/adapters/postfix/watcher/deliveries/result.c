@@ -16,7 +16,8 @@
 
 static void note_health(const struct job *job, enum mail_outcome outcome) {
     const struct route *route = &job->result.route;
-    const bool knows_sender = job->due_at != 0; /* an earlier shim sends neither */
+    /* The shim of an earlier version sends neither the due time nor the sender. */
+    const bool knows_sender = job->due_at != 0;
     const struct delivery_result result = {.outcome = outcome,
                                            .reply = job->result.reply,
                                            .to = route_connection_names(route),

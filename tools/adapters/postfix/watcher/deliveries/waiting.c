@@ -227,7 +227,7 @@ static bool cannot_succeed_in_time(const struct job *job, const struct route *ro
         return true;
     }
 
-    /* Two errors end within seconds, because they mean an upgrade or the start of the bridge. */
+    /* EBUSY and EGONE are worth a wait: an upgrade or the start of the bridge takes seconds. */
     return route->result != SLOTSHARE_OK && route->result != SLOTSHARE_EBUSY &&
            route->result != SLOTSHARE_EGONE;
 }

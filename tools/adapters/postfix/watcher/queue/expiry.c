@@ -28,7 +28,7 @@
 #include "tools/adapters/postfix/watcher/queue/table.h"
 
 /* Postfix checks the lifetime only when it has tried the other recipients, too. So an attempt that
- * begins this long before the end counts as the last one. */
+ * begins up to this long before the end counts as the last one. */
 enum { MARGIN_S = 60 };
 
 /* A listed message that is near the shorter lifetime. */
