@@ -5,6 +5,7 @@
 
 #include "conf/time/hours.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
 
 enum { WEEK_MINUTES = 7 * 24 * 60 };
 

@@ -6,7 +6,9 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
 
 static void add_member_change(struct conf_changes *changes, const char *name,
                               enum conf_listed listed, const char *url) {

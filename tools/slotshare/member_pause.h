@@ -2,6 +2,7 @@
 #pragma once
 /** Begin or end a pause on a member whose bridge is down (shm/api/local_pause.h). Both functions
  * return an exit status; -1: nothing has changed, so ask the bridge. */
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 /** @param section  NULL: clear all */

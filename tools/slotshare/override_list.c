@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* List and print the runtime changes: overrides, throttles, paces and drained nodes. */
+#include "tools/slotshare/override_list.h"
+
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>

@@ -12,6 +12,8 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "tools/slotshare/bridge_client.h"
+#include "tools/slotshare/config_file.h"
 #include "tools/slotshare/mx_lookup.h"
 
 enum { BINDING, DOMAIN, HOST }; /* the parts of section_matches_name() */

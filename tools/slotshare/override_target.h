@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** Find the section that the NAME of `slotshare override` stands for, and say what it changes. */
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 /**

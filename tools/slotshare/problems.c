@@ -11,6 +11,9 @@
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/clock_jump.h"
 #include "shm/monitor/health/host.h"
+#include "tools/slotshare/bridge_client.h"
+#include "tools/slotshare/config_file.h"
+#include "tools/slotshare/override_list.h"
 #include "tools/slotshare/postfix_health.h"
 
 enum { WATCH_MS = 1000 /* between two readings of the segment */ };

@@ -6,6 +6,7 @@
  * their list from here, so that they cannot disagree.
  */
 #include "shm/monitor/health/list.h"
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 /** Read the counters that delay mail or are overridden, which can take a second.

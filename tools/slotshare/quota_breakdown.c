@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 enum { REASONS_NAMED = 3 };

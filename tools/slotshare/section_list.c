@@ -6,6 +6,7 @@
 #include "base/macros.h"
 #include "conf/base/parser.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
 
 enum { BINDINGS, DOMAINS, HOSTS, SENDERS }; /* the parts of section_name() */
 

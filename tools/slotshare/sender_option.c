@@ -16,6 +16,9 @@
 #include "conf/check/senders.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/bridge_client.h"
+#include "tools/slotshare/config_file.h"
+#include "tools/slotshare/override_list.h"
 #include "tools/slotshare/subprocess.h"
 
 enum { SENDER = 3 }; /* the part of section_matches_name() */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /** The options --sender and --address, which travel in the identity (conf/base/sender.h). */
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 #define OPTION_ROW_SENDER(at)                                                                      \

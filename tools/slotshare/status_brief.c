@@ -10,7 +10,9 @@
 #include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/mail/table.h"
+#include "tools/slotshare/bridge_change.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/override_list.h"
 #include "tools/slotshare/quota_breakdown.h"
 
 static bool members_have_same_limits(const json_t *status) {

@@ -5,6 +5,7 @@
 #include <sysexits.h>
 #include <time.h>
 
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 enum { HOUR_S = 3600, HOURS_MAX = 100000 };

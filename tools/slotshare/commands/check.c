@@ -13,6 +13,7 @@
 #include "conf/cluster/member_url.h"
 #include "shm/util/text.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
 #include "tools/slotshare/ineffective.h"
 #include "tools/slotshare/limit_words.h"
 

@@ -10,7 +10,9 @@
 #include <unistd.h>
 
 #include "base/macros.h"
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
 #include "tools/slotshare/subprocess.h"
 
 static void offer_completion(const char *typed, const char *word, const char *meaning) {

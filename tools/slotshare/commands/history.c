@@ -10,6 +10,7 @@
 
 #include "base/macros.h"
 #include "conf/base/name.h"
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 enum { DEFAULT_HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34, SENT_WIDTH = 8 };

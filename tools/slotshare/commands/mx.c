@@ -7,7 +7,9 @@
 #include <sysexits.h>
 
 #include "base/macros.h"
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/limit_source.h"
 #include "tools/slotshare/mx_lookup.h"
 
 enum { FORMAT_VERSION = 1 };

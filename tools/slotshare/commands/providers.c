@@ -13,7 +13,9 @@
 
 #include "conf/base/parser.h"
 #include "conf/providers/providers.h"
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
 #include "tools/slotshare/ineffective.h"
 #include "tools/slotshare/limit_words.h"
 

@@ -10,6 +10,7 @@
 #include <sysexits.h>
 
 #include "conf/check/senders.h"
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
 enum { POLL_MS = 100 };

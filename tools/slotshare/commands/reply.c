@@ -17,6 +17,7 @@
 #include "conf/backoff/classify_reply.h"
 #include "conf/base/name.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/limit_source.h"
 #include "tools/slotshare/log_line.h"
 #include "tools/slotshare/subprocess.h"
 

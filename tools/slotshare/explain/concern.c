@@ -11,6 +11,7 @@
 #include "shm/monitor/mail/limits.h"
 #include "shm/monitor/mail/table.h"
 #include "tools/slotshare/explain/waiting.h"
+#include "tools/slotshare/limit_source.h"
 
 /* The mail that the operator asks about. */
 struct question {

@@ -9,6 +9,7 @@
  * belong to every question.
  */
 #include "tools/slotshare/explain/explain.h"
+#include "tools/slotshare/limit_source.h"
 
 /**
  * Set found->problems, `failing` and `failing_is_shared`.

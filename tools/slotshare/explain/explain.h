@@ -8,6 +8,7 @@
 #include "conf/base/name.h"
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
+#include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/explain/target.h"
 

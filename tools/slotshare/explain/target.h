@@ -6,6 +6,7 @@
  */
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/limit_source.h"
 #include "tools/slotshare/mx_lookup.h"
 #include "tools/slotshare/relay.h"
 

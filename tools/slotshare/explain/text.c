@@ -9,6 +9,7 @@
 #include "shm/monitor/format/view.h"
 #include "tools/slotshare/explain/explain.h"
 #include "tools/slotshare/explain/lines.h"
+#include "tools/slotshare/override_list.h"
 
 enum { HOLDERS_SHOWN = 20, VALUE_COLUMN = 17 };
 

@@ -5,6 +5,7 @@
 
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
+#include "tools/slotshare/limit_source.h"
 
 /* Return the rows of a connection's limits, by their names. */
 static json_t *rows_of(const struct limits *limits, const json_t *table,

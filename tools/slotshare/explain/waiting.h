@@ -9,6 +9,7 @@
  * tables lead the domain to that binding. Where they cannot tell, the answer names its assumption.
  */
 #include "tools/slotshare/explain/target.h"
+#include "tools/slotshare/limit_source.h"
 
 #define ANY_RECEIVER "unlisted.invalid" /**< a name that no limit has */
 

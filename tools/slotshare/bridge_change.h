@@ -1,0 +1,31 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Have the bridge propose a runtime change or a reloaded file, and wait for the commit. Functions
+ * print their errors, and those that return an int return the exit status. */
+#include "conf/conf.h"
+#include "tools/slotshare/bridge_client.h"
+
+/** Print what a change waits for. pending: as in the answer to "status" */
+void print_what_change_waits_for(const json_t *pending);
+
+/** Exit status if another operator's change has replaced this one. */
+enum { EXIT_LOST = 73 };
+
+/**
+ * Ask the bridge to make a runtime change, and print the result.
+ * @param change  one override or one node. The bridge sets what is the same for all changes
+ * @param all     clear all overrides, and not only this one
+ * @return also EX_TEMPFAIL: not committed yet; EXIT_LOST
+ */
+int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *change, bool all);
+
+/** What a reload prints of a file that it did not load, because of --dry-run. */
+#define NOT_LOADED "good, and not loaded"
+
+/** Print what a file changes, as conf_describe_differences() describes it. */
+void print_config_differences(const char *file, const char *changes, bool differs);
+
+/** Request a reload from the bridge, and print the result. dry_run: print only what it would
+ * change; no_limits: even of a file without limits; all: all members use that file; force: even
+ * if it is outdated */
+int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all, bool force);

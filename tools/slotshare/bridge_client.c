@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: MIT */
+/* Open the segment of a command, and exchange JSON with its bridge over the admin socket. */
+#include "tools/slotshare/bridge_client.h"
+
+#include <string.h>
+#include <sysexits.h>
+#include <unistd.h>
+
+#include "tools/lib/safe_call.h"
+#include "tools/slotshare/commands.h"
+#include "tools/slotshare/config_file.h"
+
+int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
+    char error[4096] = "";
+    const struct segment_location place = {ask->name, ask->directory, .read_only = read_only};
+
+    const int result = open_segment_at(&place, out, error, sizeof error);
+    if (result != SLOTSHARE_OK) {
+        return command_print_library_error(ask->program, result, error);
+    }
+    return EX_OK;
+}
+
+bool read_segment_stat(const char *name, const char *directory,
+                       struct slotshare_segment_stat *out) {
+    struct segment_reader source = {.name = name, .directory = directory};
+    const int result = segment_reader_stat(&source, out);
+    segment_reader_close(&source);
+    return result == SLOTSHARE_OK;
+}
+
+/* If no segment is named and the default one does not exist, use the segment that the usual
+ * configuration file names, provided that it exists. */
+static void choose_segment_of_usual_file(struct ask *ask) {
+    static char name[SLOTSHARE_NAME_MAX + 1];
+    struct slotshare_segment_stat stat;
+    const char *path = conf_find_usual_file();
+    if (ask->name != NULL || path == NULL || read_segment_stat(NULL, ask->directory, &stat)) {
+        return;
+    }
+
+    struct conf *conf = load_file(path);
+    if (conf != NULL && read_segment_stat(conf->segment, ask->directory, &stat)) {
+        (void)snprintf(name, sizeof name, "%s", conf->segment);
+        ask->name = name;
+    }
+    conf_free(conf);
+}
+
+void init_bridge_client(struct ask *ask, const struct command *command) {
+    struct slotshare_segment_stat stat;
+
+    ask->program = command->program;
+    choose_segment_of_usual_file(ask);
+    bridge_socket_path(ask->path, ask->name, ask->directory);
+    ask->single = read_segment_stat(ask->name, ask->directory, &stat) && !stat.clustered;
+}
+
+bool cluster_bridge_has_run(const struct ask *ask) {
+    return !ask->single && access(ask->path, F_OK) == 0;
+}
+
+bool single_host_lacks_bridge(const struct ask *ask) {
+    struct slotshare_segment_stat stat;
+    if (!read_segment_stat(ask->name, ask->directory, &stat) || stat.clustered ||
+        stat.bridge_alive) {
+        return false;
+    }
+
+    fprintf(stderr,
+            "%s: only the bridge records this, and none runs on this host.\n"
+            "'slotshare postfix on' starts it, as do 'exim on' and 'haraka on'. Or run:\n"
+            "    systemctl start slotshare-bridge\n",
+            ask->program);
+    return true;
+}
+
+static void print_bridge_error(const json_t *error) {
+    const char *text = json_is_string(error) ? json_string_value(error) : "?";
+    const bool is_old_bridge = strcmp(text, "no such command") == 0; /* what 0.1.0 answers */
+    const char *hint =
+        is_old_bridge ? ": slotshare-bridge is of an earlier version; restart it" : "";
+
+    print_line(stderr, "%s%s", text, hint);
+}
+
+int ask_bridge_with_timeout(const struct ask *ask, int timeout_ms, json_t *question,
+                            json_t **answer) {
+    char error[1024] = "";
+    size_t i;
+    json_t *line;
+
+    switch (bridge_ask(ask->path, question, timeout_ms, answer, error, sizeof error)) {
+    case BRIDGE_ANSWERED:
+        return EX_OK;
+    case BRIDGE_REFUSED:
+        json_array_foreach(json_object_get(*answer, "errors"), i, line) {
+            print_bridge_error(line);
+        }
+        json_decref(*answer);
+        *answer = NULL;
+        return EX_CONFIG;
+    default:
+        fprintf(stderr, "%s: %s\n", ask->program, error);
+        return EX_UNAVAILABLE;
+    }
+}
+
+int ask_bridge(const struct ask *ask, json_t *question, json_t **answer) {
+    return ask_bridge_with_timeout(ask, BRIDGE_ANSWER_MS, question, answer);
+}
+
+int ask_bridge_status(const struct ask *ask, json_t **answer) {
+    return ask_bridge(ask, json_pack("{s:s}", "command", "status"), answer);
+}
+
+json_t *ask_bridge_status_quietly(const struct ask *ask) {
+    if (!cluster_bridge_has_run(ask)) {
+        return NULL;
+    }
+    return bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "status"));
+}

@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Find the segment that a command works on, and send requests to its bridge. Functions print their
+ * errors, and those that return an int return the exit status. */
+#include <jansson.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <slotshare/slotshare.h>
+#include <slotshare/stat.h>
+
+#include "shm/util/cmdline.h"
+#include "tools/lib/admin_client.h"
+
+/** The segment that a command works on, and its bridge. Options set the first four fields. */
+struct ask {
+    const char *name, *directory; /**< where the segment is; NULL: the defaults */
+    const char *reason;           /**< the reason for a change; NULL: none */
+    int64_t wait_ms;              /**< how long to wait for the commit of a change */
+
+    const char *program;
+    char path[BRIDGE_PATH_MAX]; /**< the path of the bridge's socket */
+    bool single;                /**< the segment is of a single host */
+};
+
+/** Complete a struct ask after the options were parsed. */
+void init_bridge_client(struct ask *ask, const struct command *command);
+
+/** Read the statistics of a segment. @return false: there is none, or it cannot be read */
+bool read_segment_stat(const char *name, const char *directory, struct slotshare_segment_stat *out);
+
+/** Open the segment, which must exist. */
+int open_segment(const struct ask *ask, bool read_only, slotshare **out);
+
+/** Return whether the bridge of a cluster has run since the boot. That of a single host does not
+ * count. */
+bool cluster_bridge_has_run(const struct ask *ask);
+
+/**
+ * Send a request, and wait some seconds for the answer.
+ *
+ * @param question  "command" and its arguments; takes ownership
+ * @param answer    json_decref() it; NULL after an error
+ * @return EX_OK; EX_UNAVAILABLE: no bridge answered; EX_CONFIG: the bridge refused
+ */
+int ask_bridge(const struct ask *ask, json_t *question, json_t **answer);
+
+/** As ask_bridge(), but wait this long for the answer. */
+int ask_bridge_with_timeout(const struct ask *ask, int timeout_ms, json_t *question,
+                            json_t **answer);
+
+/** Return the bridge's answer to "status", without printing errors. json_decref() it. NULL: there
+ * is no bridge, or this user may not ask it. */
+json_t *ask_bridge_status_quietly(const struct ask *ask);
+
+/** Request "status", and print errors. @return as ask_bridge() */
+int ask_bridge_status(const struct ask *ask, json_t **answer);
+
+/** Is this a single host without a bridge? If so, print how to get one. */
+bool single_host_lacks_bridge(const struct ask *ask);

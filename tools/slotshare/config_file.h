@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Find, load and replace a configuration file, and print its errors and warnings. */
+#include <stdbool.h>
+#include <stddef.h>
+#include <sys/stat.h>
+
+#include "conf/conf.h"
+#include "tools/slotshare/bridge_client.h"
+
+/** Replace a file in one step. Its temporary name does not end in .ini, so nobody reads that.
+ * @param like  has the owner and the mode; NULL: this user's, and readable for all
+ * @return false, and errno */
+bool replace_file(const char *path, const char *text, const struct stat *like);
+
+/** Print the errors of a configuration file, and free them. */
+void print_conf_errors(struct conf_errors *errors);
+
+/** Print on standard error what is valid in a file, but probably a mistake. */
+void print_conf_warnings(const struct conf *conf);
+
+/** Find the file that has the limits of a segment. path: empty if it is not known */
+void find_active_config_path(const struct ask *ask, char *path, size_t size);
+
+/** Load a file, without messages. @return NULL: it is not valid */
+struct conf *load_file(const char *path);
+/** Load the file that has the limits of a segment. @return as load_file(); NULL: it is not known */
+struct conf *load_active_config_file(const struct ask *ask);
