@@ -167,13 +167,14 @@ static int print_outcome_of_change(const json_t *status, const struct accepted_c
 /* Wait until the change is committed, and print the result.
  * @return EX_OK; EX_TEMPFAIL: not committed yet, or a file that was replaced; EXIT_LOST;
  * EX_UNAVAILABLE */
-static int wait_until_committed(const struct ask *ask, const struct accepted_change *accepted) {
-    const int64_t deadline = clock_ms() + ask->wait_ms;
+static int wait_until_committed(const struct bridge_client *client,
+                                const struct accepted_change *accepted) {
+    const int64_t deadline = clock_ms() + client->wait_ms;
 
     for (;;) {
         json_t *status = NULL;
         const int timeout_ms = bridge_answer_timeout_ms(deadline - clock_ms());
-        int result = ask_bridge_with_timeout(ask, timeout_ms,
+        int result = ask_bridge_with_timeout(client, timeout_ms,
                                              json_pack("{s:s}", "command", "status"), &status);
         if (result != EX_OK) {
             return result;
@@ -201,14 +202,14 @@ static const char *effect_of_lower_limit(const struct conf_override *override, c
 }
 
 /* Say what applies until an override is committed. from: the limit before it; NULL: unknown */
-static void print_limit_until_commit(const struct ask *ask, const struct conf_override *override,
-                                     const json_t *from) {
+static void print_limit_until_commit(const struct bridge_client *client,
+                                     const struct conf_override *override, const json_t *from) {
     const int64_t old_limit = from != NULL ? json_integer_value(from) : SLOTSHARE_UNLIMITED;
     const bool rises = old_limit >= 0 && (override->limit < 0 || override->limit > old_limit);
 
     json_t *status = NULL;
     if (rises) {
-        status = ask_bridge_status_quietly(ask);
+        status = ask_bridge_status_quietly(client);
     }
     const bool has_risen = field_is_true(json_object_get(status, "pending"), "raised");
     json_decref(status);
@@ -247,8 +248,8 @@ static bool node_has_part_of_quota(const struct conf *conf, const char *node) {
 }
 
 /* Say what a change of the members costs. What a node has sent still counts against rate limits. */
-static void warn_of_member_change_cost(const struct ask *ask, const char *node) {
-    struct conf *conf = load_active_config_file(ask);
+static void warn_of_member_change_cost(const struct bridge_client *client, const char *node) {
+    struct conf *conf = load_active_config_file(client);
     if (conf != NULL && node_has_part_of_quota(conf, node)) {
         print_line(stdout,
                    "if a member is down or has lately lost its state, the cluster cannot use %s's "
@@ -304,7 +305,8 @@ static bool needs_no_commit(const char *result) {
     return strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0;
 }
 
-int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *change, bool all) {
+int ask_bridge_to_apply_change(const struct bridge_client *client, struct conf_changes *change,
+                               bool all) {
     const bool is_of_node = change->nodes > 0;
     json_t *answer = NULL;
 
@@ -312,19 +314,19 @@ int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *chang
     struct conf_stamp *stamp = is_of_node ? &change->node->last : &change->override->last;
     *stamp = (struct conf_stamp){1, "slotshare"};
     struct conf_note *note = is_of_node ? &change->node->note : &change->override->note;
-    conf_set_user_and_reason(note, user_name(), ask->reason);
+    conf_set_user_and_reason(note, user_name(), client->reason);
 
     char *text = conf_changes_serialize(change, true);
     json_t *question =
         json_pack("{s:s, s:s, s:b}", "command", "change", "changes", text, "all", all);
     free(text);
     if (question == NULL) {
-        fprintf(stderr, "%s: a name or the reason is not plain text (UTF-8)\n", ask->program);
+        fprintf(stderr, "%s: a name or the reason is not plain text (UTF-8)\n", client->program);
         return EX_USAGE;
     }
 
-    int status =
-        ask_bridge_with_timeout(ask, bridge_answer_timeout_ms(ask->wait_ms), question, &answer);
+    int status = ask_bridge_with_timeout(client, bridge_answer_timeout_ms(client->wait_ms),
+                                         question, &answer);
     if (status != EX_OK) {
         return status;
     }
@@ -336,13 +338,13 @@ int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *chang
         const struct accepted_change accepted = {.digest = field_text(answer, "digest"),
                                                  .version = field_number(answer, "version")};
         if (is_of_node && change->node->listed != CONF_LISTED_WITNESS) {
-            warn_of_member_change_cost(ask, change->node->name);
+            warn_of_member_change_cost(client, change->node->name);
         }
-        status = wait_until_committed(ask, &accepted);
+        status = wait_until_committed(client, &accepted);
     }
 
     if (status == EX_TEMPFAIL && !is_of_node && !change->override->over) {
-        print_limit_until_commit(ask, change->override, json_object_get(answer, "from"));
+        print_limit_until_commit(client, change->override, json_object_get(answer, "from"));
     }
     json_decref(answer);
     return status;
@@ -397,24 +399,24 @@ static void print_proposed_config(const json_t *answer) {
     print_config_differences(file, changes, differs);
 }
 
-static json_t *reload_request(const struct ask *ask, bool dry_run, bool no_limits, bool all,
-                              bool force) {
+static json_t *reload_request(const struct bridge_client *client, bool dry_run, bool no_limits,
+                              bool all, bool force) {
     /* A dry run is a command of its own, because an earlier bridge would ignore a new argument, and
      * reload. */
     const char *command = dry_run ? "reload-dry-run" : "reload";
     json_t *user = text_to_json_string(user_name());
-    json_t *reason = text_to_json_string(ask->reason != NULL ? ask->reason : "");
+    json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
 
     return json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command", command, "no_limits", no_limits, "all",
                      all, "force", force, "user", user, "reason", reason);
 }
 
-int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all,
+int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool no_limits, bool all,
                          bool force) {
     json_t *answer = NULL;
-    const int timeout_ms = bridge_answer_timeout_ms(ask->wait_ms);
-    json_t *request = reload_request(ask, dry_run, no_limits, all, force);
-    int status = ask_bridge_with_timeout(ask, timeout_ms, request, &answer);
+    const int timeout_ms = bridge_answer_timeout_ms(client->wait_ms);
+    json_t *request = reload_request(client, dry_run, no_limits, all, force);
+    int status = ask_bridge_with_timeout(client, timeout_ms, request, &answer);
     if (status != EX_OK) {
         return status;
     }
@@ -445,13 +447,14 @@ int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bo
     } else {
         print_proposed_config(answer);
         status = wait_until_committed(
-            ask, &(struct accepted_change){.digest = field_text(answer, "digest"), .pushed = all});
+            client,
+            &(struct accepted_change){.digest = field_text(answer, "digest"), .pushed = all});
     }
 
     if (field_equals(answer, "certificates", "new")) {
         puts("certificates: new ones, for new connections");
     } else if (field_equals(answer, "certificates", "refused")) {
-        fprintf(stderr, "%s: certificates: the previous ones stay in use: %s\n", ask->program,
+        fprintf(stderr, "%s: certificates: the previous ones stay in use: %s\n", client->program,
                 field_text(answer, "certificates_error"));
         status = EX_CONFIG;
     }

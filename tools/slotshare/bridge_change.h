@@ -17,7 +17,8 @@ enum { EXIT_LOST = 73 };
  * @param all     clear all overrides, and not only this one
  * @return also EX_TEMPFAIL: not committed yet; EXIT_LOST
  */
-int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *change, bool all);
+int ask_bridge_to_apply_change(const struct bridge_client *client, struct conf_changes *change,
+                               bool all);
 
 /** What a reload prints of a file that it did not load, because of --dry-run. */
 #define NOT_LOADED "good, and not loaded"
@@ -28,4 +29,5 @@ void print_config_differences(const char *file, const char *changes, bool differ
 /** Request a reload from the bridge, and print the result. dry_run: print only what it would
  * change; no_limits: even of a file without limits; all: all members use that file; force: even
  * if it is outdated */
-int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all, bool force);
+int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool no_limits, bool all,
+                         bool force);

@@ -10,13 +10,13 @@
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
 
-int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
+int open_segment(const struct bridge_client *client, bool read_only, slotshare **out) {
     char error[4096] = "";
-    const struct segment_location place = {ask->name, ask->directory, .read_only = read_only};
+    const struct segment_location place = {client->name, client->directory, .read_only = read_only};
 
     const int result = open_segment_at(&place, out, error, sizeof error);
     if (result != SLOTSHARE_OK) {
-        return command_print_library_error(ask->program, result, error);
+        return command_print_library_error(client->program, result, error);
     }
     return EX_OK;
 }
@@ -31,38 +31,39 @@ bool read_segment_stat(const char *name, const char *directory,
 
 /* If no segment is named and the default one does not exist, use the segment that the usual
  * configuration file names, provided that it exists. */
-static void choose_segment_of_usual_file(struct ask *ask) {
+static void choose_segment_of_usual_file(struct bridge_client *client) {
     static char name[SLOTSHARE_NAME_MAX + 1];
     struct slotshare_segment_stat stat;
     const char *path = conf_find_usual_file();
-    if (ask->name != NULL || path == NULL || read_segment_stat(NULL, ask->directory, &stat)) {
+    if (client->name != NULL || path == NULL || read_segment_stat(NULL, client->directory, &stat)) {
         return;
     }
 
     struct conf *conf = load_file(path);
-    if (conf != NULL && read_segment_stat(conf->segment, ask->directory, &stat)) {
+    if (conf != NULL && read_segment_stat(conf->segment, client->directory, &stat)) {
         (void)snprintf(name, sizeof name, "%s", conf->segment);
-        ask->name = name;
+        client->name = name;
     }
     conf_free(conf);
 }
 
-void init_bridge_client(struct ask *ask, const struct command *command) {
+void init_bridge_client(struct bridge_client *client, const struct command *command) {
     struct slotshare_segment_stat stat;
 
-    ask->program = command->program;
-    choose_segment_of_usual_file(ask);
-    bridge_socket_path(ask->path, ask->name, ask->directory);
-    ask->single = read_segment_stat(ask->name, ask->directory, &stat) && !stat.clustered;
+    client->program = command->program;
+    choose_segment_of_usual_file(client);
+    bridge_socket_path(client->path, client->name, client->directory);
+    client->is_single_host =
+        read_segment_stat(client->name, client->directory, &stat) && !stat.clustered;
 }
 
-bool cluster_bridge_has_run(const struct ask *ask) {
-    return !ask->single && access(ask->path, F_OK) == 0;
+bool cluster_bridge_has_run(const struct bridge_client *client) {
+    return !client->is_single_host && access(client->path, F_OK) == 0;
 }
 
-bool single_host_lacks_bridge(const struct ask *ask) {
+bool single_host_lacks_bridge(const struct bridge_client *client) {
     struct slotshare_segment_stat stat;
-    if (!read_segment_stat(ask->name, ask->directory, &stat) || stat.clustered ||
+    if (!read_segment_stat(client->name, client->directory, &stat) || stat.clustered ||
         stat.bridge_alive) {
         return false;
     }
@@ -71,7 +72,7 @@ bool single_host_lacks_bridge(const struct ask *ask) {
             "%s: only the bridge records this, and none runs on this host.\n"
             "'slotshare postfix on' starts it, as do 'exim on' and 'haraka on'. Or run:\n"
             "    systemctl start slotshare-bridge\n",
-            ask->program);
+            client->program);
     return true;
 }
 
@@ -84,13 +85,13 @@ static void print_bridge_error(const json_t *error) {
     print_line(stderr, "%s%s", text, hint);
 }
 
-int ask_bridge_with_timeout(const struct ask *ask, int timeout_ms, json_t *question,
+int ask_bridge_with_timeout(const struct bridge_client *client, int timeout_ms, json_t *question,
                             json_t **answer) {
     char error[1024] = "";
     size_t i;
     json_t *line;
 
-    switch (bridge_ask(ask->path, question, timeout_ms, answer, error, sizeof error)) {
+    switch (bridge_ask(client->path, question, timeout_ms, answer, error, sizeof error)) {
     case BRIDGE_ANSWERED:
         return EX_OK;
     case BRIDGE_REFUSED:
@@ -101,22 +102,22 @@ int ask_bridge_with_timeout(const struct ask *ask, int timeout_ms, json_t *quest
         *answer = NULL;
         return EX_CONFIG;
     default:
-        fprintf(stderr, "%s: %s\n", ask->program, error);
+        fprintf(stderr, "%s: %s\n", client->program, error);
         return EX_UNAVAILABLE;
     }
 }
 
-int ask_bridge(const struct ask *ask, json_t *question, json_t **answer) {
-    return ask_bridge_with_timeout(ask, BRIDGE_ANSWER_MS, question, answer);
+int ask_bridge(const struct bridge_client *client, json_t *question, json_t **answer) {
+    return ask_bridge_with_timeout(client, BRIDGE_ANSWER_MS, question, answer);
 }
 
-int ask_bridge_status(const struct ask *ask, json_t **answer) {
-    return ask_bridge(ask, json_pack("{s:s}", "command", "status"), answer);
+int ask_bridge_status(const struct bridge_client *client, json_t **answer) {
+    return ask_bridge(client, json_pack("{s:s}", "command", "status"), answer);
 }
 
-json_t *ask_bridge_status_quietly(const struct ask *ask) {
-    if (!cluster_bridge_has_run(ask)) {
+json_t *ask_bridge_status_quietly(const struct bridge_client *client) {
+    if (!cluster_bridge_has_run(client)) {
         return NULL;
     }
-    return bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "status"));
+    return bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "status"));
 }

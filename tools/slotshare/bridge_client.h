@@ -13,28 +13,28 @@
 #include "tools/lib/admin_client.h"
 
 /** The segment that a command works on, and its bridge. Options set the first four fields. */
-struct ask {
+struct bridge_client {
     const char *name, *directory; /**< where the segment is; NULL: the defaults */
     const char *reason;           /**< the reason for a change; NULL: none */
     int64_t wait_ms;              /**< how long to wait for the commit of a change */
 
     const char *program;
     char path[BRIDGE_PATH_MAX]; /**< the path of the bridge's socket */
-    bool single;                /**< the segment is of a single host */
+    bool is_single_host;        /**< the segment is of a single host */
 };
 
-/** Complete a struct ask after the options were parsed. */
-void init_bridge_client(struct ask *ask, const struct command *command);
+/** Complete a struct bridge_client after the options were parsed. */
+void init_bridge_client(struct bridge_client *client, const struct command *command);
 
 /** Read the statistics of a segment. @return false: there is none, or it cannot be read */
 bool read_segment_stat(const char *name, const char *directory, struct slotshare_segment_stat *out);
 
 /** Open the segment, which must exist. */
-int open_segment(const struct ask *ask, bool read_only, slotshare **out);
+int open_segment(const struct bridge_client *client, bool read_only, slotshare **out);
 
 /** Return whether the bridge of a cluster has run since the boot. That of a single host does not
  * count. */
-bool cluster_bridge_has_run(const struct ask *ask);
+bool cluster_bridge_has_run(const struct bridge_client *client);
 
 /**
  * Send a request, and wait some seconds for the answer.
@@ -43,18 +43,18 @@ bool cluster_bridge_has_run(const struct ask *ask);
  * @param answer    json_decref() it; NULL after an error
  * @return EX_OK; EX_UNAVAILABLE: no bridge answered; EX_CONFIG: the bridge refused
  */
-int ask_bridge(const struct ask *ask, json_t *question, json_t **answer);
+int ask_bridge(const struct bridge_client *client, json_t *question, json_t **answer);
 
 /** As ask_bridge(), but wait this long for the answer. */
-int ask_bridge_with_timeout(const struct ask *ask, int timeout_ms, json_t *question,
+int ask_bridge_with_timeout(const struct bridge_client *client, int timeout_ms, json_t *question,
                             json_t **answer);
 
 /** Return the bridge's answer to "status", without printing errors. json_decref() it. NULL: there
  * is no bridge, or this user may not ask it. */
-json_t *ask_bridge_status_quietly(const struct ask *ask);
+json_t *ask_bridge_status_quietly(const struct bridge_client *client);
 
 /** Request "status", and print errors. @return as ask_bridge() */
-int ask_bridge_status(const struct ask *ask, json_t **answer);
+int ask_bridge_status(const struct bridge_client *client, json_t **answer);
 
 /** Is this a single host without a bridge? If so, print how to get one. */
-bool single_host_lacks_bridge(const struct ask *ask);
+bool single_host_lacks_bridge(const struct bridge_client *client);

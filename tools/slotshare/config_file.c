@@ -96,8 +96,8 @@ void print_conf_errors(struct conf_errors *errors) {
     conf_errors_free(errors);
 }
 
-void find_active_config_path(const struct ask *ask, char *path, size_t size) {
-    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
+void find_active_config_path(const struct bridge_client *client, char *path, size_t size) {
+    struct segment_reader source = {.name = client->name, .directory = client->directory};
     struct slotshare_segment_stat stat;
 
     path[0] = '\0';
@@ -107,7 +107,7 @@ void find_active_config_path(const struct ask *ask, char *path, size_t size) {
     segment_reader_close(&source);
 
     if (path[0] != '/') { /* there is no segment yet */
-        json_t *status = ask_bridge_status_quietly(ask);
+        json_t *status = ask_bridge_status_quietly(client);
         (void)snprintf(path, size, "%s", field_text(status, "file"));
         json_decref(status);
     }
@@ -119,8 +119,8 @@ struct conf *load_file(const char *path) {
     return conf;
 }
 
-struct conf *load_active_config_file(const struct ask *ask) {
+struct conf *load_active_config_file(const struct bridge_client *client) {
     char path[PATH_MAX];
-    find_active_config_path(ask, path, sizeof path);
+    find_active_config_path(client, path, sizeof path);
     return path[0] != '\0' ? load_file(path) : NULL;
 }

@@ -56,10 +56,10 @@ static void explain_matched_limits(const struct ruleset *rules,
     }
 }
 
-int limits_open(const struct command *self, const char *config, const struct ask *ask,
+int limits_open(const struct command *self, const char *config, const struct bridge_client *client,
                 struct limits *out) {
     *out = (struct limits){.recipients = 1};
-    if (config != NULL && (ask->name != NULL || ask->directory != NULL)) {
+    if (config != NULL && (client->name != NULL || client->directory != NULL)) {
         return command_print_usage_error(
             self, "--config goes with neither --name nor --directory: a file, or "
                   "a segment");
@@ -69,7 +69,7 @@ int limits_open(const struct command *self, const char *config, const struct ask
     }
 
     struct slotshare_segment_stat stat;
-    out->source = (struct segment_reader){.name = ask->name, .directory = ask->directory};
+    out->source = (struct segment_reader){.name = client->name, .directory = client->directory};
     const int result = segment_reader_stat(&out->source, &stat);
     if (result != SLOTSHARE_OK) {
         return command_print_library_error(self->program, result, out->source.error);

@@ -20,7 +20,7 @@ struct limits {
 
 /** Open the limits of a file, or if config is NULL, of a segment. Call limits_free() in any case.
  */
-int limits_open(const struct command *self, const char *config, const struct ask *ask,
+int limits_open(const struct command *self, const char *config, const struct bridge_client *client,
                 struct limits *out);
 void limits_free(struct limits *limits);
 

@@ -53,9 +53,9 @@ static void list_removed_members(const json_t *members, const struct conf *bridg
 }
 
 /* List how the members in `status` differ from those in the bridge's own file. */
-static void list_member_changes(const struct ask *ask, const json_t *status,
+static void list_member_changes(const struct bridge_client *client, const json_t *status,
                                 const struct conf *bridge_conf, struct conf_changes *out) {
-    json_t *roles = bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "nodes"));
+    json_t *roles = bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "nodes"));
     const json_t *members = json_object_get(status, "members");
 
     list_added_members(members, roles, bridge_conf, out);
@@ -87,13 +87,13 @@ static struct conf *load_config_with_changes(const struct conf *conf,
 }
 
 struct conf *load_config_with_live_members(const struct conf *conf) {
-    struct ask ask = {.name = conf->segment, .directory = conf->directory};
+    struct bridge_client client = {.name = conf->segment, .directory = conf->directory};
     struct conf_changes changes = {.version = 1};
-    bridge_socket_path(ask.path, ask.name, ask.directory);
+    bridge_socket_path(client.path, client.name, client.directory);
 
     json_t *status = NULL;
     if (conf->clustered) {
-        status = ask_bridge_status_quietly(&ask);
+        status = ask_bridge_status_quietly(&client);
     }
 
     struct conf *bridge_conf = NULL;
@@ -101,7 +101,7 @@ struct conf *load_config_with_live_members(const struct conf *conf) {
         bridge_conf = load_file(field_text(status, "file"));
     }
     if (bridge_conf != NULL) {
-        list_member_changes(&ask, status, bridge_conf, &changes);
+        list_member_changes(&client, status, bridge_conf, &changes);
     }
     conf_free(bridge_conf);
     json_decref(status);

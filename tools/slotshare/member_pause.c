@@ -8,13 +8,14 @@ enum { NOT_HANDLED = -1 }; /* nothing has changed, so the caller must ask the br
 
 /* Open the segment for a change by this user. @return NULL: this is no member, or its bridge runs
  */
-static slotshare *open_member_without_bridge(const struct ask *ask) {
+static slotshare *open_member_without_bridge(const struct bridge_client *client) {
     struct slotshare_segment_stat stat;
     slotshare *handle = NULL;
 
-    const bool is_member = read_segment_stat(ask->name, ask->directory, &stat) && stat.clustered;
-    if (is_member && !stat.bridge_alive && open_segment(ask, false, &handle) == EX_OK) {
-        (void)slotshare_sign(handle, user_name(), ask->reason);
+    const bool is_member =
+        read_segment_stat(client->name, client->directory, &stat) && stat.clustered;
+    if (is_member && !stat.bridge_alive && open_segment(client, false, &handle) == EX_OK) {
+        (void)slotshare_sign(handle, user_name(), client->reason);
     }
     return handle;
 }
@@ -37,9 +38,10 @@ static int close_and_report(slotshare *handle, int result, bool pauses) {
     return EX_TEMPFAIL;
 }
 
-int member_pause_override(const struct ask *ask, const struct slotshare_section *section,
+int member_pause_override(const struct bridge_client *client,
+                          const struct slotshare_section *section,
                           const struct conf_override *override) {
-    slotshare *handle = open_member_without_bridge(ask);
+    slotshare *handle = open_member_without_bridge(client);
     if (handle == NULL) {
         return NOT_HANDLED;
     }
@@ -54,8 +56,8 @@ int member_pause_override(const struct ask *ask, const struct slotshare_section 
     return close_and_report(handle, result, true);
 }
 
-int member_pause_drain(const struct ask *ask, bool drain) {
-    slotshare *handle = open_member_without_bridge(ask);
+int member_pause_drain(const struct bridge_client *client, bool drain) {
+    slotshare *handle = open_member_without_bridge(client);
     if (handle == NULL) {
         return NOT_HANDLED;
     }

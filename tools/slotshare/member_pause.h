@@ -6,7 +6,8 @@
 #include "tools/slotshare/commands.h"
 
 /** @param section  NULL: clear all */
-int member_pause_override(const struct ask *ask, const struct slotshare_section *section,
+int member_pause_override(const struct bridge_client *client,
+                          const struct slotshare_section *section,
                           const struct conf_override *override);
 
-int member_pause_drain(const struct ask *ask, bool drain);
+int member_pause_drain(const struct bridge_client *client, bool drain);

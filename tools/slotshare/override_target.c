@@ -167,15 +167,15 @@ static void print_named_limits(const char *program, const struct conf *conf, con
     print_candidates(&all);
 }
 
-int override_find_section(const struct ask *ask, const char *name, const char *server,
+int override_find_section(const struct bridge_client *client, const char *name, const char *server,
                           enum conf_option option, struct conf_limit *out) {
     struct candidates found = {.count = 0};
-    struct conf *conf = load_active_config_file(ask);
+    struct conf *conf = load_active_config_file(client);
     if (conf == NULL) {
         fprintf(stderr,
                 "%s: no valid file is in force to look the name up in: use --limit, --domain or "
                 "--host\n",
-                ask->program);
+                client->program);
         return EX_UNAVAILABLE;
     }
 
@@ -184,7 +184,7 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
                              name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
     add_sections_of_name(conf, name, &found);
     if (found.count == 0 && is_receiver) {
-        add_sections_of_best_mx_hosts(ask->program, conf, out->name, server, option, &found);
+        add_sections_of_best_mx_hosts(client->program, conf, out->name, server, option, &found);
     }
 
     int status = EX_OK;
@@ -192,11 +192,11 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
         *out = *found.limit[0];
     } else if (found.count > 1) {
         fprintf(stderr, "%s: choose by --limit, --domain, --host or --binding. %s can mean",
-                ask->program, name);
+                client->program, name);
         print_candidates(&found);
         status = EX_CONFIG;
     } else if (!is_receiver) {
-        print_named_limits(ask->program, conf, name);
+        print_named_limits(client->program, conf, name);
         status = EX_CONFIG;
     }
 
@@ -206,11 +206,12 @@ int override_find_section(const struct ask *ask, const char *name, const char *s
 
 /* ---- what to tell the operator ---- */
 
-void override_print_change(const struct ask *ask, const struct conf_override *override) {
+void override_print_change(const struct bridge_client *client,
+                           const struct conf_override *override) {
     char header[CONF_SECTION_TEXT];
     const struct conf_limit section = conf_override_to_limit(override);
 
-    struct conf *conf = load_active_config_file(ask);
+    struct conf *conf = load_active_config_file(client);
     const struct conf_limit *old = NULL;
     if (conf != NULL) {
         old = section_find(conf, conf->limits, &section);
@@ -224,8 +225,8 @@ void override_print_change(const struct ask *ask, const struct conf_override *ov
     conf_free(conf);
 }
 
-void override_suggest_limits(const struct ask *ask, const char *name) {
-    struct conf *conf = load_active_config_file(ask);
+void override_suggest_limits(const struct bridge_client *client, const char *name) {
+    struct conf *conf = load_active_config_file(client);
     struct candidates found = {.count = 0};
     if (conf == NULL) {
         return;
@@ -233,7 +234,7 @@ void override_suggest_limits(const struct ask *ask, const char *name) {
 
     add_sections_of_name(conf, name, &found);
     if (found.count == 0) {
-        print_named_limits(ask->program, conf, name);
+        print_named_limits(client->program, conf, name);
     }
     conf_free(conf);
 }
@@ -263,11 +264,11 @@ static bool file_names_binding(const struct conf *conf, const char *binding) {
     return found;
 }
 
-void override_warn_of_unknown_name(const struct ask *ask, const char *identity) {
+void override_warn_of_unknown_name(const struct bridge_client *client, const char *identity) {
     const bool is_sender = *identity == ',';
     struct binding_search search = {.wanted = identity};
 
-    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
+    struct segment_reader source = {.name = client->name, .directory = client->directory};
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK) {
         (void)slotshare_stat_counters(source.handle, note_binding, &search);
@@ -276,7 +277,7 @@ void override_warn_of_unknown_name(const struct ask *ask, const char *identity) 
 
     struct conf *conf = NULL;
     if (search.has_any_binding && !search.found && !is_sender) {
-        conf = load_active_config_file(ask);
+        conf = load_active_config_file(client);
     }
 
     bool is_unknown;

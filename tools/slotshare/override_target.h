@@ -12,15 +12,16 @@
  * @param out     gets the scope and the names of the section
  * @return the exit status; other than EX_OK: after a message
  */
-int override_find_section(const struct ask *ask, const char *name, const char *server,
+int override_find_section(const struct bridge_client *client, const char *name, const char *server,
                           enum conf_option option, struct conf_limit *out);
 
 /** Print a line such as '[limit "google"]: 5 -> 2 until 10:21'. */
-void override_print_change(const struct ask *ask, const struct conf_override *override);
+void override_print_change(const struct bridge_client *client,
+                           const struct conf_override *override);
 
 /** If the file in force has no [limit] of this name, print those that it has. */
-void override_suggest_limits(const struct ask *ask, const char *name);
+void override_suggest_limits(const struct bridge_client *client, const char *name);
 
 /** Warn if mail is counted by binding, and neither that mail nor the file has this one. For
  * ",SENDER", warn if this host has counted no mail of it, because that is easy to get wrong. */
-void override_warn_of_unknown_name(const struct ask *ask, const char *identity);
+void override_warn_of_unknown_name(const struct bridge_client *client, const char *identity);

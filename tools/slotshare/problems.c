@@ -53,7 +53,7 @@ static bool bypassing_process_is_unknown(const json_t *found) {
 
 /* Look for connections without a slot if the bridge does not. Also look if the bridge could not see
  * whose they are, and this process is root. */
-static void find_bypassing_connections(const struct ask *ask, json_t *status) {
+static void find_bypassing_connections(const struct bridge_client *client, json_t *status) {
     const json_t *known = json_object_get(status, "without_slot");
     const bool lacks_process = bypassing_process_is_unknown(known) ||
                                bypassing_process_is_unknown(json_object_get(known, "idle"));
@@ -61,8 +61,8 @@ static void find_bypassing_connections(const struct ask *ask, json_t *status) {
         return;
     }
 
-    struct conf *conf = load_active_config_file(ask);
-    json_t *found = bypass_detect_once(ask->name, ask->directory, conf);
+    struct conf *conf = load_active_config_file(client);
+    json_t *found = bypass_detect_once(client->name, client->directory, conf);
     conf_free(conf);
 
     if (known == NULL || bypass_connection_count(found) > 0 ||
@@ -73,14 +73,14 @@ static void find_bypassing_connections(const struct ask *ask, json_t *status) {
 }
 
 /* host_check_files() warns of this, too, but cannot tell it from other errors in the file. */
-static void warn_if_file_has_cluster(const struct ask *ask, struct problem_list *out) {
+static void warn_if_file_has_cluster(const struct bridge_client *client, struct problem_list *out) {
     const struct problem_facts facts = {
         .kind = "file-refused",
         .level = PROBLEM_WARNING,
         .cost = "it keeps its limits alone, until the bridges of all members run",
         .advice = "start the bridge with that file, here and on the other members",
         .command = "systemctl restart slotshare-bridge"};
-    struct conf *file = load_active_config_file(ask);
+    struct conf *file = load_active_config_file(client);
 
     if (file != NULL && file->clustered) {
         problem_add(out, &facts, "%s has a [cluster], but this host is no member yet", file->file);
@@ -90,7 +90,7 @@ static void warn_if_file_has_cluster(const struct ask *ask, struct problem_list 
 
 /* Repeat the bridge's checks of this host, because an operator looks at once after a change or a
  * repair, before the bridge has checked again. */
-static void repeat_host_checks(const struct ask *ask, const struct snapshot *snapshot,
+static void repeat_host_checks(const struct bridge_client *client, const struct snapshot *snapshot,
                                struct problem_list *out) {
     static const char *const kinds[] = {"stopped", "postfix", "exim", "two-files"};
 
@@ -98,11 +98,11 @@ static void repeat_host_checks(const struct ask *ask, const struct snapshot *sna
     for (size_t i = 0; i < ARRAY_SIZE(kinds) && geteuid() == 0; i++) {
         problem_remove(out, problem_list_find(out, kinds[i], out->node, NULL));
     }
-    host_check_mail_servers(ask->path, snapshot, out);
+    host_check_mail_servers(client->path, snapshot, out);
 
-    if (ask->single && snapshot->handle != NULL) {
+    if (client->is_single_host && snapshot->handle != NULL) {
         problem_remove(out, problem_list_find(out, "file-refused", NULL, PROBLEM_EDITED));
-        warn_if_file_has_cluster(ask, out);
+        warn_if_file_has_cluster(client, out);
         host_check_files(snapshot, false, out);
         host_check_clock(snapshot->handle, out);
     }
@@ -122,43 +122,43 @@ static void add_override_notes(slotshare *handle, struct problem_list *out) {
     conf_changes_free(&changes);
 }
 
-void problems_collect(const struct ask *ask, struct snapshot *snapshot, int reading, json_t *status,
-                      struct problem_list *out) {
+void problems_collect(const struct bridge_client *client, struct snapshot *snapshot, int reading,
+                      json_t *status, struct problem_list *out) {
     const bool has_segment = reading == SLOTSHARE_OK;
     if (has_segment && status != NULL) {
-        find_bypassing_connections(ask, status);
+        find_bypassing_connections(client, status);
         snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
     }
 
     /* Read the status file again, because the bridge has updated it for the request. A bridge that
      * has no segment yet says there why. */
     json_decref(snapshot->status_file);
-    snapshot->status_file = status_file_read(ask->path);
+    snapshot->status_file = status_file_read(client->path);
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, out);
-    repeat_host_checks(ask, snapshot, out);
+    repeat_host_checks(client, snapshot, out);
 
     const bool lacks_segment = reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE;
     postfix_health_add_problems(lacks_segment, out);
-    if (has_segment && ask->single && snapshot->status_file == NULL) {
+    if (has_segment && client->is_single_host && snapshot->status_file == NULL) {
         add_override_notes(snapshot->handle, out);
     }
 }
 
-void problems_collect_quickly(const struct ask *ask, const struct conf *conf, json_t *status,
-                              struct problem_list *out) {
+void problems_collect_quickly(const struct bridge_client *client, const struct conf *conf,
+                              json_t *status, struct problem_list *out) {
     static const struct snapshot_choice choice = {.problem = true};
-    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
+    struct segment_reader source = {.name = client->name, .directory = client->directory};
     struct snapshot snapshot = {0};
     const int reading = snapshot_read(&source, &choice, &snapshot);
 
     /* With a status, problems_collect() takes the time to look for connections without a slot. */
     json_t *empty_status = NULL;
-    if (ask->single && bypass_is_suspected(ask->name, ask->directory, conf)) {
+    if (client->is_single_host && bypass_is_suspected(client->name, client->directory, conf)) {
         empty_status = json_object();
         status = empty_status;
     }
-    problems_collect(ask, &snapshot, reading, status, out);
+    problems_collect(client, &snapshot, reading, status, out);
 
     json_decref(empty_status);
     snapshot_free(&snapshot);

@@ -19,13 +19,13 @@ int problems_read_segment(struct segment_reader *source, struct snapshot *out);
  * @param status    the bridge's answer to "status", or an object that stands for it on a single
  *                  host. It gets the field `without_slot`. NULL: no bridge answers
  */
-void problems_collect(const struct ask *ask, struct snapshot *snapshot, int reading, json_t *status,
-                      struct problem_list *out);
+void problems_collect(const struct bridge_client *client, struct snapshot *snapshot, int reading,
+                      json_t *status, struct problem_list *out);
 
 /**
  * Do both, but watch for a second only if a first look finds a connection or slot suspect.
  * @param conf    the file; can be NULL
  * @param status  the answer of a cluster's bridge to "status"; NULL: there is none
  */
-void problems_collect_quickly(const struct ask *ask, const struct conf *conf, json_t *status,
-                              struct problem_list *out);
+void problems_collect_quickly(const struct bridge_client *client, const struct conf *conf,
+                              json_t *status, struct problem_list *out);

@@ -13,9 +13,9 @@
 enum { REASONS_NAMED = 3 };
 
 /* Send a request, and take one field of its answer. @return false: no bridge answers */
-static bool ask_bridge_for_field(const struct ask *ask, json_t *request, const char *field,
-                                 json_t **out) {
-    json_t *answer = bridge_ask_quietly(ask->path, request);
+static bool ask_bridge_for_field(const struct bridge_client *client, json_t *request,
+                                 const char *field, json_t **out) {
+    json_t *answer = bridge_ask_quietly(client->path, request);
     const bool answered = answer != NULL;
 
     *out = json_incref(json_object_get(answer, field));
@@ -23,11 +23,12 @@ static bool ask_bridge_for_field(const struct ask *ask, json_t *request, const c
     return answered;
 }
 
-void quota_write_set_used_command(FILE *out, const struct ask *ask, const char *counter) {
+void quota_write_set_used_command(FILE *out, const struct bridge_client *client,
+                                  const char *counter) {
     fputs("slotshare quota set-used ", out);
     text_shell_quote(out, counter);
     fputs(" NUMBER", out);
-    write_segment_options(out, ask->name, ask->directory);
+    write_segment_options(out, client->name, client->directory);
 }
 
 /* 'quota set-used' helps against each reason except a reserve, which it does not free. */
@@ -43,7 +44,7 @@ static bool set_used_would_help(const json_t *quota) {
     return helps && field_is_true(quota, "stored");
 }
 
-void quota_add_suggested_command(const struct ask *ask, json_t *quota) {
+void quota_add_suggested_command(const struct bridge_client *client, json_t *quota) {
     char *text = NULL;
     size_t size = 0;
     if (!set_used_would_help(quota)) {
@@ -54,28 +55,28 @@ void quota_add_suggested_command(const struct ask *ask, json_t *quota) {
     if (out == NULL) {
         return;
     }
-    quota_write_set_used_command(out, ask, field_text(quota, "counter"));
+    quota_write_set_used_command(out, client, field_text(quota, "counter"));
     if (fclose(out) == 0) {
         (void)json_object_set_new(quota, "command", text_to_json_string(text));
     }
     free(text);
 }
 
-bool quota_fetch_breakdown(const struct ask *ask, const char *counter, json_t **out) {
+bool quota_fetch_breakdown(const struct bridge_client *client, const char *counter, json_t **out) {
     json_t *request =
         json_pack("{s:s, s:o}", "command", "nodes", "counter", text_to_json_string(counter));
-    const bool answered = ask_bridge_for_field(ask, request, "quota", out);
+    const bool answered = ask_bridge_for_field(client, request, "quota", out);
 
-    quota_add_suggested_command(ask, *out);
+    quota_add_suggested_command(client, *out);
     return answered;
 }
 
-json_t *quota_fetch_breakdowns(const struct ask *ask) {
+json_t *quota_fetch_breakdowns(const struct bridge_client *client) {
     json_t *list = NULL;
-    (void)ask_bridge_for_field(ask, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
+    (void)ask_bridge_for_field(client, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
 
     for (size_t i = 0; i < json_array_size(list); i++) {
-        quota_add_suggested_command(ask, json_array_get(list, i));
+        quota_add_suggested_command(client, json_array_get(list, i));
     }
     return list;
 }

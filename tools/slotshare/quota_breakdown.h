@@ -9,26 +9,27 @@
 #include <stdbool.h>
 #include <stdio.h>
 
-struct ask;
+struct bridge_client;
 
 /** Ask the bridge for the breakdown of one counter, without printing errors.
  * @param out  gets a new object; NULL: the bridge has none
  * @return false: no bridge answers */
-bool quota_fetch_breakdown(const struct ask *ask, const char *counter, json_t **out);
+bool quota_fetch_breakdown(const struct bridge_client *client, const char *counter, json_t **out);
 
 /** Return a new array with the breakdowns of the most used quotas of which a part is assumed or set
  * aside. NULL: no bridge answers, or it has an earlier version. */
-json_t *quota_fetch_breakdowns(const struct ask *ask);
+json_t *quota_fetch_breakdowns(const struct bridge_client *client);
 
 /** Write a breakdown as clauses that each begin with a newline. Write nothing if all that counts
  * was sent, or if `quota` is NULL. */
 void quota_write_breakdown(FILE *out, const json_t *quota);
 
 /** Write the command with which an operator states the usage of a quota. */
-void quota_write_set_used_command(FILE *out, const struct ask *ask, const char *counter);
+void quota_write_set_used_command(FILE *out, const struct bridge_client *client,
+                                  const char *counter);
 
 /** Add that to a breakdown as "command", if it would help. The functions that fetch one do so. */
-void quota_add_suggested_command(const struct ask *ask, json_t *quota);
+void quota_add_suggested_command(const struct bridge_client *client, json_t *quota);
 
 /** Write a clause that offers the "command" of a breakdown, if any, after this separator. */
 void quota_write_command_suggestion(FILE *out, const json_t *quota, char separator);

@@ -257,12 +257,13 @@ static const struct conf_limit *find_section_covering_sender(const struct conf *
 
 /* Suggest a [limit] that counts each sender. Its rate delays nobody, and its window is too short
  * for a quota that must be stored. */
-static void print_limit_to_add(const struct ask *ask, const struct conf *conf, const char *sender) {
+static void print_limit_to_add(const struct bridge_client *client, const struct conf *conf,
+                               const char *sender) {
     const char *count_per = *sender == '*' ? "sender_domain" : "sender";
     char path[PATH_MAX];
     char reload[PROBLEM_PART_MAX];
 
-    find_active_config_path(ask, path, sizeof path);
+    find_active_config_path(client, path, sizeof path);
     problem_write_reload_command(path, reload);
 
     fprintf(stderr,
@@ -274,33 +275,33 @@ static void print_limit_to_add(const struct ask *ask, const struct conf *conf, c
             "    %s",
             count_per, count_per, conf->clustered ? "slotshare reload --all" : reload);
     if (conf->clustered) {
-        write_segment_options(stderr, ask->name, ask->directory);
+        write_segment_options(stderr, client->name, client->directory);
     }
     fputc('\n', stderr);
 }
 
-static void print_how_to_stop_sender(const struct ask *ask, const struct conf *conf,
+static void print_how_to_stop_sender(const struct bridge_client *client, const struct conf *conf,
                                      const char *sender) {
     const struct conf_limit *shared =
         find_section_covering_sender(conf, sender, &(struct slotshare_section){0}, false);
 
-    print_limit_to_add(ask, conf, sender);
+    print_limit_to_add(client, conf, sender);
     if (shared != NULL) {
         print_line(stderr, "Or stop it now, together with the other senders of [limit \"%s\"]:",
                    shared->binding);
         fputs("    slotshare override set 0", stderr);
         write_shell_quoted_option(stderr, "limit", shared->binding);
         fprintf(stderr, " --rate %s --for 1d", name_option[shared->option].unit);
-        write_segment_options(stderr, ask->name, ask->directory);
+        write_segment_options(stderr, client->name, client->directory);
         fputc('\n', stderr);
     }
 }
 
 /* Pass on the warnings of `slotshare postfix`: a stop does not catch mail that has lost its login
  * or local user within Postfix. */
-static void warn_of_lost_logins(const struct ask *ask) {
+static void warn_of_lost_logins(const struct bridge_client *client) {
     char own_path[PATH_MAX] = "";
-    const bool is_private_segment = ask->directory != NULL || getenv("SLOTSHARE_DIR") != NULL;
+    const bool is_private_segment = client->directory != NULL || getenv("SLOTSHARE_DIR") != NULL;
     if (is_private_segment || access("/etc/postfix", F_OK) != 0) {
         return;
     }
@@ -322,9 +323,9 @@ static void warn_of_lost_logins(const struct ask *ask) {
 }
 
 /* Choose between the limits that count each sender, and a section that lists only this sender. */
-static int choose_limit(const struct ask *ask, slotshare *handle, const struct conf *conf,
-                        enum sender_action action, struct slotshare_section *names,
-                        struct sender_counter *found) {
+static int choose_limit(const struct bridge_client *client, slotshare *handle,
+                        const struct conf *conf, enum sender_action action,
+                        struct slotshare_section *names, struct sender_counter *found) {
     const char *sender = found->identity + 1;
     const bool is_free_choice =
         names->limit == NULL && names->domain == NULL && names->host == NULL;
@@ -339,7 +340,7 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
     const unsigned dedicated_count = dedicated != NULL ? 1 : 0;
     if (per_sender_count + dedicated_count > 1 && action == SENDER_SLOW) {
         print_line(stderr, "%s: %s: several limits count this sender: choose by --limit and --rate",
-                   ask->program, sender);
+                   client->program, sender);
         return EX_CONFIG;
     }
 
@@ -349,9 +350,9 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
     }
     if (best == NULL) {
         print_line(stderr, "%s: %s: no limit counts this sender by itself, so nothing has changed",
-                   ask->program, sender);
+                   client->program, sender);
         if (action != SENDER_CLEAR && is_free_choice) {
-            print_how_to_stop_sender(ask, conf, sender);
+            print_how_to_stop_sender(client, conf, sender);
         }
         return EX_CONFIG;
     }
@@ -361,10 +362,10 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
         print_line(stderr,
                    "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
                    best->binding, sender);
-        print_limit_to_add(ask, conf, sender);
+        print_limit_to_add(client, conf, sender);
     }
     if (action == SENDER_STOP && strncmp(sender, "from:", strlen("from:")) != 0) {
-        warn_of_lost_logins(ask);
+        warn_of_lost_logins(client);
     }
 
     memcpy(found->limit, best->binding, sizeof found->limit);
@@ -373,9 +374,9 @@ static int choose_limit(const struct ask *ask, slotshare *handle, const struct c
     return EX_OK;
 }
 
-int sender_find_counter(const struct command *self, const struct ask *ask, const char *sender,
-                        enum sender_action action, struct slotshare_section *names,
-                        struct sender_counter *found) {
+int sender_find_counter(const struct command *self, const struct bridge_client *client,
+                        const char *sender, enum sender_action action,
+                        struct slotshare_section *names, struct sender_counter *found) {
     slotshare *handle = NULL;
     char buffer[SLOTSHARE_SENDER_MAX + 1];
 
@@ -387,14 +388,14 @@ int sender_find_counter(const struct command *self, const struct ask *ask, const
     }
     names->binding = found->identity;
 
-    int status = open_segment(ask, true, &handle);
+    int status = open_segment(client, true, &handle);
     struct conf *conf = NULL;
     if (status == EX_OK) {
-        conf = load_active_config_file(ask);
+        conf = load_active_config_file(client);
     }
 
     if (conf != NULL) {
-        status = choose_limit(ask, handle, conf, action, names, found);
+        status = choose_limit(client, handle, conf, action, names, found);
     } else if (status == EX_OK && (names->limit == NULL || names->rate == NULL)) {
         print_line(stderr, "%s: %s: no valid file is in force: add --limit and --rate",
                    self->program, found->identity + 1);

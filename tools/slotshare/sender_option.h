@@ -31,6 +31,6 @@ enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };
  * @param sender  as typed; *@DOMAIN for count_per = sender_domain
  * @param names   those that are set narrow the search; afterwards, they point into `found`
  */
-int sender_find_counter(const struct command *self, const struct ask *ask, const char *sender,
-                        enum sender_action action, struct slotshare_section *names,
-                        struct sender_counter *found);
+int sender_find_counter(const struct command *self, const struct bridge_client *client,
+                        const char *sender, enum sender_action action,
+                        struct slotshare_section *names, struct sender_counter *found);

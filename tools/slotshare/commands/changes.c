@@ -11,7 +11,7 @@
 enum { HOUR_S = 3600, HOURS_MAX = 100000 };
 
 struct settings {
-    struct ask ask;
+    struct bridge_client client;
     int64_t hours;
     bool json;
 };
@@ -24,18 +24,18 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-void report_change_author_to_bridge(const struct ask *ask, const char *kind,
+void report_change_author_to_bridge(const struct bridge_client *client, const char *kind,
                                     const struct conf_override *of) {
     char section[CONF_SECTION_TEXT];
     json_t *target =
         text_to_json_string(of != NULL ? conf_override_format_target(of, section) : "");
     json_t *user = text_to_json_string(user_name());
-    json_t *reason = text_to_json_string(ask->reason != NULL ? ask->reason : "");
+    json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
     json_t *request = json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
                                 target, "user", user, "reason", reason);
 
     /* A single host need not have a bridge, so it is no error if none answers. */
-    json_decref(bridge_ask_quietly(ask->path, request));
+    json_decref(bridge_ask_quietly(client->path, request));
 }
 
 enum { YESTERDAY = -1, TODAY = 0, TOMORROW = 1 };
@@ -118,15 +118,15 @@ static int run_changes(const struct command *self, int argc, char **argv) {
 
     const int64_t since =
         settings.hours > 0 ? time(NULL) - settings.hours * HOUR_S : start_of_day(YESTERDAY);
-    init_bridge_client(&settings.ask, self);
-    if (single_host_lacks_bridge(&settings.ask)) {
+    init_bridge_client(&settings.client, self);
+    if (single_host_lacks_bridge(&settings.client)) {
         return EX_UNAVAILABLE;
     }
 
     const char *name = first < argc ? argv[first] : "";
     json_t *request = json_pack("{s:s, s:I, s:o}", "command", "changes", "since", (json_int_t)since,
                                 "find", text_to_json_string(name));
-    const int status = ask_bridge(&settings.ask, request, &answer);
+    const int status = ask_bridge(&settings.client, request, &answer);
     if (status != EX_OK) {
         return status;
     }

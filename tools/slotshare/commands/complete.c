@@ -77,10 +77,11 @@ static void complete_word(const struct conf *conf, const char *word, const char 
 }
 
 /* Offer each word of a description such as "add remove <member>". */
-static void complete_from_description(const struct ask *ask, const char *list, const char *typed) {
+static void complete_from_description(const struct bridge_client *client, const char *list,
+                                      const char *typed) {
     struct conf *conf = NULL;
     if (strchr(list, '<') != NULL) {
-        conf = load_active_config_file(ask);
+        conf = load_active_config_file(client);
     }
 
     char word[64];
@@ -157,10 +158,11 @@ static void complete_script_options(const struct command *command, const char *t
     (void)subprocess_close(help, child);
 }
 
-static void complete_option_value(const struct ask *ask, const char *option, const char *typed) {
+static void complete_option_value(const struct bridge_client *client, const char *option,
+                                  const char *typed) {
     for (size_t i = 0; i < ARRAY_SIZE(option_values); i++) {
         if (strcmp(option_values[i].option, option) == 0) {
-            complete_from_description(ask, option_values[i].list, typed);
+            complete_from_description(client, option_values[i].list, typed);
         }
     }
 }
@@ -169,16 +171,16 @@ static void complete_option_value(const struct ask *ask, const char *option, con
 static void complete_argument(const struct command *command, int words, char **word,
                               const char *typed) {
     const struct option_row *previous = find_option(command, word[words - 2]);
-    struct ask ask = {0};
-    init_bridge_client(&ask, command);
+    struct bridge_client client = {0};
+    init_bridge_client(&client, command);
 
     const bool is_value = words > 2 && previous != NULL && previous->argument != NULL;
     if (is_value) {
-        complete_option_value(&ask, previous->name, typed);
+        complete_option_value(&client, previous->name, typed);
     } else if (*typed == '-') {
         complete_options(command, typed);
     } else if (command->operands != NULL) {
-        complete_from_description(&ask, command->operands, typed);
+        complete_from_description(&client, command->operands, typed);
     }
 }
 

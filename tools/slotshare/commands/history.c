@@ -16,7 +16,7 @@
 enum { DEFAULT_HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34, SENT_WIDTH = 8 };
 
 struct settings {
-    struct ask ask;
+    struct bridge_client client;
     int64_t hours;
     bool json;
 };
@@ -170,8 +170,8 @@ static void print_hourly_history(const json_t *counter) {
 
 /* Ask for a counter by its name. If there is none, take the name for a host, a domain or a [limit],
  * first for its connections, and then for its rate limits. */
-static int ask_bridge_for_history(const struct command *self, const struct ask *ask, int64_t hours,
-                                  const char *counter, json_t **answer) {
+static int ask_bridge_for_history(const struct command *self, const struct bridge_client *client,
+                                  int64_t hours, const char *counter, json_t **answer) {
     static const char *const scopes[] = {"", "host:", "domain:", "limit:"};
     enum { SCOPES = ARRAY_SIZE(scopes) };
 
@@ -186,7 +186,7 @@ static int ask_bridge_for_history(const struct command *self, const struct ask *
 
         json_decref(*answer);
         *answer = NULL;
-        const int status = ask_bridge(ask, question, answer);
+        const int status = ask_bridge(client, question, answer);
         const bool is_found =
             *counter == '\0' || json_array_size(json_object_get(*answer, "counters")) > 0;
         if (is_found || status != EX_OK) {
@@ -205,12 +205,12 @@ static int run_history(const struct command *self, int argc, char **argv) {
     }
 
     const char *counter = first < argc ? argv[first] : "";
-    init_bridge_client(&settings.ask, self);
-    if (single_host_lacks_bridge(&settings.ask)) {
+    init_bridge_client(&settings.client, self);
+    if (single_host_lacks_bridge(&settings.client)) {
         return EX_UNAVAILABLE;
     }
 
-    int status = ask_bridge_for_history(self, &settings.ask, settings.hours, counter, &answer);
+    int status = ask_bridge_for_history(self, &settings.client, settings.hours, counter, &answer);
     if (status != EX_OK) {
         return status;
     }

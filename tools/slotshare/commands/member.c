@@ -19,7 +19,7 @@
 enum { DEAD_WAIT_MS = 60000 }; /* the default of --wait with --dead, on a terminal */
 
 struct settings {
-    struct ask ask;
+    struct bridge_client client;
     const char *config;
     bool witness, dead;
     bool adding;            /* the action is not "remove" */
@@ -242,10 +242,10 @@ static void print_ca_host_removal_hint(const struct edit *edit, const char *name
     }
 }
 
-static int declare_member_dead(const struct ask *ask, const char *name) {
+static int declare_member_dead(const struct bridge_client *client, const char *name) {
     json_t *answer = NULL;
-    const int status =
-        ask_bridge(ask, json_pack("{s:s, s:s}", "command", "member-dead", "member", name), &answer);
+    const int status = ask_bridge(
+        client, json_pack("{s:s, s:s}", "command", "member-dead", "member", name), &answer);
     json_decref(answer);
     return status;
 }
@@ -276,7 +276,7 @@ static int change_cluster_membership(const struct settings *settings) {
         return EX_CONFIG;
     }
 
-    return ask_bridge_to_apply_change(&settings->ask, &change, false);
+    return ask_bridge_to_apply_change(&settings->client, &change, false);
 }
 
 /* The bridges remember the change, but a person reads the file. So change the file, too, if its
@@ -318,7 +318,7 @@ static int change_members(const struct command *self, const struct settings *set
     const char *path = settings->config;
     int status = EX_OK;
     if (path == NULL) { /* change the file that the bridge reads */
-        status = ask_bridge_status(&settings->ask, &answer);
+        status = ask_bridge_status(&settings->client, &answer);
         path = field_text(answer, "file");
     }
 
@@ -345,7 +345,7 @@ static int change_members(const struct command *self, const struct settings *set
         status = edit_member_list(&edit, self, settings, settings->moves || was_removed);
     }
     if (status == EX_OK && settings->dead) {
-        status = declare_member_dead(&settings->ask, settings->name);
+        status = declare_member_dead(&settings->client, settings->name);
     }
 
     /* With --config, change only the file. Otherwise change the cluster before the file. */
@@ -385,7 +385,7 @@ static int change_members(const struct command *self, const struct settings *set
 }
 
 static int run_member(const struct command *self, int argc, char **argv) {
-    struct settings settings = {.ask.wait_ms = -1};
+    struct settings settings = {.client.wait_ms = -1};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     char **operand = argv + first;
     const int operands = argc - first;
@@ -410,14 +410,14 @@ static int run_member(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self, "--dead needs the bridge, so it excludes --config");
     }
 
-    if (settings.ask.wait_ms < 0) {
+    if (settings.client.wait_ms < 0) {
         const bool waits_long = settings.dead && isatty(STDOUT_FILENO);
-        settings.ask.wait_ms = waits_long ? DEAD_WAIT_MS : DEFAULT_WAIT_MS;
+        settings.client.wait_ms = waits_long ? DEAD_WAIT_MS : DEFAULT_WAIT_MS;
     }
     settings.name = operand[1];
     settings.url = operand[2];
 
-    init_bridge_client(&settings.ask, self);
+    init_bridge_client(&settings.client, self);
     return command_flush_stdout(self->program, change_members(self, &settings));
 }
 

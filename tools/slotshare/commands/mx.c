@@ -15,7 +15,7 @@
 enum { FORMAT_VERSION = 1 };
 
 struct settings {
-    struct ask ask;
+    struct bridge_client client;
     const char *config, *binding, *server;
     bool json;
 };
@@ -23,10 +23,10 @@ struct settings {
 static const struct option_row option_rows[] = {
     {'c', OPTION_TEXT, "config", "FILE", AT(config), 0, 0,
      "show the limits of this configuration file"},
-    {'n', OPTION_TEXT, "name", "NAME", AT(ask.name), 0, 0,
+    {'n', OPTION_TEXT, "name", "NAME", AT(client.name), 0, 0,
      "show the limits in force in this segment (default:\n"
      "slotshare, when there is no --config)"},
-    OPTION_ROW_DIRECTORY(AT(ask.directory)),
+    OPTION_ROW_DIRECTORY(AT(client.directory)),
     OPTION_ROW_BINDING(AT(binding)),
     {0, OPTION_TEXT, "server", "ADDRESS[:PORT]", AT(server), 0, 0,
      "ask this name server (default: those of /etc/resolv.conf)"},
@@ -148,7 +148,7 @@ static int run_mx(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self, "takes one domain");
     }
 
-    int status = limits_open(self, settings.config, &settings.ask, &limits);
+    int status = limits_open(self, settings.config, &settings.client, &limits);
     if (status == EX_OK) {
         status = mx_look_up(self->program, argv[first], settings.server, &list);
         fputs(list.error, stderr);

@@ -217,11 +217,11 @@ static const char *write_or_remove_drop_in(const struct plan *plan, const char *
 
 /* Become `slotshare reload`, if this file is in force. */
 static int exec_reload_if_config_is_active(const struct command *self, const struct plan *plan) {
-    struct ask ask = {.name = plan->new->segment, .directory = plan->new->directory};
+    struct bridge_client client = {.name = plan->new->segment, .directory = plan->new->directory};
     char in_force[PATH_MAX], real[2][PATH_MAX];
 
-    init_bridge_client(&ask, self);
-    find_active_config_path(&ask, in_force, sizeof in_force);
+    init_bridge_client(&client, self);
+    find_active_config_path(&client, in_force, sizeof in_force);
     const bool both_exist =
         realpath(in_force, real[0]) != NULL && realpath(plan->path, real[1]) != NULL;
     if (!both_exist || strcmp(real[0], real[1]) != 0) {
@@ -264,14 +264,14 @@ static bool sent_file_has_list(const char *path) {
  * @param is_on  set to whether that file has the providers' limits */
 static bool uses_file_of_other_member(const struct command *self, const struct plan *plan,
                                       bool *is_on) {
-    struct ask ask = {.name = plan->new->segment, .directory = plan->new->directory};
+    struct bridge_client client = {.name = plan->new->segment, .directory = plan->new->directory};
     char path[PATH_MAX];
     if (!plan->new->clustered || realpath(plan->path, path) == NULL) {
         return false;
     }
 
-    init_bridge_client(&ask, self);
-    json_t *status = ask_bridge_status_quietly(&ask);
+    init_bridge_client(&client, self);
+    json_t *status = ask_bridge_status_quietly(&client);
     const bool adopted =
         field_equals(status, "file", path) && *field_text(status, "adopted") != '\0';
     *is_on = sent_file_has_list(field_text(status, "adopted"));

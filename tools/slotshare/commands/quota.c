@@ -16,7 +16,7 @@
 enum { POLL_MS = 100 };
 
 struct settings {
-    struct ask ask;
+    struct bridge_client client;
 };
 
 static const struct option_row option_rows[] = {
@@ -26,14 +26,14 @@ static const struct option_row option_rows[] = {
 };
 
 /* Ask for the result until there is one. This needs no time-out, because the bridge has one. */
-static int await_result(const struct ask *ask, const char *id, json_t **result) {
+static int await_result(const struct bridge_client *client, const char *id, json_t **result) {
     int status = EX_OK;
     *result = NULL;
 
     do {
         json_decref(*result);
         (void)poll(NULL, 0, POLL_MS);
-        status = ask_bridge(ask, json_pack("{s:s, s:s}", "command", "set-used-result", "id", id),
+        status = ask_bridge(client, json_pack("{s:s, s:s}", "command", "set-used-result", "id", id),
                             result);
     } while (status == EX_OK && field_equals(*result, "state", "running"));
     return status;
@@ -44,8 +44,8 @@ static bool is_whole_limit(const char *counter) {
     return strncmp(counter, "limit:", strlen("limit:")) == 0 && strchr(counter, ',') == NULL;
 }
 
-static int print_result(const struct ask *ask, const char *counter, int64_t used, int64_t limit,
-                        const json_t *result) {
+static int print_result(const struct bridge_client *client, const char *counter, int64_t used,
+                        int64_t limit, const json_t *result) {
     const char *awaited = field_text(result, "awaited");
     const int64_t set_aside = field_number(result, "set_aside");
 
@@ -54,7 +54,7 @@ static int print_result(const struct ask *ask, const char *counter, int64_t used
         print_line(stderr,
                    "%s: not finished%s%s, so more than %" PRId64
                    " may count. See 'slotshare status', and repeat this command",
-                   ask->program, cause, awaited, used);
+                   client->program, cause, awaited, used);
         return EX_TEMPFAIL;
     }
     if (is_whole_limit(counter)) {
@@ -69,31 +69,33 @@ static int print_result(const struct ask *ask, const char *counter, int64_t used
                    "%s: up to %" PRId64
                    " more stay set aside. If a member has left or fallen silent "
                    "within the last minute, repeat this command in a minute",
-                   ask->program, set_aside);
+                   client->program, set_aside);
         return EX_TEMPFAIL;
     }
     return EX_OK;
 }
 
-static json_t *set_used_request(const struct ask *ask, const char *counter, int64_t used) {
+static json_t *set_used_request(const struct bridge_client *client, const char *counter,
+                                int64_t used) {
     json_t *name = text_to_json_string(counter);
     json_t *user = text_to_json_string(user_name());
-    json_t *reason = text_to_json_string(ask->reason != NULL ? ask->reason : "");
+    json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
 
     return json_pack("{s:s, s:o, s:I, s:o, s:o}", "command", "set-used", "counter", name, "used",
                      (json_int_t)used, "user", user, "reason", reason);
 }
 
-static int ask_bridge_to_set_quota_usage(const struct ask *ask, const char *counter, int64_t used) {
+static int ask_bridge_to_set_quota_usage(const struct bridge_client *client, const char *counter,
+                                         int64_t used) {
     json_t *receipt = NULL;
     json_t *result = NULL;
 
-    int status = ask_bridge(ask, set_used_request(ask, counter, used), &receipt);
+    int status = ask_bridge(client, set_used_request(client, counter, used), &receipt);
     if (status == EX_OK) {
-        status = await_result(ask, field_text(receipt, "id"), &result);
+        status = await_result(client, field_text(receipt, "id"), &result);
     }
     if (status == EX_OK) {
-        status = print_result(ask, counter, used, field_number(receipt, "limit"), result);
+        status = print_result(client, counter, used, field_number(receipt, "limit"), result);
     }
 
     json_decref(receipt);
@@ -124,7 +126,7 @@ static const char *resolve_user_of_counter(const char *counter, char *buffer, si
 }
 
 static int run_quota(const struct command *self, int argc, char **argv) {
-    struct settings settings = {.ask.reason = NULL};
+    struct settings settings = {.client.reason = NULL};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     char **operand = argv + first;
     if (argc - first != 3 || strcmp(operand[0], "set-used") != 0) {
@@ -143,9 +145,9 @@ static int run_quota(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self, "this host has no such user: write uid:NUMBER");
     }
 
-    init_bridge_client(&settings.ask, self);
+    init_bridge_client(&settings.client, self);
     return command_flush_stdout(self->program,
-                                ask_bridge_to_set_quota_usage(&settings.ask, counter, used));
+                                ask_bridge_to_set_quota_usage(&settings.client, counter, used));
 }
 
 const struct command command_quota = {

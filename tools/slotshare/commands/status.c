@@ -21,7 +21,7 @@
 #include "tools/slotshare/status_brief.h"
 
 struct settings {
-    struct ask ask;
+    struct bridge_client client;
     bool json, check, verbose;
 };
 
@@ -214,8 +214,8 @@ static void print_member(const json_t *status, const json_t *member, int name_wi
 
 /* Set "sent_by" to the member that has pushed the file in force. Members record only their own
  * files, so the latest file of another member in the list of changes is the pushed one. */
-static void add_node_that_pushed_config(const struct ask *ask, json_t *status) {
-    json_t *answer = bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "changes"));
+static void add_node_that_pushed_config(const struct bridge_client *client, json_t *status) {
+    json_t *answer = bridge_ask_quietly(client->path, json_pack("{s:s}", "command", "changes"));
 
     size_t i;
     json_t *change;
@@ -295,7 +295,7 @@ static int show_status_without_bridge(const struct settings *settings,
                        "%s: there is no segment yet, because slotshare does not run here. Write "
                        "/etc/slotshare/slotshare.ini, and then: sudo slotshare postfix on (or exim "
                        "on, haraka on)",
-                       settings->ask.program);
+                       settings->client.program);
         }
     }
     return settings->check ? monitoring_exit_status(problems, problems->count > 0) : result;
@@ -303,9 +303,9 @@ static int show_status_without_bridge(const struct settings *settings,
 
 /* reading: the result of snapshot_read() */
 static int show_status(const struct settings *settings, struct snapshot *snapshot, int reading) {
-    const struct ask *ask = &settings->ask;
+    const struct bridge_client *client = &settings->client;
     const bool has_segment = reading == SLOTSHARE_OK;
-    const bool is_single_host = has_segment && ask->single;
+    const bool is_single_host = has_segment && client->is_single_host;
     struct problem_list problems;
 
     /* A single host need not have a bridge, so an object stands in for its answer. */
@@ -316,16 +316,16 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
                            text_to_json_string(snapshot->segment.stat.path));
     } else {
         result =
-            ask_bridge(ask, json_pack("{s:s, s:b}", "command", "status", "reverts", 1), &status);
+            ask_bridge(client, json_pack("{s:s, s:b}", "command", "status", "reverts", 1), &status);
     }
 
     if (json_object_get(status, "reverts") != NULL) {
-        add_node_that_pushed_config(ask, status);
+        add_node_that_pushed_config(client, status);
     }
     if (result == EX_OK && has_segment) {
-        (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(ask));
+        (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(client));
     }
-    problems_collect(ask, snapshot, reading, result == EX_OK ? status : NULL, &problems);
+    problems_collect(client, snapshot, reading, result == EX_OK ? status : NULL, &problems);
     if (result != EX_OK) {
         return show_status_without_bridge(settings, &problems, result, reading);
     }
@@ -335,7 +335,7 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
         (void)json_object_set_new(status, "trouble", problems_json(&problems));
         (void)json_object_set(status, "nodes", json_object_get(snapshot->status_file, "cluster"));
         (void)json_object_set(status, "mail", snapshot->mail);
-        result = command_print_json(ask->program, status);
+        result = command_print_json(client->program, status);
     } else {
         if (snapshot->mail != NULL && wants_brief_status(settings, status)) {
             status_print_brief(status, snapshot, &problems);
@@ -343,7 +343,7 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
             print_status(status, snapshot->mail, &problems, is_known, is_single_host);
         }
         json_decref(status);
-        result = command_flush_stdout(ask->program, EX_OK);
+        result = command_flush_stdout(client->program, EX_OK);
     }
 
     if (settings->check && result == EX_OK) {
@@ -362,8 +362,9 @@ static int run_status(const struct command *self, int argc, char **argv) {
         return is_failed_check ? EXIT_UNKNOWN : result;
     }
 
-    init_bridge_client(&settings.ask, self);
-    struct segment_reader source = {.name = settings.ask.name, .directory = settings.ask.directory};
+    init_bridge_client(&settings.client, self);
+    struct segment_reader source = {.name = settings.client.name,
+                                    .directory = settings.client.directory};
     const int reading = problems_read_segment(&source, &snapshot);
     result = show_status(&settings, &snapshot, reading);
 

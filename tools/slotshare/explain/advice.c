@@ -9,16 +9,16 @@
 #include "tools/slotshare/explain/overrides.h"
 #include "tools/slotshare/quota_breakdown.h"
 
-void append_segment_options(FILE *line, const struct found *found) {
-    write_segment_options(line, found->ask->name, found->ask->directory);
+void append_segment_options(FILE *line, const struct findings *facts) {
+    write_segment_options(line, facts->client->name, facts->client->directory);
 }
 
 /* Write the options of slotshare override that name a limit.
  * @param names_counter  name only its counter, and not the whole section */
-static void write_override_options(FILE *line, const struct found *found,
+static void write_override_options(FILE *line, const struct findings *facts,
                                    const struct slotshare_limit *limit, bool names_counter) {
     struct name_parts name;
-    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
+    const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
     struct slotshare_section section = {detail->section.binding, detail->section.domain,
                                         detail->section.host, .limit = detail->section.limit};
 
@@ -54,11 +54,11 @@ static bool counter_can_be_raised_alone(const struct slotshare_limit *limit) {
 
 /* Return whether a member that is down or has left may have used the rest of a quota. It may then
  * have used the rest of a higher one, too. */
-static bool rest_of_quota_is_set_aside(const struct found *found,
+static bool rest_of_quota_is_set_aside(const struct findings *facts,
                                        const struct slotshare_limit *limit) {
     size_t i;
     const json_t *reason;
-    json_array_foreach(json_object_get(explain_quota_breakdown_of(found, limit), "reasons"), i,
+    json_array_foreach(json_object_get(explain_quota_breakdown_of(facts, limit), "reasons"), i,
                        reason) {
         if (field_equals(reason, "cause", "down") ||
             field_equals(reason, "cause", "left-unbounded")) {
@@ -68,7 +68,7 @@ static bool rest_of_quota_is_set_aside(const struct found *found,
     return false;
 }
 
-static void write_command_to_stop_sender(FILE *line, const struct found *found,
+static void write_command_to_stop_sender(FILE *line, const struct findings *facts,
                                          const struct slotshare_limit *limit) {
     struct name_parts name;
     if (!counter_is_of_sender(limit->counter) || !name_split_counter(limit->counter, &name)) {
@@ -78,38 +78,38 @@ static void write_command_to_stop_sender(FILE *line, const struct found *found,
     fputs("\nto stop this sender:\tslotshare override set 0", line);
     write_shell_quoted_option(line, "sender", identity_split(name.connection.binding).sender);
     fputs(" --for 1d", line);
-    append_segment_options(line, found);
+    append_segment_options(line, facts);
 }
 
 /* Return whether mail has waited for a while, and the open connections deliver none. More
  * connections to a receiver that hangs would hang, too. */
-static bool connections_deliver_nothing(const struct found *found,
+static bool connections_deliver_nothing(const struct findings *facts,
                                         const struct slotshare_limit *limit) {
     enum { DELIVERY_MS = 20000 };
-    const json_t *row = mail_table_find_row(found->snapshot.mail, limit->counter);
+    const json_t *row = mail_table_find_row(facts->snapshot.mail, limit->counter);
 
     const bool has_connections = limit->seconds == 0 && limit->in_use > 0;
     return has_connections && field_number(row, "oldest_ms") >= DELIVERY_MS &&
            field_number(row, "sent_per_minute") == 0;
 }
 
-static void write_command_to_raise_limit(FILE *line, const struct found *found,
+static void write_command_to_raise_limit(FILE *line, const struct findings *facts,
                                          const struct slotshare_limit *limit) {
-    if (connections_deliver_nothing(found, limit)) {
+    if (connections_deliver_nothing(facts, limit)) {
         fputs("\nthese connections deliver no mail: check the receiver in the mail log", line);
     } else if (limit->section[0] == '\0' || limit_is_per_node(limit)) {
         fprintf(line, "\nset at %s", limit->source);
-    } else if (limit->seconds > CONF_SECONDS_STORED && rest_of_quota_is_set_aside(found, limit)) {
+    } else if (limit->seconds > CONF_SECONDS_STORED && rest_of_quota_is_set_aside(facts, limit)) {
         fprintf(line, "\nwhy:\tslotshare status");
-        append_segment_options(line, found);
+        append_segment_options(line, facts);
     } else {
         fprintf(line, "\nallow more:\tslotshare override set");
-        write_override_options(line, found, limit, counter_can_be_raised_alone(limit));
+        write_override_options(line, facts, limit, counter_can_be_raised_alone(limit));
         fprintf(line, " NUMBER --for 1h");
-        append_segment_options(line, found);
-        if ((explain_details_of_limit(found, limit)->flags & SLOTSHARE_DETAIL_BY_SENDER) != 0) {
+        append_segment_options(line, facts);
+        if ((explain_details_of_limit(facts, limit)->flags & SLOTSHARE_DETAIL_BY_SENDER) != 0) {
             fputs("\nthat applies to all senders under this limit", line);
-            write_command_to_stop_sender(line, found, limit);
+            write_command_to_stop_sender(line, facts, limit);
         }
     }
 }
@@ -119,12 +119,12 @@ static bool limit_refuses_nothing(const struct slotshare_limit *limit) {
 }
 
 /* Return whether the cause is a state of the bridge or the cluster, which `status` explains. */
-static bool cause_is_in_status(const struct found *found, const struct slotshare_limit *limit,
+static bool cause_is_in_status(const struct findings *facts, const struct slotshare_limit *limit,
                                const json_t *override) {
-    if (found->why.clustered && !found->why.session) {
+    if (facts->why.clustered && !facts->why.session) {
         return true;
     }
-    if ((explain_details_of_limit(found, limit)->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
+    if ((explain_details_of_limit(facts, limit)->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
         return true;
     }
     return !override_is_in_force(override, limit);
@@ -135,56 +135,57 @@ static bool raise_needs_commit(const struct slotshare_limit *limit, const json_t
     return json_object_get(override, "counter") == NULL && !limit_is_per_node(limit);
 }
 
-static bool override_is_no_raise(const struct found *found, const struct slotshare_limit *limit,
+static bool override_is_no_raise(const struct findings *facts, const struct slotshare_limit *limit,
                                  const json_t *override) {
     return override != NULL &&
-           !limit_is_lower(limit_without_override(found, limit, override), limit->limit);
+           !limit_is_lower(limit_without_override(facts, limit, override), limit->limit);
 }
 
-static void write_command_to_clear_override(FILE *line, const struct found *found,
+static void write_command_to_clear_override(FILE *line, const struct findings *facts,
                                             const struct slotshare_limit *limit,
                                             const json_t *override) {
     fprintf(line, "\nend that:\tslotshare override clear");
     const bool names_counter = json_object_get(override, "counter") != NULL ||
                                override_creates_new_section(override, limit);
-    write_override_options(line, found, limit, names_counter);
-    append_segment_options(line, found);
+    write_override_options(line, facts, limit, names_counter);
+    append_segment_options(line, facts);
 }
 
 /* For a rate limit that counts nothing: is it a single host's quota that stays closed for a known
  * time? */
-static bool quota_is_assumed_used(const struct found *found, const struct slotshare_limit *limit) {
-    if (found->why.clustered || limit->seconds <= CONF_SECONDS_STORED || limit->limit <= 0) {
+static bool quota_is_assumed_used(const struct findings *facts,
+                                  const struct slotshare_limit *limit) {
+    if (facts->why.clustered || limit->seconds <= CONF_SECONDS_STORED || limit->limit <= 0) {
         return false;
     }
     return limit->retry_ms > 1000 && limit->retry_ms < RETRY_MS_UNKNOWN;
 }
 
-void write_suggested_command(FILE *line, const struct found *found,
+void write_suggested_command(FILE *line, const struct findings *facts,
                              const struct slotshare_limit *limit, const json_t *override) {
     const struct problem *files_differ =
-        problem_list_find(&found->problems, "files-differ", NULL, NULL);
-    if (found->snapshot.segment.stat.drained) {
+        problem_list_find(&facts->problems, "files-differ", NULL, NULL);
+    if (facts->snapshot.segment.stat.drained) {
         fprintf(line, "\nend that:\tslotshare resume");
-        append_segment_options(line, found);
+        append_segment_options(line, facts);
         return;
     }
     if (limit_refuses_nothing(limit)) {
         return;
     }
 
-    if (cause_is_in_status(found, limit, override)) {
+    if (cause_is_in_status(facts, limit, override)) {
         fprintf(line, "\nwhy:\tslotshare status");
-        append_segment_options(line, found);
+        append_segment_options(line, facts);
     } else if (files_differ != NULL && raise_needs_commit(limit, override)) {
         fprintf(line, "\nno limit can rise while %s:\tslotshare status", files_differ->what);
-        append_segment_options(line, found);
-    } else if (override_is_no_raise(found, limit, override)) {
-        write_command_to_clear_override(line, found, limit, override);
+        append_segment_options(line, facts);
+    } else if (override_is_no_raise(facts, limit, override)) {
+        write_command_to_clear_override(line, facts, limit, override);
     } else if (limit->seconds == 0 || limit->in_use > 0) { /* else, a higher one would not help */
-        write_command_to_raise_limit(line, found, limit);
-    } else if (quota_is_assumed_used(found, limit)) {
+        write_command_to_raise_limit(line, facts, limit);
+    } else if (quota_is_assumed_used(facts, limit)) {
         fputs("\nif you know how much is used:\t", line);
-        quota_write_set_used_command(line, found->ask, limit->counter);
+        quota_write_set_used_command(line, facts->client, limit->counter);
     }
 }

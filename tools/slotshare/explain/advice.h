@@ -3,7 +3,7 @@
 /** slotshare explain: suggest the command that lets waiting mail leave. */
 #include "tools/slotshare/explain/explain.h"
 
-void append_segment_options(FILE *line, const struct found *found);
+void append_segment_options(FILE *line, const struct findings *facts);
 
-void write_suggested_command(FILE *line, const struct found *found,
+void write_suggested_command(FILE *line, const struct findings *facts,
                              const struct slotshare_limit *limit, const json_t *override);

@@ -25,8 +25,8 @@ static void print_clause(char *clause, int indent) {
     }
 }
 
-void explain_show_answer(const struct found *found) {
-    char *clauses = explain_summary_for_terminal(found);
+void explain_show_answer(const struct findings *facts) {
+    char *clauses = explain_summary_for_terminal(facts);
     if (clauses == NULL) {
         puts("out of memory");
         return;
@@ -57,8 +57,8 @@ static void print_limit(const struct slotshare_limit *limit) {
                  limit->observed ? " (only observed)" : "");
 }
 
-static void print_limits(const struct found *found) {
-    const struct slotshare_explanation *why = &found->why;
+static void print_limits(const struct findings *facts) {
+    const struct slotshare_explanation *why = &facts->why;
     uint32_t count = 0;
 
     for (uint32_t i = 0; i < why->count; i++) {
@@ -81,10 +81,10 @@ static void print_limits(const struct found *found) {
     }
 }
 
-void explain_show_brief(const struct found *found) {
-    explain_show_answer(found);
-    if (found->file != NULL) {
-        print_limits(found);
+void explain_show_brief(const struct findings *facts) {
+    explain_show_answer(facts);
+    if (facts->file != NULL) {
+        print_limits(facts);
     }
     puts("For all details, add --verbose.");
 }

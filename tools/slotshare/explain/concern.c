@@ -16,19 +16,19 @@
 /* The mail that the operator asks about. */
 struct question {
     const struct limits *limits;
-    const struct found *found;
+    const struct findings *facts;
     struct identity from; /* only the parts that the operator has named */
     /* A key for each counter of this mail. Its value is false if other receivers' mail shares the
      * counter. */
     json_t *counters;
 };
 
-static bool has_receiver(const struct found *found) {
-    return *found->connection.domain != '\0' || *found->connection.host != '\0';
+static bool has_receiver(const struct findings *facts) {
+    return *facts->connection.domain != '\0' || *facts->connection.host != '\0';
 }
 
-static bool asks_about_counter(const struct found *found) {
-    return *found->target.counter != '\0';
+static bool asks_about_counter(const struct findings *facts) {
+    return *facts->target.counter != '\0';
 }
 
 static const char *text_or(const char *text, const char *fallback) {
@@ -74,13 +74,13 @@ static void add_counters(struct question *question, struct slotshare_connection 
 
 static void add_counters_of_each_host(struct question *question, const char *identity,
                                       bool adds_shared) {
-    const struct found *found = question->found;
+    const struct findings *facts = question->facts;
     const struct slotshare_connection anywhere = {identity, ANY_RECEIVER, ANY_RECEIVER};
-    struct slotshare_connection to = {identity, found->connection.domain, found->connection.host};
+    struct slotshare_connection to = {identity, facts->connection.domain, facts->connection.host};
 
     add_counters(question, to, anywhere, adds_shared);
-    for (size_t i = 0; i < found->target.mx.count; i++) {
-        to.host = found->target.mx.host[i].name;
+    for (size_t i = 0; i < facts->target.mx.count; i++) {
+        to.host = facts->target.mx.host[i].name;
         add_counters(question, to, anywhere, adds_shared);
     }
 }
@@ -91,7 +91,7 @@ static void add_counters_of_identity(struct question *question, const char *othe
                                      bool adds_shared) {
     const struct identity *from = &question->from;
     const struct identity defaults = identity_split(other);
-    const char *transport = question->found->target.relay.transport;
+    const char *transport = question->facts->target.relay.transport;
     char without_sender[SLOTSHARE_BINDING_MAX + 1], identity[SLOTSHARE_BINDING_MAX + 1];
 
     const char *binding = text_or(from->binding, text_or(transport, defaults.binding));
@@ -107,7 +107,7 @@ static void add_counters_of_identity(struct question *question, const char *othe
 /* Mail to a receiver can have any identity, so try each that the file or a problem names. */
 static void add_counters_of_receiver(struct question *question, const struct problem_list *all) {
     json_t *identities = json_object();
-    waiting_add_bindings_of_file(question->found->conf, identities);
+    waiting_add_bindings_of_file(question->facts->conf, identities);
     for (size_t i = 0; i < all->count; i++) {
         struct name_parts name;
         if (name_split_counter(all->row[i].about, &name) && name.connection.binding != NULL) {
@@ -123,23 +123,23 @@ static void add_counters_of_receiver(struct question *question, const struct pro
     json_decref(identities);
 
     add_counters_of_identity(question, "", true);
-    add_counters_of_each_host(question, question->found->connection.binding, true);
+    add_counters_of_each_host(question, question->facts->connection.binding, true);
 }
 
 static void find_counters(struct question *question, const struct problem_list *all) {
     static const struct slotshare_connection any_mail = {"", ANY_RECEIVER, ANY_RECEIVER};
-    const struct found *found = question->found;
+    const struct findings *facts = question->facts;
     struct name_parts name;
 
-    if (name_split_counter(found->target.counter, &name)) {
+    if (name_split_counter(facts->target.counter, &name)) {
         if (connection_has_any_name(&name.connection)) {
             add_counters(question, name.connection, any_mail, true);
         }
-        (void)json_object_set_new_nocheck(question->counters, found->target.counter, json_true());
-    } else if (has_receiver(found)) {
+        (void)json_object_set_new_nocheck(question->counters, facts->target.counter, json_true());
+    } else if (has_receiver(facts)) {
         add_counters_of_receiver(question, all);
     } else {
-        add_counters(question, found->connection, any_mail, true);
+        add_counters(question, facts->connection, any_mail, true);
     }
 }
 
@@ -163,7 +163,7 @@ static bool is_same_row(const struct question *question, const char *counter, co
  * is not. */
 static bool leads_to_counter(const struct question *question, struct slotshare_connection to) {
     struct slotshare_explanation of_connection, of_any_mail;
-    const char *counter = question->found->target.counter;
+    const char *counter = question->facts->target.counter;
 
     find_limits(question, to, &of_connection);
     find_limits(question, (struct slotshare_connection){"", ANY_RECEIVER, ANY_RECEIVER},
@@ -174,7 +174,7 @@ static bool leads_to_counter(const struct question *question, struct slotshare_c
 /* Return whether a counter has some mail of the counter that was asked for. The name of a [limit]
  * stands for each of its counters. */
 static bool is_part_of_counter(const struct question *question, const struct name_parts *name) {
-    const struct target *target = &question->found->target;
+    const struct target *target = &question->facts->target;
     struct name_parts asked = {.limit = target->text};
     if (name_split_counter(target->text, &asked) && connection_has_any_name(&asked.connection)) {
         asked.limit = NULL;
@@ -224,7 +224,7 @@ static bool names_identity(const struct question *question, const struct name_pa
     const struct identity *from = &question->from;
     const struct identity of_counter = identity_split(name->connection.binding);
     if (name->connection.binding == NULL) {
-        return name->limit != NULL && lists_identity(question->found->conf, name->limit, from);
+        return name->limit != NULL && lists_identity(question->facts->conf, name->limit, from);
     }
     return is_named(from->binding, of_counter.binding) ||
            is_named(from->address, of_counter.address) || is_named(from->sender, of_counter.sender);
@@ -236,15 +236,15 @@ static bool has_part_of_mail(const struct question *question, const char *counte
     if (!name_split_counter(counter, &name)) {
         return false;
     }
-    if (asks_about_counter(question->found)) {
+    if (asks_about_counter(question->facts)) {
         return is_part_of_counter(question, &name);
     }
-    return !has_receiver(question->found) && names_identity(question, &name);
+    return !has_receiver(question->facts) && names_identity(question, &name);
 }
 
-bool explain_is_about_limit(const struct found *found, const struct slotshare_limit *limit,
+bool explain_is_about_limit(const struct findings *facts, const struct slotshare_limit *limit,
                             const char *about) {
-    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
+    const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
     char section[SLOTSHARE_COUNTER_MAX + 1];
     counter_name_of_section(limit->scope, text_or(detail->section.limit, detail->section.binding),
                             text_or(detail->section.host, detail->section.domain),
@@ -261,9 +261,9 @@ bool explain_is_about_limit(const struct found *found, const struct slotshare_li
 
 /* Return whether some of the mail is under the counter or section that a problem is about. */
 static bool is_under_limit(const struct question *question, const char *about) {
-    const struct found *found = question->found;
-    for (uint32_t i = 0; i < found->why.count; i++) {
-        if (explain_is_about_limit(found, &found->why.counter[i], about)) {
+    const struct findings *facts = question->facts;
+    for (uint32_t i = 0; i < facts->why.count; i++) {
+        if (explain_is_about_limit(facts, &facts->why.counter[i], about)) {
             return true;
         }
     }
@@ -276,7 +276,7 @@ static bool is_under_limit(const struct question *question, const char *about) {
         }
     }
 
-    if (found->own.held_by_senders > 0 && field_equals(found->held_sender, "name", about)) {
+    if (facts->local_mail.held_by_senders > 0 && field_equals(facts->held_sender, "name", about)) {
         return true;
     }
     return has_part_of_mail(question, about);
@@ -295,20 +295,20 @@ static bool is_name_of(const char *receiver, const char *name) {
     return strcmp(receiver, normalized) == 0 || strcmp(receiver, family) == 0;
 }
 
-bool explain_goes_to(const struct found *found, const char *receiver) {
-    for (size_t i = 0; i < found->target.mx.count; i++) {
-        if (is_name_of(receiver, found->target.mx.host[i].name)) {
+bool explain_goes_to(const struct findings *facts, const char *receiver) {
+    for (size_t i = 0; i < facts->target.mx.count; i++) {
+        if (is_name_of(receiver, facts->target.mx.host[i].name)) {
             return true;
         }
     }
 
     struct name_parts counter;
-    const struct slotshare_connection *to = &found->connection;
-    if (name_split_counter(found->target.counter, &counter)) {
+    const struct slotshare_connection *to = &facts->connection;
+    if (name_split_counter(facts->target.counter, &counter)) {
         to = &counter.connection;
     }
     return is_name_of(receiver, to->domain) || is_name_of(receiver, to->host) ||
-           is_name_of(receiver, found->target.relay.name);
+           is_name_of(receiver, facts->target.relay.name);
 }
 
 /* about: a row, a host or a domain */
@@ -317,56 +317,56 @@ static bool is_for_receiver(const struct question *question, const char *about) 
     if (name_split_counter(about, &name)) {
         return is_under_limit(question, about);
     }
-    return explain_goes_to(question->found, about) ||
-           (asks_about_counter(question->found) &&
+    return explain_goes_to(question->facts, about) ||
+           (asks_about_counter(question->facts) &&
             leads_to_counter(question, (struct slotshare_connection){"", about, about}));
 }
 
-static bool is_sent_by_postfix(const struct found *found) {
-    const struct mail_reports *reports = &found->snapshot.reports;
+static bool is_sent_by_postfix(const struct findings *facts) {
+    const struct mail_reports *reports = &facts->snapshot.reports;
     return reports->count == 1 && strcmp(reports->report[0]->server, "Postfix") == 0;
 }
 
 /* Mail takes its server's relay, unless another next hop is named, or Postfix's tables have one. */
 static bool may_take_relay(const struct question *question, const char *relay) {
-    const struct found *found = question->found;
-    const bool has_host = *found->connection.host != '\0';
-    if (has_host && (found->target.mx.count == 0 || found->target.is_relayed)) {
+    const struct findings *facts = question->facts;
+    const bool has_host = *facts->connection.host != '\0';
+    if (has_host && (facts->target.mx.count == 0 || facts->target.is_relayed)) {
         return false;
     }
-    if (!is_sent_by_postfix(found)) {
+    if (!is_sent_by_postfix(facts)) {
         return true;
     }
 
-    if (asks_about_counter(found)) {
+    if (asks_about_counter(facts)) {
         struct name_parts name;
         struct slotshare_explanation why;
-        (void)name_split_counter(found->target.counter, &name);
+        (void)name_split_counter(facts->target.counter, &name);
         find_limits(question, (struct slotshare_connection){name.connection.binding, relay, relay},
                     &why);
-        return has_counter(&why, found->target.counter);
+        return has_counter(&why, facts->target.counter);
     }
-    if (!has_receiver(found)) {
+    if (!has_receiver(facts)) {
         return true;
     }
 
     /* Without brackets, the problem names an MX host of the relay. */
     struct relay route;
-    query_postfix_route(found->connection.domain, "", &route);
+    query_postfix_route(facts->connection.domain, "", &route);
     return *route.name != '\0' && (!route.is_host || strcmp(route.name, relay) == 0);
 }
 
 /* Return whether none of the mail's limits names its receiver. */
 static bool is_for_other_domain(const struct question *question) {
-    const struct found *found = question->found;
+    const struct findings *facts = question->facts;
     struct slotshare_explanation common;
     find_limits(
         question,
-        (struct slotshare_connection){found->connection.binding, ANY_RECEIVER, ANY_RECEIVER},
+        (struct slotshare_connection){facts->connection.binding, ANY_RECEIVER, ANY_RECEIVER},
         &common);
 
-    for (uint32_t i = 0; i < found->why.count; i++) {
-        if (limit_names_receiver(&found->why.counter[i], &common)) {
+    for (uint32_t i = 0; i < facts->why.count; i++) {
+        if (limit_names_receiver(&facts->why.counter[i], &common)) {
             return false;
         }
     }
@@ -375,9 +375,9 @@ static bool is_for_other_domain(const struct question *question) {
 
 /* ---- the choice ---- */
 
-static bool has_quota(const struct found *found) {
-    for (uint32_t i = 0; i < found->why.count; i++) {
-        if (found->why.counter[i].seconds > CONF_SECONDS_STORED) {
+static bool has_quota(const struct findings *facts) {
+    for (uint32_t i = 0; i < facts->why.count; i++) {
+        if (facts->why.counter[i].seconds > CONF_SECONDS_STORED) {
             return true;
         }
     }
@@ -386,8 +386,8 @@ static bool has_quota(const struct found *found) {
 
 /* Return whether a limit of the mail has hours or a warm-up. Without the file, assume that it has.
  */
-static bool has_schedule(const struct found *found) {
-    const struct conf *conf = found->conf;
+static bool has_schedule(const struct findings *facts) {
+    const struct conf *conf = facts->conf;
     if (conf == NULL) {
         return true;
     }
@@ -396,15 +396,15 @@ static bool has_schedule(const struct found *found) {
          limit++) {
         char header[CONF_SECTION_TEXT];
         if ((limit->hours != 0 || conf_has_warm_up(&limit->warm_up)) &&
-            limits_have_section(&found->why, section_format_header(limit, header))) {
+            limits_have_section(&facts->why, section_format_header(limit, header))) {
             return true;
         }
     }
     return false;
 }
 
-static bool is_closed(const struct found *found) {
-    const struct slotshare_limit *limit = explain_decisive_limit(found);
+static bool is_closed(const struct findings *facts) {
+    const struct slotshare_limit *limit = explain_decisive_limit(facts);
     return limit->limit == 0 && !limit->observed;
 }
 
@@ -415,11 +415,11 @@ static bool concerns(const struct question *question, const struct problem *prob
     case PROBLEM_MAIL_OF_LIMIT:
         return is_under_limit(question, problem->about);
     case PROBLEM_MAIL_OF_QUOTAS:
-        return has_quota(question->found);
+        return has_quota(question->facts);
     case PROBLEM_MAIL_OF_CLOSED_LIMITS:
-        return is_closed(question->found);
+        return is_closed(question->facts);
     case PROBLEM_MAIL_OF_SCHEDULES:
-        return has_schedule(question->found);
+        return has_schedule(question->facts);
     case PROBLEM_MAIL_TO_RECEIVER:
         return is_for_receiver(question, problem->about);
     case PROBLEM_MAIL_TO_RELAY:
@@ -455,7 +455,7 @@ static enum relation relation_of_row(const struct question *question, const json
     const char *counter;
     json_t *is_exclusive;
     json_object_foreach(question->counters, counter, is_exclusive) {
-        if (mail_table_find_row(question->found->snapshot.mail, counter) != row) {
+        if (mail_table_find_row(question->facts->snapshot.mail, counter) != row) {
             continue;
         }
 
@@ -483,11 +483,11 @@ static bool is_alarm_of_other_receiver(const struct question *question,
 /* Mail is in the row of its tightest limit, which can be any of its limits. The failures of a row
  * that other mail shares count only if nothing shows whose they are. */
 static void find_failing_row(const struct question *question, const struct problem_list *all,
-                             struct found *found) {
+                             struct findings *facts) {
     const json_t *worst[RELATIONS] = {NULL};
     size_t i;
     const json_t *row;
-    json_array_foreach(json_object_get(found->snapshot.mail, "limits"), i, row) {
+    json_array_foreach(json_object_get(facts->snapshot.mail, "limits"), i, row) {
         if (!json_is_integer(json_object_get(row, "deferred_percent"))) {
             continue; /* it has had no attempts */
         }
@@ -509,28 +509,28 @@ static void find_failing_row(const struct question *question, const struct probl
         }
     }
 
-    found->failing = worst[EXCLUSIVE];
+    facts->failing = worst[EXCLUSIVE];
     if (worst[EXCLUSIVE] == NULL && !is_fault_of_others) {
-        found->failing = worst[SHARED];
-        found->failing_is_shared = true;
+        facts->failing = worst[SHARED];
+        facts->failing_is_shared = true;
     }
 }
 
 void explain_select_problems(const struct limits *limits, const char *identity,
-                             const struct problem_list *all, struct found *found) {
-    struct question question = {limits, found, identity_split(identity), json_object()};
+                             const struct problem_list *all, struct findings *facts) {
+    struct question question = {limits, facts, identity_split(identity), json_object()};
     struct name_parts name;
-    if (name_split_counter(found->target.text, &name)) {
+    if (name_split_counter(facts->target.text, &name)) {
         question.from = identity_split(name.connection.binding);
     }
     find_counters(&question, all);
 
-    problem_list_init(&found->problems, all->node);
+    problem_list_init(&facts->problems, all->node);
     for (const struct problem *row = all->row; row < all->row + all->count; row++) {
         if (concerns(&question, row)) {
-            found->problems.row[found->problems.count++] = *row;
+            facts->problems.row[facts->problems.count++] = *row;
         }
     }
-    find_failing_row(&question, all, found);
+    find_failing_row(&question, all, facts);
     json_decref(question.counters);
 }

@@ -12,18 +12,18 @@
 #include "tools/slotshare/limit_source.h"
 
 /**
- * Set found->problems, `failing` and `failing_is_shared`.
+ * Set facts->problems, `failing` and `failing_is_shared`.
  * @param identity  the binding, address and sender that the options name
  * @param all       the list of `status`
  */
 void explain_select_problems(const struct limits *limits, const char *identity,
-                             const struct problem_list *all, struct found *found);
+                             const struct problem_list *all, struct findings *facts);
 
 /** Return whether the explained mail goes to this host, domain or relay, as a problem names it. */
-bool explain_goes_to(const struct found *found, const char *receiver);
+bool explain_goes_to(const struct findings *facts, const char *receiver);
 
-/** Return whether a problem's `about` is the counter of a limit of found->why, or its section. */
-bool explain_is_about_limit(const struct found *found, const struct slotshare_limit *limit,
+/** Return whether a problem's `about` is the counter of a limit of facts->why, or its section. */
+bool explain_is_about_limit(const struct findings *facts, const struct slotshare_limit *limit,
                             const char *about);
 
 /** Return the share of a row's recent attempts that delivered nothing. */

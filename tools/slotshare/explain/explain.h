@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The facts that slotshare explain collects about a connection (struct found), and the functions
+ * The facts that slotshare explain collects about a connection (struct findings), and the functions
  * that print them as a summary, as text or as JSON.
  */
 
@@ -18,8 +18,8 @@
 /** A retry_ms from here on is no time: limits or shares must change first. */
 #define RETRY_MS_UNKNOWN (INT64_MAX / 2)
 
-struct found {
-    const struct ask *ask; /* says which segment to read */
+struct findings {
+    const struct bridge_client *client; /* says which segment to read */
     struct target target;
     struct slotshare_connection connection; /* the names of the connection to explain */
     unsigned recipients;                    /* the recipients of the message */
@@ -41,29 +41,29 @@ struct found {
     /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
     json_t *quota[SLOTSHARE_LIMITS_MAX];
     const json_t *queue; /* the row of the longest queue under `why`, on all hosts; NULL: none */
-    struct mail_figures own;      /* this host's mail, added up over the limits of `why` */
-    const json_t *held_sender;    /* explain_find_sender_at_limit() */
-    struct problem_list problems; /* those of `status` that concern this mail (concern.h) */
+    struct mail_figures local_mail; /* this host's mail, added up over the limits of `why` */
+    const json_t *held_sender;      /* explain_find_sender_at_limit() */
+    struct problem_list problems;   /* those of `status` that concern this mail (concern.h) */
     const json_t *failing;  /* its row with the most failed attempts; NULL: none has attempts */
     bool failing_is_shared; /* that row also has other mail */
     char problem[1024];     /* error of the request to the bridge; "": none */
 };
 
 /** Return the limit that the reason is about. */
-static inline const struct slotshare_limit *explain_decisive_limit(const struct found *found) {
-    return &found->why.counter[found->why.decisive];
+static inline const struct slotshare_limit *explain_decisive_limit(const struct findings *facts) {
+    return &facts->why.counter[facts->why.decisive];
 }
 
-/** Return the facts about a limit of found->why. */
+/** Return the facts about a limit of facts->why. */
 static inline const struct slotshare_detail *
-explain_details_of_limit(const struct found *found, const struct slotshare_limit *limit) {
-    return &found->detail[limit - found->why.counter];
+explain_details_of_limit(const struct findings *facts, const struct slotshare_limit *limit) {
+    return &facts->detail[limit - facts->why.counter];
 }
 
 /** Return what of a rate limit was sent, is assumed, and is set aside; NULL: no bridge has said. */
-static inline json_t *explain_quota_breakdown_of(const struct found *found,
+static inline json_t *explain_quota_breakdown_of(const struct findings *facts,
                                                  const struct slotshare_limit *limit) {
-    return found->quota[limit - found->why.counter];
+    return facts->quota[limit - facts->why.counter];
 }
 
 /** Return whether the limit is of this node alone. It has no shares. */
@@ -73,16 +73,16 @@ static inline bool limit_is_per_node(const struct slotshare_limit *limit) {
 
 /** Return the limit whose scope wins; NULL: there is none. All others are of a [limit], or of
  * another option. */
-const struct slotshare_limit *explain_limit_of_winning_scope(const struct found *found);
+const struct slotshare_limit *explain_limit_of_winning_scope(const struct findings *facts);
 
 /** Return the next override of the limit, that of its counter first; NULL: there are no more.
  * @param cursor  0 at first */
-const json_t *explain_next_override_of_limit(const struct found *found,
+const json_t *explain_next_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit, size_t *cursor);
 
 /** Return the row of the table of mail whose limit for senders is full, and counts mail to this
  * receiver. NULL: there is none, or the connection has a sender already. */
-const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle);
+const json_t *explain_find_sender_at_limit(const struct findings *facts, slotshare *handle);
 
 /** A name without a prefix is a login. Replace it by the envelope sender or local user of that
  * name, if more is known of that one. snapshot: of all counters */
@@ -90,35 +90,35 @@ void explain_choose_sender(const struct snapshot *snapshot, const struct conf *c
                            char identity[SLOTSHARE_BINDING_MAX + 1]);
 
 /** Return what this host's reports have in the row of a counter, for all source addresses. */
-struct mail_figures explain_mail_of_this_host(const struct found *found, const char *counter);
+struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter);
 
 /** Write a clause about a limit that has the receiver's name in the wrong place, if there is one.
  */
-void explain_write_near_miss(FILE *line, const struct found *found);
+void explain_write_near_miss(FILE *line, const struct findings *facts);
 
-/** Write a clause about found->held_sender, if there is one. */
-void explain_write_sender_at_limit(FILE *line, const struct found *found);
+/** Write a clause about facts->held_sender, if there is one. */
+void explain_write_sender_at_limit(FILE *line, const struct findings *facts);
 
 /** Write why the decisive limit admits or refuses, with times as people say them. */
-void explain_format_reason(const struct found *found, char *out, size_t size);
+void explain_format_reason(const struct findings *facts, char *out, size_t size);
 
 /** Return the line that answers whether mail flows. free() it. NULL: out of memory */
-char *explain_summary_line(const struct found *found);
+char *explain_summary_line(const struct findings *facts);
 
 /** As explain_summary_line(), with a newline between clauses, a tab before a command, and CAUSE. */
-char *explain_summary_for_terminal(const struct found *found);
+char *explain_summary_for_terminal(const struct findings *facts);
 
 /** Convert such clauses to one sentence. free() it. NULL: out of memory */
 char *explain_join_clauses(const char *clauses);
 
 /** Print the answer in short lines, for a terminal. */
-void explain_show_answer(const struct found *found);
+void explain_show_answer(const struct findings *facts);
 
 /** Print the answer, and for a file its limits. */
-void explain_show_brief(const struct found *found);
+void explain_show_brief(const struct findings *facts);
 
 /** Print the full explanation as text. */
-void explain_show(const struct found *found);
+void explain_show(const struct findings *facts);
 
 /** Convert the explanation to JSON. @return a new object; NULL: out of memory */
-json_t *explain_json(const struct found *found);
+json_t *explain_json(const struct findings *facts);

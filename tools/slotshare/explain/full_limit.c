@@ -46,16 +46,16 @@ static const char *name_of_program(const char *command, bool is_brief) {
 }
 
 /* Add up the slots of each node, or without nodes, of each program. The most come first. */
-static void count_slots_by_holder(const struct found *found,
+static void count_slots_by_holder(const struct findings *facts,
                                   struct holder holder[CONF_MEMBERS_MAX]) {
-    const struct snapshot *snapshot = &found->snapshot;
+    const struct snapshot *snapshot = &facts->snapshot;
 
     for (size_t i = 0; i < snapshot->nodes; i++) {
         add_slots_to_holder(holder, field_text(snapshot->node[i], "name"),
                             (int)field_number(snapshot->node[i], "in_use"));
     }
     for (size_t i = 0; snapshot->nodes == 0 && i < snapshot->slots; i++) {
-        add_slots_to_holder(holder, name_of_program(snapshot->slot[i].command, found->brief), 1);
+        add_slots_to_holder(holder, name_of_program(snapshot->slot[i].command, facts->brief), 1);
     }
     qsort(holder, CONF_MEMBERS_MAX, sizeof *holder, compare_by_slots_held);
 }
@@ -70,10 +70,10 @@ static const char *describe_unreachable_node(const char *state, const char *clus
 }
 
 /* Write e.g. " (mta1 3, mta2 2, mta3 down)", or nothing if the list is empty. */
-void write_slot_holders(FILE *line, const struct found *found) {
-    const struct snapshot *snapshot = &found->snapshot;
+void write_slot_holders(FILE *line, const struct findings *facts) {
+    const struct snapshot *snapshot = &facts->snapshot;
     struct holder holder[CONF_MEMBERS_MAX] = {{0}};
-    count_slots_by_holder(found, holder);
+    count_slots_by_holder(facts, holder);
 
     for (size_t i = 0; i < HOLDERS_NAMED && holder[i].name != NULL; i++) {
         fprintf(line, "%s%s %d", i == 0 ? " (" : ", ", holder[i].name, holder[i].slots);
@@ -105,30 +105,31 @@ static bool share_is_used_up(const struct slotshare_limit *limit) {
 
 /* Return whether this is an exhausted rate limit of which it is known when it admits the message.
  */
-static bool has_retry_time(const struct found *found, const struct slotshare_limit *limit,
+static bool has_retry_time(const struct findings *facts, const struct slotshare_limit *limit,
                            const struct slotshare_detail *detail) {
-    const bool counts_as_one = detail->unit != SLOTSHARE_UNIT_RECIPIENTS || found->recipients <= 1;
+    const bool counts_as_one = detail->unit != SLOTSHARE_UNIT_RECIPIENTS || facts->recipients <= 1;
     if (limit->seconds == 0 || limit->limit <= 0 || !counts_as_one) {
         return false;
     }
     if (limit->retry_ms == 0 || limit->retry_ms >= RETRY_MS_UNKNOWN) {
         return false;
     }
-    return !found->snapshot.segment.stat.drained;
+    return !facts->snapshot.segment.stat.drained;
 }
 
 /* Without a session, a member keeps to its reserve of the connections that the cluster shares. */
-static bool is_limited_to_reserve(const struct found *found, const struct slotshare_limit *limit) {
-    if (!found->why.clustered || found->why.session) {
+static bool is_limited_to_reserve(const struct findings *facts,
+                                  const struct slotshare_limit *limit) {
+    if (!facts->why.clustered || facts->why.session) {
         return false;
     }
     return limit->seconds == 0 && limit->limit > 0 && !limit_is_per_node(limit);
 }
 
-void explain_format_reason(const struct found *found, char *out, size_t size) {
-    const struct slotshare_limit *limit = explain_decisive_limit(found);
-    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
-    const bool is_timed = has_retry_time(found, limit, detail);
+void explain_format_reason(const struct findings *facts, char *out, size_t size) {
+    const struct slotshare_limit *limit = explain_decisive_limit(facts);
+    const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
+    const bool is_timed = has_retry_time(facts, limit, detail);
 
     if ((detail->flags & SLOTSHARE_DETAIL_PACE) != 0) {
         (void)snprintf(out, size, "%s", limit->source);
@@ -143,27 +144,27 @@ void explain_format_reason(const struct found *found, char *out, size_t size) {
                        "this host does not know what it sent before its last start: the "
                        "next can begin %s",
                        text_time_from_now((int64_t)limit->retry_ms).text);
-    } else if (found->brief && is_limited_to_reserve(found, limit)) {
+    } else if (facts->brief && is_limited_to_reserve(facts, limit)) {
         const char *condition =
             limit->share < limit->reserve ? ", as soon as the others have surely stopped" : "";
         (void)snprintf(out, size,
                        "this host cannot reach the cluster, so it sends with %d connection%s%s",
                        limit->reserve, limit->reserve == 1 ? "" : "s", condition);
     } else {
-        (void)snprintf(out, size, "%s", found->why.reason);
+        (void)snprintf(out, size, "%s", facts->why.reason);
     }
 }
 
-const char *verb_for_rate_limit_usage(const struct found *found,
+const char *verb_for_rate_limit_usage(const struct findings *facts,
                                       const struct slotshare_limit *limit) {
-    const int64_t assumed = field_number(explain_quota_breakdown_of(found, limit), "assumed");
+    const int64_t assumed = field_number(explain_quota_breakdown_of(facts, limit), "assumed");
     return assumed > 0 ? "counted" : "used";
 }
 
-static void write_slots_kept_for_down_nodes(FILE *line, const struct found *found,
+static void write_slots_kept_for_down_nodes(FILE *line, const struct findings *facts,
                                             const struct slotshare_limit *limit) {
     char kept[PROBLEM_PART_MAX];
-    problem_write_slots_of_down_nodes(found->snapshot.status_file,
+    problem_write_slots_of_down_nodes(facts->snapshot.status_file,
                                       limit->limit - limit->cluster_in_use, limit->reserve,
                                       limit->seconds, kept, sizeof kept);
     fputs(limit_is_per_node(limit) ? "" : kept, line);
@@ -171,13 +172,13 @@ static void write_slots_kept_for_down_nodes(FILE *line, const struct found *foun
 
 /* @param stat          of the decisive counter; NULL: it does not exist
  * @param wait_problem  the problem that mail waits for this limit; NULL: none */
-static bool mail_is_waiting(const struct found *found, const struct slotshare_limit *limit,
+static bool mail_is_waiting(const struct findings *facts, const struct slotshare_limit *limit,
                             const struct slotshare_counter_stat *stat,
                             const struct problem *wait_problem) {
-    if (limit->waiting > 0 || wait_problem != NULL || found->queue != NULL) {
+    if (limit->waiting > 0 || wait_problem != NULL || facts->queue != NULL) {
         return true;
     }
-    return stat != NULL && found->snapshot.counter[0].held_since != 0;
+    return stat != NULL && facts->snapshot.counter[0].held_since != 0;
 }
 
 static bool all_connections_are_in_use(const struct slotshare_limit *limit) {
@@ -195,20 +196,20 @@ static void write_when_rate_admits(FILE *line, const struct slotshare_limit *lim
     }
 }
 
-void write_why_mail_waits(FILE *line, const struct found *found) {
-    const struct slotshare_limit *limit = explain_decisive_limit(found);
+void write_why_mail_waits(FILE *line, const struct findings *facts) {
+    const struct slotshare_limit *limit = explain_decisive_limit(facts);
     const struct slotshare_counter_stat *stat =
-        found->snapshot.counters > 0 ? &found->snapshot.counter[0].stat : NULL;
-    const bool is_drained = found->snapshot.segment.stat.drained != 0;
-    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
+        facts->snapshot.counters > 0 ? &facts->snapshot.counter[0].stat : NULL;
+    const bool is_drained = facts->snapshot.segment.stat.drained != 0;
+    const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
     bool mentions_priority = limit->limit > 0 && (detail->flags & SLOTSHARE_DETAIL_GOES_FIRST) != 0;
     const struct problem *wait_problem =
-        problem_list_find(&found->problems, PROBLEM_WAITS, NULL, limit->counter);
+        problem_list_find(&facts->problems, PROBLEM_WAITS, NULL, limit->counter);
 
-    const bool is_waiting = mail_is_waiting(found, limit, stat, wait_problem);
-    fputs(found->brief && !is_waiting ? "new mail would WAIT" : "mail WAITS", line);
+    const bool is_waiting = mail_is_waiting(facts, limit, stat, wait_problem);
+    fputs(facts->brief && !is_waiting ? "new mail would WAIT" : "mail WAITS", line);
     const bool has_wait_time = stat != NULL && stat->longest_wait_ms >= 0;
-    if (has_wait_time && (!found->brief || found->queue == NULL)) {
+    if (has_wait_time && (!facts->brief || facts->queue == NULL)) {
         fprintf(line, " for %s", text_duration_ms(stat->longest_wait_ms).text);
     }
 
@@ -217,53 +218,53 @@ void write_why_mail_waits(FILE *line, const struct found *found) {
     } else if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
         char closed[DESCRIBE_CAUSE_TEXT];
         describe_why_limit_differs(detail, NULL, closed);
-        fprintf(line, CAUSE "%s is %s", display_name_of_limit(found, limit), closed);
+        fprintf(line, CAUSE "%s is %s", display_name_of_limit(facts, limit), closed);
         return;
     } else if (limit->limit == 0) {
-        fprintf(line, CAUSE "%s is closed: its limit is 0", display_name_of_limit(found, limit));
+        fprintf(line, CAUSE "%s is closed: its limit is 0", display_name_of_limit(facts, limit));
     } else if (all_connections_are_in_use(limit)) {
-        fprintf(line, CAUSE "%s is full: %d of %d in use", display_name_of_limit(found, limit),
+        fprintf(line, CAUSE "%s is full: %d of %d in use", display_name_of_limit(facts, limit),
                 limit->cluster_in_use, limit->limit);
-        write_slot_holders(line, found);
+        write_slot_holders(line, facts);
     } else if (limit->seconds != 0 && share_is_used_up(limit)) {
-        const char *name = display_name_of_limit(found, limit);
+        const char *name = display_name_of_limit(facts, limit);
         const char *where = limit->cluster_in_use < limit->limit ? " here" : "";
         fprintf(line, CAUSE "%s is used up%s: %d of %d %s within %s", name, where,
-                limit->cluster_in_use, limit->limit, verb_for_rate_limit_usage(found, limit),
+                limit->cluster_in_use, limit->limit, verb_for_rate_limit_usage(facts, limit),
                 text_duration_seconds(limit->seconds).text);
-        write_slot_holders(line, found);
-        write_slots_kept_for_down_nodes(line, found, limit);
+        write_slot_holders(line, facts);
+        write_slots_kept_for_down_nodes(line, facts, limit);
         write_when_rate_admits(line, limit);
     } else if (rate_has_no_share_here(limit) && wait_problem != NULL) {
         /* Only the nodes that have sent the mail know when it leaves the window. */
-        fprintf(line, CAUSE "%s is exhausted here: %s", display_name_of_limit(found, limit),
+        fprintf(line, CAUSE "%s is exhausted here: %s", display_name_of_limit(facts, limit),
                 wait_problem->cost);
     } else {
         char reason[PROBLEM_PART_MAX];
-        explain_format_reason(found, reason, sizeof reason);
-        fprintf(line, CAUSE "%s: %s", display_name_of_limit(found, limit), reason);
-        write_slot_holders(line, found);
-        write_slots_kept_for_down_nodes(line, found, limit);
+        explain_format_reason(facts, reason, sizeof reason);
+        fprintf(line, CAUSE "%s: %s", display_name_of_limit(facts, limit), reason);
+        write_slot_holders(line, facts);
+        write_slots_kept_for_down_nodes(line, facts, limit);
         mentions_priority = false; /* the reason has mentioned it */
     }
 
     fputs(mentions_priority ? "\nthis binding goes first" : "", line);
     if (!is_drained) {
-        write_override_clause(line, found, limit);
+        write_override_clause(line, facts, limit);
     }
-    quota_write_breakdown(line, explain_quota_breakdown_of(found, limit));
+    quota_write_breakdown(line, explain_quota_breakdown_of(facts, limit));
 }
 
-void write_remedy_for_full_limit(FILE *line, const struct found *found) {
-    const struct slotshare_limit *limit = explain_decisive_limit(found);
-    if (found->snapshot.segment.stat.drained) {
-        write_suggested_command(line, found, limit, NULL);
+void write_remedy_for_full_limit(FILE *line, const struct findings *facts) {
+    const struct slotshare_limit *limit = explain_decisive_limit(facts);
+    if (facts->snapshot.segment.stat.drained) {
+        write_suggested_command(line, facts, limit, NULL);
         return;
     }
-    if (explain_details_of_limit(found, limit)->cause == SLOTSHARE_CAUSE_HOURS) {
+    if (explain_details_of_limit(facts, limit)->cause == SLOTSHARE_CAUSE_HOURS) {
         return;
     }
 
-    quota_write_command_suggestion(line, explain_quota_breakdown_of(found, limit), '\t');
-    write_suggested_command(line, found, limit, find_override_of_limit(found, limit));
+    quota_write_command_suggestion(line, explain_quota_breakdown_of(facts, limit), '\t');
+    write_suggested_command(line, facts, limit, find_override_of_limit(facts, limit));
 }

@@ -69,14 +69,15 @@ static const char *nonempty_or_null(const char *name) {
     return *name != '\0' ? name : NULL;
 }
 
-static bool limit_applies_to_receiver(const struct found *found, const struct conf_limit *limit) {
-    const struct slotshare_connection *to = &found->connection;
-    return section_matches_name(found->conf, limit, DOMAIN, nonempty_or_null(to->domain)) &&
-           section_matches_name(found->conf, limit, HOST, nonempty_or_null(to->host));
+static bool limit_applies_to_receiver(const struct findings *facts,
+                                      const struct conf_limit *limit) {
+    const struct slotshare_connection *to = &facts->connection;
+    return section_matches_name(facts->conf, limit, DOMAIN, nonempty_or_null(to->domain)) &&
+           section_matches_name(facts->conf, limit, HOST, nonempty_or_null(to->host));
 }
 
 /* Return whether a row of the table of mail belongs to this limit, and is full. */
-static bool row_shows_limit_is_full(const struct found *found, const json_t *row,
+static bool row_shows_limit_is_full(const struct findings *facts, const json_t *row,
                                     const struct conf_limit *limit, slotshare *handle) {
     const char *name = field_text(row, "name");
     char counter[2 * SLOTSHARE_COUNTER_MAX];
@@ -88,7 +89,8 @@ static bool row_shows_limit_is_full(const struct found *found, const json_t *row
     }
 
     /* A sender's limit can be full on another host, which only its queued mail shows here. */
-    if ((is_per_sender || found->own.held_by_senders > 0) && field_number(row, "queued") > 0) {
+    if ((is_per_sender || facts->local_mail.held_by_senders > 0) &&
+        field_number(row, "queued") > 0) {
         return true;
     }
 
@@ -102,10 +104,10 @@ static bool row_shows_limit_is_full(const struct found *found, const json_t *row
     return why.counter[why.decisive].in_use >= why.counter[why.decisive].share;
 }
 
-struct mail_figures explain_mail_of_this_host(const struct found *found, const char *counter) {
+struct mail_figures explain_mail_of_this_host(const struct findings *facts, const char *counter) {
     struct mail_figures sum = {0};
-    for (size_t i = 0; i < found->snapshot.reports.count; i++) {
-        const struct mail_report *report = found->snapshot.reports.report[i];
+    for (size_t i = 0; i < facts->snapshot.reports.count; i++) {
+        const struct mail_report *report = facts->snapshot.reports.report[i];
         for (const struct mail_row *row = report->row; row < report->row + report->rows; row++) {
             if (mail_table_joins(row->name, counter)) {
                 mail_figures_add(&sum, &row->mail);
@@ -117,40 +119,40 @@ struct mail_figures explain_mail_of_this_host(const struct found *found, const c
 
 /* Return whether it is certain that none of a sender's queued mail is for this receiver. Only this
  * host's reports tell that, and only if the receiver has a limit. */
-static bool has_no_mail_for_receiver(const struct found *found, const json_t *sender) {
+static bool has_no_mail_for_receiver(const struct findings *facts, const json_t *sender) {
     bool has_limit = false;
-    for (uint32_t i = 0; i < found->why.count; i++) {
-        const struct slotshare_limit *limit = &found->why.counter[i];
+    for (uint32_t i = 0; i < facts->why.count; i++) {
+        const struct slotshare_limit *limit = &facts->why.counter[i];
         if (limit->limit >= 0 && !limit->observed) {
             has_limit = true;
         }
     }
 
-    return has_limit && explain_mail_of_this_host(found, field_text(sender, "name")).queued > 0 &&
-           found->own.held_by_senders == 0;
+    return has_limit && explain_mail_of_this_host(facts, field_text(sender, "name")).queued > 0 &&
+           facts->local_mail.held_by_senders == 0;
 }
 
-static bool limit_delays_mail_of_row(const struct found *found, const struct conf_limit *limit,
+static bool limit_delays_mail_of_row(const struct findings *facts, const struct conf_limit *limit,
                                      const json_t *row, slotshare *handle) {
-    if (!conf_is_by_sender(limit) || !limit_applies_to_receiver(found, limit)) {
+    if (!conf_is_by_sender(limit) || !limit_applies_to_receiver(facts, limit)) {
         return false;
     }
-    return row_shows_limit_is_full(found, row, limit, handle) &&
-           !has_no_mail_for_receiver(found, row);
+    return row_shows_limit_is_full(facts, row, limit, handle) &&
+           !has_no_mail_for_receiver(facts, row);
 }
 
-const json_t *explain_find_sender_at_limit(const struct found *found, slotshare *handle) {
-    if (found->conf == NULL || found->target.counter[0] != '\0' ||
-        identity_split(found->connection.binding).sender[0] != '\0') {
+const json_t *explain_find_sender_at_limit(const struct findings *facts, slotshare *handle) {
+    if (facts->conf == NULL || facts->target.counter[0] != '\0' ||
+        identity_split(facts->connection.binding).sender[0] != '\0') {
         return NULL;
     }
 
     size_t i;
     const json_t *row;
-    json_array_foreach(json_object_get(found->snapshot.mail, "limits"), i, row) {
-        for (size_t k = 0; !field_equals(row, "state", MAIL_EMPTY) && k < found->conf->limits;
+    json_array_foreach(json_object_get(facts->snapshot.mail, "limits"), i, row) {
+        for (size_t k = 0; !field_equals(row, "state", MAIL_EMPTY) && k < facts->conf->limits;
              k++) {
-            if (limit_delays_mail_of_row(found, &found->conf->limit[k], row, handle)) {
+            if (limit_delays_mail_of_row(facts, &facts->conf->limit[k], row, handle)) {
                 return row;
             }
         }
@@ -158,18 +160,18 @@ const json_t *explain_find_sender_at_limit(const struct found *found, slotshare 
     return NULL;
 }
 
-void explain_write_sender_at_limit(FILE *line, const struct found *found) {
-    const json_t *row = found->held_sender;
+void explain_write_sender_at_limit(FILE *line, const struct findings *facts) {
+    const json_t *row = facts->held_sender;
     if (row == NULL) {
         return;
     }
 
-    const char *caveat = found->own.held_by_senders > 0 ? "" : "perhaps unrelated: ";
+    const char *caveat = facts->local_mail.held_by_senders > 0 ? "" : "perhaps unrelated: ";
     fprintf(line, "\n%s%s is full", caveat, field_text(row, "name"));
     if (field_number(row, "queued") > 0) {
         fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));
     }
 
     fputs("\nall such senders:\tslotshare status", line);
-    write_segment_options(line, found->ask->name, found->ask->directory);
+    write_segment_options(line, facts->client->name, facts->client->directory);
 }

@@ -17,20 +17,20 @@ static json_t *text_or_null_json(const char *text) {
 }
 
 /* Say where a scope's limit is set: by a line number for a file, and by a text for a segment. */
-static json_t *position_of_step_json(const struct found *found, size_t index) {
-    const struct slotshare_step *step = &found->step[index];
+static json_t *position_of_step_json(const struct findings *facts, size_t index) {
+    const struct slotshare_step *step = &facts->step[index];
     if (!step->set) {
         return json_null();
     }
-    if (found->file != NULL) {
-        return line_number_json(found->step_line[index]);
+    if (facts->file != NULL) {
+        return line_number_json(facts->step_line[index]);
     }
     return text_to_json_string(step->source);
 }
 
-static json_t *scope_json(const struct found *found, size_t index) {
-    const struct slotshare_step *step = &found->step[index];
-    json_t *position = position_of_step_json(found, index);
+static json_t *scope_json(const struct findings *facts, size_t index) {
+    const struct slotshare_step *step = &facts->step[index];
+    json_t *position = position_of_step_json(facts, index);
 
     /* clang-format off */
     return json_pack("{s:s, s:b, s:b, s:o, s:b, s:o}",
@@ -39,24 +39,24 @@ static json_t *scope_json(const struct found *found, size_t index) {
                      "set", step->set,
                      "limit", step->set ? json_integer(step->limit) : json_null(),
                      "observed", step->set && step->observed,
-                     found->file != NULL ? "line" : "source", position);
+                     facts->file != NULL ? "line" : "source", position);
     /* clang-format on */
 }
 
 /* The list is empty if a counter is explained, and not a connection. */
-static json_t *scopes_json(const struct found *found) {
+static json_t *scopes_json(const struct findings *facts) {
     json_t *list = json_array();
 
-    for (size_t i = 0; found->target.counter[0] == '\0' && i < SLOTSHARE_STEPS; i++) {
-        (void)json_array_append_new(list, scope_json(found, i));
+    for (size_t i = 0; facts->target.counter[0] == '\0' && i < SLOTSHARE_STEPS; i++) {
+        (void)json_array_append_new(list, scope_json(facts, i));
     }
     return list;
 }
 
 /* Fields that only a limit in force has. */
-static json_t *limit_usage_json(const struct found *found, const struct slotshare_limit *limit) {
+static json_t *limit_usage_json(const struct findings *facts, const struct slotshare_limit *limit) {
     size_t cursor = 0;
-    const json_t *override = explain_next_override_of_limit(found, limit, &cursor);
+    const json_t *override = explain_next_override_of_limit(facts, limit, &cursor);
     json_t *lowered = json_object_get(override, "lowered");
 
     return json_pack("{s:i, s:i, s:i, s:b, s:O*}", "share", limit->share, "in_use", limit->in_use,
@@ -65,17 +65,17 @@ static json_t *limit_usage_json(const struct found *found, const struct slotshar
 }
 
 /* Fields that only a rate limit has. */
-static json_t *rate_json(const struct found *found, const struct slotshare_limit *limit) {
+static json_t *rate_json(const struct findings *facts, const struct slotshare_limit *limit) {
     const bool has_retry_time =
-        found->file == NULL && !limit->would_admit && limit->retry_ms != UINT64_MAX;
+        facts->file == NULL && !limit->would_admit && limit->retry_ms != UINT64_MAX;
     json_t *retry = has_retry_time ? json_integer((json_int_t)limit->retry_ms) : json_null();
 
     return json_pack("{s:I, s:o, s:O*}", "seconds", (json_int_t)limit->seconds, "retry_ms", retry,
-                     "quota", explain_quota_breakdown_of(found, limit));
+                     "quota", explain_quota_breakdown_of(facts, limit));
 }
 
-static json_t *limit_json(const struct found *found, const struct slotshare_limit *limit) {
-    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
+static json_t *limit_json(const struct findings *facts, const struct slotshare_limit *limit) {
+    const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
 
     /* clang-format off */
     json_t *json = json_pack("{s:o, s:s, s:i, s:b, s:i, s:s, s:o, s:o, s:o, s:o}",
@@ -95,33 +95,33 @@ static json_t *limit_json(const struct found *found, const struct slotshare_limi
                               "until", (json_int_t)detail->until, "base_limit", detail->base_limit);
     (void)json_object_update_new(json, cause);
 
-    if (found->file != NULL) {
+    if (facts->file != NULL) {
         (void)json_object_update_new(json, json_pack("{s:i}", "opening_share", limit->share));
     } else {
-        (void)json_object_update_new(json, limit_usage_json(found, limit));
+        (void)json_object_update_new(json, limit_usage_json(facts, limit));
     }
     if (limit->seconds != 0) {
-        (void)json_object_update_new(json, rate_json(found, limit));
+        (void)json_object_update_new(json, rate_json(facts, limit));
     }
     return json;
 }
 
-static json_t *limits_json(const struct found *found) {
+static json_t *limits_json(const struct findings *facts) {
     json_t *list = json_array();
 
-    for (uint32_t i = 0; i < found->why.count; i++) {
-        (void)json_array_append_new(list, limit_json(found, &found->why.counter[i]));
+    for (uint32_t i = 0; i < facts->why.count; i++) {
+        (void)json_array_append_new(list, limit_json(facts, &facts->why.counter[i]));
     }
     return list;
 }
 
 /* Fields of the connection that exist only for a file, or only for a segment. */
-static json_t *details_json(const struct found *found) {
-    const struct slotshare_explanation *why = &found->why;
-    json_t *waits = json_object_get(found->snapshot.answer, "waits");
+static json_t *details_json(const struct findings *facts) {
+    const struct slotshare_explanation *why = &facts->why;
+    json_t *waits = json_object_get(facts->snapshot.answer, "waits");
 
-    if (found->file != NULL) {
-        return json_pack("{s:s, s:o}", "from", "config", "file", text_to_json_string(found->file));
+    if (facts->file != NULL) {
+        return json_pack("{s:s, s:o}", "from", "config", "file", text_to_json_string(facts->file));
     }
 
     /* clang-format off */
@@ -130,19 +130,19 @@ static json_t *details_json(const struct found *found) {
                      "session", why->session,
                      "would_admit", why->would_admit,
                      "reason", text_to_json_string(why->reason),
-                     "decided_by", text_to_json_string(explain_decisive_limit(found)->counter),
-                     "holders", snapshot_rows_json(&found->snapshot, VIEW_SLOTS),
-                     "answered", (int)found->snapshot.answered,
-                     "nodes", snapshot_rows_json(&found->snapshot, VIEW_NODES),
+                     "decided_by", text_to_json_string(explain_decisive_limit(facts)->counter),
+                     "holders", snapshot_rows_json(&facts->snapshot, VIEW_SLOTS),
+                     "answered", (int)facts->snapshot.answered,
+                     "nodes", snapshot_rows_json(&facts->snapshot, VIEW_NODES),
                      "waits", waits != NULL ? json_incref(waits) : json_array());
     /* clang-format on */
 }
 
-json_t *explain_json(const struct found *found) {
-    const struct slotshare_connection *connection = &found->connection;
-    const struct slotshare_limit *winner = explain_limit_of_winning_scope(found);
+json_t *explain_json(const struct findings *facts) {
+    const struct slotshare_connection *connection = &facts->connection;
+    const struct slotshare_limit *winner = explain_limit_of_winning_scope(facts);
     const struct identity from = identity_split(connection->binding);
-    char *answer = explain_summary_line(found);
+    char *answer = explain_summary_line(facts);
 
     /* clang-format off */
     json_t *root = json_pack("{s:i, s:o, s:o, s:o, s:o, s:o, s:b, s:o, s:o}",
@@ -152,15 +152,15 @@ json_t *explain_json(const struct found *found) {
                              "sender", text_to_json_string(from.sender),
                              "domain", text_to_json_string(connection->domain),
                              "host", text_to_json_string(connection->host),
-                             "clustered", found->why.clustered,
-                             "scopes", scopes_json(found),
-                             "counters", limits_json(found));
+                             "clustered", facts->why.clustered,
+                             "scopes", scopes_json(facts),
+                             "counters", limits_json(facts));
     /* clang-format on */
     free(answer);
 
     /* The fields of one limit are repeated at the top level. */
-    const struct slotshare_limit *limit = winner != NULL ? winner : explain_decisive_limit(found);
-    (void)json_object_update_new(root, limit_json(found, limit));
-    (void)json_object_update_new(root, details_json(found));
+    const struct slotshare_limit *limit = winner != NULL ? winner : explain_decisive_limit(facts);
+    (void)json_object_update_new(root, limit_json(facts, limit));
+    (void)json_object_update_new(root, details_json(facts));
     return root;
 }

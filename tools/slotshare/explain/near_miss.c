@@ -23,26 +23,26 @@ static bool lists_only_subdomains(const struct conf *conf, const struct conf_lim
            !lists_name(conf, limit, part, name);
 }
 
-static bool lists_an_mx_host(const struct found *found, const struct conf_limit *limit, int part,
+static bool lists_an_mx_host(const struct findings *facts, const struct conf_limit *limit, int part,
                              const char *host) {
-    for (size_t i = 0; i < found->target.mx.count; i++) {
-        if (lists_name(found->conf, limit, part, found->target.mx.host[i].name)) {
+    for (size_t i = 0; i < facts->target.mx.count; i++) {
+        if (lists_name(facts->conf, limit, part, facts->target.mx.host[i].name)) {
             return true;
         }
     }
-    return lists_name(found->conf, limit, part, host);
+    return lists_name(facts->conf, limit, part, host);
 }
 
 /* Return what is wrong with a limit that has the receiver's name in the wrong place. NULL: the
  * limit applies, or is about other mail. */
-static const char *find_mistake(const struct found *found, const struct conf_limit *limit,
+static const char *find_mistake(const struct findings *facts, const struct conf_limit *limit,
                                 const char *domain, const char *host) {
-    const struct conf *conf = found->conf;
+    const struct conf *conf = facts->conf;
     if ((limit->listed & (CONF_PART_NOT_DOMAIN | CONF_PART_NOT_HOST)) != 0) {
         return NULL; /* it leaves names out on purpose */
     }
 
-    if (*host != '\0' && !lists_an_mx_host(found, limit, HOST, host)) {
+    if (*host != '\0' && !lists_an_mx_host(facts, limit, HOST, host)) {
         if (lists_only_subdomains(conf, limit, HOST, host)) {
             return "its pattern matches only names below this MX host";
         }
@@ -57,7 +57,7 @@ static const char *find_mistake(const struct found *found, const struct conf_lim
         if (lists_only_subdomains(conf, limit, DOMAIN, domain)) {
             return "its pattern matches only subdomains of this domain";
         }
-        if (lists_an_mx_host(found, limit, DOMAIN, host)) {
+        if (lists_an_mx_host(facts, limit, DOMAIN, host)) {
             return "it has the MX host as a domain, but an MX host belongs under 'hosts' or in "
                    "[host]";
         }
@@ -65,22 +65,22 @@ static const char *find_mistake(const struct found *found, const struct conf_lim
     return NULL;
 }
 
-void explain_write_near_miss(FILE *line, const struct found *found) {
+void explain_write_near_miss(FILE *line, const struct findings *facts) {
     char domain[SLOTSHARE_DOMAIN_MAX + 1] = "";
     char host[SLOTSHARE_DOMAIN_MAX + 1] = "";
 
-    if (found->conf == NULL || found->target.counter[0] != '\0') {
+    if (facts->conf == NULL || facts->target.counter[0] != '\0') {
         return;
     }
-    if (name_normalize_domain(found->connection.domain, domain, SLOTSHARE_DOMAIN_MAX) < 0 ||
-        name_normalize_domain(found->connection.host, host, SLOTSHARE_DOMAIN_MAX) < 0) {
+    if (name_normalize_domain(facts->connection.domain, domain, SLOTSHARE_DOMAIN_MAX) < 0 ||
+        name_normalize_domain(facts->connection.host, host, SLOTSHARE_DOMAIN_MAX) < 0) {
         return;
     }
 
-    for (size_t i = 0; i < found->conf->limits; i++) {
-        const struct conf_limit *limit = &found->conf->limit[i];
-        const char *mistake = find_mistake(found, limit, domain, host);
-        if (mistake != NULL && !conf_line_is_in_provider_list(found->conf, limit->line)) {
+    for (size_t i = 0; i < facts->conf->limits; i++) {
+        const struct conf_limit *limit = &facts->conf->limit[i];
+        const char *mistake = find_mistake(facts, limit, domain, host);
+        if (mistake != NULL && !conf_line_is_in_provider_list(facts->conf, limit->line)) {
             char header[CONF_SECTION_TEXT];
             fprintf(line, "\n%s does NOT apply: %s", section_format_header(limit, header), mistake);
             return;

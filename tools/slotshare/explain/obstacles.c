@@ -12,8 +12,8 @@ static bool is_kind(const struct problem *problem, const char *kind) {
     return strcmp(problem->kind, kind) == 0;
 }
 
-static bool is_of_this_host(const struct found *found, const struct problem *problem) {
-    return *problem->node == '\0' || strcmp(problem->node, found->problems.node) == 0;
+static bool is_of_this_host(const struct findings *facts, const struct problem *problem) {
+    return *problem->node == '\0' || strcmp(problem->node, facts->problems.node) == 0;
 }
 
 static bool stops_mail(const struct problem *problem) {
@@ -36,12 +36,12 @@ static int rank_of_obstacle(const struct problem *problem) {
     return RANKS * (int)problem->level + rank;
 }
 
-const struct problem *explain_find_obstacle(const struct found *found) {
-    const struct problem_list *problems = &found->problems;
+const struct problem *explain_find_obstacle(const struct findings *facts) {
+    const struct problem_list *problems = &facts->problems;
     const struct problem *obstacle = NULL;
 
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (!is_of_this_host(found, row) || !stops_mail(row)) {
+        if (!is_of_this_host(facts, row) || !stops_mail(row)) {
             continue;
         }
         if (obstacle == NULL || rank_of_obstacle(row) > rank_of_obstacle(obstacle)) {
@@ -84,8 +84,9 @@ static const char *verdict_on_obstacle(const struct problem *obstacle) {
     return problem_is_of_receiver(obstacle) ? "mail is NOT ACCEPTED" : "this host has a PROBLEM";
 }
 
-void explain_write_obstacle(FILE *line, const struct found *found, const struct problem *obstacle) {
-    if (obstacle->mail == PROBLEM_MAIL_TO_RELAY && !explain_goes_to(found, obstacle->about)) {
+void explain_write_obstacle(FILE *line, const struct findings *facts,
+                            const struct problem *obstacle) {
+    if (obstacle->mail == PROBLEM_MAIL_TO_RELAY && !explain_goes_to(facts, obstacle->about)) {
         fputs("if it takes the relay, ", line);
     }
     fprintf(line, "%s" CAUSE, verdict_on_obstacle(obstacle));
@@ -94,49 +95,50 @@ void explain_write_obstacle(FILE *line, const struct found *found, const struct 
 }
 
 /* Return whether the answer so far has covered this problem. */
-static bool is_already_said(const struct found *found, const struct told *told,
+static bool is_already_said(const struct findings *facts, const struct answer_state *said,
                             const struct problem *problem) {
     const bool is_of_limit =
-        told->limit != NULL && explain_is_about_limit(found, told->limit, problem->about);
+        said->limit != NULL && explain_is_about_limit(facts, said->limit, problem->about);
 
     if (is_kind(problem, PROBLEM_WAITS)) {
-        const json_t *row = mail_table_find_row(found->snapshot.mail, problem->about);
+        const json_t *row = mail_table_find_row(facts->snapshot.mail, problem->about);
         if (problem->level != PROBLEM_NOTE) {
             return false;
         }
-        return (is_of_limit && told->waits) || (row != NULL && row == found->queue);
+        return (is_of_limit && said->waits) || (row != NULL && row == facts->queue);
     }
     if (is_kind(problem, PROBLEM_OVERRIDE)) {
         return is_of_limit;
     }
     if (is_kind(problem, "paced")) {
-        return told->pace && *problem->advice == '\0';
+        return said->pace && *problem->advice == '\0';
     }
     if (is_kind(problem, "drained")) {
-        return told->waits && is_of_this_host(found, problem);
+        return said->waits && is_of_this_host(facts, problem);
     }
-    return problem == told->obstacle;
+    return problem == said->obstacle;
 }
 
 /* A problem that concerns all mail is only named if it is a mere note, or is of another host. */
-static bool needs_details(const struct found *found, const struct problem *problem) {
+static bool needs_details(const struct findings *facts, const struct problem *problem) {
     return problem->mail == PROBLEM_MAIL_OF_LIMIT || problem_is_of_receiver(problem) ||
-           (problem->level > PROBLEM_NOTE && is_of_this_host(found, problem));
+           (problem->level > PROBLEM_NOTE && is_of_this_host(facts, problem));
 }
 
 /* The remedy for waiting mail is to run this very command, and an override needs no remedy. */
-static bool needs_remedy(const struct found *found, const struct problem *problem) {
-    return needs_details(found, problem) && !is_kind(problem, PROBLEM_WAITS) &&
+static bool needs_remedy(const struct findings *facts, const struct problem *problem) {
+    return needs_details(facts, problem) && !is_kind(problem, PROBLEM_WAITS) &&
            !is_kind(problem, PROBLEM_OVERRIDE);
 }
 
-void explain_write_other_problems(FILE *line, const struct found *found, const struct told *told) {
-    const struct problem_list *problems = &found->problems;
-    const struct problem *with_remedy = told->obstacle;
+void explain_write_other_problems(FILE *line, const struct findings *facts,
+                                  const struct answer_state *said) {
+    const struct problem_list *problems = &facts->problems;
+    const struct problem *with_remedy = said->obstacle;
 
     /* Only one problem gets its remedy: the obstacle, or else the first that needs one. */
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (with_remedy == NULL && !is_already_said(found, told, row) && needs_remedy(found, row)) {
+        if (with_remedy == NULL && !is_already_said(facts, said, row) && needs_remedy(facts, row)) {
             with_remedy = row;
             fputs("\nbesides, ", line);
             write_cause(line, row, true);
@@ -146,11 +148,11 @@ void explain_write_other_problems(FILE *line, const struct found *found, const s
 
     const char *separator = "\nstatus also lists: ";
     for (const struct problem *row = problems->row; row < problems->row + problems->count; row++) {
-        if (row != with_remedy && !is_already_said(found, told, row)) {
+        if (row != with_remedy && !is_already_said(facts, said, row)) {
             const bool repeats_cost =
                 with_remedy != NULL && strcmp(row->cost, with_remedy->cost) == 0;
             fputs(separator, line);
-            write_cause(line, row, needs_details(found, row) && !repeats_cost);
+            write_cause(line, row, needs_details(facts, row) && !repeats_cost);
             separator = "; ";
         }
     }

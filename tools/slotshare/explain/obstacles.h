@@ -7,13 +7,14 @@
 #include "tools/slotshare/explain/explain.h"
 
 /** Return the problem that keeps this host's mail from arriving; NULL: there is none. */
-const struct problem *explain_find_obstacle(const struct found *found);
+const struct problem *explain_find_obstacle(const struct findings *facts);
 
 /** Write an obstacle as a verdict, its cause, and what to do. */
-void explain_write_obstacle(FILE *line, const struct found *found, const struct problem *obstacle);
+void explain_write_obstacle(FILE *line, const struct findings *facts,
+                            const struct problem *obstacle);
 
 /** What the answer has said so far. */
-struct told {
+struct answer_state {
     const struct problem *obstacle;      /**< NULL: none */
     const struct slotshare_limit *limit; /**< with its override; NULL: none */
     bool waits;                          /**< that mail waits for that limit */
@@ -21,4 +22,5 @@ struct told {
 };
 
 /** Write the problems that the answer lacks. */
-void explain_write_other_problems(FILE *line, const struct found *found, const struct told *told);
+void explain_write_other_problems(FILE *line, const struct findings *facts,
+                                  const struct answer_state *said);

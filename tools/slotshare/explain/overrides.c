@@ -33,9 +33,9 @@ static bool find_section_of_counter(const struct slotshare_limit *limit,
     return out->scope != SLOTSHARE_SCOPE_NONE && out->scope <= limit->scope;
 }
 
-const json_t *explain_next_override_of_limit(const struct found *found,
+const json_t *explain_next_override_of_limit(const struct findings *facts,
                                              const struct slotshare_limit *limit, size_t *cursor) {
-    const json_t *overrides = json_object_get(found->changes, "overrides");
+    const json_t *overrides = json_object_get(facts->changes, "overrides");
     const size_t count = json_array_size(overrides);
     const struct override_key section = override_key_of_limit(limit);
 
@@ -84,7 +84,7 @@ static void take_limit_of_scope(const struct ruleset_matches *all, const struct 
     }
 }
 
-int limit_without_override(const struct found *found, const struct slotshare_limit *limit,
+int limit_without_override(const struct findings *facts, const struct slotshare_limit *limit,
                            const json_t *override) {
     const json_t *lowered = json_object_get(override, "lowered");
     struct name_parts name;
@@ -96,8 +96,8 @@ int limit_without_override(const struct found *found, const struct slotshare_lim
         return (int)field_number(lowered, "from");
     }
 
-    const bool is_known = found->conf != NULL && name_split_counter(limit->counter, &name);
-    if (is_known && ruleset_compile(found->conf, &block, &rules.size) == 0) {
+    const bool is_known = facts->conf != NULL && name_split_counter(limit->counter, &name);
+    if (is_known && ruleset_compile(facts->conf, &block, &rules.size) == 0) {
         struct ruleset_matches all;
         rules.base = block;
 
@@ -107,7 +107,7 @@ int limit_without_override(const struct found *found, const struct slotshare_lim
             ruleset_resolve_counter(&rules, limit->counter, &match) == SLOTSHARE_OK;
         if (!is_in_file && name.limit == NULL) {
             const bool of_messages = conf_counts_messages(name.option);
-            if (ruleset_resolve(&rules, &found->connection, of_messages, &all) == SLOTSHARE_OK) {
+            if (ruleset_resolve(&rules, &facts->connection, of_messages, &all) == SLOTSHARE_OK) {
                 take_limit_of_scope(&all, &name, &match);
             }
         }
@@ -130,13 +130,13 @@ bool override_is_in_force(const json_t *override, const struct slotshare_limit *
            field_number(override, "limit") == limit->limit;
 }
 
-const json_t *find_override_of_limit(const struct found *found,
+const json_t *find_override_of_limit(const struct findings *facts,
                                      const struct slotshare_limit *limit) {
     const json_t *chosen = NULL;
     const json_t *next;
 
     for (size_t cursor = 0;
-         (next = explain_next_override_of_limit(found, limit, &cursor)) != NULL;) {
+         (next = explain_next_override_of_limit(facts, limit, &cursor)) != NULL;) {
         if (chosen == NULL || field_number(chosen, "limit") != limit->limit ||
             !override_is_in_force(next, limit)) {
             chosen = next;
@@ -162,9 +162,9 @@ static void write_author_and_reason(FILE *line, const json_t *override, const js
     }
 }
 
-void write_override_clause(FILE *line, const struct found *found,
+void write_override_clause(FILE *line, const struct findings *facts,
                            const struct slotshare_limit *limit) {
-    const json_t *override = find_override_of_limit(found, limit);
+    const json_t *override = find_override_of_limit(facts, limit);
     const json_t *lowered = json_object_get(override, "lowered");
     if (override == NULL) {
         return;
@@ -172,14 +172,14 @@ void write_override_clause(FILE *line, const struct found *found,
 
     const char *waits_for = field_text(override, "waits_for");
     const char *user = field_text(override, "user");
-    const int old_limit = limit_without_override(found, limit, override);
+    const int old_limit = limit_without_override(facts, limit, override);
     const int new_limit = (int)field_number(override, "limit");
     const int64_t end = field_number(override, "until");
 
     if (!override_is_in_force(override, limit)) {
         fprintf(line, "\n%s still applies, although it was set to %s",
                 text_format_limit(limit->limit).text, text_format_limit(new_limit).text);
-    } else if (new_limit == old_limit || (found->conf == NULL && lowered == NULL)) {
+    } else if (new_limit == old_limit || (facts->conf == NULL && lowered == NULL)) {
         fprintf(line, ", set"); /* the old limit is the same, or unknown */
     } else {
         const char *verb = limit_is_lower(new_limit, old_limit) ? "lowered" : "raised";
@@ -206,8 +206,9 @@ void write_override_clause(FILE *line, const struct found *found,
     }
 }
 
-const char *display_name_of_limit(const struct found *found, const struct slotshare_limit *limit) {
-    const json_t *override = find_override_of_limit(found, limit);
+const char *display_name_of_limit(const struct findings *facts,
+                                  const struct slotshare_limit *limit) {
+    const json_t *override = find_override_of_limit(facts, limit);
     if (override_creates_new_section(override, limit) && override_is_in_force(override, limit)) {
         return field_text(override, "of");
     }

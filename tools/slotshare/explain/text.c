@@ -40,9 +40,9 @@ static void print_scope_step(const struct slotshare_step *step, bool wins) {
 }
 
 /* Does this scope count the connection? Overrides can make that true of several. */
-static bool scope_counts_connection(const struct found *found, enum slotshare_scope scope) {
-    for (uint32_t i = 0; i < found->why.count; i++) {
-        const struct slotshare_limit *limit = &found->why.counter[i];
+static bool scope_counts_connection(const struct findings *facts, enum slotshare_scope scope) {
+    for (uint32_t i = 0; i < facts->why.count; i++) {
+        const struct slotshare_limit *limit = &facts->why.counter[i];
         if (limit->scope == scope && find_limit_option_by_name(limit->option) == CONF_OPEN) {
             return true;
         }
@@ -63,7 +63,8 @@ static void print_slot_holders(const struct snapshot *snapshot) {
 }
 
 /* Show the overrides of a limit. While one is not confirmed, the lower limit is in force here. */
-static void print_limit_overrides(const struct found *found, const struct slotshare_limit *limit) {
+static void print_limit_overrides(const struct findings *facts,
+                                  const struct slotshare_limit *limit) {
     char *text = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&text, &size);
@@ -73,7 +74,7 @@ static void print_limit_overrides(const struct found *found, const struct slotsh
 
     const json_t *override;
     for (size_t cursor = 0;
-         (override = explain_next_override_of_limit(found, limit, &cursor)) != NULL;) {
+         (override = explain_next_override_of_limit(facts, limit, &cursor)) != NULL;) {
         print_override(out, "override         ", override);
     }
 
@@ -85,11 +86,12 @@ static void print_limit_overrides(const struct found *found, const struct slotsh
     free(text);
 }
 
-static void print_limit_definition(const struct found *found, const struct slotshare_limit *limit) {
+static void print_limit_definition(const struct findings *facts,
+                                   const struct slotshare_limit *limit) {
     print_text_field("counted as", limit->counter);
     if (limit->section[0] != '\0') {
         print_text_field("by", limit->section);
-    } else if (found->file == NULL) {
+    } else if (facts->file == NULL) {
         print_text_field("scope", slotshare_scope_name(limit->scope));
     }
 
@@ -103,7 +105,7 @@ static void print_limit_definition(const struct found *found, const struct slots
     }
 }
 
-static void print_limit_usage(const struct found *found, const struct slotshare_limit *limit,
+static void print_limit_usage(const struct findings *facts, const struct slotshare_limit *limit,
                               bool clustered) {
     print_number_field("share", limit->share);
     if (clustered) {
@@ -114,7 +116,7 @@ static void print_limit_usage(const struct found *found, const struct slotshare_
         print_number_field("in the cluster", limit->cluster_in_use);
     }
 
-    const json_t *quota = explain_quota_breakdown_of(found, limit);
+    const json_t *quota = explain_quota_breakdown_of(facts, limit);
     if (json_array_size(json_object_get(quota, "reasons")) > 0) {
         print_number_field("known as sent", (int)field_number(quota, "sent"));
         print_number_field("only assumed", (int)field_number(quota, "assumed"));
@@ -122,11 +124,11 @@ static void print_limit_usage(const struct found *found, const struct slotshare_
     }
 }
 
-static void print_limit_details(const struct found *found, const struct slotshare_limit *limit) {
-    const bool clustered = found->why.clustered;
+static void print_limit_details(const struct findings *facts, const struct slotshare_limit *limit) {
+    const bool clustered = facts->why.clustered;
 
-    print_limit_definition(found, limit);
-    if (found->file != NULL) {
+    print_limit_definition(facts, limit);
+    if (facts->file != NULL) {
         if (clustered && limit->limit != SLOTSHARE_UNLIMITED) {
             print_number_field("opening share", limit->share);
             print_number_field("reserve", limit->reserve);
@@ -137,18 +139,18 @@ static void print_limit_details(const struct found *found, const struct slotshar
     if (limit->source[0] != '\0') {
         print_text_field("set at", limit->source);
     }
-    print_limit_overrides(found, limit);
-    print_limit_usage(found, limit, clustered);
+    print_limit_overrides(facts, limit);
+    print_limit_usage(facts, limit, clustered);
 }
 
-static void print_nodes(const struct found *found) {
-    const struct snapshot *snapshot = &found->snapshot;
+static void print_nodes(const struct findings *facts) {
+    const struct snapshot *snapshot = &facts->snapshot;
     if (snapshot->answered && !tables_show_nodes(stdout, snapshot)) {
         puts("out of memory for the hosts");
     }
-    if (!snapshot->answered && found->problem[0] != '\0') {
+    if (!snapshot->answered && facts->problem[0] != '\0') {
         putchar('\n');
-        lines_printf(stdout, 2, "hosts are not known: %s", found->problem);
+        lines_printf(stdout, 2, "hosts are not known: %s", facts->problem);
     }
 
     for (size_t i = 0; i < snapshot->waits; i++) {
@@ -159,8 +161,8 @@ static void print_nodes(const struct found *found) {
     }
 }
 
-static void print_current_usage(const struct found *found) {
-    const struct slotshare_explanation *why = &found->why;
+static void print_current_usage(const struct findings *facts) {
+    const struct slotshare_explanation *why = &facts->why;
     char reason[sizeof why->reason + 64];
 
     if (why->clustered) {
@@ -168,49 +170,49 @@ static void print_current_usage(const struct found *found) {
     }
     print_text_field("would be", why->would_admit ? "admitted" : "refused");
     if (why->count > 1) {
-        print_text_field("decided by", explain_decisive_limit(found)->counter);
+        print_text_field("decided by", explain_decisive_limit(facts)->counter);
     }
 
-    explain_format_reason(found, reason, sizeof reason);
+    explain_format_reason(facts, reason, sizeof reason);
     print_text_field("because", reason);
 
-    print_slot_holders(&found->snapshot);
-    print_nodes(found);
+    print_slot_holders(&facts->snapshot);
+    print_nodes(facts);
 }
 
-static void print_connection_and_scopes(const struct found *found) {
-    const struct identity from = identity_split(found->connection.binding);
+static void print_connection_and_scopes(const struct findings *facts) {
+    const struct identity from = identity_split(facts->connection.binding);
     print_name_field("binding", from.binding);
     if (from.sender[0] != '\0') {
         print_name_field("sender", from.sender);
     }
-    print_name_field("domain", found->connection.domain);
-    print_name_field("host", found->connection.host);
+    print_name_field("domain", facts->connection.domain);
+    print_name_field("host", facts->connection.host);
 
     puts("scopes, in order of precedence:");
     for (size_t i = 0; i < SLOTSHARE_STEPS; i++) {
-        print_scope_step(&found->step[i], scope_counts_connection(found, found->step[i].scope));
+        print_scope_step(&facts->step[i], scope_counts_connection(facts, facts->step[i].scope));
     }
 }
 
-void explain_show(const struct found *found) {
-    const struct slotshare_explanation *why = &found->why;
+void explain_show(const struct findings *facts) {
+    const struct slotshare_explanation *why = &facts->why;
     if (terminal_width(stdout) > 0) {
-        explain_show_answer(found);
+        explain_show_answer(facts);
     } else {
-        char *answer = explain_summary_line(found);
+        char *answer = explain_summary_line(facts);
         lines_print(stdout, answer != NULL ? answer : "out of memory", 0, 0);
         free(answer);
     }
 
     putchar('\n');
-    if (found->target.counter[0] == '\0') {
-        print_connection_and_scopes(found);
+    if (facts->target.counter[0] == '\0') {
+        print_connection_and_scopes(facts);
     }
     for (uint32_t i = 0; i < why->count; i++) {
-        print_limit_details(found, &why->counter[i]);
+        print_limit_details(facts, &why->counter[i]);
     }
-    if (found->file == NULL) {
-        print_current_usage(found);
+    if (facts->file == NULL) {
+        print_current_usage(facts);
     }
 }
