@@ -232,8 +232,8 @@ static bool is_shared_rate_limit(const struct conf_limit *limit) {
     return limit->seconds > 0 && !conf_is_per_node(limit->option);
 }
 
-/* Return whether the cluster shares a rate limit, and has a quota. A witness has no part in them.
- */
+/* Return whether the file has a quota, and the node has or gets a part of a shared rate limit. A
+ * witness has none. */
 static bool node_has_part_of_quota(const struct conf *conf, const char *node) {
     bool shares_rate = false;
     for (size_t i = 0; i < conf->limits; i++) {

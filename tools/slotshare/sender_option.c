@@ -106,8 +106,8 @@ static bool limit_covers_all_senders_mail(const struct conf_limit *limit) {
     return (limit->listed & ~CONF_PART_SENDERS) == 0;
 }
 
-/* Return whether the limit lists or excepts, as `part` says, a sender within the pattern *@DOMAIN.
- */
+/* A limit can list only some senders of the pattern *@DOMAIN, or except some. Return whether it
+ * names one of them in the list that `part` selects. */
 static bool limit_names_sender_within(const struct conf *conf, const struct conf_limit *limit,
                                       uint8_t part, const char *pattern) {
     for (uint32_t i = 0; *pattern == '*' && i < limit->selectors; i++) {

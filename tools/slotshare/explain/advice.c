@@ -151,8 +151,8 @@ static void write_command_to_clear_override(FILE *line, const struct findings *f
     append_segment_options(line, facts);
 }
 
-/* For a rate limit that counts nothing: is it a single host's quota that stays closed for a known
- * time? */
+/* Return whether this is a single host's quota that stays closed for a known time. Call it only if
+ * nothing is in use, so that the cause is usage that the host does not know. */
 static bool quota_is_assumed_used(const struct findings *facts,
                                   const struct slotshare_limit *limit) {
     if (facts->why.clustered || limit->seconds <= CONF_SECONDS_STORED || limit->limit <= 0) {

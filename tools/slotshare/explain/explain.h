@@ -15,7 +15,8 @@
 /** Stands between a verdict and its cause: a new line on a terminal, and otherwise a colon. */
 #define CAUSE "\v"
 
-/** A retry_ms from here on is no time: limits or shares must change first. */
+/** A retry_ms of at least this means that the time is unknown, as when limits or shares must change
+ * first. */
 #define RETRY_MS_UNKNOWN (INT64_MAX / 2)
 
 struct findings {

@@ -158,7 +158,7 @@ json_t *explain_json(const struct findings *facts) {
     /* clang-format on */
     free(answer);
 
-    /* The fields of one limit are repeated at the top level. */
+    /* The top level repeats the winning scope's limit, or else the decisive one. */
     const struct slotshare_limit *limit = winner != NULL ? winner : explain_decisive_limit(facts);
     (void)json_object_update_new(root, limit_json(facts, limit));
     (void)json_object_update_new(root, details_json(facts));
