@@ -215,7 +215,8 @@ void refused_hosts_pass_over(void) {
     child.is_selective = true;
 }
 
-/* Has this child failed at all of its hosts, for reasons other than a limit or some recipients? */
+/* After the last host has failed: has this child really tried them all? Not if it waits for a slot,
+ * has passed over a host, or has had single recipients deferred. */
 static bool has_child_failed_everywhere(void) {
     if (!is_transport_process() || next_child != CHILD_FREE) {
         return false;

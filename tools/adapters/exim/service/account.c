@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Price each batch of a delivery, so that all its batches together count no more recipients than
- * the domain has. */
+/* Price each batch of a delivery, by the recipients of its domain that are not counted yet. If none
+ * are left or known, or the limits differ or are closed, a batch costs its largest size. */
 #include "tools/adapters/exim/service/account.h"
 
 #include "base/macros.h"

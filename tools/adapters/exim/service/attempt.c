@@ -136,9 +136,9 @@ void attempt_note_failure(const struct service *service, const struct client *cl
         attempt->failure = MAIL_UNREACHABLE;
     }
 
-    /* The first two events fail the whole batch. The others fail one recipient, but msg:rcpt:defer
-     * only repeats an earlier event. After 452, Exim can offer the recipient again in the same
-     * connection (smtp.c:1359). */
+    /* msg:host:defer and msg:defer fail the whole batch. The others fail one recipient, but
+     * msg:rcpt:defer only repeats an earlier event. After 452, Exim can offer the recipient again
+     * in the same connection (smtp.c:1359). */
     if (strcmp(event, "msg:host:defer") == 0 || strcmp(event, "msg:defer") == 0) {
         attempt->undeferred = 0;
     } else if (strcmp(event, "msg:rcpt:defer") != 0 &&

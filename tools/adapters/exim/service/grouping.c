@@ -307,7 +307,8 @@ static void postpone_members(const struct client *client, const struct message *
     }
 }
 
-/* A batch takes no more addresses than the least that it can cost: see account_price(). */
+/* A batch takes no more addresses than the limits count for it, even at its lowest price: see
+ * account_price(). */
 void grouping_answer(struct service *service, struct client *client, const struct facts *facts) {
     struct message *message = find_message(&client->request);
     if (message == NULL || message->decision.parent != client->pid ||

@@ -19,7 +19,7 @@ static struct claim {
     uint64_t part;        /* the message and its domain */
     int recipients;
     int64_t arrived_at; /* when the message entered the queue */
-    int64_t fits_at; /* when it would fit without further mail; smaller messages pass until then */
+    int64_t fits_at;    /* when it would fit without further mail; other mail passes until then */
     int64_t lapses_at;
 } claims[CLAIMS];
 

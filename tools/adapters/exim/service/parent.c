@@ -54,8 +54,8 @@ static void allow_for_pace(struct service *service, struct request *request) {
     }
 }
 
-/* Is the mail's host known without routing, and has it no slot? That is the host of the last
- * delivery, or else any that the operator has named. */
+/* Is it known without routing that a wait for a slot would be in vain? While the mail is held, the
+ * host of its last delivery decides. Otherwise, all hosts in SLOTSHARE_MXS must be full. */
 static bool known_host_is_full(struct service *service, struct client *client,
                                const struct facts *facts, struct part *part) {
     struct request *request = &client->request;

@@ -7,9 +7,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum {
-    KEY_BYTES = NAME_LENGTH_MAX + 2
-}; /* a name that is too long is still too long when it is cut */
+/* A name that is too long is still too long when it is cut to this size. */
+enum { KEY_BYTES = NAME_LENGTH_MAX + 2 };
 
 /* Return the part of a name that identifies it: see find_lease_name_entry(). */
 static const char *key_of_name(const char *name, char buffer[KEY_BYTES]) {

@@ -309,7 +309,8 @@ static void answer_closed_hosts_query(struct service *service, struct client *cl
     client_append(client, "$%zu\r\n%s\r\n", strlen(closed), closed);
 }
 
-/* Answer BLOCKED with a number that changes when KumoMTA must configure its sites again. */
+/* Answer BLOCKED with a hash of the client's requests that wait for a closed host beside an open
+ * one; 0: none. At each new hash, the Lua module makes KumoMTA configure its sites again. */
 static void answer_blocked_requests_query(struct service *service, struct client *client,
                                           char **word) {
     (void)word;

@@ -174,7 +174,7 @@ static void record_mail_for_domain(struct service *service, struct site *site, c
         unlink_domain(site, domain);
     }
 
-    /* With the added tick, further mail of the next second returns above. */
+    /* Add a tick, so that further mail within that time needs no update. */
     domain->until = until + TICK_MS;
     domain->number = ++service->last_id;
     link_as_newest_domain(site, domain);
@@ -368,7 +368,10 @@ static void flush_if_closed_domain_blocks(slotshare *handle, struct ready_queue 
     }
 
     queue->state = TO_FLUSH;
-    if (is_own_closed) { /* its connections take the open domain instead */
+
+    /* The open domain replaces the queue's own. That becomes one of the others, so examine all
+     * again. */
+    if (is_own_closed) {
         (void)snprintf(queue->domain, sizeof queue->domain, "%s", open->name);
         queue->seen = 0;
     }

@@ -135,8 +135,8 @@ static double delay_after_refusal_s(struct service *service, struct limited *lim
     return choose_retry_delay_s(limited, limit, *retry_ms);
 }
 
-/* Count messages that are about to leave a ready queue, or delay them. No answer is an error,
- * because KumoMTA would count a failed delivery.
+/* Count messages that are about to leave a ready queue, or delay them. Never answer with an
+ * error, because KumoMTA would count a failed delivery.
  * @param why, retry_ms  storage for the reason and the duration of a refusal */
 static void count_or_delay_messages(struct service *service, struct client *client,
                                     const char *name, enum name_kind kind,

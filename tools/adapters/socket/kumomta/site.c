@@ -20,7 +20,7 @@ enum { HOST_BYTES = SLOTSHARE_DOMAIN_MAX + 1 };
 /* Results of this file's own. They travel with those of the library, and so borrow its numbers. */
 enum {
     NO_MORE_HOSTS = SLOTSHARE_FULL,
-    UNUSABLE_HOST = SLOTSHARE_ENAME, /* no limit can apply to it, so leave it out */
+    UNUSABLE_HOST = SLOTSHARE_ENAME, /* no configuration can have its name, or it is skipped */
     TOO_MANY = SLOTSHARE_EINVAL,
 };
 
@@ -620,7 +620,8 @@ static int acquire_in_batches(const struct search *search, int wanted, struct si
     unsigned next_rate = 0;
     int result = SLOTSHARE_OK;
 
-    /* Each naming needs a slot, and each slot a counter of connections. The spare serves many. */
+    /* Each naming needs a slot, and each slot a counter of connections. Any number of slots can
+     * use the spare for that. */
     if (search->has_spare) {
         out->counting = search->naming_count;
     } else {

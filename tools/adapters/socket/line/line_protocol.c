@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The line protocol of slotshare-socket: parse each request of a client, and answer those that
- * never wait. take.c has the others. docs/reference/socket-protocol.md describes the requests.
+ * The line protocol of slotshare-socket: parse each request of a client, and answer it, unless it
+ * is one of those in take.c. docs/reference/socket-protocol.md describes the requests.
  */
 #include "tools/adapters/socket/line/line_protocol.h"
 
@@ -83,7 +83,8 @@ static void answer_hello(struct service *service, struct client *client) {
     client_append(client, "ok protocol=1 version=%s\n", slotshare_version());
 }
 
-/* Answer "looks": how many recipients in this domain have "look" requests of the message had? */
+/* Answer "looks": how often has the last process sent "look" for this message and domain? With one
+ * "look" for each recipient, that is the number of recipients. */
 static void answer_recipient_count(struct service *service, struct client *client) {
     const struct request *request = &client->request;
     client_append(client, "ok %u\n",
@@ -243,7 +244,7 @@ static void answer_outcome(struct service *service, struct client *client) {
     }
 }
 
-/* Answer "refused" with the hosts that this message was refused, as far as they fit. */
+/* Answer "refused" with the hosts for which this message has got no slot, as far as they fit. */
 static void answer_list_refused_hosts(struct service *service, struct client *client) {
     const char *separator = "";
     struct refusal *refusal = NULL;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* The requests of the line protocol that a limit can refuse: "look", "take" and "send". Answer each
  * at once, or let its client wait, in the library's queue or by polling. Remember the refusals, so
- * that mail does not go to another host instead. */
+ * that mail does not go to another host instead, and answer "waits" from them. */
 #include "tools/adapters/socket/line/take.h"
 
 #include <inttypes.h>
