@@ -157,7 +157,7 @@ static int parse_arguments(int argc, char **argv, struct arguments *out) {
 }
 
 static int block_signals(void) {
-    sigset_t signals = termination_signal_set_with(SIGHUP);
+    sigset_t signals = watchdog_termination_signals_with(SIGHUP);
     sigaddset(&signals, SIGPWR); /* checkpoint_write_final() looks for it */
 
     (void)signal(SIGPIPE, SIG_IGN);

@@ -8,7 +8,7 @@
 /* The value of quota_state.rates_sent_in once the coordinator has processed the report. */
 #define REPORT_PROCESSED UINT64_MAX
 
-const struct sent *find_sent_heartbeat(const struct core *core, uint64_t sequence) {
+const struct sent *heartbeat_find_sent(const struct core *core, uint64_t sequence) {
     const struct sent *sent = &core->member.sent[sequence % SENT_RING];
 
     return sequence != 0 && sent->sequence == sequence ? sent : NULL;
@@ -30,7 +30,7 @@ static uint64_t record_resend_interval_ms(const struct core *core, const struct 
 static bool record_must_be_sent(const struct core *core, uint64_t now,
                                 const struct counter *counter, const struct core_record *record,
                                 bool has_shortage, bool is_regular) {
-    const struct sent *sent = find_sent_heartbeat(core, counter->sent_in);
+    const struct sent *sent = heartbeat_find_sent(core, counter->sent_in);
     const struct core_record *last = &counter->last;
 
     if (sent == NULL) {
@@ -94,7 +94,7 @@ static struct core_record build_counter_record(const struct core *core, uint64_t
 /* Rule 55: after a commit or an admission, send all records in one heartbeat, and repeat that until
  * the coordinator has processed it. */
 static void report_all_rate_counters(struct core *core, uint64_t now) {
-    const struct sent *sent = find_sent_heartbeat(core, core->quota.rates_sent_in);
+    const struct sent *sent = heartbeat_find_sent(core, core->quota.rates_sent_in);
 
     if (!core->quota.rates_read || core->out.heartbeat.join != CORE_JOIN_NO ||
         core->quota.rates_sent_in == REPORT_PROCESSED) {
@@ -251,13 +251,14 @@ static void fill_heartbeat(struct core *core, uint64_t now, enum core_join join)
         .echo_time = core->member.echo_time,
         .age = now - core->created,
         .gone = join == CORE_JOIN_VALID ? core->member.gone_before : 0,
-        .served = members_that_held_shares(core),
+        .served = notes_past_share_holders(core),
         .quarantined = core->committed.quarantined,
         .quarantine_age = core->quota.quarantine_age,
         .offline = offline_note_for_heartbeat(core, now),
         .lost_state = core->quota.lost_state,
         .grants_only = core->stores && core->persistent.starts_known == 0,
-        .omits = join != CORE_JOIN_NO ? omissions_in_join(core, join) : CORE_OMITS_NOTHING,
+        .omits =
+            join != CORE_JOIN_NO ? partial_list_omissions_in_join(core, join) : CORE_OMITS_NOTHING,
         .join = join,
         .leaving = core->member.leaving,
     };
@@ -280,7 +281,7 @@ static bool may_send_heartbeats(const struct core *core, uint64_t now) {
  * true if this join must wait for that reason. Without a session, ask for a new scan then. */
 static bool join_would_omit_counters(struct core *core, enum core_join join) {
     if (join == CORE_JOIN_NO || core_may_omit_quotas(core) ||
-        omissions_in_join(core, join) == CORE_OMITS_NOTHING) {
+        partial_list_omissions_in_join(core, join) == CORE_OMITS_NOTHING) {
         return false;
     }
 

@@ -224,7 +224,7 @@ static void expire_earlier_usage(const struct statement *statement, struct core 
 static int32_t slots_set_aside_above_reserves(const struct core *core,
                                               const struct account *account) {
     int64_t sum =
-        account->unaccounted - sum_reserves_of_unknown_members(core, account->counter, false);
+        account->unaccounted - account_reserves_of_unknown_members(core, account->counter, false);
 
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];

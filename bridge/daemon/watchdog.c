@@ -28,7 +28,7 @@ uint64_t watchdog_keepalive_interval_ms(void) {
     return timeout_us < 4000 ? 1 : timeout_us / 2000;
 }
 
-sigset_t termination_signal_set_with(int more) {
+sigset_t watchdog_termination_signals_with(int more) {
     sigset_t signals;
 
     sigemptyset(&signals);
@@ -41,7 +41,7 @@ sigset_t termination_signal_set_with(int more) {
 /* Send keep-alive messages until a signal arrives. SIGRTMIN ends this thread, and the others end
  * the process. */
 static void *run_keepalive_thread(void *arg) {
-    const sigset_t signals = termination_signal_set_with(SIGRTMIN);
+    const sigset_t signals = watchdog_termination_signals_with(SIGRTMIN);
     const uint64_t interval_ms = watchdog_keepalive_interval_ms();
     const struct timespec interval = {.tv_sec = interval_ms > 0 ? (time_t)(interval_ms / 1000)
                                                                 : INT32_MAX,
@@ -58,13 +58,13 @@ static void *run_keepalive_thread(void *arg) {
     return arg;
 }
 
-int start_keepalive_thread(pthread_t *thread) {
-    const sigset_t signals = termination_signal_set_with(SIGRTMIN);
+int watchdog_start_keepalive_thread(pthread_t *thread) {
+    const sigset_t signals = watchdog_termination_signals_with(SIGRTMIN);
     (void)pthread_sigmask(SIG_BLOCK, &signals, NULL);
     return pthread_create(thread, NULL, run_keepalive_thread, NULL);
 }
 
-void stop_keepalive_thread(pthread_t thread) {
+void watchdog_stop_keepalive_thread(pthread_t thread) {
     (void)pthread_kill(thread, SIGRTMIN);
     (void)pthread_join(thread, NULL);
 }

@@ -16,7 +16,7 @@
 #include "shm/util/sd_notify.h"
 
 /** Return SIGTERM and SIGINT, which end the bridge, and one more signal. */
-sigset_t termination_signal_set_with(int more);
+sigset_t watchdog_termination_signals_with(int more);
 
 /** @return how often to send "WATCHDOG=1", in milliseconds: half of the manager's time-out, as
  * sd_watchdog_enabled(3) advises. 0: the manager does not watch this process. */
@@ -28,10 +28,10 @@ uint64_t watchdog_keepalive_interval_ms(void);
  * waiting thread cannot do this itself, because a DNS lookup may block it for half a minute.
  * @return 0; an errno.
  */
-int start_keepalive_thread(pthread_t *thread);
+int watchdog_start_keepalive_thread(pthread_t *thread);
 /** End the thread. Later signals are left to the caller. (pthread_cancel() would load libgcc_s, and
  * abort in a root directory without it.) */
-void stop_keepalive_thread(pthread_t thread);
+void watchdog_stop_keepalive_thread(pthread_t thread);
 
 /**
  * A thread that ends the process by SIGABRT when the main loop hangs. The service manager then

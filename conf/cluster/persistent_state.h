@@ -37,7 +37,7 @@ struct core_persistent {
     uint64_t vote_until;
     /** Events that this node's coordinator may not know of were before this time. Until they count
      * no more, workers use only the reserve of a rate limit, even in a session. */
-    uint64_t sure_since;
+    uint64_t usage_known_since;
     /** Nonzero: the coordinator knows all events of quotas, so these need not wait. */
     uint64_t starts_known;
     uint64_t raised; /**< digest of the pending configuration, if the coordinator already allocates

@@ -55,7 +55,7 @@ int conf_override_set_section(struct conf_override *override,
     }
 
     const enum conf_option option =
-        section->rate != NULL ? find_rate_option_by_unit(section->rate, false) : override->option;
+        section->rate != NULL ? name_find_rate_option(section->rate, false) : override->option;
     if (option == CONF_OPTIONS) {
         *problem = "a rate is one of connections, messages or recipients";
         return SLOTSHARE_EINVAL;
@@ -105,7 +105,7 @@ bool conf_override_is_of_section(const struct conf_override *override) {
         return true;
     }
 
-    counter_name_of_section(override->scope, override->binding, override->name, override->option,
+    name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             name);
     return !conf_is_per_node(override->option) && strcmp(name, override->counter) == 0;
 }

@@ -143,7 +143,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
      * connection. */
     const bool whole = pack_connection_names(connection, counters);
     counters->key = message ? ~counters->key : counters->key;
-    slotshare_counters *cached = &self->found[counters->key % FOUND];
+    slotshare_counters *cached = &self->found[counters->key % COUNTER_CACHE_ENTRIES];
     if (whole && cache_entry_is_valid(&handle->segment, cached, counters)) {
         counters->count = cached->count;
         counters->rates = cached->rates;

@@ -29,7 +29,7 @@ static char hash_source(const struct slotshare_connection *connection) {
                   hash_name(from.address, strlen(from.address)));
 }
 
-void record_blocking_receiver(const struct segment *segment,
+void blocking_receiver_record(const struct segment *segment,
                               const struct slotshare_connection *connection, const char *reply) {
     struct blocked_words *rows = segment_blocking_receivers(segment);
     struct blocked_words *target = NULL;
@@ -85,7 +85,7 @@ static bool speaks_for(const char *name, const char *other) {
     return found != NULL && strcmp(found, parent) == 0;
 }
 
-int forget_blocking_receiver(const struct segment *segment,
+int blocking_receiver_forget(const struct segment *segment,
                              const struct slotshare_connection *connection) {
     if (connection == NULL) {
         return SLOTSHARE_EINVAL;

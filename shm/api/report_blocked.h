@@ -9,10 +9,10 @@
 
 /** Record a blocking reply with the names of its connection. The table keeps the most recent
  * receivers. */
-void record_blocking_receiver(const struct segment *segment,
+void blocking_receiver_record(const struct segment *segment,
                               const struct slotshare_connection *connection, const char *reply);
 
 /** Remove a receiver that has accepted mail from the binding and address that it blocked last.
  * @return as slotshare_report_for() */
-int forget_blocking_receiver(const struct segment *segment,
+int blocking_receiver_forget(const struct segment *segment,
                              const struct slotshare_connection *connection);

@@ -451,7 +451,7 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
     }
 
     if (meaning == REPLY_BLOCKED) {
-        record_blocking_receiver(segment, connection, reply);
+        blocking_receiver_record(segment, connection, reply);
         if (reply[0] == '4') {
             (void)pacing_note_refusal(segment, connection, &note, full_reply, true);
         }
@@ -474,7 +474,7 @@ int slotshare_report_for(slotshare *handle, const slotshare_slot *slot,
         return SLOTSHARE_ESTALE;
     }
     if ((flags & SLOTSHARE_REPORT_ACCEPTED) != 0) {
-        return forget_blocking_receiver(&handle->segment, message);
+        return blocking_receiver_forget(&handle->segment, message);
     }
 
     struct report note = {0};

@@ -361,8 +361,8 @@ static bool lost_state_affects_quota(const struct control *control, uint32_t ind
     return !usage_was_stated_after(control, index, assumed->base_shares_since);
 }
 
-void control_apply_assumed_usage(struct control *control, uint32_t index,
-                                 const struct counter_setup *setup) {
+void assumed_usage_apply(struct control *control, uint32_t index,
+                         const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
     if (setup->now.seconds == 0 || setup->now.limit <= 0) {
         return;

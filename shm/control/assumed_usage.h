@@ -4,8 +4,8 @@
 #include "shm/control/private.h"
 
 /** Raise a quota to what control_set_assumed_usage() says. */
-void control_apply_assumed_usage(struct control *control, uint32_t index,
-                                 const struct counter_setup *setup);
+void assumed_usage_apply(struct control *control, uint32_t index,
+                         const struct counter_setup *setup);
 
 /** Note for monitoring that a part of what a quota counts is only assumed. */
 void assumed_usage_note(struct control *control, uint32_t index,

@@ -114,7 +114,7 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
     struct counter *counter = &segment->counters[index];
     struct sample *sample = &control->sample[index];
     const int32_t message_size = (int32_t)rate_waiting_message_size(counter);
-    const int32_t claimed = (int32_t)rate_claimed_capacity(counter);
+    const int32_t claimed = (int32_t)rate_claim_capacity(counter);
     const uint32_t share = cap_share(atomic_load_explicit(&counter->cap, memory_order_relaxed));
 
     /* A message with a claim is overdue, so other nodes must leave capacity for it, too. */
@@ -213,7 +213,7 @@ int32_t control_priority_demand(struct control *control, uint32_t index, int32_t
     /* The claim of an overdue large message has priority, too. */
     const struct counter *counter = &segment->counters[index];
     if (counter_is_rate(segment, counter)) {
-        const int32_t claimed = (int32_t)rate_claimed_capacity(counter);
+        const int32_t claimed = (int32_t)rate_claim_capacity(counter);
         if (claimed > 1 && claimed > sample->priority_slots) {
             return claimed;
         }

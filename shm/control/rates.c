@@ -26,7 +26,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     }
 
     (void)caps_get_counter_setup(segment, control->name, &setup);
-    control_apply_assumed_usage(control, index, &setup);
+    assumed_usage_apply(control, index, &setup);
 
     /* Read the name again, because the entry may have got another counter before its usage was
      * read. */
@@ -135,7 +135,7 @@ void control_allow_unstored_quotas(struct control *control, struct rate_unlisted
     /* seq_cst: a worker that has seen the old value has created its counter before, so the next
      * visit finds that counter. */
     atomic_store_explicit(&control->handle->segment.header->unlisted,
-                          pack_new_counter_allowance(terms), memory_order_seq_cst);
+                          rate_pack_unlisted_terms(terms), memory_order_seq_cst);
     atomic_thread_fence(memory_order_seq_cst);
 }
 
@@ -234,7 +234,7 @@ int control_rate_add_inherited_usage(struct control *control, const struct contr
         /* Count this host's own assumed usage first, and then add the other member's events to
          * it. */
         (void)caps_get_counter_setup(segment, name, &setup);
-        control_apply_assumed_usage(control, *index, &setup);
+        assumed_usage_apply(control, *index, &setup);
         result =
             rate_add_events(segment, control->me, *index, usage->count, usage->age, usage->ages)
                 ? SLOTSHARE_OK
@@ -279,7 +279,7 @@ int32_t control_rate_correct_usage(struct control *control, const char *name, in
 
     rate.index = *index;
     (void)caps_get_counter_setup(segment, name, &setup);
-    control_apply_assumed_usage(control, *index, &setup);
+    assumed_usage_apply(control, *index, &setup);
 
     /* Stop the workers, so that the usage is final. Then replace it by the corrected number of
      * events. */

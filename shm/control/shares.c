@@ -144,7 +144,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
     struct counter_setup setup;
     (void)caps_get_counter_setup(segment, control->name, &setup);
     caps_revalidate(segment, index);
-    control_apply_assumed_usage(control, index, &setup);
+    assumed_usage_apply(control, index, &setup);
 
     /* Ask the cap whether the limit is of this node alone, because the file may no longer have
      * it. */

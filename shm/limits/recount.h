@@ -65,7 +65,7 @@ bool recount_run_if_due(const struct segment *segment, uint32_t me);
 
 /** Return whether the connection of this slot is in excess of a counter where it has no slot.
  * *index: of which. relaxed: independent of other data */
-static inline bool slot_is_marked_as_excess(const struct slot *slot, uint32_t *index) {
+static inline bool recount_slot_is_in_excess(const struct slot *slot, uint32_t *index) {
     uint64_t limits_gen = atomic_load_explicit(&slot->limits_gen, memory_order_relaxed);
     *index = (uint32_t)limits_gen;
     return (limits_gen & LIMITS_GEN_EXCESS) == LIMITS_GEN_EXCESS;

@@ -30,7 +30,7 @@ static json_t *names_json(const char *limit, struct slotshare_connection names) 
 
 /* The facts behind the texts `section`, `option` and `source`. */
 static json_t *limit_detail_json(slotshare *handle, const struct slotshare_limit *limit) {
-    const struct name_option *option = &name_option[find_limit_option_by_name(limit->option)];
+    const struct name_option *option = &name_option[name_find_limit_option(limit->option)];
     struct slotshare_detail detail = {0};
     char title[CONF_SECTION_TEXT + 64];
     char cause[DESCRIBE_CAUSE_TEXT];

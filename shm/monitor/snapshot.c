@@ -169,7 +169,7 @@ static bool compute_rates(struct reading *reading, const struct slotshare_counte
     row->would_refuse_rate = SNAPSHOT_UNKNOWN;
     row->refusals_rate = SNAPSHOT_UNKNOWN;
     row->takes_rate = SNAPSHOT_UNKNOWN;
-    if (stat->index >= reading->source->before_count) {
+    if (stat->index >= reading->source->totals_count) {
         return false;
     }
 
@@ -264,7 +264,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     }
 
     struct counter_row *row =
-        add_row(reading, &out->counter, &out->counters, &out->room_counters, sizeof *row);
+        add_row(reading, &out->counter, &out->counters, &out->counters_capacity, sizeof *row);
     if (row == NULL) {
         return 1;
     }
@@ -296,7 +296,7 @@ static int visit_owner(const struct slotshare_owner_stat *stat, void *arg) {
     struct reading *reading = arg;
     struct snapshot *out = reading->out;
     struct owner_row *row =
-        add_row(reading, &out->owner, &out->owners, &out->room_owners, sizeof *row);
+        add_row(reading, &out->owner, &out->owners, &out->owners_capacity, sizeof *row);
 
     if (row == NULL) {
         return 1;
@@ -316,7 +316,8 @@ static int visit_owner(const struct slotshare_owner_stat *stat, void *arg) {
 static int visit_slot(const struct slotshare_slot_stat *stat, void *arg) {
     struct reading *reading = arg;
     struct snapshot *out = reading->out;
-    struct slot_row *row = add_row(reading, &out->slot, &out->slots, &out->room_slots, sizeof *row);
+    struct slot_row *row =
+        add_row(reading, &out->slot, &out->slots, &out->slots_capacity, sizeof *row);
 
     if (row == NULL) {
         return 1;
@@ -347,7 +348,7 @@ static int visit_member(const struct slotshare_member_stat *stat, void *arg) {
     struct reading *reading = arg;
     struct snapshot *out = reading->out;
     struct member_row *row =
-        add_row(reading, &out->member, &out->members, &out->room_members, sizeof *row);
+        add_row(reading, &out->member, &out->members, &out->members_capacity, sizeof *row);
 
     if (row == NULL) {
         return 1;
@@ -508,11 +509,11 @@ static int set_read_error(struct segment_reader *source, const char *what) {
 
 /* Make room for the totals of all counters in the table. */
 static int resize_previous_totals(struct segment_reader *source, uint32_t counters) {
-    if (source->before_count != counters) {
+    if (source->totals_count != counters) {
         free(source->before);
         source->before = calloc(counters + 1, sizeof *source->before);
-        source->before_count = source->before != NULL ? counters : 0;
-        source->before_ms = 0;
+        source->totals_count = source->before != NULL ? counters : 0;
+        source->totals_read_at_ms = 0;
     }
 
     if (source->before == NULL) {
@@ -594,10 +595,10 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     source->replaced = source->incarnation != 0 && source->incarnation != stat.incarnation;
     source->incarnation = stat.incarnation;
     const uint64_t now = (uint64_t)clock_ms();
-    if (!source->replaced && source->before_ms != 0 && now > source->before_ms) {
-        reading.elapsed_ms = now - source->before_ms;
+    if (!source->replaced && source->totals_read_at_ms != 0 && now > source->totals_read_at_ms) {
+        reading.elapsed_ms = now - source->totals_read_at_ms;
     }
-    source->before_ms = now;
+    source->totals_read_at_ms = now;
 
     clear_rows(out);
     out->handle = source->handle;

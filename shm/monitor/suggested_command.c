@@ -9,34 +9,34 @@
 #include "conf/base/sender.h"
 #include "shm/util/text.h"
 
-void write_shell_quoted_option(FILE *out, const char *option, const char *value) {
+void suggested_command_write_option(FILE *out, const char *option, const char *value) {
     if (value != NULL && *value != '\0') {
         fprintf(out, " --%s ", option);
         text_shell_quote(out, value);
     }
 }
 
-void write_section_options(FILE *out, const struct slotshare_section *names) {
+void suggested_command_write_section(FILE *out, const struct slotshare_section *names) {
     const struct identity from = identity_split(names->binding);
 
-    write_shell_quoted_option(out, "limit", names->limit);
-    write_shell_quoted_option(out, "binding", from.binding);
-    write_shell_quoted_option(out, "sender", from.sender);
-    write_shell_quoted_option(out, "address", from.address);
-    write_shell_quoted_option(out, "domain", names->domain);
-    write_shell_quoted_option(out, "host", names->host);
-    write_shell_quoted_option(out, "rate", names->rate);
+    suggested_command_write_option(out, "limit", names->limit);
+    suggested_command_write_option(out, "binding", from.binding);
+    suggested_command_write_option(out, "sender", from.sender);
+    suggested_command_write_option(out, "address", from.address);
+    suggested_command_write_option(out, "domain", names->domain);
+    suggested_command_write_option(out, "host", names->host);
+    suggested_command_write_option(out, "rate", names->rate);
 }
 
-void write_segment_options(FILE *out, const char *name, const char *directory) {
+void suggested_command_write_segment(FILE *out, const char *name, const char *directory) {
     if (name != NULL && strcmp(name, "slotshare") != 0) {
-        write_shell_quoted_option(out, "name", name);
+        suggested_command_write_option(out, "name", name);
     }
 
     /* SLOTSHARE_DIR replaces the default, so then even the usual directory must be named. */
     if (directory != NULL &&
         (strcmp(directory, "/run/slotshare") != 0 || getenv("SLOTSHARE_DIR") != NULL)) {
-        write_shell_quoted_option(out, "directory", directory);
+        suggested_command_write_option(out, "directory", directory);
     }
 }
 
@@ -46,7 +46,7 @@ static bool begins_with_words(const char *command, const char *words) {
            (command[length] == '\0' || command[length] == ' ');
 }
 
-bool command_takes_segment_options(const char *command) {
+bool suggested_command_takes_segment(const char *command) {
     if (begins_with_words(command, "shmstat")) {
         return true;
     }
@@ -58,7 +58,7 @@ bool host_has_systemd(void) {
     return access("/run/systemd/system", F_OK) == 0;
 }
 
-void format_command(char *out, size_t size, const char *words, const char *operand) {
+void suggested_command_format(char *out, size_t size, const char *words, const char *operand) {
     memset(out, 0, size);
 
     FILE *text = fmemopen(out, size - 1, "w");

@@ -11,19 +11,19 @@
 #include <slotshare/slotshare.h>
 
 /** Write a space and an option with its value, quoted for a shell. NULL or "": write nothing */
-void write_shell_quoted_option(FILE *out, const char *option, const char *value);
+void suggested_command_write_option(FILE *out, const char *option, const char *value);
 
 /** Write the options of `slotshare override` for these names. The binding can be an identity. */
-void write_section_options(FILE *out, const struct slotshare_section *names);
+void suggested_command_write_section(FILE *out, const struct slotshare_section *names);
 
 /** Write these options, unless they are NULL or the defaults. */
-void write_segment_options(FILE *out, const char *name, const char *directory);
+void suggested_command_write_segment(FILE *out, const char *name, const char *directory);
 
 /** Return whether a command line runs a program that has those options. */
-bool command_takes_segment_options(const char *command);
+bool suggested_command_takes_segment(const char *command);
 
 /** Return whether `systemctl` is the way to start a service on this host. */
 bool host_has_systemd(void);
 
 /** Write a command whose last word is quoted for a shell. */
-void format_command(char *out, size_t size, const char *words, const char *operand);
+void suggested_command_format(char *out, size_t size, const char *words, const char *operand);

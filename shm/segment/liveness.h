@@ -31,7 +31,7 @@ static inline uint64_t liveness_lock_offset(const struct segment *segment, uint3
 }
 
 /** Return where the in-use markers of a segment are: see lock_set_in_use_marker(). */
-static inline struct lock_location segment_marker_lock_location(const struct segment *segment) {
+static inline struct lock_location liveness_marker_location(const struct segment *segment) {
     return (struct lock_location){segment->header->liveness_offset, segment->device};
 }
 

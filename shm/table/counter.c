@@ -162,7 +162,7 @@ static _Atomic uint32_t *name_word_at(const struct segment *segment, struct coun
     _Atomic uint32_t *link = &counter->part;
     for (number -= NAME_INLINE;; number -= NAME_PART) {
         struct counter_part *part =
-            name_continuation_entry(segment, atomic_load_explicit(link, memory_order_relaxed));
+            counter_name_part(segment, atomic_load_explicit(link, memory_order_relaxed));
         if (part == NULL || number < NAME_PART) {
             return part != NULL ? &part->name[number] : NULL;
         }
@@ -357,7 +357,7 @@ static int build_counter_entry(const struct segment *segment, uint32_t me,
         atomic_store_explicit(&segment->counters[part].cap,
                               (uint64_t)generation << 32 | (index + 1), memory_order_relaxed);
         atomic_store_explicit(link, part + 1, memory_order_relaxed);
-        link = &name_continuation_entry(segment, part + 1)->next;
+        link = &counter_name_part(segment, part + 1)->next;
     }
     atomic_store_explicit(link, NONE, memory_order_relaxed);
 
@@ -587,8 +587,7 @@ void counter_free_name_entries(const struct segment *segment, uint32_t index) {
             break; /* freed by a predecessor that died, and possibly used again */
         }
         parts[count++] = next;
-        next = atomic_load_explicit(&name_continuation_entry(segment, next)->next,
-                                    memory_order_relaxed);
+        next = atomic_load_explicit(&counter_name_part(segment, next)->next, memory_order_relaxed);
     }
 
     /* Free the last part first, so that the links to each part stay until it is free. */

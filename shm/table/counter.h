@@ -116,8 +116,7 @@ bool counter_unlink(const struct segment *segment, uint32_t index);
 void counter_free_name_entries(const struct segment *segment, uint32_t index);
 
 /** Return the entry that continues a long name, or NULL if out of range. link: index + 1. */
-static inline struct counter_part *name_continuation_entry(const struct segment *segment,
-                                                           uint32_t link) {
+static inline struct counter_part *counter_name_part(const struct segment *segment, uint32_t link) {
     struct counter *counter = link == NONE ? NULL : counter_at(segment, link - 1);
     return counter != NULL ? (struct counter_part *)(void *)((char *)counter + CACHE_LINE) : NULL;
 }

@@ -14,7 +14,7 @@
 enum {
     /* How long a row stays after its pause. Steady mail ends even the widest gap sooner. */
     KEEP_MS = 15 * 60 * 1000,
-    TURN_MAX_MS = 3 * PACE_MOST_US / 1000, /* a turn that is further away is ignored */
+    TURN_MAX_MS = 3 * PACE_GAP_MAX_US / 1000, /* a turn that is further away is ignored */
     YIELD_MS = 50,      /* for which connections leave a turn to a caller that goes before them */
     PRIORITY_CYCLE = 4, /* a stream with priority goes first in all but the last of so many turns */
 };
@@ -321,7 +321,7 @@ unsigned paces_note_refusal(const struct segment *segment, const struct pace_nam
 
         step = pace_note_refusal(&after.pace, &stream.policy, refusal);
         stream.pause_ms = MAX(stream.pause_ms, step.pause_ms);
-        if (step.pause_ms > PACE_MOST_US / 1000) {
+        if (step.pause_ms > PACE_GAP_MAX_US / 1000) {
             stream.prepaid = 0;
         }
     } while (!stream_write(stream_row, &stream));

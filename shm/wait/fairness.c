@@ -80,7 +80,7 @@ static bool find_next_waiter(const struct segment *segment, uint32_t index, enum
         }
 
         const struct ranked_waiter candidate = {
-            owner, wait_entry, round_robin_distance(last_binding, wait_entry % FAIRNESS_BINDINGS),
+            owner, wait_entry, fairness_distance(last_binding, wait_entry % FAIRNESS_BINDINGS),
             atomic_load_explicit(&owner->waits_since, memory_order_relaxed)};
         mixed = mixed || (next->owner != NULL && candidate.distance != next->distance);
 

@@ -25,7 +25,7 @@ uint32_t fairness_hash_binding(const char *binding);
 
 /** Return how many places after the last served binding this one comes. The last one itself is
  * farthest. */
-static inline uint32_t round_robin_distance(uint32_t last, uint32_t binding) {
+static inline uint32_t fairness_distance(uint32_t last, uint32_t binding) {
     return (binding - last - 1) % FAIRNESS_BINDINGS;
 }
 

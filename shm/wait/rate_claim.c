@@ -33,14 +33,14 @@ static uint32_t claimed_capacity_in_word(uint32_t word) {
     return age_ms < RATE_CLAIM_MS ? count : 0;
 }
 
-uint32_t rate_claimed_capacity(const struct counter *counter) {
+uint32_t rate_claim_capacity(const struct counter *counter) {
     return claimed_capacity_in_word(atomic_load_explicit(&counter->yield, memory_order_relaxed));
 }
 
-/* Return the index of the further claim on this counter; RATE_CLAIMS_ALSO: there is none. */
+/* Return the index of the further claim on this counter; RATE_EXTRA_CLAIMS_MAX: there is none. */
 static uint32_t find_extra_claim(const struct rate_claim *claim, const struct counter *counter) {
     uint32_t i;
-    for (i = 0; i < RATE_CLAIMS_ALSO; i++) {
+    for (i = 0; i < RATE_EXTRA_CLAIMS_MAX; i++) {
         if (claim->also[i].word != 0 && claim->also[i].counter == counter) {
             break;
         }
@@ -49,17 +49,17 @@ static uint32_t find_extra_claim(const struct rate_claim *claim, const struct co
 }
 
 bool rate_claim_covers_counter(const struct rate_claim *claim, const struct counter *counter) {
-    return claim->counter == counter || find_extra_claim(claim, counter) < RATE_CLAIMS_ALSO;
+    return claim->counter == counter || find_extra_claim(claim, counter) < RATE_EXTRA_CLAIMS_MAX;
 }
 
-uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct rate_claim *claim) {
+uint32_t rate_claim_capacity_of_others(struct counter *counter, const struct rate_claim *claim) {
     const uint32_t word = atomic_load_explicit(&counter->yield, memory_order_relaxed);
     if (word == 0 || (claim->counter == counter && claim->word == word)) {
         return 0;
     }
 
     const uint32_t extra = find_extra_claim(claim, counter);
-    if (extra < RATE_CLAIMS_ALSO && claim->also[extra].word == word) {
+    if (extra < RATE_EXTRA_CLAIMS_MAX && claim->also[extra].word == word) {
         return 0;
     }
 
@@ -77,7 +77,7 @@ void rate_claim_withdraw(struct rate_claim *claim) {
         claim->word = 0;
     }
 
-    for (uint32_t i = 0; i < RATE_CLAIMS_ALSO; i++) {
+    for (uint32_t i = 0; i < RATE_EXTRA_CLAIMS_MAX; i++) {
         if (claim->also[i].word != 0) {
             (void)swap_claim_word(claim->also[i].counter, claim->also[i].word, 0);
             claim->also[i].word = 0;
@@ -94,7 +94,7 @@ void rate_claim_end(struct rate_claim *claim) {
 static bool bind_claim_to_message(struct rate_claim *claim, struct counter *counter, uint32_t count,
                                   uint64_t now) {
     const uint32_t extra = find_extra_claim(claim, counter);
-    if (extra < RATE_CLAIMS_ALSO) {
+    if (extra < RATE_EXTRA_CLAIMS_MAX) {
         /* The message keeps all its claims, but now waits for another one of those limits. So that
          * claim changes places with the main one. */
         const uint32_t word = claim->also[extra].word;
@@ -130,16 +130,16 @@ static void publish_rate_claim(struct rate_claim *claim) {
 void rate_claim_on_further_counter(struct rate_claim *claim, struct counter *counter) {
     /* Use the entry that the counter has already, or else the first free one. */
     uint32_t extra = find_extra_claim(claim, counter);
-    for (uint32_t i = 0; extra == RATE_CLAIMS_ALSO && i < RATE_CLAIMS_ALSO; i++) {
+    for (uint32_t i = 0; extra == RATE_EXTRA_CLAIMS_MAX && i < RATE_EXTRA_CLAIMS_MAX; i++) {
         if (claim->also[i].word == 0) {
             extra = i;
         }
     }
 
-    if (claim->word == 0 || extra >= RATE_CLAIMS_ALSO) {
+    if (claim->word == 0 || extra >= RATE_EXTRA_CLAIMS_MAX) {
         return;
     }
-    if (rate_capacity_claimed_by_others(counter, claim) != 0) {
+    if (rate_claim_capacity_of_others(counter, claim) != 0) {
         return;
     }
     claim->also[extra] = (struct rate_claim_word){
@@ -151,7 +151,7 @@ void rate_claim_immediately(struct rate_claim *claim, struct counter *counter, u
     (void)bind_claim_to_message(claim, counter, count, now);
     claim->expires = now + RATE_CLAIM_MS;
 
-    (void)rate_capacity_claimed_by_others(counter, claim); /* clears a lapsed claim */
+    (void)rate_claim_capacity_of_others(counter, claim); /* clears a lapsed claim */
     publish_rate_claim(claim);
 }
 
@@ -180,7 +180,7 @@ void rate_claim_on_refusal(struct rate_claim *claim, struct counter *counter, ui
      * can still fail, because another node can have one, too, and because callers of an earlier
      * version ignore claims. */
     const bool has_failed = now > claim->due + 3 * window_ms + RATE_CLAIM_MS;
-    if (has_failed || rate_capacity_claimed_by_others(counter, claim) > 0) {
+    if (has_failed || rate_claim_capacity_of_others(counter, claim) > 0) {
         postpone_claim(claim, window_ms, now);
         return;
     }

@@ -21,7 +21,7 @@
  */
 #include "shm/segment/segment.h"
 
-enum { RATE_CLAIM_MS = 1000, RATE_CLAIMS_ALSO = 3 };
+enum { RATE_CLAIM_MS = 1000, RATE_EXTRA_CLAIMS_MAX = 3 };
 
 /** A caller's state for a message that a rate limit keeps refusing. Times are on clock_boot(). */
 struct rate_claim {
@@ -36,15 +36,15 @@ struct rate_claim {
     uint64_t turnover;
     struct rate_claim_word {
         struct counter *counter;
-        uint32_t word;        /* 0: this entry is free */
-    } also[RATE_CLAIMS_ALSO]; /* claims on its other rate limits, only while `word` is set */
+        uint32_t word;             /* 0: this entry is free */
+    } also[RATE_EXTRA_CLAIMS_MAX]; /* claims on its other rate limits, only while `word` is set */
 };
 
 /** Return how much of a rate limit is claimed. This writes nothing. */
-uint32_t rate_claimed_capacity(const struct counter *counter);
+uint32_t rate_claim_capacity(const struct counter *counter);
 
 /** Return how much of a rate limit is claimed, unless the claim is `claim`. */
-uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct rate_claim *claim);
+uint32_t rate_claim_capacity_of_others(struct counter *counter, const struct rate_claim *claim);
 
 /**
  * Note that a rate limit has refused a message, and claim its capacity if it is overdue.

@@ -178,7 +178,7 @@ static void look(slotshare *handle) {
 static void work(slotshare *handle) {
     slotshare_slot slot[HELD_MAX];
     size_t held = 0;
-    (void)run_reaping_pass(handle);
+    (void)reclaim_run_reaping_pass(handle);
     for (unsigned i = 0; i < HELD_MAX; i++) {
         if (known(slotshare_acquire(handle, &connections[i % CONNECTIONS], &slot[held])) ==
             SLOTSHARE_OK) {

@@ -102,7 +102,7 @@ static bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answ
 
     free(snapshot->counter);
     snapshot->counter = rows;
-    snapshot->room_counters = kept;
+    snapshot->counters_capacity = kept;
     snapshot->counters = kept;
     snapshot->idle = 0;
     snapshot->slots = 0;

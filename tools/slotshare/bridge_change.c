@@ -249,7 +249,7 @@ static bool node_has_part_of_quota(const struct conf *conf, const char *node) {
 
 /* Say what a change of the members costs. What a node has sent still counts against rate limits. */
 static void warn_of_member_change_cost(const struct bridge_client *client, const char *node) {
-    struct conf *conf = load_active_config_file(client);
+    struct conf *conf = config_file_load_active(client);
     if (conf != NULL && node_has_part_of_quota(conf, node)) {
         print_line(stdout,
                    "if a member is down or has lately lost its state, the cluster cannot use %s's "

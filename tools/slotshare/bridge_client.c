@@ -47,7 +47,7 @@ static void choose_segment_of_usual_file(struct bridge_client *client) {
     conf_free(conf);
 }
 
-void init_bridge_client(struct bridge_client *client, const struct command *command) {
+void bridge_client_init(struct bridge_client *client, const struct command *command) {
     struct slotshare_segment_stat stat;
 
     client->program = command->program;

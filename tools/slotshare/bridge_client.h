@@ -24,7 +24,7 @@ struct bridge_client {
 };
 
 /** Complete a struct bridge_client after the options were parsed. */
-void init_bridge_client(struct bridge_client *client, const struct command *command);
+void bridge_client_init(struct bridge_client *client, const struct command *command);
 
 /** Read the statistics of a segment. @return false: there is none, or it cannot be read */
 bool read_segment_stat(const char *name, const char *directory, struct slotshare_segment_stat *out);

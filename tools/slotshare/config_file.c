@@ -96,7 +96,7 @@ void print_conf_errors(struct conf_errors *errors) {
     conf_errors_free(errors);
 }
 
-void find_active_config_path(const struct bridge_client *client, char *path, size_t size) {
+void config_file_find_active(const struct bridge_client *client, char *path, size_t size) {
     struct segment_reader source = {.name = client->name, .directory = client->directory};
     struct slotshare_segment_stat stat;
 
@@ -119,8 +119,8 @@ struct conf *load_file(const char *path) {
     return conf;
 }
 
-struct conf *load_active_config_file(const struct bridge_client *client) {
+struct conf *config_file_load_active(const struct bridge_client *client) {
     char path[PATH_MAX];
-    find_active_config_path(client, path, sizeof path);
+    config_file_find_active(client, path, sizeof path);
     return path[0] != '\0' ? load_file(path) : NULL;
 }

@@ -20,9 +20,9 @@ void print_conf_errors(struct conf_errors *errors);
 void print_conf_warnings(const struct conf *conf);
 
 /** Find the file that has the limits of a segment. path: empty if it is not known */
-void find_active_config_path(const struct bridge_client *client, char *path, size_t size);
+void config_file_find_active(const struct bridge_client *client, char *path, size_t size);
 
 /** Load a file, without messages. @return NULL: it is not valid */
 struct conf *load_file(const char *path);
 /** Load the file that has the limits of a segment. @return as load_file(); NULL: it is not known */
-struct conf *load_active_config_file(const struct bridge_client *client);
+struct conf *config_file_load_active(const struct bridge_client *client);

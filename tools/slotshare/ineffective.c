@@ -213,7 +213,7 @@ void warn_of_ineffective_override(const struct conf *conf, const struct conf_ove
     warn_of_relay(conf, &relay, "this override");
     if (override->limit == 0) {
         fputs("  To pause all mail through the relay:\n    slotshare override set 0", stderr);
-        write_shell_quoted_option(stderr, "domain", relay.name);
+        suggested_command_write_option(stderr, "domain", relay.name);
         fputs(" --for 1h\n", stderr);
     }
 }

@@ -10,7 +10,7 @@
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
 
-int load_rules(const char *program, const char *file, struct ruleset *out) {
+int limits_load_rules(const char *program, const char *file, struct ruleset *out) {
     struct conf_errors errors = {0};
     struct conf *conf = NULL;
     void *block = NULL;
@@ -30,7 +30,7 @@ int load_rules(const char *program, const char *file, struct ruleset *out) {
     return status;
 }
 
-void unload_rules(struct ruleset *rules) {
+void limits_unload_rules(struct ruleset *rules) {
     free((void *)rules->base);
     *rules = (struct ruleset){NULL, 0};
 }
@@ -65,7 +65,7 @@ int limits_open(const struct command *self, const char *config, const struct bri
                   "a segment");
     }
     if (config != NULL) {
-        return load_rules(self->program, config, &out->rules);
+        return limits_load_rules(self->program, config, &out->rules);
     }
 
     struct slotshare_segment_stat stat;
@@ -78,7 +78,7 @@ int limits_open(const struct command *self, const char *config, const struct bri
 }
 
 void limits_free(struct limits *limits) {
-    unload_rules(&limits->rules);
+    limits_unload_rules(&limits->rules);
     segment_reader_close(&limits->source);
 }
 

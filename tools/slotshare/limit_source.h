@@ -7,9 +7,9 @@
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/bridge_client.h"
 
-/** Load the limits of a configuration file. Call unload_rules() in any case. */
-int load_rules(const char *program, const char *file, struct ruleset *out);
-void unload_rules(struct ruleset *rules);
+/** Load the limits of a configuration file. Call limits_unload_rules() in any case. */
+int limits_load_rules(const char *program, const char *file, struct ruleset *out);
+void limits_unload_rules(struct ruleset *rules);
 
 /** Source of limits: the rules of a file, or a segment. */
 struct limits {

@@ -201,7 +201,7 @@ void print_override(FILE *out, const char *before, const json_t *override) {
     print_throttle_cause(out, indent, json_object_get(override, "lowered"));
 }
 
-void write_whom_pace_holds(FILE *out, const json_t *pace) {
+void write_mail_delayed_by_pace(FILE *out, const json_t *pace) {
     enum { FIELD, LABEL };
     static const char *const parts[][2] = {{"domain", ", the last to"},
                                            {"sender", ", sender"},
@@ -237,7 +237,7 @@ static void print_pace(const char *before, const json_t *pace) {
     print_line(stdout, "%space      %.*s: %s", before, name_length, name, text);
 
     printf("%s          ", before);
-    write_whom_pace_holds(stdout, pace);
+    write_mail_delayed_by_pace(stdout, pace);
     putchar('\n');
 }
 

@@ -18,7 +18,7 @@ bool print_changes(const char *before, const json_t *changes);
 void print_override(FILE *out, const char *before, const json_t *override);
 
 /** Say whose mail a pace of changes_list() holds. */
-void write_whom_pace_holds(FILE *out, const json_t *pace);
+void write_mail_delayed_by_pace(FILE *out, const json_t *pace);
 
 /** Read the overrides and drained nodes of a segment. Free them with conf_changes_free(), also
  * after an error. @return as slotshare_changes() */

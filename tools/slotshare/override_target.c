@@ -170,7 +170,7 @@ static void print_named_limits(const char *program, const struct conf *conf, con
 int override_find_section(const struct bridge_client *client, const char *name, const char *server,
                           enum conf_option option, struct conf_limit *out) {
     struct candidates found = {.count = 0};
-    struct conf *conf = load_active_config_file(client);
+    struct conf *conf = config_file_load_active(client);
     if (conf == NULL) {
         fprintf(stderr,
                 "%s: no valid file is in force to look the name up in: use --limit, --domain or "
@@ -211,7 +211,7 @@ void override_print_change(const struct bridge_client *client,
     char header[CONF_SECTION_TEXT];
     const struct conf_limit section = conf_override_to_limit(override);
 
-    struct conf *conf = load_active_config_file(client);
+    struct conf *conf = config_file_load_active(client);
     const struct conf_limit *old = NULL;
     if (conf != NULL) {
         old = section_find(conf, conf->limits, &section);
@@ -226,7 +226,7 @@ void override_print_change(const struct bridge_client *client,
 }
 
 void override_suggest_limits(const struct bridge_client *client, const char *name) {
-    struct conf *conf = load_active_config_file(client);
+    struct conf *conf = config_file_load_active(client);
     struct candidates found = {.count = 0};
     if (conf == NULL) {
         return;
@@ -277,7 +277,7 @@ void override_warn_of_unknown_name(const struct bridge_client *client, const cha
 
     struct conf *conf = NULL;
     if (search.has_any_binding && !search.found && !is_sender) {
-        conf = load_active_config_file(client);
+        conf = config_file_load_active(client);
     }
 
     bool is_unknown;

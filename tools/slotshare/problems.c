@@ -61,7 +61,7 @@ static void find_bypassing_connections(const struct bridge_client *client, json_
         return;
     }
 
-    struct conf *conf = load_active_config_file(client);
+    struct conf *conf = config_file_load_active(client);
     json_t *found = bypass_detect_once(client->name, client->directory, conf);
     conf_free(conf);
 
@@ -80,7 +80,7 @@ static void warn_if_file_has_cluster(const struct bridge_client *client, struct 
         .cost = "it keeps its limits alone, until the bridges of all members run",
         .advice = "start the bridge with that file, here and on the other members",
         .command = "systemctl restart slotshare-bridge"};
-    struct conf *file = load_active_config_file(client);
+    struct conf *file = config_file_load_active(client);
 
     if (file != NULL && file->clustered) {
         problem_add(out, &facts, "%s has a [cluster], but this host is no member yet", file->file);

@@ -28,7 +28,7 @@ void quota_write_set_used_command(FILE *out, const struct bridge_client *client,
     fputs("slotshare quota set-used ", out);
     text_shell_quote(out, counter);
     fputs(" NUMBER", out);
-    write_segment_options(out, client->name, client->directory);
+    suggested_command_write_segment(out, client->name, client->directory);
 }
 
 /* 'quota set-used' helps against each reason except a reserve, which it does not free. */

@@ -183,7 +183,7 @@ static void format_sender_counter_name(const struct conf_limit *limit, const cha
 
     (void)name_normalize_domain(is_host ? names->host : names->domain, receiver,
                                 SLOTSHARE_DOMAIN_MAX);
-    counter_name_of_section(scope, identity, receiver, limit->option, tail);
+    name_of_section_counter(scope, identity, receiver, limit->option, tail);
     (void)snprintf(out, size, "limit:%s,%s", limit->binding, tail);
 }
 
@@ -263,7 +263,7 @@ static void print_limit_to_add(const struct bridge_client *client, const struct 
     char path[PATH_MAX];
     char reload[PROBLEM_PART_MAX];
 
-    find_active_config_path(client, path, sizeof path);
+    config_file_find_active(client, path, sizeof path);
     problem_write_reload_command(path, reload);
 
     fprintf(stderr,
@@ -275,7 +275,7 @@ static void print_limit_to_add(const struct bridge_client *client, const struct 
             "    %s",
             count_per, count_per, conf->clustered ? "slotshare reload --all" : reload);
     if (conf->clustered) {
-        write_segment_options(stderr, client->name, client->directory);
+        suggested_command_write_segment(stderr, client->name, client->directory);
     }
     fputc('\n', stderr);
 }
@@ -290,9 +290,9 @@ static void print_how_to_stop_sender(const struct bridge_client *client, const s
         print_line(stderr, "Or stop it now, together with the other senders of [limit \"%s\"]:",
                    shared->binding);
         fputs("    slotshare override set 0", stderr);
-        write_shell_quoted_option(stderr, "limit", shared->binding);
+        suggested_command_write_option(stderr, "limit", shared->binding);
         fprintf(stderr, " --rate %s --for 1d", name_option[shared->option].unit);
-        write_segment_options(stderr, client->name, client->directory);
+        suggested_command_write_segment(stderr, client->name, client->directory);
         fputc('\n', stderr);
     }
 }
@@ -391,7 +391,7 @@ int sender_find_counter(const struct command *self, const struct bridge_client *
     int status = open_segment(client, true, &handle);
     struct conf *conf = NULL;
     if (status == EX_OK) {
-        conf = load_active_config_file(client);
+        conf = config_file_load_active(client);
     }
 
     if (conf != NULL) {

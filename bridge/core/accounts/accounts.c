@@ -78,7 +78,8 @@ int32_t account_base_share(const struct core *core, const struct account *accoun
 /* Rule 50: this is the second account, for the lower limit. Members without a session count with
  * their new reserves, and absent ones with nothing. Unknown members count with their new base
  * shares, and `unaccounted` covers what they have borrowed. */
-int64_t free_slots_under_lower_limit(const struct core *core, const struct account *account) {
+int64_t account_free_slots_under_lower_limit(const struct core *core,
+                                             const struct account *account) {
     if (!account_has_lower_grant_limit(account)) {
         return INT32_MAX;
     }
@@ -159,26 +160,26 @@ bool rate_shares_will_change(const struct core *core, const struct counter *coun
     return local_window_ms(counter) != 0 && local_limit_changes(core, counter);
 }
 
-int32_t min_share_after_raise(const struct core *core, const struct account *account,
-                              const struct account_entry *entry) {
+int32_t account_min_share_after_raise(const struct core *core, const struct account *account,
+                                      const struct account_entry *entry) {
     uint64_t member = entry->peer->hash;
     int32_t share_at_commit = 0;
 
     if (entry->peer->lead.state != PEER_LIVE) {
-        share_at_commit = member_reserve(core, account->counter, member, true);
+        share_at_commit = limit_reserve_of_member(core, account->counter, member, true);
     } else if (!entry->recorded) {
-        share_at_commit = member_base_share(core, account->counter, member, true);
+        share_at_commit = limit_base_share_of_member(core, account->counter, member, true);
     }
     return core_max(entry->outstanding, share_at_commit);
 }
 
-int64_t sum_reserves_of_unknown_members(const struct core *core, const struct counter *counter,
-                                        bool pending) {
+int64_t account_reserves_of_unknown_members(const struct core *core, const struct counter *counter,
+                                            bool pending) {
     int64_t sum = 0;
 
     for (int i = 0; i < core->peers; i++) {
         if (peer_is_unknown_to_coordinator(&core->peer[i])) {
-            sum += member_reserve(core, counter, core->peer[i].hash, pending);
+            sum += limit_reserve_of_member(core, counter, core->peer[i].hash, pending);
         }
     }
     return sum;
@@ -202,7 +203,7 @@ int32_t account_reserve(const struct core *core, const struct account *account,
     if (member_will_only_observe(account->counter, peer)) {
         return reserve;
     }
-    return core_min(reserve, member_reserve(core, account->counter, peer->hash, true));
+    return core_min(reserve, limit_reserve_of_member(core, account->counter, peer->hash, true));
 }
 
 /* Rule 39: a member without a session will regain its whole reserve without asking, so borrowers
@@ -215,7 +216,8 @@ void account_reclaim_lent_reserve(struct core *core, struct account *account,
     uint64_t return_due = peer->lead.contact + (uint64_t)LENT_SESSIONS * core->timers.session;
 
     if (limit_rises_before_commit(core, account->counter)) {
-        reserve = core_max(reserve, member_reserve(core, account->counter, peer->hash, true));
+        reserve =
+            core_max(reserve, limit_reserve_of_member(core, account->counter, peer->hash, true));
     }
 
     if (entry->peer != NULL && entry->outstanding < reserve) {
@@ -280,7 +282,8 @@ static bool member_usage_may_be_unreported(const struct core *core, uint64_t now
     if (!peer->holds || !member_has_unlisted_quotas(core, peer)) {
         return false;
     }
-    return join_may_omit_counter(peer, counter) && account_lacks_record_of(core, account, peer);
+    return partial_list_may_omit_counter(peer, counter) &&
+           account_lacks_record_of(core, account, peer);
 }
 
 /* Return true if events of this rate limit can count that no member has reported in this
@@ -341,7 +344,7 @@ static void lower_unaccounted_slots(const struct core *core, uint64_t now,
         return;
     }
 
-    const int64_t reserves = sum_reserves_of_unknown_members(core, account->counter, false);
+    const int64_t reserves = account_reserves_of_unknown_members(core, account->counter, false);
     const int32_t offline_usage = offline_usage_bound(core, now, account);
     const struct counter *counter = account->counter;
     const int32_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
@@ -494,7 +497,7 @@ void account_mark_dirty(struct core *core, struct account *account) {
  * last join has omitted quotas. */
 static bool was_at_base_share(const struct core *core, uint64_t now, const struct counter *counter,
                               const struct peer *peer) {
-    const bool left_at_reserve = peer->lead.left && !join_may_omit_counter(peer, counter);
+    const bool left_at_reserve = peer->lead.left && !partial_list_may_omit_counter(peer, counter);
 
     if (peer->lead.state != PEER_GONE) {
         return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !left_at_reserve);
@@ -578,8 +581,8 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
             continue;
         }
 
-        entry->base_share = member_base_share(core, counter, peer->hash, false);
-        entry->reserve = member_reserve(core, counter, peer->hash, false);
+        entry->base_share = limit_base_share_of_member(core, counter, peer->hash, false);
+        entry->reserve = limit_reserve_of_member(core, counter, peer->hash, false);
         entry->peer = peer_is_unknown_to_coordinator(peer) ? NULL : peer;
         if (entry->peer != NULL) {
             unaccounted -= assume_share_of_unreported_member(core, now, counter, entry);

@@ -21,16 +21,16 @@ static const struct division *share_holders_for(const struct core *core,
     return local_window_ms(counter) != 0 ? &core->rates : &core->slots;
 }
 
-int32_t member_base_share(const struct core *core, const struct counter *counter, uint64_t member,
-                          bool pending) {
+int32_t limit_base_share_of_member(const struct core *core, const struct counter *counter,
+                                   uint64_t member, bool pending) {
     const struct division *division = share_holders_for(core, counter);
 
     return base_share_of(pending ? &division->pending : &division->committed, member, counter->hash,
                          pending ? counter->pending.slots : counter->limit.slots);
 }
 
-int32_t member_reserve(const struct core *core, const struct counter *counter, uint64_t member,
-                       bool pending) {
+int32_t limit_reserve_of_member(const struct core *core, const struct counter *counter,
+                                uint64_t member, bool pending) {
     const struct division *division = share_holders_for(core, counter);
 
     return base_reserve_of(pending ? &division->pending : &division->committed, member,
@@ -85,13 +85,13 @@ bool local_departure_keeps_rate_limit(const struct core *core, const struct coun
     return departs && local_window_ms(counter) != 0 && !local_limit_changes(core, counter);
 }
 
-bool has_absent_members(const struct core *core) {
+bool limit_pending_has_absent_members(const struct core *core) {
     return core->slots.present.count < core->slots.pending.count;
 }
 
 bool local_limit_drops_while_members_absent(const struct core *core,
                                             const struct counter *counter) {
-    if (!has_absent_members(core) || core->slots.change) {
+    if (!limit_pending_has_absent_members(core) || core->slots.change) {
         return false;
     }
     if (counter->pending.slots >= counter->limit.slots || local_window_ms(counter) != 0) {
@@ -107,11 +107,11 @@ void local_compute_base_shares(struct core *core, struct counter *counter) {
     const struct share_holders *pending_holders =
         local_limit_changes(core, counter) ? &division->present : &division->pending;
 
-    counter->base_share = member_base_share(core, counter, core->self, false);
+    counter->base_share = limit_base_share_of_member(core, counter, core->self, false);
     if (counter->record == RECORD_NONE) {
         counter->share = counter->base_share;
     }
-    counter->reserve = member_reserve(core, counter, core->self, false);
+    counter->reserve = limit_reserve_of_member(core, counter, core->self, false);
 
     counter->pending_base_share =
         base_share_of(pending_holders, core->self, counter->hash, counter->pending.slots);

@@ -69,8 +69,8 @@ static int32_t cap_for_share(const struct core *core, uint64_t now, const struct
 
     /* Rule 50: a share that was granted from the lower limit is not cut to the new base share. */
     const int32_t grant_limit = limit_encoded_in_grant_number(grant);
-    const bool is_from_lower_limit =
-        grant_limit != 0 && grant_limit == counter->pending.slots && has_absent_members(core);
+    const bool is_from_lower_limit = grant_limit != 0 && grant_limit == counter->pending.slots &&
+                                     limit_pending_has_absent_members(core);
     const int32_t pending_cap = is_from_lower_limit ? grant_limit : counter->pending_base_share;
     return core_min(cap, in_session ? pending_cap : counter->pending_reserve);
 }
@@ -95,7 +95,7 @@ int32_t local_usable_slots(const struct core *core, uint64_t now, const struct c
     }
 
     /* Rule 42: while this node had no session, another one may have used its base share. */
-    if (now < core->persistent.sure_since + window_ms && core_in_session(core, now)) {
+    if (now < core->persistent.usage_known_since + window_ms && core_in_session(core, now)) {
         return core_min(cap, counter->reserve);
     }
     return cap;

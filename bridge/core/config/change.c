@@ -197,7 +197,7 @@ static void fall_back_to_reserve(struct core *core, uint64_t now) {
     end_session(core, now);
 }
 
-bool pending_config_removes(const struct core *core, uint64_t hash) {
+bool config_pending_removes(const struct core *core, uint64_t hash) {
     return core->pending.members != 0 && !core_has_member(&core->pending, hash);
 }
 

@@ -104,7 +104,7 @@ static bool can_lead_now(const struct core *core) {
     if (core->member.leaving || core->change.promised || core->change.foreign.epoch != 0) {
         return false;
     }
-    return !pending_config_removes(core, core->self);
+    return !config_pending_removes(core, core->self);
 }
 
 /* Rule 49: a heartbeat lists the members that its sender does not hear, and counts those with which
@@ -138,7 +138,7 @@ void peers_count_links(struct core *core, uint64_t now) {
 /* Rule 49: candidates wait for a member with a higher connectivity. So that one which has just
  * failed does not delay an election for long, it counts only for one lease after its last message.
  */
-bool has_better_connected_peer(const struct core *core, uint64_t now) {
+bool peers_have_better_connected(const struct core *core, uint64_t now) {
     if (core->out.heartbeat.reach == 0) {
         return false;
     }

@@ -228,7 +228,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
     if (core->committed.epoch == 0) {
         return false; /* others can have founded the cluster already */
     }
-    if (!core->quota.starts_known && !quarantined_usage_is_accounted(core, now)) {
+    if (!core->quota.starts_known && !quarantine_usage_is_accounted(core, now)) {
         return false; /* former members report nothing */
     }
 
@@ -319,7 +319,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         .epoch = core->committed.epoch,
         .epoch_digest = core->committed.digest,
         .gone = gone_members_mask(core, now),
-        .served = members_that_held_shares(core),
+        .served = notes_past_share_holders(core),
         .minority = core->lead.minority,
         .partial_lists = true,
         .starts_known = !core->lead.minority && knows_all_quota_usage(core, now),

@@ -103,7 +103,7 @@ static void note_config_mismatch(struct core *core, uint64_t now,
 
     if (peer->lead.state == PEER_UNKNOWN_GONE ||
         (peer->lead.state == PEER_UNKNOWN && heartbeat->epoch == 0)) {
-        count_slots_held_by_member(core, now, &empty_join, peer, false);
+        join_count_held_slots(core, now, &empty_join, peer, false);
         peer->lead.state = PEER_GONE;
         accounts_shrink_unaccounted(core, now);
     }
@@ -143,8 +143,8 @@ static void process_heartbeat_in_session(struct core *core, uint64_t now,
 
     peer->lead.contact = heartbeat->echo_time;
     peer->lead.reported = true;
-    note_quota_report(core, heartbeat, peer);
-    if (process_member_report(core, now, heartbeat, peer)) {
+    partial_list_note_quota_report(core, heartbeat, peer);
+    if (report_process(core, now, heartbeat, peer)) {
         peer->lead.processed |= 1;
     }
 
@@ -161,18 +161,18 @@ static void process_heartbeat_of_holder(struct core *core, uint64_t now,
 
     if (!member_has_same_config(core, heartbeat)) {
         note_config_mismatch(core, now, heartbeat, peer);
-        refuse_join(core, heartbeat, 25, "it has committed another configuration");
+        join_refuse(core, heartbeat, 25, "it has committed another configuration");
         return;
     }
     if (new_boot && heartbeat->join != CORE_JOIN_FRESH) {
-        refuse_join(core, heartbeat, 14, "its heartbeat is from another boot of its host");
+        join_refuse(core, heartbeat, 14, "its heartbeat is from another boot of its host");
         return;
     }
 
     const bool is_join = heartbeat->join != CORE_JOIN_NO;
     if (is_join && heartbeat->incomplete) {
         core->stats.ignored++;
-        refuse_join(
+        join_refuse(
             core, heartbeat, 31,
             "it has counters that this host has no limit for, or that do not fit into its table");
         return;
@@ -180,7 +180,7 @@ static void process_heartbeat_of_holder(struct core *core, uint64_t now,
 
     note_accepted_heartbeat(now, heartbeat, peer, was_heard && same_boot);
     if (is_join) {
-        process_join_request(core, now, heartbeat, peer, new_boot);
+        join_process(core, now, heartbeat, peer, new_boot);
     } else {
         process_heartbeat_in_session(core, now, heartbeat, peer);
     }
@@ -195,7 +195,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
 
     const int index = core_find_peer(core, heartbeat->from);
     if (index < 0) {
-        refuse_join(core, heartbeat, 25, "it is not a member here");
+        join_refuse(core, heartbeat, 25, "it is not a member here");
         return;
     }
 
@@ -204,7 +204,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
     const bool same_boot = peer->lead.boot == heartbeat->boot;
     const bool is_outdated = was_heard && same_boot && heartbeat->sequence <= peer->lead.sequence;
     if (is_outdated || !heartbeat_echoes_recent_message(core, now, heartbeat)) {
-        refuse_join(core, heartbeat, 14,
+        join_refuse(core, heartbeat, 14,
                     "its heartbeat is old, or it does not receive the coordinator's messages");
         return;
     }

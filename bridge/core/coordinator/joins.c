@@ -8,7 +8,7 @@
 #include "bridge/core/internal.h"
 
 /* Note why a member gets no session, if it asks for one. */
-void refuse_join(struct core *core, const struct core_heartbeat *heartbeat, int rule,
+void join_refuse(struct core *core, const struct core_heartbeat *heartbeat, int rule,
                  const char *reason) {
     if (heartbeat->join != CORE_JOIN_NO) {
         core->refusal = (struct core_refusal){"join", reason, heartbeat->from, rule};
@@ -62,7 +62,7 @@ static int32_t slots_accounted_for_by_join(const struct core_heartbeat *heartbea
  * in a session also tells of the grant limit of the previous coordinator. */
 static void subtract_from_unaccounted(struct core *core, const struct core_heartbeat *heartbeat,
                                       struct account *account, const struct account_entry *entry) {
-    int64_t reserves_of_others = sum_reserves_of_unknown_members(core, account->counter, false);
+    int64_t reserves_of_others = account_reserves_of_unknown_members(core, account->counter, false);
     if (peer_is_unknown_to_coordinator(entry->peer)) {
         reserves_of_others -= entry->reserve;
     }
@@ -97,7 +97,7 @@ static int32_t add_usage_omitted_from_join(const struct core *core,
                                            const struct peer *peer, const struct account *account,
                                            const struct account_entry *entry, int32_t slots) {
     /* Rule 60: a partial list stands for at least the base share of each quota. */
-    if (join_may_omit_counter(peer, account->counter)) {
+    if (partial_list_may_omit_counter(peer, account->counter)) {
         int32_t omitted = entry->base_share;
         if (peer->lead.omits >= CORE_OMITS_ANY) {
             omitted = core_max(entry->outstanding, omitted);
@@ -116,7 +116,7 @@ static int32_t add_usage_omitted_from_join(const struct core *core,
 static int32_t min_slots_after_join(const struct core *core, const struct core_heartbeat *heartbeat,
                                     const struct peer *peer, const struct account *account,
                                     const struct account_entry *entry) {
-    const int32_t min_slots = min_slots_after_report(core, heartbeat, account, peer);
+    const int32_t min_slots = report_min_slots(core, heartbeat, account, peer);
 
     /* Rule 23: a member that has only promised the committed configuration goes to its base share
      * when it learns of the commit. */
@@ -196,15 +196,14 @@ static void account_for_joining_member(struct core *core, uint64_t now,
         account->excess_is_expected = account_free_slots(core, account) < 0;
     }
     if (record != NULL) {
-        store_reported_demand(core, entry, peer, record);
+        report_store_demand(core, entry, peer, record);
     }
     account_mark_dirty(core, account);
 }
 
 /* Count what a member holds of all contended counters, and of those that it reports. */
-void count_slots_held_by_member(struct core *core, uint64_t now,
-                                const struct core_heartbeat *heartbeat, const struct peer *peer,
-                                bool new_boot) {
+void join_count_held_slots(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
+                           const struct peer *peer, bool new_boot) {
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         core->lead.account[i].join_record = NULL;
     }
@@ -244,7 +243,7 @@ static int32_t admission_share_under_lower_limit(const struct core *core,
     const int32_t held = account_entry(core, account, peer)->held;
     const int32_t base_share = account_base_share(core, account, peer);
     const int32_t guaranteed = peer->lead.reported ? core_min(held, base_share) : 0;
-    const int64_t available = held + free_slots_under_lower_limit(core, account);
+    const int64_t available = held + account_free_slots_under_lower_limit(core, account);
     const int32_t wanted = core_max(held, base_share);
 
     return core_max(guaranteed, core_min((int32_t)available, wanted));
@@ -408,8 +407,8 @@ static void learn_from_join(struct core *core, uint64_t now, const struct core_h
         peer->lead.ended = now; /* what it omits can count for a window from now */
     }
 
-    count_slots_held_by_member(core, now, heartbeat, peer, new_boot);
-    note_quota_report(core, heartbeat, peer);
+    join_count_held_slots(core, now, heartbeat, peer, new_boot);
+    partial_list_note_quota_report(core, heartbeat, peer);
     offline_on_join(core, now, heartbeat);
     if (heartbeat->lost_state) {
         offline_note_ends_for_member(core, peer);
@@ -436,8 +435,8 @@ static void acknowledge_leaving_member(struct core *core, uint64_t now,
 }
 
 /* Count what the member holds, and admit it unless a rule makes it wait. */
-void process_join_request(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                          struct peer *peer, bool new_boot) {
+void join_process(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
+                  struct peer *peer, bool new_boot) {
     const bool in_session = heartbeat->join == CORE_JOIN_VALID;
     const enum peer_state old_state = peer->lead.state;
 
@@ -456,16 +455,16 @@ void process_join_request(struct core *core, uint64_t now, const struct core_hea
         if (old_state != PEER_LIVE) {
             peer->lead.state = PEER_GONE;
         }
-        refuse_join(core, heartbeat, 13, "not all members are known since the take-over");
+        join_refuse(core, heartbeat, 13, "not all members are known since the take-over");
         return;
     }
     if (may_be_reported_gone(core, now, peer)) {
         peer->lead.last_ack = now; /* so it is not named any more */
-        refuse_join(core, heartbeat, 48, "a member can still report it as gone");
+        join_refuse(core, heartbeat, 48, "a member can still report it as gone");
         return;
     }
     if (in_session && join_must_await_lenders(core, now, peer)) {
-        refuse_join(core, heartbeat, 40, "it may have borrowed from members that have not joined");
+        join_refuse(core, heartbeat, 40, "it may have borrowed from members that have not joined");
         return;
     }
 

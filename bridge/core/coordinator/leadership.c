@@ -59,7 +59,7 @@ static bool can_lead_pending_change(const struct core *core, uint64_t now,
 /* Rules 26, 45 and 49: step down for a member that stays if this one will be removed, that has the
  * proposal of the majority, or that reaches more members. */
 static void step_down_for_better_peer(struct core *core, uint64_t now) {
-    if (!has_better_connected_peer(core, now) && !peers_outvote_own_proposal(core, now)) {
+    if (!peers_have_better_connected(core, now) && !peers_outvote_own_proposal(core, now)) {
         core->election.last_without_better_peer = now;
     }
     if (now < core->election.give_way_due) {
@@ -68,7 +68,7 @@ static void step_down_for_better_peer(struct core *core, uint64_t now) {
 
     /* The other member must have been better for a whole session. */
     bool has_successor = now > core->election.last_without_better_peer + core->timers.session;
-    for (int i = 0; pending_config_removes(core, core->self) && i < core->peers; i++) {
+    for (int i = 0; config_pending_removes(core, core->self) && i < core->peers; i++) {
         has_successor = has_successor || can_lead_pending_change(core, now, &core->peer[i]);
     }
     if (!has_successor) {
@@ -173,7 +173,7 @@ static bool kept_shares_fit_new_limit(const struct core *core, const struct acco
         const struct account_entry *entry = &account->entry[i];
         free_before -= entry->outstanding;
         if (entry->peer != NULL) {
-            free_after -= min_share_after_raise(core, account, entry);
+            free_after -= account_min_share_after_raise(core, account, entry);
         }
     }
 
@@ -203,7 +203,7 @@ static bool member_gains_at_commit(const struct core *core, const struct account
     if (entry->peer == NULL || !member_can_use_raised_share(account->counter, entry->peer)) {
         return false;
     }
-    return min_share_after_raise(core, account, entry) > entry->outstanding;
+    return account_min_share_after_raise(core, account, entry) > entry->outstanding;
 }
 
 static bool commit_raises_share(const struct core *core, const struct account *account) {
@@ -236,7 +236,7 @@ static bool accounts_fit_new_limits(const struct core *core, const struct accoun
             member_will_only_observe(counter, peer)) {
             continue;
         }
-        if (entry->outstanding > member_base_share(core, counter, peer->hash, true)) {
+        if (entry->outstanding > limit_base_share_of_member(core, counter, peer->hash, true)) {
             return false;
         }
     }
@@ -338,7 +338,7 @@ static void count_share_after_commit(const struct core *core, const struct accou
                                      bool was_below_base_share) {
     entry->limit = -1;
 
-    const int32_t slots = min_share_after_raise(core, account, entry);
+    const int32_t slots = account_min_share_after_raise(core, account, entry);
     if (local_rate_change_keeps_shares(core, counter) && entry->share > entry->base_share) {
         entry->share = entry->base_share;
     }
@@ -357,7 +357,7 @@ static void carry_entry_over_commit(const struct core *core, struct account *acc
                                     int32_t reserve) {
     /* Below its base share, it has stored what an earlier proposal had lowered, and keeps that. */
     const bool was_below_base_share = entry->outstanding < entry->base_share;
-    entry->base_share = member_base_share(core, counter, peer->hash, true);
+    entry->base_share = limit_base_share_of_member(core, counter, peer->hash, true);
     entry->reserve = reserve;
     if (entry->peer == NULL) {
         return; /* it can join later */
@@ -383,7 +383,7 @@ static void keep_shares_at_commit(struct core *core, uint64_t now, struct accoun
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         struct account_entry *entry = &account->entry[i];
-        const int32_t reserve = member_reserve(core, counter, peer->hash, true);
+        const int32_t reserve = limit_reserve_of_member(core, counter, peer->hash, true);
 
         if (is_rate && peer->pending_holds && entry->peer == NULL) { /* it begins to hold shares */
             *entry = (struct account_entry){.peer = peer,
@@ -488,7 +488,7 @@ static void check_next_batch_of_accounts(struct core *core, uint64_t now) {
     while (core->lead.slice > 0 && remaining > 0) {
         struct account *accounts = core->lead.account;
         core->lead.slice--;
-        divide_slots_among_members(core, now, &accounts[core->lead.slice]);
+        account_divide_slots(core, now, &accounts[core->lead.slice]);
         remaining--;
     }
 }
@@ -498,7 +498,7 @@ static void check_dirty_accounts(struct core *core, uint64_t now) {
         struct account *account = &core->lead.account[i];
         if (account->dirty) {
             account->dirty = false;
-            divide_slots_among_members(core, now, account);
+            account_divide_slots(core, now, account);
         }
     }
     core->lead.dirty = false;
@@ -508,7 +508,7 @@ static void commit_if_ready(struct core *core, uint64_t now) {
     if (!may_commit_pending_config(core) || core->member.applying != 0) {
         return;
     }
-    if (!commit_awaits_dead_members_usage(core, now)) {
+    if (!quarantine_commit_awaits_inheritance(core, now)) {
         commit_pending_config(core, now);
     }
 }

@@ -5,8 +5,8 @@
  */
 #include "bridge/core/internal.h"
 
-void store_reported_demand(struct core *core, struct account_entry *entry, const struct peer *peer,
-                           const struct core_record *record) {
+void report_store_demand(struct core *core, struct account_entry *entry, const struct peer *peer,
+                         const struct core_record *record) {
     const bool limit_differs = record->limit != core->counter[record->key].limit.slots;
 
     entry->wants = core_clamp(record->wants);
@@ -30,8 +30,8 @@ void store_reported_demand(struct core *core, struct account_entry *entry, const
 /* Return the fewest slots that a member counts with after its report. Without a proposal that is 0,
  * because its reserve can be lent. Rule 21: a member that withdraws a proposal regains its reserve
  * without asking, so that reserve stays counted. Only a promise lowers it. */
-int32_t min_slots_after_report(const struct core *core, const struct core_heartbeat *heartbeat,
-                               const struct account *account, const struct peer *peer) {
+int32_t report_min_slots(const struct core *core, const struct core_heartbeat *heartbeat,
+                         const struct account *account, const struct peer *peer) {
     const struct account_entry *entry = account_entry(core, account, peer);
 
     if (heartbeat->proposed == 0) {
@@ -54,7 +54,7 @@ static bool record_needs_no_account(const struct core *core, const struct counte
     if (grant_limit != 0 && grant_limit != account_next_grant_limit(core, counter)) {
         return false;
     }
-    return held == member_base_share(core, counter, peer->hash, false);
+    return held == limit_base_share_of_member(core, counter, peer->hash, false);
 }
 
 /* Learn from a confirmed grant how much the member's pending file allows, so that what it refuses
@@ -88,12 +88,12 @@ static void process_reported_record(struct core *core, uint64_t now,
     struct account *account = account_find_or_create(core, now, record->key);
     struct account_entry *entry = account_entry(core, account, peer);
     entry->listed_in = peer->lead.rates_epoch;
-    store_reported_demand(core, entry, peer, record);
+    report_store_demand(core, entry, peer, record);
 
     if (record->grant >= entry->grant) {
         learn_pending_cap(entry, peer, held);
 
-        int32_t min_slots = min_slots_after_report(core, heartbeat, account, peer);
+        int32_t min_slots = report_min_slots(core, heartbeat, account, peer);
         if (usage_may_predate_segment(now, counter, peer)) {
             min_slots = entry->outstanding; /* all of it can be in use */
         }
@@ -108,8 +108,8 @@ static void process_reported_record(struct core *core, uint64_t now,
 
 /* Process the records of a member in its session.
  * @return false if they are ignored, because they were made under another configuration */
-bool process_member_report(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                           const struct peer *peer) {
+bool report_process(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
+                    const struct peer *peer) {
     if (heartbeat->epoch != core->committed.epoch) {
         return false;
     }

@@ -9,7 +9,7 @@
 /* Rule 57: this node includes itself as soon as it holds shares. Otherwise a coordinator that has
  * just begun to hold shares could grant itself a quota and lose its disk before its next heartbeat.
  */
-uint64_t members_that_held_shares(const struct core *core) {
+uint64_t notes_past_share_holders(const struct core *core) {
     uint64_t served = 0;
 
     for (int i = 0; i < core->peers; i++) {
@@ -92,7 +92,7 @@ void notes_reset_for_new_epoch(struct core *core) {
 
 void core_notes(const struct core *core, uint64_t now, struct core_notes *out) {
     *out = (struct core_notes){.epoch = core->committed.epoch,
-                               .served = members_that_held_shares(core),
+                               .served = notes_past_share_holders(core),
                                .offline_id = core->quota.offline.id,
                                .offline_members = core->quota.offline.members,
                                .offline_complete = core->quota.offline.complete,

@@ -17,7 +17,7 @@ bool core_may_omit_quotas(const struct core *core) {
 }
 
 /* Rule 60: a partial list must say whether the omitted quotas are within their base shares. */
-enum core_omits omissions_in_join(const struct core *core, enum core_join join) {
+enum core_omits partial_list_omissions_in_join(const struct core *core, enum core_join join) {
     /* A join in a session needs no scan, and relies on the last report. That report compares with
      * the base shares after all quarantines, which can be higher than the present ones. So whatever
      * it omits may exceed a present base share. */
@@ -33,7 +33,7 @@ enum core_omits omissions_in_join(const struct core *core, enum core_join join) 
     return core->quota.scan_omits;
 }
 
-bool join_may_omit_counter(const struct peer *peer, const struct counter *counter) {
+bool partial_list_may_omit_counter(const struct peer *peer, const struct counter *counter) {
     return peer->lead.omits != CORE_OMITS_NOTHING &&
            (counter->limit.stored || counter->pending.stored);
 }
@@ -56,8 +56,8 @@ bool member_has_reported_quotas(const struct core *core, const struct peer *peer
 
 /* Rules 55 and 60: after each commit and admission, a member reports its quotas in one heartbeat,
  * and says how much it has left out. */
-void note_quota_report(const struct core *core, const struct core_heartbeat *heartbeat,
-                       struct peer *peer) {
+void partial_list_note_quota_report(const struct core *core, const struct core_heartbeat *heartbeat,
+                                    struct peer *peer) {
     struct coordinator_view *lead = &peer->lead;
 
     if (!heartbeat->all_rates || heartbeat->epoch != core->committed.epoch) {

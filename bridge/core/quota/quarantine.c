@@ -237,7 +237,7 @@ static void request_inheritance_from_dead(struct core *core, uint64_t now) {
 
 /* Rule 62: before it removes a dead member, the coordinator inherits and stores what that member
  * has borrowed. If storing takes longer than a session, the commit goes on with a larger bound. */
-bool commit_awaits_dead_members_usage(struct core *core, uint64_t now) {
+bool quarantine_commit_awaits_inheritance(struct core *core, uint64_t now) {
     const struct inheritance_from_dead *from_dead = &core->quota.from_dead;
 
     if (from_dead->began == 0 && core->holds && core->pending_holds) {
@@ -418,7 +418,7 @@ int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const stru
 
 /* Rule 55: the accounts contain the usage of quarantined parts only if all parts are counted, and
  * all holders have reported. */
-bool quarantined_usage_is_accounted(const struct core *core, uint64_t now) {
+bool quarantine_usage_is_accounted(const struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         if (clamped_age_ms(now, core->quota.quarantine[i].uncounted) < for_ever) {
             return false;

@@ -123,7 +123,7 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
         }
 
         const char *problem = conf_why_override_is_ineffective(committed, override);
-        add_live_change(listing, audit_override_entry(daemon, override),
+        add_live_change(listing, daemon_audit_override_entry(daemon, override),
                         status_of_live_override(listing, daemon, committed, override, problem));
     }
 
@@ -131,7 +131,7 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
         const struct conf_override *override = &committed->changes.override[i];
         if (end_of_override_waits(listing, daemon, override)) {
             add_live_change(
-                listing, audit_override_entry(daemon, override),
+                listing, daemon_audit_override_entry(daemon, override),
                 make_change_status(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
         }
     }
@@ -139,7 +139,7 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
     for (uint32_t i = 0; i < changes->nodes; i++) {
         const struct conf_member *member = conf_member_find(committed, changes->node[i].name);
         if (changes->node[i].drained) {
-            add_live_change(listing, audit_node_entry(daemon, &changes->node[i], "drain"),
+            add_live_change(listing, daemon_audit_node_entry(daemon, &changes->node[i], "drain"),
                             status_of_live_drain(listing, member));
         }
     }
@@ -157,7 +157,7 @@ static void add_live_throttles(struct listing *listing) {
             continue;
         }
 
-        json_t *entry = audit_override_entry(daemon, throttle);
+        json_t *entry = daemon_audit_override_entry(daemon, throttle);
         if (back_off_is_provisional(throttle)) { /* the audit log has no entry for it */
             set_field(entry, "from", json_integer(throttle->lowered.goal));
         }
@@ -203,7 +203,7 @@ static void find_live_changes(struct listing *listing) {
     /* Only a single host has these overrides. */
     for (uint32_t i = 0; i < seen->overrides; i++) {
         if (seen->override[i].ms > daemon->now) {
-            add_live_change(listing, audit_override_entry(daemon, &seen->override[i]),
+            add_live_change(listing, daemon_audit_override_entry(daemon, &seen->override[i]),
                             make_change_status(CHANGE_IN_FORCE, "", ""));
         }
     }

@@ -53,7 +53,7 @@ static json_t *make_audit_entry(const char *kind, const char *of, const char *no
 }
 
 static void format_counter_name(const struct conf_override *override, char *out) {
-    counter_name_of_section(override->scope, override->binding, override->name, override->option,
+    name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             out);
     if (override->counter[0] != '\0') {
         memcpy(out, override->counter, sizeof override->counter);
@@ -84,7 +84,8 @@ static json_int_t version_to_ms(uint64_t version) {
     return (json_int_t)(version % UINT32_MAX * 1000);
 }
 
-json_t *audit_override_entry(const struct daemon *daemon, const struct conf_override *override) {
+json_t *daemon_audit_override_entry(const struct daemon *daemon,
+                                    const struct conf_override *override) {
     const bool is_back_off = conf_override_is_back_off(override);
     const uint64_t version = override->last.version;
     const char *kind = is_back_off ? "reply" : "override";
@@ -107,8 +108,8 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
     return entry;
 }
 
-json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *node,
-                         const char *kind) {
+json_t *daemon_audit_node_entry(const struct daemon *daemon, const struct conf_node *node,
+                                const char *kind) {
     const uint64_t version = node->last.version;
     const char *author = version != 0 ? node->last.author : daemon->conf->node;
     json_t *entry = make_audit_entry(kind, node->name, author, version);
@@ -257,7 +258,7 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *chan
                           const struct conf_changes *before, int32_t from) {
     for (uint32_t i = 0; i < changes->overrides && i < AUDIT_LOG_KEPT / 2; i++) {
         const struct conf_override *old = conf_override_find(before, &changes->override[i]);
-        json_t *entry = audit_override_entry(daemon, &changes->override[i]);
+        json_t *entry = daemon_audit_override_entry(daemon, &changes->override[i]);
         const bool clears_old = changes->override[i].over && old != NULL;
 
         set_field(entry, "from", limit_json(clears_old ? old->limit : from));
@@ -268,7 +269,7 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *chan
         const struct conf_node *node = &changes->node[i];
         const char *kind = classify_node_change(node, conf_find_node_change(before, node->name));
 
-        append_audit_entry(daemon, audit_node_entry(daemon, node, kind));
+        append_audit_entry(daemon, daemon_audit_node_entry(daemon, node, kind));
     }
 }
 
@@ -312,7 +313,7 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
         return;
     }
 
-    json_t *entry = audit_override_entry(daemon, throttle);
+    json_t *entry = daemon_audit_override_entry(daemon, throttle);
     set_field(entry, "from", json_integer(throttle->lowered.before));
     append_audit_entry(daemon, entry);
 }
@@ -350,7 +351,7 @@ static void audit_operator_throttles(struct daemon *daemon, const struct attribu
             find_author_of_change(attribution, "clear",
                                   conf_override_format_target(&section, target)) != NULL) {
             found.override.note = attribution->note;
-            append_audit_entry(daemon, audit_override_entry(daemon, &found.override));
+            append_audit_entry(daemon, daemon_audit_override_entry(daemon, &found.override));
         }
     }
 }
@@ -385,7 +386,7 @@ static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
 
     json_t *fields = json_copy(loaded->fields);
     loaded->left--;
-    counter_name_of_section(limit->scope, limit->binding, limit->name, limit->option, counter);
+    name_of_section_counter(limit->scope, limit->binding, limit->name, limit->option, counter);
     set_field(fields, "counter", text_json_if_nonempty(counter));
     set_field(fields, "from", before != NULL ? json_integer(before->limit) : NULL);
     set_field(fields, "to", after != NULL ? json_integer(after->limit) : NULL);
@@ -542,7 +543,7 @@ static uid_t login_user_of(uint32_t pid) {
     return (uid_t)strtoul(text, NULL, 10);
 }
 
-struct conf_note audit_user_who_sent_signal(const struct signalfd_siginfo *signal) {
+struct conf_note daemon_audit_user_who_sent_signal(const struct signalfd_siginfo *signal) {
     const uid_t login = login_user_of(signal->ssi_pid);
     const uid_t user = login != (uid_t)-1 ? login : signal->ssi_uid;
     struct conf_note note = {.user = ""};
@@ -588,7 +589,7 @@ static bool read_changes_from_segment(const struct daemon *daemon, struct conf_c
 static void record_override_set(struct daemon *daemon, const struct conf_override *override) {
     const struct conf_override *old = conf_override_find(&daemon->auditor->seen, override);
     const struct ruleset rules = control_rules(daemon->control);
-    json_t *entry = audit_override_entry(daemon, override);
+    json_t *entry = daemon_audit_override_entry(daemon, override);
     struct ruleset_match match;
 
     if (old != NULL && old->ms > daemon->now) {

@@ -36,9 +36,10 @@ struct attribution {
 /* ---- write.c ---- */
 
 /** Make an entry that is the same on all nodes. @return NULL: out of memory */
-json_t *audit_override_entry(const struct daemon *daemon, const struct conf_override *override);
-json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *node,
-                         const char *kind);
+json_t *daemon_audit_override_entry(const struct daemon *daemon,
+                                    const struct conf_override *override);
+json_t *daemon_audit_node_entry(const struct daemon *daemon, const struct conf_node *node,
+                                const char *kind);
 
 /** Return the limit that the section of an override has now; -1: none; or LIMIT_UNKNOWN. */
 int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *of);
@@ -69,7 +70,7 @@ void daemon_audit_config_file_changes(struct daemon *daemon, const struct conf_n
 void daemon_audit_note_pushed_config(struct daemon *daemon);
 
 /** Return the user that has sent a signal, as far as that is known. */
-struct conf_note audit_user_who_sent_signal(const struct signalfd_siginfo *signal);
+struct conf_note daemon_audit_user_who_sent_signal(const struct signalfd_siginfo *signal);
 
 /** Record what an operator's command has just changed directly in the segment. */
 void daemon_audit_record_change_author(struct daemon *daemon,

@@ -270,7 +270,7 @@ bool daemon_pass_counter_to_core(struct daemon *daemon, const struct control_cou
     }
 
     log_refused_slot(daemon, counter);
-    if (quota_exceeds_id_table(daemon, counter) ||
+    if (quota_list_refuses_new_key(daemon, counter) ||
         !counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
         log_counter_table_full(daemon, counter->name);
         return false;

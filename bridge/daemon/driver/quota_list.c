@@ -17,7 +17,8 @@ static bool id_table_has_space_for_quotas(const struct daemon *daemon) {
     return counter_ids_count(daemon->keys) < daemon->keys_max - daemon->keys_max / OTHERS_PART;
 }
 
-bool quota_exceeds_id_table(const struct daemon *daemon, const struct control_counter *counter) {
+bool quota_list_refuses_new_key(const struct daemon *daemon,
+                                const struct control_counter *counter) {
     if (!counter->quota || !core_may_omit_quotas(daemon->core)) {
         return false;
     }

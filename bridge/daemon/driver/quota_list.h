@@ -28,4 +28,4 @@ static inline enum core_omits quota_list_omissions_for_join(const struct quota_l
 
 /** Return whether this is a quota that has no key yet, and may get none, because only the part for
  * the other limits is left. */
-bool quota_exceeds_id_table(const struct daemon *daemon, const struct control_counter *counter);
+bool quota_list_refuses_new_key(const struct daemon *daemon, const struct control_counter *counter);

@@ -390,7 +390,7 @@ static void gossip_runtime_changes(struct daemon *daemon) {
 }
 
 static void advance_warm_up_day(struct daemon *daemon) {
-    const uint32_t day = next_warm_up_day(daemon);
+    const uint32_t day = daemon_next_warm_up_day(daemon);
 
     if (day != 0) {
         const struct conf_changes new = {
@@ -403,7 +403,7 @@ void daemon_changes_tick(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
 
     advance_warm_up_day(daemon);
-    if (advance_clock_for_opening_hours(daemon)) {
+    if (daemon_advance_clock_for_opening_hours(daemon)) {
         if (changes->now.version == 0) {
             changes->now.version = 1; /* so that the minute is written */
         }
@@ -419,9 +419,9 @@ void daemon_changes_tick(struct daemon *daemon) {
     conf_changes_expire_tombstones(&changes->now, daemon->now);
 
     const char *why = NULL;
-    if (end_expired_overrides(daemon)) {
+    if (daemon_end_expired_overrides(daemon)) {
         why = "an override has ended";
-    } else if (end_quarantines(daemon)) {
+    } else if (daemon_end_quarantines(daemon)) {
         why = "the mail of former members has left the window";
     }
     if (why != NULL) {

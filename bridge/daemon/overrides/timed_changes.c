@@ -13,7 +13,7 @@
 
 enum { HOURS_CHECK_MS = 1000 };
 
-bool end_quarantines(struct daemon *daemon) {
+bool daemon_end_quarantines(struct daemon *daemon) {
     enum { WAIT_SESSIONS = 5 };
     const struct conf *committed = daemon->configs.committed.conf;
     struct changes *changes = &daemon->changes;
@@ -45,7 +45,7 @@ bool end_quarantines(struct daemon *daemon) {
     return parts != 0;
 }
 
-bool end_expired_overrides(struct daemon *daemon) {
+bool daemon_end_expired_overrides(struct daemon *daemon) {
     struct conf_changes *changes = &daemon->changes.now;
     bool ended = false;
 
@@ -61,7 +61,7 @@ bool end_expired_overrides(struct daemon *daemon) {
     return ended;
 }
 
-uint32_t next_warm_up_day(struct daemon *daemon) {
+uint32_t daemon_next_warm_up_day(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const uint32_t today = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / WALL_DAY_S);
     const uint32_t day = changes->now.day;
@@ -109,7 +109,7 @@ static bool ceiling_is_outdated(const struct changes *changes, const struct conf
            hours_differ_between_minutes(conf, changes->closed_at, changes->now.minute);
 }
 
-bool advance_clock_for_opening_hours(struct daemon *daemon) {
+bool daemon_advance_clock_for_opening_hours(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const struct conf *conf = daemon_latest_config(daemon)->conf;
 

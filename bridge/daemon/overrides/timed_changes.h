@@ -7,16 +7,16 @@
  * The coordinator grants these parts already, so there is no hurry. A proposal would cap the shares
  * until its commit, so make none while a member is silent, or just after a drain, when its host may
  * be about to go down. @return false: it is not time. */
-bool end_quarantines(struct daemon *daemon);
+bool daemon_end_quarantines(struct daemon *daemon);
 
 /** End overrides whose time is over. They stay in the list. @return true: at least one has ended.
  */
-bool end_expired_overrides(struct daemon *daemon);
+bool daemon_end_expired_overrides(struct daemon *daemon);
 
 /** Return the new day that all members shall use for warm_up, if this node is the coordinator. A
  * higher limit is then agreed like any other. 0: there is none. */
-uint32_t next_warm_up_day(struct daemon *daemon);
+uint32_t daemon_next_warm_up_day(struct daemon *daemon);
 
 /** Follow the time for `hours`. Another member can be a little ahead; much more was a mistake.
  * @return true: the proposal must have other hours open */
-bool advance_clock_for_opening_hours(struct daemon *daemon);
+bool daemon_advance_clock_for_opening_hours(struct daemon *daemon);

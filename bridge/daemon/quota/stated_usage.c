@@ -69,7 +69,7 @@ static bool name_sole_counter_of_quota(const struct conf_limit *limit,
         fixed_parts++;
     }
 
-    counter_name_of_section(limit->scope, limit->binding, limit->name, limit->option, out);
+    name_of_section_counter(limit->scope, limit->binding, limit->name, limit->option, out);
     return !limit->each && __builtin_popcount(limit->parts) == fixed_parts;
 }
 

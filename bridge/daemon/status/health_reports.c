@@ -21,8 +21,7 @@ enum {
 
 /* ---- reading a report ---- */
 
-struct silence health_reported_silence_duration(const struct member *listener,
-                                                const struct member *member) {
+struct silence health_reports_silence(const struct member *listener, const struct member *member) {
     const json_t *found =
         json_object_get(json_object_get(listener->report, "unheard"), member->name);
 
@@ -33,7 +32,7 @@ struct silence health_reported_silence_duration(const struct member *listener,
                             .url = field_text(found, "url")};
 }
 
-void reported_usage_of(const struct member *member, struct reported_usage *out) {
+void health_reports_usage_of(const struct member *member, struct reported_usage *out) {
     if (member->report != NULL) {
         *out = (struct reported_usage){.session = field_is_true(member->report, "session"),
                                        .connections = field_number(member->report, "connections"),
@@ -154,7 +153,7 @@ void health_reports_update(struct daemon *daemon, struct member *self) {
     store_member_health_report(self, build_own_health_report(daemon), daemon->now);
     daemon_each_member(daemon, member) {
         /* If a silent member still runs, others relay its report each second. */
-        const bool is_silent = health_reported_silence_duration(self, member).lasts;
+        const bool is_silent = health_reports_silence(self, member).lasts;
         const uint64_t max_age_ms = is_silent ? REPORTS_DELAY_MS - SILENT_MS : STALE_MS;
         if (member->report != NULL && daemon->now > member->reported + max_age_ms) {
             store_member_health_report(member, NULL, 0);
@@ -172,11 +171,11 @@ static bool report_needs_relay(const struct daemon *daemon, const struct member 
     bool missed = false;
 
     daemon_each_member(daemon, other) {
-        if (!missed && health_reported_silence_duration(other, member).lasts) {
-            missed = !health_reported_silence_duration(other, self).lasts;
+        if (!missed && health_reports_silence(other, member).lasts) {
+            missed = !health_reports_silence(other, self).lasts;
         }
     }
-    return missed && !health_reported_silence_duration(self, member).lasts;
+    return missed && !health_reports_silence(self, member).lasts;
 }
 
 static bool must_send_mail(const struct daemon *daemon, const struct member *self) {
@@ -274,7 +273,7 @@ void health_reports_receive(struct daemon *daemon, const struct member *from, co
 
         /* Accept a relayed report only of a member that this node does not hear itself. */
         const bool is_relayed = member != from;
-        if (!is_relayed || health_reported_silence_duration(self, member).lasts) {
+        if (!is_relayed || health_reports_silence(self, member).lasts) {
             take_mail(member, report, is_relayed);
             store_member_health_report(member, json_incref(report), daemon->now);
         }

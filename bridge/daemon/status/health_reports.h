@@ -27,8 +27,7 @@ char *health_reports_serialize(struct daemon *daemon);
 void health_reports_receive(struct daemon *daemon, const struct member *from, const char *text);
 
 /** Return for how long `listener` has reported that it receives nothing from `member`. */
-struct silence health_reported_silence_duration(const struct member *listener,
-                                                const struct member *member);
+struct silence health_reports_silence(const struct member *listener, const struct member *member);
 
 struct reported_usage {
     bool session;
@@ -36,7 +35,7 @@ struct reported_usage {
 };
 
 /** Get the usage in the report of a member. Without a report, *out stays as it is. */
-void reported_usage_of(const struct member *member, struct reported_usage *out);
+void health_reports_usage_of(const struct member *member, struct reported_usage *out);
 
 /** Add the problems that the listed members report. */
 void health_reports_add_problems(const struct status *status, struct problem_list *out);

@@ -59,7 +59,7 @@ static bool any_node_receives_from_member(const struct status *status,
 
     status_each_member(status, other) {
         if (!reachable && other->member != member && other->member->report != NULL) {
-            reachable = !health_reported_silence_duration(other->member, member).lasts;
+            reachable = !health_reports_silence(other->member, member).lasts;
         }
     }
     return reachable;
@@ -87,8 +87,7 @@ static struct silence best_reported_silence(const struct status *status,
     struct silence best = {.url = ""};
 
     for (size_t i = 0; i < status->listed_count; i++) {
-        const struct silence silence =
-            health_reported_silence_duration(status->listed[i]->member, member);
+        const struct silence silence = health_reports_silence(status->listed[i]->member, member);
         if (silence.lasts && is_better_report(&silence, &best)) {
             best = silence;
         }
@@ -108,7 +107,7 @@ static void classify_member_health(const struct daemon *daemon, struct member_st
         return;
     }
 
-    reported_usage_of(member, &usage);
+    health_reports_usage_of(member, &usage);
     if (conf_node_is_drained(&daemon->changes.now, member->name)) {
         out->condition = CONDITION_DRAINED;
     } else if (usage.session || out->witness) {
@@ -164,7 +163,7 @@ static void list_overrides(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     const struct conf_changes *changes = &daemon->changes.now;
 
-    for (uint32_t i = 0; i < changes->overrides && i < CONF_OVERRIDES_ROOM; i++) {
+    for (uint32_t i = 0; i < changes->overrides && i < CONF_OVERRIDES_CAPACITY; i++) {
         const struct conf_override *override = &changes->override[i];
         const bool is_throttle = override->counter[0] != '\0';
         if (override->over) {

@@ -79,7 +79,7 @@ struct status {
     size_t listed_count;
     bool majority; /**< most of the listed members are not down */
 
-    struct override_status override[CONF_OVERRIDES_ROOM + THROTTLES_MAX];
+    struct override_status override[CONF_OVERRIDES_CAPACITY + THROTTLES_MAX];
     size_t overrides;
     struct conf_override throttle[THROTTLES_MAX]; /**< copies from the segment, for `override` */
 

@@ -22,7 +22,7 @@ static json_t *member_json(const struct status *status, const struct member_stat
 
     for (size_t i = 0; node->condition != CONDITION_DOWN && i < status->listed_count; i++) {
         const struct member *other = status->listed[i]->member;
-        if (health_reported_silence_duration(node->member, other).lasts) {
+        if (health_reports_silence(node->member, other).lasts) {
             (void)json_array_append_new(unheard, text_to_json_string(other->name));
         }
     }

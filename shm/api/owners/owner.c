@@ -177,7 +177,7 @@ static void publish_liveness_info(slotshare *handle, bool has_lock) {
         liveness_record_identity(segment, owner, false);
     }
 
-    lock_set_in_use_marker(segment_marker_lock_location(segment), &handle->liveness_lock.marker);
+    lock_set_in_use_marker(liveness_marker_location(segment), &handle->liveness_lock.marker);
 }
 
 /* Keep what proves that this process is alive.
@@ -185,7 +185,7 @@ static void publish_liveness_info(slotshare *handle, bool has_lock) {
 static int hold_liveness_lock(slotshare *handle, int fd) {
     if (fd >= 0 && lock_hold_via_mmap(fd, &handle->liveness_lock) != 0) {
         const int saved_errno = errno;
-        free_owner_record(&handle->segment.owners[handle->leader]);
+        reclaim_owner_record(&handle->segment.owners[handle->leader]);
         handle->leader = 0;
         errno = saved_errno;
         return SLOTSHARE_ESYSTEM;
@@ -377,7 +377,7 @@ static int register_thread_or_reap_dead(slotshare *handle, struct thread **out) 
 
     for (int waited_ms = 0; result == SLOTSHARE_EOWNERS; waited_ms += LOCK_PAUSE_MS) {
         const uint32_t table_size = owner_count(&handle->segment);
-        const bool others_are_reaping = run_reaping_pass(handle).others;
+        const bool others_are_reaping = reclaim_run_reaping_pass(handle).others;
 
         result = register_thread_under_mutex(handle, out);
         if (result != SLOTSHARE_EOWNERS) {
@@ -484,7 +484,7 @@ int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, in
         if (owner_belongs_to_process(segment, i, leader)) {
             slot_recover(segment, i);
             counter_recover_interrupted_insert(segment, i);
-            end_wait_of_owner_and_wake_others(segment, &segment->owners[i]);
+            reclaim_wait_of_owner(segment, &segment->owners[i]);
             record_process_name(segment, &segment->owners[i]);
         }
     }

@@ -14,7 +14,7 @@
 #include "shm/table/slot.h"
 #include "shm/wait/wait.h"
 
-void end_wait_of_owner_and_wake_others(const struct segment *segment, struct owner *owner) {
+void reclaim_wait_of_owner(const struct segment *segment, struct owner *owner) {
     uint32_t waiting = atomic_load_explicit(&owner->waiting, memory_order_relaxed);
     struct counter *counter = waiting == NONE ? NULL : counter_at(segment, waiting - 1);
     if (counter != NULL) {
@@ -50,7 +50,7 @@ uint32_t reclaim_slots_in_chunk(const struct segment *segment, uint32_t leader, 
     return released;
 }
 
-void free_owner_record(struct owner *owner) {
+void reclaim_owner_record(struct owner *owner) {
     uint64_t state = atomic_load_explicit(&owner->state, memory_order_relaxed);
     atomic_store_explicit(&owner->process, 0, memory_order_relaxed);
     /* release: the next user sees the record as it is now. It continues from the same seq. */
@@ -69,7 +69,7 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
                 slot_recover(segment, i);
                 counter_recover_interrupted_insert(segment, i);
             }
-            end_wait_of_owner_and_wake_others(segment, &segment->owners[i]);
+            reclaim_wait_of_owner(segment, &segment->owners[i]);
         }
     }
 
@@ -86,14 +86,14 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
 
     for (uint32_t i = 1; other_threads > 0 && i < owner_count(segment); i++) {
         if (i != leader && owner_belongs_to_process(segment, i, leader)) {
-            free_owner_record(&segment->owners[i]);
+            reclaim_owner_record(&segment->owners[i]);
             other_threads--;
         }
     }
 
     /* Free the leader's record last. If this process dies before that, the next one starts
      * again. */
-    free_owner_record(&segment->owners[leader]);
+    reclaim_owner_record(&segment->owners[leader]);
     return released;
 }
 
@@ -235,7 +235,7 @@ static bool are_in_different_seconds(uint64_t one_ms, uint64_t other_ms) {
     return one_ms / 1024 != other_ms / 1024;
 }
 
-struct reaping_pass run_reaping_pass(slotshare *handle) {
+struct reaping_pass reclaim_run_reaping_pass(slotshare *handle) {
     const uint64_t now = clock_coarse();
     /* relaxed: only avoids duplicate work */
     const uint64_t last =

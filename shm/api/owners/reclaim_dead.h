@@ -20,7 +20,7 @@ struct reaping_pass {
 };
 
 /** Search all records for dead processes, and reap them. This waits for the handle's mutex. */
-struct reaping_pass run_reaping_pass(slotshare *handle);
+struct reaping_pass reclaim_run_reaping_pass(slotshare *handle);
 
 /** Reclaim everything of `leader`'s process: finish its operations (if dead), release its slots,
  * and free its records. The caller has the lock of the leader, or is the leader.
@@ -34,10 +34,10 @@ uint32_t reclaim_slot(const struct segment *segment, uint32_t me, uint32_t index
 uint32_t reclaim_slots_in_chunk(const struct segment *segment, uint32_t leader, uint32_t chunk);
 
 /** End the wait of an owner, and wake the other waiters of the counter at which it waited. */
-void end_wait_of_owner_and_wake_others(const struct segment *segment, struct owner *owner);
+void reclaim_wait_of_owner(const struct segment *segment, struct owner *owner);
 
 /** Return whether this owner record is in use by the process whose first record is `leader`. */
 bool owner_belongs_to_process(const struct segment *segment, uint32_t index, uint32_t leader);
 
 /** Mark an owner record as free, so that another thread can claim it. */
-void free_owner_record(struct owner *owner);
+void reclaim_owner_record(struct owner *owner);

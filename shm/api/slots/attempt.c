@@ -170,7 +170,7 @@ static bool limit_is_closed(const slotshare *handle, const slotshare_counters *c
     const uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
     return counter_enforced_share(entry, cap) <
                rate_cost_of_message(handle, counters, position, recipients) &&
-           classify_why_counter_is_full(handle, counters, position, recipients) == SHORT_CLOSED;
+           demand_classify_shortage(handle, counters, position, recipients) == SHORT_CLOSED;
 }
 
 /* Return for how many ms a rate limit holds the caller back. If the cluster has capacity, a larger
@@ -184,7 +184,7 @@ static uint64_t expected_rate_delay(const slotshare *handle, const struct thread
     }
 
     const enum shortage shortage =
-        classify_why_counter_is_full(handle, counters, position, waiter->recipients);
+        demand_classify_shortage(handle, counters, position, waiter->recipients);
     return shortage == SHORT_OF_SHARE ? 1 : delay_ms;
 }
 
@@ -346,7 +346,7 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
         waiter->refused = find_blocking_counter(handle, self, counters, waiter);
     }
     track_refused_large_message(handle, self, counters, waiter);
-    record_waiting_message_size(handle, counters, waiter);
+    demand_record_message_size(handle, counters, waiter);
 
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     bool takes_part_in_priority;
@@ -369,7 +369,7 @@ struct pace_hold find_pace_of_names(const slotshare *handle, struct thread *self
                                     struct ruleset_match *match) {
     const uint64_t generation = streams_generation(&handle->segment);
     if (!pacing_knows_stream(&handle->segment, connection)) {
-        self->unpaced[key % FOUND] = key + generation;
+        self->unpaced[key % COUNTER_CACHE_ENTRIES] = key + generation;
         return (struct pace_hold){0};
     }
     return pacing_find(&handle->segment, connection, match);

@@ -20,9 +20,8 @@ COLD void request_larger_share(const struct segment *segment, uint32_t index) {
     }
 }
 
-enum shortage classify_why_counter_is_full(const slotshare *handle,
-                                           const slotshare_counters *counters, uint32_t position,
-                                           uint32_t recipients) {
+enum shortage demand_classify_shortage(const slotshare *handle, const slotshare_counters *counters,
+                                       uint32_t position, uint32_t recipients) {
     const struct segment *segment = &handle->segment;
     const struct counter *entry = counter_entry_at(handle, counters, position);
     char name[SLOTSHARE_COUNTER_MAX + 1];
@@ -55,7 +54,7 @@ static bool caller_needs_earlier_counters_too(const slotshare *handle,
     }
 
     const enum shortage shortage =
-        classify_why_counter_is_full(handle, counters, position, waiter->recipients);
+        demand_classify_shortage(handle, counters, position, waiter->recipients);
     if (shortage == SHORT_OF_SHARE) {
         return true;
     }
@@ -67,8 +66,8 @@ static bool caller_needs_earlier_counters_too(const slotshare *handle,
 
 /* Rule 37: a connection acquires its slots in a fixed order. So also request a slot of each counter
  * before the one that has refused it, unless that slot would only stay idle. */
-void request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
-                           const struct waiter *waiter, uint32_t refused) {
+void demand_request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
+                                  const struct waiter *waiter, uint32_t refused) {
     uint32_t now = refused > 0 ? (uint32_t)clock_coarse() : 0;
 
     for (uint32_t i =
@@ -89,21 +88,22 @@ void request_needed_shares(const slotshare *handle, const slotshare_counters *co
     }
 }
 
-void record_waiting_message_size(const slotshare *handle, const slotshare_counters *counters,
-                                 const struct waiter *waiter) {
+void demand_record_message_size(const slotshare *handle, const slotshare_counters *counters,
+                                const struct waiter *waiter) {
     for (uint32_t i = count_connection_limits(counters); i <= waiter->refused; i++) {
         const uint32_t cost = rate_cost_of_message(handle, counters, i, waiter->recipients);
         struct counter *entry = counter_entry_at(handle, counters, i);
         /* Overwrite the size of an earlier message, too, unless another caller has a claim. */
         if ((cost > 1 || rate_waiting_message_size(entry) > 1) &&
-            rate_capacity_claimed_by_others(entry, waiter->claim) == 0) {
+            rate_claim_capacity_of_others(entry, waiter->claim) == 0) {
             rate_set_waiting_message_size(entry, cost);
         }
     }
 }
 
-void record_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                    const struct waiter *waiter, uint32_t position) {
+void demand_record_refusal(slotshare *handle, struct thread *self,
+                           const slotshare_counters *counters, const struct waiter *waiter,
+                           uint32_t position) {
     self->full_pace = waiter->paced_by;
     increment_statistic(&counter_entry_at(handle, counters, position)->refusals);
     if (waiter->paced_by.row != NULL) {
@@ -115,7 +115,7 @@ void record_refusal(slotshare *handle, struct thread *self, const slotshare_coun
     self->full_generation = counters->counter[position].generation;
 
     if (segment_is_clustered(&handle->segment)) {
-        request_needed_shares(handle, counters, waiter, position);
+        demand_request_needed_shares(handle, counters, waiter, position);
     }
 
     /* Wake the bridge for a quota, too, because it may have to store more events. */

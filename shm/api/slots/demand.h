@@ -13,26 +13,26 @@ enum shortage {
 
 /** Classify the counter at `position`, which has no capacity.
  * @param recipients  as in struct waiter */
-enum shortage classify_why_counter_is_full(const slotshare *handle,
-                                           const slotshare_counters *counters, uint32_t position,
-                                           uint32_t recipients);
+enum shortage demand_classify_shortage(const slotshare *handle, const slotshare_counters *counters,
+                                       uint32_t position, uint32_t recipients);
 
 /** Ask the bridge for a larger share of a counter. */
 void request_larger_share(const struct segment *segment, uint32_t index);
 
 /** Record that the counter at `position` has refused the caller, and ask the bridge for a larger
  * share. */
-void record_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                    const struct waiter *waiter, uint32_t position);
+void demand_record_refusal(slotshare *handle, struct thread *self,
+                           const slotshare_counters *counters, const struct waiter *waiter,
+                           uint32_t position);
 
 /** Request from the bridge what a connection needs that the counter at `refused` has refused. When
  * this counter has a free slot, the connection also needs one of each counter before it, so this
  * node must keep or get those. Ignore the counters after it until then, and also those before
  * it if no share would help. Rule 37 of protocol-rules.md. */
-void request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
-                           const struct waiter *waiter, uint32_t refused);
+void demand_request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
+                                  const struct waiter *waiter, uint32_t refused);
 
 /** Let the bridge know how many events a message needs at once, from each rate limit up to the one
  * that has refused it. */
-void record_waiting_message_size(const slotshare *handle, const slotshare_counters *counters,
-                                 const struct waiter *waiter);
+void demand_record_message_size(const slotshare *handle, const slotshare_counters *counters,
+                                const struct waiter *waiter);

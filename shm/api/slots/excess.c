@@ -149,14 +149,14 @@ static int slot_is_excess(const struct segment *segment, uint32_t slot, struct e
 static int check_excess_after_limit_change(slotshare *handle, const struct slot *record,
                                            uint64_t *deadline) {
     uint32_t index;
-    if (!slot_is_marked_as_excess(record, &index)) {
+    if (!recount_slot_is_in_excess(record, &index)) {
         return SLOTSHARE_OK;
     }
 
     /* Connections may have ended since the last pass, so let reaping recount them. */
     (void)handle_reap_dead_processes(handle, REAP_EVERY_MS);
     const struct counter *counter = counter_at(&handle->segment, index);
-    if (!slot_is_marked_as_excess(record, &index) || counter == NULL) {
+    if (!recount_slot_is_in_excess(record, &index) || counter == NULL) {
         return SLOTSHARE_OK;
     }
 

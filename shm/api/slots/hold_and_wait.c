@@ -57,9 +57,8 @@ static bool connection_holds_counter(const struct open_connection *open, uint32_
     return false;
 }
 
-bool should_keep_slot_while_waiting(const struct segment *segment,
-                                    const slotshare_counters *counters, uint32_t position,
-                                    uint32_t kept) {
+bool hold_and_wait_keeps_slots(const struct segment *segment, const slotshare_counters *counters,
+                               uint32_t position, uint32_t kept) {
     uint32_t open_count[SLOTSHARE_COUNTERS_MAX] = {0}; /* the open connections of each counter */
     /* Bit i: a connection holds the awaited counter, but has no slot of the one at position i. */
     uint32_t outside = 0;
@@ -114,8 +113,7 @@ static bool rate_limit_counts_connection(const struct segment *segment,
     return false;
 }
 
-bool should_keep_rate_while_waiting(const struct segment *segment, uint32_t awaited,
-                                    uint32_t rate) {
+bool hold_and_wait_keeps_rate(const struct segment *segment, uint32_t awaited, uint32_t rate) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct slotshare_connection connection;

@@ -20,10 +20,9 @@
  * twentieth of it.
  * @param kept how many leading counters the caller already has a slot of
  */
-bool should_keep_slot_while_waiting(const struct segment *segment,
-                                    const slotshare_counters *counters, uint32_t position,
-                                    uint32_t kept);
+bool hold_and_wait_keeps_slots(const struct segment *segment, const slotshare_counters *counters,
+                               uint32_t position, uint32_t kept);
 
 /** Return whether to reserve capacity of the rate limit `rate` while waiting for a slot of
  * `awaited`. Both are indexes into the counter table. */
-bool should_keep_rate_while_waiting(const struct segment *segment, uint32_t awaited, uint32_t rate);
+bool hold_and_wait_keeps_rate(const struct segment *segment, uint32_t awaited, uint32_t rate);

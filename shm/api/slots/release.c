@@ -65,8 +65,9 @@ HOT int slotshare_release(slotshare *handle, slotshare_slot slot) {
     /* The fast path is for a single slot that this thread has acquired, if its stash has space for
      * the record. Such a slot needs no further check that it belongs to this process, because all
      * slots of an owner record are released before another process gets that record. */
-    if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) || self->stashed == STASH ||
-                 (uint32_t)slot.tag != self->held || slot.record >= slot_count(&handle->segment))) {
+    if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) ||
+                 self->stashed == SLOT_STASH_MAX || (uint32_t)slot.tag != self->held ||
+                 slot.record >= slot_count(&handle->segment))) {
         return release_slow_path(handle, slot);
     }
 

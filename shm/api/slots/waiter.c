@@ -75,7 +75,7 @@ static bool should_keep_rate_capacity(const slotshare *handle, const slotshare_c
     if (waiter->refused >= count_connection_limits(counters)) {
         return false;
     }
-    if (classify_why_counter_is_full(handle, counters, waiter->refused, 1) == SHORT_CLOSED) {
+    if (demand_classify_shortage(handle, counters, waiter->refused, 1) == SHORT_CLOSED) {
         return false;
     }
     if (has_claim) {
@@ -83,7 +83,7 @@ static bool should_keep_rate_capacity(const slotshare *handle, const slotshare_c
     }
 
     const uint32_t awaited_index = counters->counter[waiter->refused].index;
-    return should_keep_rate_while_waiting(&handle->segment, awaited_index, left_index);
+    return hold_and_wait_keeps_rate(&handle->segment, awaited_index, left_index);
 }
 
 /* Leave the counter that has capacity now for the one that has refused. */
@@ -113,7 +113,7 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
     }
 
     waiter->position = waiter->refused;
-    record_refusal(handle, self, counters, waiter, waiter->position);
+    demand_record_refusal(handle, self, counters, waiter, waiter->position);
 }
 
 /* End a reservation whose time is up. If it has kept anything, the next one lasts twice as long. */
@@ -139,8 +139,8 @@ static bool should_keep_earlier_slots(const slotshare *handle, const slotshare_c
     if (waiter->position == 0 || waiter->position >= count_connection_limits(counters)) {
         return false;
     }
-    return should_keep_slot_while_waiting(&handle->segment, counters, waiter->position,
-                                          waiter->acquired.count);
+    return hold_and_wait_keeps_slots(&handle->segment, counters, waiter->position,
+                                     waiter->acquired.count);
 }
 
 /* Decide what the waiter reserves from now on, and release the rest. */
@@ -262,7 +262,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         }
 
         if (counters->count > 1 && is_clustered) {
-            request_needed_shares(handle, counters, waiter, waiter->position);
+            demand_request_needed_shares(handle, counters, waiter, waiter->position);
         }
         const uint64_t sleep_ms = waiter_max_sleep_ms(handle, self, counters, waiter);
         self->pass.binding =
@@ -279,7 +279,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
     /* Record the last refusal if its pace is not the one that was recorded. */
     if (result == SLOTSHARE_FULL && self->full_pace.row != waiter->paced_by.row) {
-        record_refusal(handle, self, counters, waiter, waiter->position);
+        demand_record_refusal(handle, self, counters, waiter, waiter->position);
     }
     if (result == SLOTSHARE_OK) {
         wait_record_served(counter_entry_at(handle, counters, waiter->position), &self->pass);

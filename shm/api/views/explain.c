@@ -112,7 +112,7 @@ static bool yields_to_priority(const struct segment *segment, const struct rules
  * claimed it (rate_claim.h). */
 static uint64_t delay_behind_large_message_ms(const struct segment *segment, uint32_t index,
                                               uint32_t count) {
-    const uint32_t claimed = rate_claimed_capacity(&segment->counters[index]);
+    const uint32_t claimed = rate_claim_capacity(&segment->counters[index]);
     uint32_t in_use;
     if (claimed == 0 || claimed == count) {
         return 0;
@@ -579,7 +579,7 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
         out->flags |= SLOTSHARE_DETAIL_NOT_STORED;
     }
     if (wait_ms <= RATE_STORING_MS && exists &&
-        rate_claimed_capacity(&segment->counters[index]) > 0) {
+        rate_claim_capacity(&segment->counters[index]) > 0) {
         out->flags |= DETAIL_CLAIMED;
     }
     return SLOTSHARE_OK;

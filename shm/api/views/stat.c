@@ -386,7 +386,7 @@ static bool is_split_across_containers(const struct segment *segment) {
     if (access("/run/systemd/container", F_OK) == 0) {
         return false;
     }
-    return lock_has_in_use_marker(segment_marker_lock_location(segment), true);
+    return lock_has_in_use_marker(liveness_marker_location(segment), true);
 }
 
 int slotshare_trouble(slotshare *handle, char *text, size_t size) {

@@ -28,7 +28,7 @@ json_t *override_json(const struct conf_override *override) {
 
     memcpy(counter, override->counter, sizeof counter);
     if (counter[0] == '\0' && conf_override_is_back_off(override)) {
-        counter_name_of_section(override->scope, override->binding, override->name,
+        name_of_section_counter(override->scope, override->binding, override->name,
                                 override->option, counter);
     }
 

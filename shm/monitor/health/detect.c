@@ -29,7 +29,7 @@ static int64_t wall_time_ms_ago(int64_t ms) {
 
 /* ---- limits ---- */
 
-int compare_counters_by_urgency(const void *one, const void *other) {
+int problem_compare_counters_by_urgency(const void *one, const void *other) {
     const struct counter_row *a = one;
     const struct counter_row *b = other;
 
@@ -114,8 +114,8 @@ static void write_share_of_this_node(FILE *out, const struct slotshare_segment_s
 }
 
 /* Write where the rest of a limit is, and when a rate limit admits again. */
-static void write_why_mail_waits(FILE *out, const struct snapshot *snapshot,
-                                 const struct counter_row *row) {
+static void explain_write_why_mail_waits(FILE *out, const struct snapshot *snapshot,
+                                         const struct counter_row *row) {
     const struct slotshare_counter_stat *stat = &row->stat;
     char kept[PROBLEM_PART_MAX];
 
@@ -162,7 +162,7 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
         fprintf(out, ", %s", row->cause_text);
     }
     if (row->held_since != 0 && stat->limit > 0) {
-        write_why_mail_waits(out, snapshot, row);
+        explain_write_why_mail_waits(out, snapshot, row);
     }
 }
 
@@ -195,7 +195,7 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
         return;
     }
 
-    format_command(command, sizeof command, "slotshare explain", name);
+    suggested_command_format(command, sizeof command, "slotshare explain", name);
     facts.advice = "why";
     facts.kind = PROBLEM_WAITS;
     facts.since = row->held_since;
@@ -211,7 +211,7 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
 /* ---- this node ---- */
 
 void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]) {
-    format_command(out, PROBLEM_PART_MAX, "slotshare reload --config", path);
+    suggested_command_format(out, PROBLEM_PART_MAX, "slotshare reload --config", path);
 }
 
 void problem_add_if_certificates_expire(struct problem_list *out, int64_t end) {

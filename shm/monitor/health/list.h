@@ -193,4 +193,4 @@ void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused);
 
 /** Compare struct counter_row for qsort(), by what an operator looks for: first those for which
  * mail waits, then those that refuse connections, then overrides, then the most used ones. */
-int compare_counters_by_urgency(const void *one, const void *other);
+int problem_compare_counters_by_urgency(const void *one, const void *other);

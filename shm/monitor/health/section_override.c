@@ -16,7 +16,7 @@ void problem_add_section_override_note(struct problem_list *out,
     char number[16] = "lifted";
     char cost[PROBLEM_PART_MAX];
 
-    counter_name_of_section(override->scope, override->binding, override->name, override->option,
+    name_of_section_counter(override->scope, override->binding, override->name, override->option,
                             counter);
     if (override->limit >= 0) {
         (void)snprintf(number, sizeof number, "%d", override->limit);

@@ -15,7 +15,7 @@
 
 /* ---- explanations ---- */
 
-bool omit_invalid_name(slotshare *handle, struct slotshare_connection *connection) {
+bool limits_omit_invalid_name(slotshare *handle, struct slotshare_connection *connection) {
     const char **const names[] = {&connection->host, &connection->domain};
     struct slotshare_step step[SLOTSHARE_STEPS];
 
@@ -29,8 +29,8 @@ bool omit_invalid_name(slotshare *handle, struct slotshare_connection *connectio
     return false;
 }
 
-struct slotshare_detail get_limit_details(slotshare *handle, const struct slotshare_limit *limit,
-                                          const char *binding) {
+struct slotshare_detail limits_read_details(slotshare *handle, const struct slotshare_limit *limit,
+                                            const char *binding) {
     struct slotshare_detail detail = {0};
 
     (void)slotshare_explain_detail(handle, limit->counter, binding, &detail, sizeof detail);
@@ -125,7 +125,7 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
             continue;
         }
 
-        const struct slotshare_detail detail = get_limit_details(handle, limit, to->binding);
+        const struct slotshare_detail detail = limits_read_details(handle, limit, to->binding);
         const struct bound bound = {
             .id = limits_hash_name(limit->counter),
             .index = i,
@@ -160,7 +160,7 @@ int limits_read(slotshare *handle, struct slotshare_connection *to, unsigned rec
     int result;
     do {
         result = slotshare_explain_for(handle, to, recipients, why);
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, to));
+    } while (result == SLOTSHARE_ENAME && limits_omit_invalid_name(handle, to));
 
     if (result == SLOTSHARE_OK) {
         limits_from_explanation(handle, to, why, out);

@@ -122,11 +122,11 @@ static inline bool bound_has_room(const struct bound *bound, unsigned recipients
  * other names still count.
  * @return false: there is none
  */
-bool omit_invalid_name(slotshare *handle, struct slotshare_connection *connection);
+bool limits_omit_invalid_name(slotshare *handle, struct slotshare_connection *connection);
 
 /** Return the facts about a limit of an explanation; all 0 if it has been removed since. */
-struct slotshare_detail get_limit_details(slotshare *handle, const struct slotshare_limit *limit,
-                                          const char *binding);
+struct slotshare_detail limits_read_details(slotshare *handle, const struct slotshare_limit *limit,
+                                            const char *binding);
 
 /** Does a limit apply to the connection or to messages in it? */
 bool has_limit(const struct slotshare_explanation *why);

@@ -161,7 +161,7 @@ static bool add_limit_state_to_row(struct mail_row *row, const struct mail_class
 
     const bool is_limit_of_row = strcmp(row->name, name) == 0;
     if (bound->is_closed && (is_limit_of_row || !bound_is_by_sender(bound))) {
-        const int64_t until = get_limit_details(class->handle, limit, class->binding).until;
+        const int64_t until = limits_read_details(class->handle, limit, class->binding).until;
         row->opens_at = MAX(row->opens_at, until);
         return true;
     }

@@ -279,11 +279,11 @@ TEST(as_text) {
     memset(override.binding, '=', SLOTSHARE_BINDING_MAX); /* an allowed character */
     memset(override.name, 'n', SLOTSHARE_DOMAIN_MAX);
     memset(override.last.author, 'a', SLOTSHARE_BINDING_MAX);
-    for (uint32_t i = 0; i < CONF_OVERRIDES_ROOM; i++) {
+    for (uint32_t i = 0; i < CONF_OVERRIDES_CAPACITY; i++) {
         (void)snprintf(override.name, 8, "%u", 9999999 - i); /* from the last to the first */
         override.name[7] = 'n';
         assert_non_null(conf_override_put(&changes, &override));
-        if (i == CONF_OVERRIDES_ROOM - CONF_BACK_OFFS_MAX - 1) { /* replies set the others */
+        if (i == CONF_OVERRIDES_CAPACITY - CONF_BACK_OFFS_MAX - 1) { /* replies set the others */
             override.over = false;
             override.lowered = (struct conf_back_off_state){.by = {99, 7 * 86400},
                                                             .goal = CONF_LIMIT_MAX,
@@ -317,7 +317,7 @@ TEST(as_text) {
     assert_non_null(text);
     assert_true(strlen(text) + CONF_NOTES_TEXT < CONF_CHANGES_TEXT);
     assert_int_equal(conf_changes_parse(text, strlen(text), &back), 0);
-    assert_int_equal(back.overrides, CONF_OVERRIDES_ROOM);
+    assert_int_equal(back.overrides, CONF_OVERRIDES_CAPACITY);
     assert_memory_equal(changes.override, back.override, back.overrides * sizeof override);
     assert_memory_equal(changes.node, back.node, sizeof back.node);
     free(text);
@@ -555,21 +555,21 @@ TEST(guessed) {
 TEST(full) {
     struct conf_changes now = {.version = 1};
     struct conf_override override = {.scope = SLOTSHARE_SCOPE_HOST, .ms = 9, .last = {1, "a"}};
-    for (int i = 0; i < CONF_OVERRIDES_ROOM; i++) {
+    for (int i = 0; i < CONF_OVERRIDES_CAPACITY; i++) {
         (void)snprintf(override.name, sizeof override.name, "h%d", i);
         override.over = i == 7;
         assert_non_null(conf_override_put(&now, &override));
     }
-    assert_int_equal(conf_overrides_count(&now), CONF_OVERRIDES_ROOM - 1);
+    assert_int_equal(conf_overrides_count(&now), CONF_OVERRIDES_CAPACITY - 1);
     (void)snprintf(override.name, sizeof override.name, "x");
     assert_non_null(conf_override_put(&now, &override));
-    assert_int_equal(conf_overrides_count(&now), CONF_OVERRIDES_ROOM);
+    assert_int_equal(conf_overrides_count(&now), CONF_OVERRIDES_CAPACITY);
     (void)snprintf(override.name, sizeof override.name, "y");
     assert_null(conf_override_put(&now, &override));
     struct conf_changes more = parse("[changes]\nversion = 1\n[override host \"y\"]\nms = 9\n"
                                      "changed = 1 a\n");
     assert_int_equal(conf_changes_merge(&now, &more), -1);
-    assert_int_equal(now.overrides, CONF_OVERRIDES_ROOM);
+    assert_int_equal(now.overrides, CONF_OVERRIDES_CAPACITY);
     conf_changes_free(&more);
     conf_changes_free(&now);
 }

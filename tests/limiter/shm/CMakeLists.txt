@@ -28,7 +28,7 @@ foreach(part fairness pace rates waiters)
         slotshare_label(mutants test_shm_${part})
     endif()
 endforeach()
-target_link_options(test_shm_rates PRIVATE LINKER:--wrap=clock_boot,--wrap=record_refusal)
+target_link_options(test_shm_rates PRIVATE LINKER:--wrap=clock_boot,--wrap=demand_record_refusal)
 target_link_options(test_shm_pace PRIVATE LINKER:--wrap=clock_boot)
 target_link_options(test_shm_waiters PRIVATE LINKER:--wrap=clock_boot)
 

@@ -30,7 +30,7 @@ static void override(slotshare *handle, int limit) {
 /* The next pass counts no connections that have ended. */
 static void release(slotshare *handle, slotshare_slot slot) {
     assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
-    (void)run_reaping_pass(handle);
+    (void)reclaim_run_reaping_pass(handle);
 }
 
 /* Wait until a pass has counted again. */

@@ -102,7 +102,7 @@ PLACE_TEST(each_name_once_whoever_dies,
            "[node]\nname = a\ncounters = 32768\nowners = 64\nslots = 2048\n") {
     slotshare *handle = place_open(place);
     children_kill(place, insert_for_ever, CHILDREN, KILLS, READY, 200);
-    (void)run_reaping_pass(handle);
+    (void)reclaim_run_reaping_pass(handle);
     uint32_t entries = 0;
     for (uint32_t i = 0; i < NAMES; i++) { /* add the names that were not chosen */
         char name[256];

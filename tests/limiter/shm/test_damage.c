@@ -362,7 +362,7 @@ static void use_everything(slotshare *handle) {
         (void)slotshare_release(handle, slot[i]);
     }
     if (!handle->segment.read_only) {
-        (void)run_reaping_pass(handle);
+        (void)reclaim_run_reaping_pass(handle);
     }
 }
 

@@ -88,7 +88,7 @@ static bool stays_full(slotshare *handle) {
         CHECK(take(handle, &slot) == SLOTSHARE_FULL);
         nap();
     }
-    CHECK(run_reaping_pass(handle).released == 0);
+    CHECK(reclaim_run_reaping_pass(handle).released == 0);
     return true;
 }
 
@@ -357,7 +357,7 @@ PLACE_TEST(a_mark_is_no_owner, limits) {
     slotshare *handle = place_open(place);
     const int fd = open("/proc/self/ns/time", O_RDONLY | O_CLOEXEC);
     if (fd >= 0) {
-        assert_true(lock_has_in_use_marker(segment_marker_lock_location(&handle->segment), false));
+        assert_true(lock_has_in_use_marker(liveness_marker_location(&handle->segment), false));
         assert_int_equal(
             lock_range_is_held(fd, liveness_lock_offset(&handle->segment, 0), OWNERS_MAX), 0);
         (void)close(fd);

@@ -205,7 +205,7 @@ PLACE_TEST(left_slots_come_back_among_many, limits) {
             assert_int_equal(slotshare_reclaim(handle, fd), 1);
         } else {
             assert_int_equal(close(fd), 0);
-            assert_int_equal(run_reaping_pass(handle).released, 1);
+            assert_int_equal(reclaim_run_reaping_pass(handle).released, 1);
         }
     }
     board_set(place, 2, 1);
@@ -609,12 +609,12 @@ PLACE_TEST(a_living_process_that_was_reaped_begins_again, limits) {
     assert_int_equal(take_host(victim, "two", &old[1]), SLOTSHARE_OK);
     lock_release(&victim->liveness_lock);
     atomic_store(&victim->segment.owners[victim->leader].process, 0); /* set on an overlay */
-    assert_int_equal(run_reaping_pass(other).released, 2);
+    assert_int_equal(reclaim_run_reaping_pass(other).released, 2);
     assert_int_equal(slotshare_release(victim, old[0]), SLOTSHARE_ESTALE);
     assert_int_equal(take_host(victim, "two", &slot[0]), SLOTSHARE_OK);
     assert_int_equal(take_host(other, "two", &slot[1]), SLOTSHARE_OK);
     assert_int_equal(take_host(victim, "two", &slot[2]), SLOTSHARE_FULL);
-    assert_int_equal(run_reaping_pass(other).released, 0);
+    assert_int_equal(reclaim_run_reaping_pass(other).released, 0);
     assert_int_equal(slotshare_release(victim, slot[0]), SLOTSHARE_OK);
     assert_int_equal(slotshare_release(other, slot[1]), SLOTSHARE_OK);
     assert_int_equal(stat_of(other, "host:two").in_use, 0);
@@ -627,7 +627,7 @@ PLACE_TEST(a_stray_slot_comes_back, limits) {
         assert_int_equal(take_host(handle, "two", &slot), SLOTSHARE_OK);
         handle->segment.chunks[slot.record / SLOTS_PER_CHUNK] = 0;
         handle->segment.header->reaped = 0;
-        assert_int_equal(round == 0 ? run_reaping_pass(handle).released
+        assert_int_equal(round == 0 ? reclaim_run_reaping_pass(handle).released
                                     : handle_reap_dead_processes(handle, 1),
                          1);
         assert_int_equal(stat_of(handle, "host:two").in_use, 0);

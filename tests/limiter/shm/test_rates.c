@@ -22,13 +22,13 @@ uint64_t __wrap_clock_boot(void) {
     return __real_clock_boot() + clock_offset;
 }
 
-__typeof__(record_refusal) __real_record_refusal, __wrap_record_refusal;
-void __wrap_record_refusal(slotshare *handle, struct thread *self,
-                           const slotshare_counters *counters, const struct waiter *waiter,
-                           uint32_t at) {
+__typeof__(demand_record_refusal) __real_demand_record_refusal, __wrap_demand_record_refusal;
+void __wrap_demand_record_refusal(slotshare *handle, struct thread *self,
+                                  const slotshare_counters *counters, const struct waiter *waiter,
+                                  uint32_t at) {
     void (*then)(slotshare *) = after_refusal;
     after_refusal = NULL;
-    __real_record_refusal(handle, self, counters, waiter, at);
+    __real_demand_record_refusal(handle, self, counters, waiter, at);
     if (then != NULL) {
         then(handle);
     }
@@ -224,8 +224,8 @@ PLACE_TEST(a_new_session_keeps_to_the_reserve, NULL) {
     clock_offset += LONGEST_MS;
     struct core_persistent memory;
     control_load_protocol_state(control, &memory);
-    memory.sure_since = control_now();
-    memory.session_end = memory.sure_since + LONGEST_MS;
+    memory.usage_known_since = control_now();
+    memory.session_end = memory.usage_known_since + LONGEST_MS;
     control_store_protocol_state(control, &memory);
     (void)find_rate(handle, &index);
     assert_room(handle, "h", 5);

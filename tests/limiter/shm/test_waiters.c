@@ -234,8 +234,7 @@ static struct outcome send_beside_small_ones(slotshare *handle, int steps,
         if (i >= 0) {
             (void)pthread_barrier_wait(&large.step);
             (void)pthread_barrier_wait(&large.step);
-            outcome.claimed +=
-                rate_claimed_capacity(counter_of(handle, "limit:all,recipients")) != 0;
+            outcome.claimed += rate_claim_capacity(counter_of(handle, "limit:all,recipients")) != 0;
         }
     }
     large.stop = true;

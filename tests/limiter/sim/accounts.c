@@ -69,7 +69,7 @@ static bool speaks_for_itself(struct sim *sim, int node, int key) {
     const struct sim_node *n = &sim->node[node];
     return sim->window[key] == 0 ||
            (n->host && !host_is_new(sim, node, key) &&
-            sim_local(sim, node) >= n->persistent.sure_since + sim_lingers(sim, key));
+            sim_local(sim, node) >= n->persistent.usage_known_since + sim_lingers(sim, key));
 }
 
 /* Check that the accounts cover all starts in the window. */

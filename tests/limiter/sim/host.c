@@ -141,7 +141,8 @@ int32_t node_cap(struct sim *sim, int node, int key) {
         return 0;
     }
     int32_t reserve = n->reserve[n->config + 1][key];
-    bool sure = now >= n->persistent.sure_since + lingers || now >= n->persistent.session_end;
+    bool sure =
+        now >= n->persistent.usage_known_since + lingers || now >= n->persistent.session_end;
     return !sure && reserve < share ? reserve : share;
 }
 

@@ -54,7 +54,7 @@ struct settings {
     int64_t slot_wait_ms;    /**< wait_ms, or less if connect() would give up before */
     struct ports further;    /**< the parsed form of `ports` */
     struct binding *binding; /**< the parsed form of `bindings` */
-    size_t binding_count, binding_room;
+    size_t binding_count, binding_capacity;
     const struct mode *mode;
     /** Path of the bridge's socket, from which the paths of the gate's files are derived. */
     char segment[BRIDGE_PATH_MAX];

@@ -250,7 +250,7 @@ static bool add_binding(void *arg, const char *word) {
     int length = 0;
 
     struct binding *binding_entry =
-        array_add(arg, &settings.binding_count, &settings.binding_room, sizeof *binding_entry);
+        array_add(arg, &settings.binding_count, &settings.binding_capacity, sizeof *binding_entry);
     if (binding_entry == NULL || sscanf(word, "%45[^=]=%128[!-~]%n", binding_entry->address,
                                         binding_entry->name, &length) != 2) {
         return false;

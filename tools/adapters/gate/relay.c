@@ -657,7 +657,7 @@ static void raise_connection_limit(void) {
     enum { OTHER_FDS = 64 };
     const uint64_t files = service_raise_fd_limit();
     const uint64_t connections = files > OTHER_FDS ? (files - OTHER_FDS) / 2 : 0;
-    flows_most = (size_t)MIN(connections, FLOWS_MAX);
+    flows_max = (size_t)MIN(connections, FLOWS_MAX);
 }
 
 static bool start_relay(void) {

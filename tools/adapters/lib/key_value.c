@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-bool parse_number_in_range(const char *text, double low, double high, double *out) {
+bool key_value_parse_number(const char *text, double low, double high, double *out) {
     char *end = NULL;
 
     errno = 0;
@@ -46,7 +46,7 @@ static bool parse_key_value_word(const struct key_value_row *row, char *out, con
         if (*value != '\0') {
             return false;
         }
-    } else if (!parse_number_in_range(value, row->low, row->high, &number)) {
+    } else if (!key_value_parse_number(value, row->low, row->high, &number)) {
         return false;
     }
 

@@ -24,4 +24,4 @@ const char *key_value_parse(const struct key_value_row *rows, void *out, char *t
                             const char *separators);
 
 /** Read a number. @return false: it is invalid, or not between low and high */
-bool parse_number_in_range(const char *text, double low, double high, double *out);
+bool key_value_parse_number(const char *text, double low, double high, double *out);

@@ -19,13 +19,13 @@
 
 static int root = -1;           /* the root directory at the start */
 static atomic_bool is_confined; /* the program has called chroot() */
-_Thread_local bool must_not_move;
+_Thread_local bool must_not_chdir;
 
 /* Call the library where it can find its files. A daemon that changes its root directory has no
  * path to files outside, but a working directory outside still reaches them. */
 static int call_outside_chroot(struct call *call, int (*function)(struct call *)) {
     int working_directory = -1;
-    if (atomic_load(&is_confined) && !must_not_move) {
+    if (atomic_load(&is_confined) && !must_not_chdir) {
         working_directory = open(".", O_PATH | O_DIRECTORY | O_CLOEXEC);
     }
 
@@ -55,7 +55,7 @@ static void open_segment_early(void) {
 
 void segment_open_at_start(void) {
     const int fd = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
-    root = fcntl(fd, F_DUPFD_CLOEXEC, OUT_OF_THE_WAY);
+    root = fcntl(fd, F_DUPFD_CLOEXEC, KEPT_DESCRIPTOR_MIN);
     (void)close(fd);
     open_segment_early();
 }
@@ -131,7 +131,7 @@ static int acquire_unless_self_deadlocked(struct call *call, bool *stalled) {
     int result = SLOTSHARE_FULL;
 
     while (result == SLOTSHARE_FULL && wait_ms > 0) {
-        const bool has_no_slots = count_connections_with_slots(stalled) == 0;
+        const bool has_no_slots = connections_count_with_slots(stalled) == 0;
         if (*stalled) {
             break;
         }

@@ -134,7 +134,7 @@ static bool receiver_is_waiting_for_program(int fd) {
     return ntohs(peer.sin6_port) == PORT_SUBMISSIONS && info.tcpi_data_segs_out == 0;
 }
 
-int count_connections_with_slots(bool *stalled) {
+int connections_count_with_slots(bool *stalled) {
     int count = 0;
     *stalled = false;
 

@@ -34,7 +34,7 @@ static void *run_thread(void *arg) {
 
     /* call_outside_chroot() may change the working directory, so this thread needs its own. Docker
      * allows that only with CAP_SYS_ADMIN. */
-    must_not_move = unshare(CLONE_FS) != 0;
+    must_not_chdir = unshare(CLONE_FS) != 0;
 
     wait_for_receiver_to_close(connection->copy);
     (void)close(connection->copy);
@@ -78,7 +78,7 @@ int connection_close(int fd) {
 
     const bool lingers = connection_has_slot(connection) && closes_without_reset(fd) &&
                          connection_is_limited(connection);
-    connection->copy = lingers ? NEXT(fcntl)(fd, F_DUPFD_CLOEXEC, OUT_OF_THE_WAY) : -1;
+    connection->copy = lingers ? NEXT(fcntl)(fd, F_DUPFD_CLOEXEC, KEPT_DESCRIPTOR_MIN) : -1;
 
     const int result = NEXT(close)(fd);
     const int saved_errno = errno;

@@ -81,7 +81,7 @@ static void complete_from_description(const struct bridge_client *client, const 
                                       const char *typed) {
     struct conf *conf = NULL;
     if (strchr(list, '<') != NULL) {
-        conf = load_active_config_file(client);
+        conf = config_file_load_active(client);
     }
 
     char word[64];
@@ -172,7 +172,7 @@ static void complete_argument(const struct command *command, int words, char **w
                               const char *typed) {
     const struct option_row *previous = find_option(command, word[words - 2]);
     struct bridge_client client = {0};
-    init_bridge_client(&client, command);
+    bridge_client_init(&client, command);
 
     const bool is_value = words > 2 && previous != NULL && previous->argument != NULL;
     if (is_value) {

@@ -205,7 +205,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
     }
 
     const char *counter = first < argc ? argv[first] : "";
-    init_bridge_client(&settings.client, self);
+    bridge_client_init(&settings.client, self);
     if (single_host_lacks_bridge(&settings.client)) {
         return EX_UNAVAILABLE;
     }

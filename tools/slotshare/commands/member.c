@@ -417,7 +417,7 @@ static int run_member(const struct command *self, int argc, char **argv) {
     settings.name = operand[1];
     settings.url = operand[2];
 
-    init_bridge_client(&settings.client, self);
+    bridge_client_init(&settings.client, self);
     return command_flush_stdout(self->program, change_members(self, &settings));
 }
 

@@ -220,8 +220,8 @@ static int exec_reload_if_config_is_active(const struct command *self, const str
     struct bridge_client client = {.name = plan->new->segment, .directory = plan->new->directory};
     char in_force[PATH_MAX], real[2][PATH_MAX];
 
-    init_bridge_client(&client, self);
-    find_active_config_path(&client, in_force, sizeof in_force);
+    bridge_client_init(&client, self);
+    config_file_find_active(&client, in_force, sizeof in_force);
     const bool both_exist =
         realpath(in_force, real[0]) != NULL && realpath(plan->path, real[1]) != NULL;
     if (!both_exist || strcmp(real[0], real[1]) != 0) {
@@ -270,7 +270,7 @@ static bool uses_file_of_other_member(const struct command *self, const struct p
         return false;
     }
 
-    init_bridge_client(&client, self);
+    bridge_client_init(&client, self);
     json_t *status = ask_bridge_status_quietly(&client);
     const bool adopted =
         field_equals(status, "file", path) && *field_text(status, "adopted") != '\0';

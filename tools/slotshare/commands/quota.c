@@ -145,7 +145,7 @@ static int run_quota(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self, "this host has no such user: write uid:NUMBER");
     }
 
-    init_bridge_client(&settings.client, self);
+    bridge_client_init(&settings.client, self);
     return command_flush_stdout(self->program,
                                 ask_bridge_to_set_quota_usage(&settings.client, counter, used));
 }

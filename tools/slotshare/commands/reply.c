@@ -288,7 +288,7 @@ static int run_reply(const struct command *self, int argc, char **argv) {
 
     int status = EX_OK;
     if (settings.config != NULL) {
-        status = load_rules(self->program, settings.config, &rules);
+        status = limits_load_rules(self->program, settings.config, &rules);
     }
     struct reader reader = {.program = self->program,
                             .rules = settings.config != NULL ? &rules : NULL,
@@ -310,7 +310,7 @@ static int run_reply(const struct command *self, int argc, char **argv) {
     }
 
     json_decref(reader.counts);
-    unload_rules(&rules);
+    limits_unload_rules(&rules);
     if (status != EX_OK) {
         return status;
     }

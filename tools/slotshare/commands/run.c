@@ -91,7 +91,7 @@ static pid_t fork_with_parent_death_signal(const char *program) {
 /* Become the command. It inherits slot_fd, which keeps the slot if the keeper is killed. */
 _Noreturn static void exec_command(const char *program, char **command, int slot_fd,
                                    const sigset_t *mask) {
-    if (fcntl(slot_fd, F_DUPFD, OUT_OF_THE_WAY) < 0) {
+    if (fcntl(slot_fd, F_DUPFD, KEPT_DESCRIPTOR_MIN) < 0) {
         (void)fcntl(slot_fd, F_SETFD, 0); /* cannot fail */
     }
 

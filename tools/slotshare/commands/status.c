@@ -362,7 +362,7 @@ static int run_status(const struct command *self, int argc, char **argv) {
         return is_failed_check ? EXIT_UNKNOWN : result;
     }
 
-    init_bridge_client(&settings.client, self);
+    bridge_client_init(&settings.client, self);
     struct segment_reader source = {.name = settings.client.name,
                                     .directory = settings.client.directory};
     const int reading = problems_read_segment(&source, &snapshot);

@@ -9,8 +9,8 @@
 #include "tools/slotshare/explain/overrides.h"
 #include "tools/slotshare/quota_breakdown.h"
 
-void append_segment_options(FILE *line, const struct findings *facts) {
-    write_segment_options(line, facts->client->name, facts->client->directory);
+void explain_write_segment_options(FILE *line, const struct findings *facts) {
+    suggested_command_write_segment(line, facts->client->name, facts->client->directory);
 }
 
 /* Write the options of slotshare override that name a limit.
@@ -26,13 +26,13 @@ static void write_override_options(FILE *line, const struct findings *facts,
         section = (struct slotshare_section){name.connection.binding, name.connection.domain,
                                              name.connection.host, .limit = name.limit};
     } else if (limit->scope == SLOTSHARE_SCOPE_GLOBAL) {
-        write_shell_quoted_option(line, "scope", "global");
+        suggested_command_write_option(line, "scope", "global");
     }
 
     if (limit->seconds != 0) {
-        section.rate = name_option[find_limit_option_by_name(limit->option)].unit;
+        section.rate = name_option[name_find_limit_option(limit->option)].unit;
     }
-    write_section_options(line, &section);
+    suggested_command_write_section(line, &section);
 }
 
 /* Return whether an override with the names of the counter raises it, and leaves the other counters
@@ -76,9 +76,9 @@ static void write_command_to_stop_sender(FILE *line, const struct findings *fact
     }
 
     fputs("\nto stop this sender:\tslotshare override set 0", line);
-    write_shell_quoted_option(line, "sender", identity_split(name.connection.binding).sender);
+    suggested_command_write_option(line, "sender", identity_split(name.connection.binding).sender);
     fputs(" --for 1d", line);
-    append_segment_options(line, facts);
+    explain_write_segment_options(line, facts);
 }
 
 /* Return whether mail has waited for a while, and the open connections deliver none. More
@@ -101,12 +101,12 @@ static void write_command_to_raise_limit(FILE *line, const struct findings *fact
         fprintf(line, "\nset at %s", limit->source);
     } else if (limit->seconds > CONF_SECONDS_STORED && rest_of_quota_is_set_aside(facts, limit)) {
         fprintf(line, "\nwhy:\tslotshare status");
-        append_segment_options(line, facts);
+        explain_write_segment_options(line, facts);
     } else {
         fprintf(line, "\nallow more:\tslotshare override set");
         write_override_options(line, facts, limit, counter_can_be_raised_alone(limit));
         fprintf(line, " NUMBER --for 1h");
-        append_segment_options(line, facts);
+        explain_write_segment_options(line, facts);
         if ((explain_details_of_limit(facts, limit)->flags & SLOTSHARE_DETAIL_BY_SENDER) != 0) {
             fputs("\nthat applies to all senders under this limit", line);
             write_command_to_stop_sender(line, facts, limit);
@@ -148,7 +148,7 @@ static void write_command_to_clear_override(FILE *line, const struct findings *f
     const bool names_counter = json_object_get(override, "counter") != NULL ||
                                override_creates_new_section(override, limit);
     write_override_options(line, facts, limit, names_counter);
-    append_segment_options(line, facts);
+    explain_write_segment_options(line, facts);
 }
 
 /* Return whether this is a single host's quota that stays closed for a known time. Call it only if
@@ -161,13 +161,13 @@ static bool quota_is_assumed_used(const struct findings *facts,
     return limit->retry_ms > 1000 && limit->retry_ms < RETRY_MS_UNKNOWN;
 }
 
-void write_suggested_command(FILE *line, const struct findings *facts,
-                             const struct slotshare_limit *limit, const json_t *override) {
+void explain_write_suggested_command(FILE *line, const struct findings *facts,
+                                     const struct slotshare_limit *limit, const json_t *override) {
     const struct problem *files_differ =
         problem_list_find(&facts->problems, "files-differ", NULL, NULL);
     if (facts->snapshot.segment.stat.drained) {
         fprintf(line, "\nend that:\tslotshare resume");
-        append_segment_options(line, facts);
+        explain_write_segment_options(line, facts);
         return;
     }
     if (limit_refuses_nothing(limit)) {
@@ -176,10 +176,10 @@ void write_suggested_command(FILE *line, const struct findings *facts,
 
     if (cause_is_in_status(facts, limit, override)) {
         fprintf(line, "\nwhy:\tslotshare status");
-        append_segment_options(line, facts);
+        explain_write_segment_options(line, facts);
     } else if (files_differ != NULL && raise_needs_commit(limit, override)) {
         fprintf(line, "\nno limit can rise while %s:\tslotshare status", files_differ->what);
-        append_segment_options(line, facts);
+        explain_write_segment_options(line, facts);
     } else if (override_is_no_raise(facts, limit, override)) {
         write_command_to_clear_override(line, facts, limit, override);
     } else if (limit->seconds == 0 || limit->in_use > 0) { /* else, a higher one would not help */

@@ -42,7 +42,7 @@ void explain_show_answer(const struct findings *facts) {
 }
 
 static void print_limit(const struct slotshare_limit *limit) {
-    const char *unit = name_option[find_limit_option_by_name(limit->option)].unit;
+    const char *unit = name_option[name_find_limit_option(limit->option)].unit;
     char what[96];
 
     if (limit->seconds != 0) {

@@ -246,9 +246,9 @@ bool explain_is_about_limit(const struct findings *facts, const struct slotshare
                             const char *about) {
     const struct slotshare_detail *detail = explain_details_of_limit(facts, limit);
     char section[SLOTSHARE_COUNTER_MAX + 1];
-    counter_name_of_section(limit->scope, text_or(detail->section.limit, detail->section.binding),
+    name_of_section_counter(limit->scope, text_or(detail->section.limit, detail->section.binding),
                             text_or(detail->section.host, detail->section.domain),
-                            find_limit_option_by_name(limit->option), section);
+                            name_find_limit_option(limit->option), section);
 
     if (strcmp(about, limit->counter) == 0) {
         return true;

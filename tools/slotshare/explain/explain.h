@@ -69,7 +69,7 @@ static inline json_t *explain_quota_breakdown_of(const struct findings *facts,
 
 /** Return whether the limit is of this node alone. It has no shares. */
 static inline bool limit_is_per_node(const struct slotshare_limit *limit) {
-    return conf_is_per_node(find_limit_option_by_name(limit->option));
+    return conf_is_per_node(name_find_limit_option(limit->option));
 }
 
 /** Return the limit whose scope wins; NULL: there is none. All others are of a [limit], or of

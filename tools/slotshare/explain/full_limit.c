@@ -70,7 +70,7 @@ static const char *describe_unreachable_node(const char *state, const char *clus
 }
 
 /* Write e.g. " (mta1 3, mta2 2, mta3 down)", or nothing if the list is empty. */
-void write_slot_holders(FILE *line, const struct findings *facts) {
+void explain_write_slot_holders(FILE *line, const struct findings *facts) {
     const struct snapshot *snapshot = &facts->snapshot;
     struct holder holder[CONF_MEMBERS_MAX] = {{0}};
     count_slots_by_holder(facts, holder);
@@ -196,7 +196,7 @@ static void write_when_rate_admits(FILE *line, const struct slotshare_limit *lim
     }
 }
 
-void write_why_mail_waits(FILE *line, const struct findings *facts) {
+void explain_write_why_mail_waits(FILE *line, const struct findings *facts) {
     const struct slotshare_limit *limit = explain_decisive_limit(facts);
     const struct slotshare_counter_stat *stat =
         facts->snapshot.counters > 0 ? &facts->snapshot.counter[0].stat : NULL;
@@ -218,47 +218,47 @@ void write_why_mail_waits(FILE *line, const struct findings *facts) {
     } else if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
         char closed[DESCRIBE_CAUSE_TEXT];
         describe_why_limit_differs(detail, NULL, closed);
-        fprintf(line, CAUSE "%s is %s", display_name_of_limit(facts, limit), closed);
+        fprintf(line, CAUSE "%s is %s", explain_name_of_limit(facts, limit), closed);
         return;
     } else if (limit->limit == 0) {
-        fprintf(line, CAUSE "%s is closed: its limit is 0", display_name_of_limit(facts, limit));
+        fprintf(line, CAUSE "%s is closed: its limit is 0", explain_name_of_limit(facts, limit));
     } else if (all_connections_are_in_use(limit)) {
-        fprintf(line, CAUSE "%s is full: %d of %d in use", display_name_of_limit(facts, limit),
+        fprintf(line, CAUSE "%s is full: %d of %d in use", explain_name_of_limit(facts, limit),
                 limit->cluster_in_use, limit->limit);
-        write_slot_holders(line, facts);
+        explain_write_slot_holders(line, facts);
     } else if (limit->seconds != 0 && share_is_used_up(limit)) {
-        const char *name = display_name_of_limit(facts, limit);
+        const char *name = explain_name_of_limit(facts, limit);
         const char *where = limit->cluster_in_use < limit->limit ? " here" : "";
         fprintf(line, CAUSE "%s is used up%s: %d of %d %s within %s", name, where,
                 limit->cluster_in_use, limit->limit, verb_for_rate_limit_usage(facts, limit),
                 text_duration_seconds(limit->seconds).text);
-        write_slot_holders(line, facts);
+        explain_write_slot_holders(line, facts);
         write_slots_kept_for_down_nodes(line, facts, limit);
         write_when_rate_admits(line, limit);
     } else if (rate_has_no_share_here(limit) && wait_problem != NULL) {
         /* Only the nodes that have sent the mail know when it leaves the window. */
-        fprintf(line, CAUSE "%s is exhausted here: %s", display_name_of_limit(facts, limit),
+        fprintf(line, CAUSE "%s is exhausted here: %s", explain_name_of_limit(facts, limit),
                 wait_problem->cost);
     } else {
         char reason[PROBLEM_PART_MAX];
         explain_format_reason(facts, reason, sizeof reason);
-        fprintf(line, CAUSE "%s: %s", display_name_of_limit(facts, limit), reason);
-        write_slot_holders(line, facts);
+        fprintf(line, CAUSE "%s: %s", explain_name_of_limit(facts, limit), reason);
+        explain_write_slot_holders(line, facts);
         write_slots_kept_for_down_nodes(line, facts, limit);
         mentions_priority = false; /* the reason has mentioned it */
     }
 
     fputs(mentions_priority ? "\nthis binding goes first" : "", line);
     if (!is_drained) {
-        write_override_clause(line, facts, limit);
+        explain_write_override_clause(line, facts, limit);
     }
     quota_write_breakdown(line, explain_quota_breakdown_of(facts, limit));
 }
 
-void write_remedy_for_full_limit(FILE *line, const struct findings *facts) {
+void explain_write_remedy_for_full_limit(FILE *line, const struct findings *facts) {
     const struct slotshare_limit *limit = explain_decisive_limit(facts);
     if (facts->snapshot.segment.stat.drained) {
-        write_suggested_command(line, facts, limit, NULL);
+        explain_write_suggested_command(line, facts, limit, NULL);
         return;
     }
     if (explain_details_of_limit(facts, limit)->cause == SLOTSHARE_CAUSE_HOURS) {
@@ -266,5 +266,6 @@ void write_remedy_for_full_limit(FILE *line, const struct findings *facts) {
     }
 
     quota_write_command_suggestion(line, explain_quota_breakdown_of(facts, limit), '\t');
-    write_suggested_command(line, facts, limit, find_override_of_limit(facts, limit));
+    explain_write_suggested_command(line, facts, limit,
+                                    explain_find_override_of_limit(facts, limit));
 }

@@ -173,5 +173,5 @@ void explain_write_sender_at_limit(FILE *line, const struct findings *facts) {
     }
 
     fputs("\nall such senders:\tslotshare status", line);
-    write_segment_options(line, facts->client->name, facts->client->directory);
+    suggested_command_write_segment(line, facts->client->name, facts->client->directory);
 }

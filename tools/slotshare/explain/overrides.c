@@ -19,7 +19,7 @@ struct override_key {
 static struct override_key override_key_of_limit(const struct slotshare_limit *limit) {
     struct override_key key;
     (void)snprintf(key.text, sizeof key.text, "%s%s", limit->section,
-                   name_option[find_limit_option_by_name(limit->option)].text);
+                   name_option[name_find_limit_option(limit->option)].text);
     return key;
 }
 
@@ -130,8 +130,8 @@ bool override_is_in_force(const json_t *override, const struct slotshare_limit *
            field_number(override, "limit") == limit->limit;
 }
 
-const json_t *find_override_of_limit(const struct findings *facts,
-                                     const struct slotshare_limit *limit) {
+const json_t *explain_find_override_of_limit(const struct findings *facts,
+                                             const struct slotshare_limit *limit) {
     const json_t *chosen = NULL;
     const json_t *next;
 
@@ -162,9 +162,9 @@ static void write_author_and_reason(FILE *line, const json_t *override, const js
     }
 }
 
-void write_override_clause(FILE *line, const struct findings *facts,
-                           const struct slotshare_limit *limit) {
-    const json_t *override = find_override_of_limit(facts, limit);
+void explain_write_override_clause(FILE *line, const struct findings *facts,
+                                   const struct slotshare_limit *limit) {
+    const json_t *override = explain_find_override_of_limit(facts, limit);
     const json_t *lowered = json_object_get(override, "lowered");
     if (override == NULL) {
         return;
@@ -206,9 +206,9 @@ void write_override_clause(FILE *line, const struct findings *facts,
     }
 }
 
-const char *display_name_of_limit(const struct findings *facts,
+const char *explain_name_of_limit(const struct findings *facts,
                                   const struct slotshare_limit *limit) {
-    const json_t *override = find_override_of_limit(facts, limit);
+    const json_t *override = explain_find_override_of_limit(facts, limit);
     if (override_creates_new_section(override, limit) && override_is_in_force(override, limit)) {
         return field_text(override, "of");
     }

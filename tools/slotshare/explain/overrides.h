@@ -14,12 +14,12 @@ bool override_creates_new_section(const json_t *override, const struct slotshare
 bool override_is_in_force(const json_t *override, const struct slotshare_limit *limit);
 
 /** Return the override that sets this limit, or else the last that is to; NULL: it has none. */
-const json_t *find_override_of_limit(const struct findings *facts,
-                                     const struct slotshare_limit *limit);
+const json_t *explain_find_override_of_limit(const struct findings *facts,
+                                             const struct slotshare_limit *limit);
 
 /** Add the override of this limit, if it has one. */
-void write_override_clause(FILE *line, const struct findings *facts,
-                           const struct slotshare_limit *limit);
+void explain_write_override_clause(FILE *line, const struct findings *facts,
+                                   const struct slotshare_limit *limit);
 
-const char *display_name_of_limit(const struct findings *facts,
+const char *explain_name_of_limit(const struct findings *facts,
                                   const struct slotshare_limit *limit);

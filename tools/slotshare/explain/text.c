@@ -43,7 +43,7 @@ static void print_scope_step(const struct slotshare_step *step, bool wins) {
 static bool scope_counts_connection(const struct findings *facts, enum slotshare_scope scope) {
     for (uint32_t i = 0; i < facts->why.count; i++) {
         const struct slotshare_limit *limit = &facts->why.counter[i];
-        if (limit->scope == scope && find_limit_option_by_name(limit->option) == CONF_OPEN) {
+        if (limit->scope == scope && name_find_limit_option(limit->option) == CONF_OPEN) {
             return true;
         }
     }

@@ -71,7 +71,7 @@ void world_reap(struct world *world) {
     world_settle(world);
     /* Strays are searched only once per second. This pass must work without that. */
     atomic_store(&world->segment->header->reaped, clock_coarse());
-    (void)run_reaping_pass(world->handle);
+    (void)reclaim_run_reaping_pass(world->handle);
     /* The next process that needs room finishes what a dead one was retiring. */
     for (uint32_t i = 0; i < counter_count(world->segment); i++) {
         const struct counter *counter = &world->segment->counters[i];
@@ -178,7 +178,7 @@ static void check_parts(struct world *world, struct survey *survey, uint32_t ind
     uint32_t words = (counter->length + 3) / 4;
     uint32_t next = counter->part;
     for (uint32_t done = NAME_INLINE; done < words; done += NAME_PART) {
-        const struct counter_part *part = name_continuation_entry(world->segment, next);
+        const struct counter_part *part = counter_name_part(world->segment, next);
         if (part == NULL ||
             entry_state_kind(world->segment->counters[next - 1].use) != ENTRY_PART) {
             WRONG("%s: a part of counter %u's name is missing", when, index);

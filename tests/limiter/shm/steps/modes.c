@@ -196,7 +196,7 @@ static void busy(struct world *world) {
             mistake(world, "the controller cannot take a slot of %s", names[k]);
         }
     }
-    (void)run_reaping_pass(world->handle);
+    (void)reclaim_run_reaping_pass(world->handle);
 }
 
 static void live_point(struct world *world, const struct op *op, int place, int ending) {

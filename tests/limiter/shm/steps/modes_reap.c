@@ -145,7 +145,8 @@ static void paused_point(struct world *world, const struct op *op, unsigned i, i
         reaper_to(world, j);
     }
     traffic(world);
-    (void)run_reaping_pass(world->handle); /* can do nothing, because the other one has the claim */
+    (void)reclaim_run_reaping_pass(
+        world->handle); /* can do nothing, because the other one has the claim */
     if (actor_start(world, 2, op_find("take-first"))) {
         actor_finish(world, 2);
     }

@@ -264,7 +264,7 @@ static void run_close(struct world *world, struct actor_report *report) {
 
 static void run_reap(struct world *world, struct actor_report *report) {
     mutants_reaper(world->handle->leader);
-    report->result = (int32_t)run_reaping_pass(world->handle).released;
+    report->result = (int32_t)reclaim_run_reaping_pass(world->handle).released;
 }
 
 /* ---- the list -------------------------------------------------------------------------------- */

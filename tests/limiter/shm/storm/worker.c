@@ -267,7 +267,7 @@ _Noreturn void reaper_main(struct storm *storm, struct process *me) {
     while (!storm->page->end) {
         me->resting = storm->page->rest;
         if (!storm->page->alone) {
-            (void)run_reaping_pass(handle);
+            (void)reclaim_run_reaping_pass(handle);
         }
         storm_nap(storm_random(&random) % 200);
     }

@@ -72,7 +72,7 @@ int64_t next_host_begin_wait(struct service *service, struct client *client,
 
     bool is_refunded = false;
     if (counts_again) {
-        is_refunded = refund_before_counting_anew(service, client, counted);
+        is_refunded = refund_before_counting_again(service, client, counted);
     }
     if (is_refunded) {
         transport->counted[0] = '\0';

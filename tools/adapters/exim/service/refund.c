@@ -165,8 +165,8 @@ static struct payment *find_smallest_payment(const struct bill *bill, uint64_t m
     return smallest;
 }
 
-bool refund_before_counting_anew(struct service *service, const struct client *client,
-                                 uint64_t message_key) {
+bool refund_before_counting_again(struct service *service, const struct client *client,
+                                  uint64_t message_key) {
     struct bill *bill = find_bill(service, &client->request);
     const struct batch *batch = find_batch(bill, client->pid);
     if (batch == NULL || bill->is_incomplete || batch->offered < batch->max_recipients) {

@@ -59,8 +59,8 @@ bool refund_is_exact(const struct service *service, const struct client *client)
 /** The transport will count its batch again in the quotas, for its next host.
  * @param message_key  of the limits that have counted it
  * @return whether that count was refunded first */
-bool refund_before_counting_anew(struct service *service, const struct client *client,
-                                 uint64_t message_key);
+bool refund_before_counting_again(struct service *service, const struct client *client,
+                                  uint64_t message_key);
 
 /** Settle and free the bills of a parent that has ended. */
 void refunds_finish(struct service *service, struct parent *parent);

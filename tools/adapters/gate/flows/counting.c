@@ -99,7 +99,7 @@ static void report_uncountable_messages(const struct flow *flow, bool is_likely_
     for (const struct slotshare_limit *limit = why->counter; limit < why->counter + why->count;
          limit++) {
         const struct bound kind = {.unit =
-                                       get_limit_details(gate_segment.handle, limit, NULL).unit};
+                                       limits_read_details(gate_segment.handle, limit, NULL).unit};
         if (limit->limit != SLOTSHARE_UNLIMITED && bound_counts_messages(&kind)) {
             status_note_uncounted_messages(limit, is_likely_over);
         }

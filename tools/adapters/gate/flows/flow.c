@@ -11,7 +11,7 @@
 #include "shm/system/clock.h"
 
 CDS_LIST_HEAD(flows);
-size_t flows_most = FLOWS_MAX;
+size_t flows_max = FLOWS_MAX;
 static size_t flow_count, waiting_count;
 
 /* ---- the list ---- */
@@ -29,7 +29,7 @@ struct flow flow_init_for_network_path(const struct path *path) {
 }
 
 struct flow *flow_add(const struct flow *initial) {
-    if (flow_count >= flows_most) {
+    if (flow_count >= flows_max) {
         return NULL;
     }
 

@@ -149,7 +149,7 @@ enum {
 /* ---- flow.c ---- */
 
 extern struct cds_list_head flows; /**< the oldest first */
-extern size_t flows_most;          /**< how many there can be; at most FLOWS_MAX */
+extern size_t flows_max;           /**< how many there can be; at most FLOWS_MAX */
 
 /** Return a waiting flow, with its binding. It is not in the list, and has no part for its mode. */
 struct flow flow_init_for_network_path(const struct path *path);

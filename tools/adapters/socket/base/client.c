@@ -136,7 +136,7 @@ void client_drop(struct service *service, struct client *client) {
     free(client);
 }
 
-bool refuse_waiting_clients(struct service *service, int result) {
+bool client_refuse_all_waiting(struct service *service, int result) {
     bool found = false;
     for (struct client *client = service->clients; client != NULL; client = client->next) {
         if (client->waits && client->protocol->refuse_wait != NULL) {

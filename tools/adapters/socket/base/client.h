@@ -84,4 +84,4 @@ void client_update_epoll_events(struct service *service, struct client *client);
 void client_drop(struct service *service, struct client *client);
 
 /** Refuse the clients that wait for a slot. @return false: there were none */
-bool refuse_waiting_clients(struct service *service, int result);
+bool client_refuse_all_waiting(struct service *service, int result);

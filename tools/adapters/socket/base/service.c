@@ -52,7 +52,7 @@ void service_handle_error(struct service *service, int result) {
         /* Stop using the segment first, so that the clients' refusals do not come here again. */
         supervisor_stop_using_segment(&service->segment, result, service_clock());
         service->quiet_until = service_clock() + QUIET_MS;
-        (void)refuse_waiting_clients(service, result);
+        (void)client_refuse_all_waiting(service, result);
         supervisor_close(&service->segment);
     } else if (service_clock() >= service->quiet_until) {
         service->quiet_until = service_clock() + QUIET_MS;

@@ -57,9 +57,9 @@ struct service {
 
     struct supervisor segment;
     int epoll, listen, listen_redis;
-    int listen_open;         /**< listening socket for Exim's retry rule; -1: not open yet */
-    int64_t quiet_until;     /**< earliest time to log full tables again, in ms */
-    int64_t told_full_until; /**< earliest time to log refused clients again, in ms */
+    int listen_open;              /**< listening socket for Exim's retry rule; -1: not open yet */
+    int64_t quiet_until;          /**< earliest time to log full tables again, in ms */
+    int64_t refusals_quiet_until; /**< earliest time to log refused clients again, in ms */
     int64_t poll_at; /**< when to call retry_waiting_requests(), in ms; 0: no client polls */
     struct client *clients;
     unsigned client_count;

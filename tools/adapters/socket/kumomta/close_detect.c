@@ -165,8 +165,8 @@ static bool may_be_connection_of_lease(const struct outgoing *row, int64_t now, 
     return row->idle_ms + SLACK_MS > used_ms && row->idle_ms < used_ms + SLACK_MS;
 }
 
-void find_candidate_connections(struct candidates *out, struct outgoing_table *table, int64_t now,
-                                uid_t user, int64_t since, int64_t used_ms) {
+void candidates_find(struct candidates *out, struct outgoing_table *table, int64_t now, uid_t user,
+                     int64_t since, int64_t used_ms) {
     *out = (struct candidates){.at = now};
 
     /* Read now, even if early: without candidates, the slot is kept for the longest time. */
@@ -214,8 +214,8 @@ static bool candidate_may_be_closing(const struct candidate *candidate, const st
     return may_be_quitting && row->sent < candidate->sent + QUIT_BYTES;
 }
 
-bool any_candidate_is_still_open(struct candidates *candidates, struct outgoing_table *table,
-                                 int64_t now) {
+bool candidates_any_still_open(struct candidates *candidates, struct outgoing_table *table,
+                               int64_t now) {
     if (!candidates->known || !outgoing_table_read(table, now)) {
         return true;
     }

@@ -58,15 +58,15 @@ bool outgoing_table_read(struct outgoing_table *table, int64_t now);
 /** Find the connections that can be that of a lease which is released now.
  * @param since    when the lease began, in ms
  * @param used_ms  since KumoMTA has last extended the lease */
-void find_candidate_connections(struct candidates *out, struct outgoing_table *table, int64_t now,
-                                uid_t user, int64_t since, int64_t used_ms);
+void candidates_find(struct candidates *out, struct outgoing_table *table, int64_t now, uid_t user,
+                     int64_t since, int64_t used_ms);
 
 /** Note that KumoMTA has extended another lease of the same queue. */
 void candidates_on_lease_extension(struct candidates *candidates, int64_t now);
 
 /** Return whether the connection of the lease may still be open at the receiver. */
-bool any_candidate_is_still_open(struct candidates *candidates, struct outgoing_table *table,
-                                 int64_t now);
+bool candidates_any_still_open(struct candidates *candidates, struct outgoing_table *table,
+                               int64_t now);
 
 /**
  * Find the connections that can be those of any lease, after the service has ended: those of its

@@ -16,9 +16,9 @@ struct kumomta {
     struct pending_lease *pending_leases; /**< the oldest first */
     struct pending_lease *newest_pending_lease;
     struct pending_lease *pending_by_name[NAME_HASHES];
-    int64_t wait_ms;    /**< how long KumoMTA waits for an answer, until `patient_at` */
-    int64_t patient_at; /**< when `wait_ms` ceases to apply, in ms */
-    int64_t end_at;     /**< latest time to end, in ms; 0: KumoMTA can have slots */
+    int64_t wait_ms;          /**< how long KumoMTA waits for an answer, until `short_wait_until` */
+    int64_t short_wait_until; /**< when `wait_ms` ceases to apply, in ms */
+    int64_t end_at;           /**< latest time to end, in ms; 0: KumoMTA can have slots */
     struct outgoing_table outgoing_table;
 };
 

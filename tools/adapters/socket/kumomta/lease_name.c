@@ -114,10 +114,10 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name
             return NAME_INVALID;
         }
     }
-    if (value[IDLE] != NULL && !parse_number_in_range(value[IDLE], 1, 1e9, &idle_s)) {
+    if (value[IDLE] != NULL && !key_value_parse_number(value[IDLE], 1, 1e9, &idle_s)) {
         return NAME_INVALID;
     }
-    if (value[READY] != NULL && !parse_number_in_range(value[READY], 0, 1e15, &capacity)) {
+    if (value[READY] != NULL && !key_value_parse_number(value[READY], 0, 1e15, &capacity)) {
         return NAME_INVALID;
     }
     if (strcmp(text, first_word) != 0) { /* something stands before the first key */

@@ -31,11 +31,11 @@ static bool connection_may_be_open(struct service *service, struct lease *lease,
 
     if (kumomta->search == CANDIDATES_LATER) {
         kumomta->search = CANDIDATES_FOUND;
-        find_candidate_connections(&kumomta->candidates, table, now, lease->user, lease->since,
-                                   now - kumomta->used_at);
+        candidates_find(&kumomta->candidates, table, now, lease->user, lease->since,
+                        now - kumomta->used_at);
     }
     return kumomta->search != CANDIDATES_NONE &&
-           any_candidate_is_still_open(&kumomta->candidates, table, now);
+           candidates_any_still_open(&kumomta->candidates, table, now);
 }
 
 static void free_candidates(struct lease *lease) {
@@ -45,16 +45,16 @@ static void free_candidates(struct lease *lease) {
 static const struct lease_kind lease_kind = {sizeof(struct kumomta_lease), connection_may_be_open,
                                              free_candidates};
 
-void grant_redis_lease(struct service *service, struct client *client, const char *name,
-                       const char *id, int64_t duration_ms, struct site_slots *slots) {
+void pending_lease_grant(struct service *service, struct client *client, const char *name,
+                         const char *id, int64_t duration_ms, struct site_slots *slots) {
     struct limited *limited = find_or_add_lease_name_entry(service, name);
     struct lease *lease = NULL;
     if (limited != NULL) {
         lease = lease_add(service, &limited->leases, &lease_kind, client, true);
     }
     if (lease == NULL) {
-        append_error(client,
-                     "too many names, out of memory, or the client's process is not visible here");
+        redis_append_error(
+            client, "too many names, out of memory, or the client's process is not visible here");
         return;
     }
 
@@ -181,7 +181,8 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
     free(pending);
 }
 
-void note_skipped_hosts(struct service *service, const char *binding, const char *site) {
+void pending_lease_note_skipped_hosts(struct service *service, const char *binding,
+                                      const char *site) {
     struct limited *skipping = find_entry_of_queue(service, "skip", binding, site, true);
     if (skipping != NULL) {
         skipping->quiet_until = service_clock() + AGAIN_MS;
@@ -195,7 +196,7 @@ static void list_blocking_hosts(slotshare *handle, const struct lease_name *name
     site_list_closed_hosts(handle, &to, name->skip, out, HOST_BYTES);
 }
 
-uint32_t hash_requests_awaiting_closed_host(struct service *service, pid_t pid) {
+uint32_t pending_lease_hash_blocked(struct service *service, pid_t pid) {
     slotshare *handle = service->segment.handle;
     uint32_t hash = 0;
 
@@ -240,7 +241,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending, i
         ready_queue_find_and_update(service, pending->pid, &name, leases, SILENT_AFTER_ACQUIRE_MS);
 
     if (pending->slots.count > 0 && pending->segment == service->segment.generation) {
-        if (slots_cover_ready_queue_domains(queue, &pending->slots)) {
+        if (ready_queue_is_covered_by_slots(queue, &pending->slots)) {
             return SLOTSHARE_OK;
         }
         site_release(service->segment.handle, &pending->slots);
@@ -248,7 +249,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending, i
     pending->slots.count = 0;
     pending->segment = service->segment.generation;
 
-    if (queue_is_in_slow_start(service, pending->name, &name)) {
+    if (slow_start_delays_lease(service, pending->name, &name)) {
         return SLOTSHARE_FULL;
     }
     if (pending->client != NULL && request_waits_for_skipped_host(service, &name)) {
@@ -302,13 +303,13 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
         if (has_waited && duration_ms > UNUSED_MS) {
             duration_ms = UNUSED_MS;
         }
-        grant_redis_lease(service, client, pending->name, pending->id, duration_ms,
-                          &pending->slots);
+        pending_lease_grant(service, client, pending->name, pending->id, duration_ms,
+                            &pending->slots);
     } else if (result == OUTDATED) {
-        append_error(client,
-                     "slotshare: a host of this site is closed, and the next attempt skips it");
+        redis_append_error(
+            client, "slotshare: a host of this site is closed, and the next attempt skips it");
     } else if (should_refuse_rather_than_fail(result)) {
-        append_number(client, 1); /* KumoMTA retries after 3 s, whatever the number is */
+        redis_append_number(client, 1); /* KumoMTA retries after 3 s, whatever the number is */
     } else {
         struct slotshare_explanation why;
         client_append(client, "-ERR slotshare: %s\r\n", explain_refusal(service, result, &why));
@@ -402,7 +403,7 @@ void redis_cancel_pending_lease(struct service *service, struct client *client, 
     if (impatient) {
         const int64_t half_ms = (now - pending->since) / 2;
         service->kumomta->wait_ms = MAX(half_ms, IMPATIENT_MS);
-        service->kumomta->patient_at = now + HOUR_MS;
+        service->kumomta->short_wait_until = now + HOUR_MS;
     }
 
     answer_pending_lease(service, pending, SLOTSHARE_FULL);
@@ -439,18 +440,18 @@ bool redis_drain_before_exit(struct service *service) {
     return any_lease_has_slots(service) && now < service->kumomta->end_at;
 }
 
-void acquire_slots(struct service *service, struct client *client, const char *name, const char *id,
-                   int64_t duration_ms) {
+void pending_lease_acquire(struct service *service, struct client *client, const char *name,
+                           const char *id, int64_t duration_ms) {
     struct pending_lease *pending = find_or_add_pending_lease(service, name, client->pid);
     if (pending == NULL) {
-        append_error(client, "out of memory");
+        redis_append_error(client, "out of memory");
         return;
     }
 
     pending->client = client;
     pending->pid = client->pid;
     pending->since = service_clock();
-    if (pending->since >= service->kumomta->patient_at) {
+    if (pending->since >= service->kumomta->short_wait_until) {
         service->kumomta->wait_ms = WAIT_MS;
     }
     if (another_client_may_wait(service, client->pid)) {

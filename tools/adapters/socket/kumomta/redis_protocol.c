@@ -76,10 +76,10 @@ static void answer_acquire(struct service *service, struct client *client, char 
 
     const bool has_valid_names = strcmp(word[2], "1") == 0 && strlen(id) == LEASE_ID_BYTES - 1 &&
                                  strlen(name) <= NAME_LENGTH_MAX;
-    if (!has_valid_names || !parse_number_in_range(word[4], 0, UNIX_TIME_MAX_S, &start) ||
-        !parse_number_in_range(word[5], 0, UNIX_TIME_MAX_S, &expires) ||
-        !parse_number_in_range(word[6], 0, LEASE_LIMIT_MAX, &limit)) {
-        append_error(client, "not a lease of KumoMTA");
+    if (!has_valid_names || !key_value_parse_number(word[4], 0, UNIX_TIME_MAX_S, &start) ||
+        !key_value_parse_number(word[5], 0, UNIX_TIME_MAX_S, &expires) ||
+        !key_value_parse_number(word[6], 0, LEASE_LIMIT_MAX, &limit)) {
+        redis_append_error(client, "not a lease of KumoMTA");
         return;
     }
 
@@ -90,17 +90,17 @@ static void answer_acquire(struct service *service, struct client *client, char 
     if (kind == NAME_INVALID) {
         static const char advice[] = "write the name as: slotshare binding=B domain=D host=SITE";
         log_why_mail_waits(service, name, advice);
-        append_error(client, advice);
+        redis_append_error(client, advice);
         return;
     }
 
     const bool is_at_limit = limited != NULL && lease_sweep(service, &limited->leases) >= limit;
     if (is_at_limit || (kind == NAME_SLOT && service->kumomta->end_at != 0)) {
-        append_number(client, 1); /* a number is a refusal */
+        redis_append_number(client, 1); /* a number is a refusal */
     } else if (kind == NAME_SLOT) {
-        acquire_slots(service, client, name, id, duration_ms);
+        pending_lease_acquire(service, client, name, id, duration_ms);
     } else {
-        grant_redis_lease(service, client, name, id, duration_ms, &(struct site_slots){0});
+        pending_lease_grant(service, client, name, id, duration_ms, &(struct site_slots){0});
     }
 }
 
@@ -200,7 +200,7 @@ static bool connection_may_continue(struct service *service, const struct client
     }
 
     const struct ready_queue *queue = record_queue_activity(service, client, word[1]);
-    return slots_cover_ready_queue_domains(queue, &lease->slots);
+    return ready_queue_is_covered_by_slots(queue, &lease->slots);
 }
 
 /* Answer ZADD NAME XX CH EXPIRES ID: extend a lease. KumoMTA does that before it connects, and
@@ -208,8 +208,8 @@ static bool connection_may_continue(struct service *service, const struct client
 static void answer_lease_extension(struct service *service, struct client *client, char **word) {
     struct lease *lease = find_lease(service, word[1], word[5]);
     double expires_s = 0;
-    if (!parse_number_in_range(word[4], 0, UNIX_TIME_MAX_S, &expires_s)) {
-        append_error(client, "not a time");
+    if (!key_value_parse_number(word[4], 0, UNIX_TIME_MAX_S, &expires_s)) {
+        redis_append_error(client, "not a time");
         return;
     }
 
@@ -218,8 +218,8 @@ static void answer_lease_extension(struct service *service, struct client *clien
         note_extension_in_released_leases(limited);
         extend_lease(lease, &expires_s);
     }
-    append_number(client,
-                  lease != NULL && connection_may_continue(service, client, word, limited, lease));
+    redis_append_number(client, lease != NULL &&
+                                    connection_may_continue(service, client, word, limited, lease));
 }
 
 /* Answer ZREM NAME ID: release a lease. KumoMTA does that just after it has closed the connection,
@@ -234,7 +234,7 @@ static void answer_release(struct service *service, struct client *client, char 
         struct limited *limited = *find_lease_name_entry(service, word[1]);
         (void)lease_sweep(service, &limited->leases);
     }
-    append_number(client, lease != NULL);
+    redis_append_number(client, lease != NULL);
 }
 
 /* ---- requests of the Lua module ---- */
@@ -303,7 +303,7 @@ static void answer_closed_hosts_query(struct service *service, struct client *cl
         site_list_closed_hosts(service->segment.handle, &to, NULL, closed, sizeof closed);
     }
     if (closed[0] != '\0') {
-        note_skipped_hosts(service, to.binding, word[2]);
+        pending_lease_note_skipped_hosts(service, to.binding, word[2]);
     }
 
     client_append(client, "$%zu\r\n%s\r\n", strlen(closed), closed);
@@ -314,8 +314,7 @@ static void answer_closed_hosts_query(struct service *service, struct client *cl
 static void answer_blocked_requests_query(struct service *service, struct client *client,
                                           char **word) {
     (void)word;
-    client_append(client, ":%" PRIu32 "\r\n",
-                  hash_requests_awaiting_closed_host(service, client->pid));
+    client_append(client, ":%" PRIu32 "\r\n", pending_lease_hash_blocked(service, client->pid));
 }
 
 /* Have replies lowered a limit of this connection? They do not with `back_off = no`, or if the
@@ -327,7 +326,7 @@ static bool is_throttled_by_reply(struct service *service, const struct slotshar
     }
 
     for (uint32_t i = 0; i < why.count; i++) {
-        if (get_limit_details(service->segment.handle, &why.counter[i], NULL).cause ==
+        if (limits_read_details(service->segment.handle, &why.counter[i], NULL).cause ==
             SLOTSHARE_CAUSE_REPLY) {
             return true;
         }
@@ -358,7 +357,7 @@ static void answer_log_record(struct service *service, struct client *client, ch
         }
         site_choose_host(service->segment.handle, &to, host);
         to.host = host;
-        while (omit_invalid_name(service->segment.handle, &to)) {
+        while (limits_omit_invalid_name(service->segment.handle, &to)) {
             /* Each call omits one name. */
         }
 
@@ -374,10 +373,10 @@ static void answer_log_record(struct service *service, struct client *client, ch
         }
 
         if (was_refused && is_throttled_by_reply(service, &to)) {
-            reduce_queue_connections(service, queue.binding, queue.host);
+            slow_start_note_refusal(service, queue.binding, queue.host);
         }
     }
-    append_number(client, count);
+    redis_append_number(client, count);
 }
 
 /* Answer OUTCOME SITE QUEUE PEER RESPONSE ID AGE, which are from the log record of an attempt, with
@@ -385,9 +384,9 @@ static void answer_log_record(struct service *service, struct client *client, ch
 static void answer_outcome_of_attempt(struct service *service, struct client *client, char **word) {
     struct request request = {.message = word[5]};
     double age_s = 0;
-    if (service->segment.handle == NULL || !parse_number_in_range(word[6], 0, INT32_MAX, &age_s) ||
+    if (service->segment.handle == NULL || !key_value_parse_number(word[6], 0, INT32_MAX, &age_s) ||
         !kumomta_parse_log_record(&request.to, word[1], word[2])) {
-        append_number(client, 0);
+        redis_append_number(client, 0);
         return;
     }
 
@@ -409,7 +408,7 @@ static void answer_outcome_of_attempt(struct service *service, struct client *cl
     if (service->server == NULL) {
         service->server = "KumoMTA";
     }
-    append_number(client, 1);
+    redis_append_number(client, 1);
 }
 
 /* ---- the commands of Redis itself ---- */
@@ -502,5 +501,6 @@ void redis_answer(struct service *service, struct client *client, const struct r
         }
         return;
     }
-    append_error(client, "unknown command: this is slotshare-socket, and answers KumoMTA only");
+    redis_append_error(client,
+                       "unknown command: this is slotshare-socket, and answers KumoMTA only");
 }

@@ -566,7 +566,7 @@ int ready_queue_acquire_slots(struct service *service, const struct ready_queue 
     return site_acquire(service->segment.handle, &to, name->skip, others, wanted, out);
 }
 
-bool slots_cover_ready_queue_domains(const struct ready_queue *queue,
+bool ready_queue_is_covered_by_slots(const struct ready_queue *queue,
                                      const struct site_slots *slots) {
     return queue == NULL || (queue->state != FLUSHED && slots->domains == queue->version);
 }

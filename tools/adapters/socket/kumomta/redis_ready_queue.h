@@ -52,7 +52,7 @@ int ready_queue_acquire_slots(struct service *service, const struct ready_queue 
                               const struct lease_name *name, int wanted, struct site_slots *out);
 
 /** Do these slots still count for all domains of the queue? */
-bool slots_cover_ready_queue_domains(const struct ready_queue *queue,
+bool ready_queue_is_covered_by_slots(const struct ready_queue *queue,
                                      const struct site_slots *slots);
 
 /** Decide before a message. @return true: flush the queue instead of sending it */

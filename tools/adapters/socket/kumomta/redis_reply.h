@@ -5,10 +5,10 @@
  */
 #include "tools/adapters/socket/kumomta/kumomta.h"
 
-static inline void append_number(struct client *client, double value) {
+static inline void redis_append_number(struct client *client, double value) {
     client_append(client, ":%.0f\r\n", value);
 }
 
-static inline void append_error(struct client *client, const char *text) {
+static inline void redis_append_error(struct client *client, const char *text) {
     client_append(client, "-ERR %s\r\n", text);
 }

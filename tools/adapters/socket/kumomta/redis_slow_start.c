@@ -18,7 +18,7 @@ static double allowed_queue_connections(const struct limited *queue) {
     return queue->max_connections + floor(exp2(elapsed_s)) - 1;
 }
 
-void reduce_queue_connections(struct service *service, const char *binding, const char *site) {
+void slow_start_note_refusal(struct service *service, const char *binding, const char *site) {
     struct limited *queue = find_entry_of_queue(service, "queue", binding, site, true);
     if (queue != NULL) {
         queue->max_connections = fmax(allowed_queue_connections(queue) - 1, 0);
@@ -38,8 +38,8 @@ static double count_open_leases(struct service *service, const char *name) {
     return count;
 }
 
-bool queue_is_in_slow_start(struct service *service, const char *text,
-                            const struct lease_name *name) {
+bool slow_start_delays_lease(struct service *service, const char *text,
+                             const struct lease_name *name) {
     struct limited *queue =
         find_entry_of_queue(service, "queue", name->to.binding, name->site, false);
     if (queue == NULL || queue->slow_until <= service_clock()) {

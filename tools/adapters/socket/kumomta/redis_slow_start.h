@@ -11,8 +11,8 @@
 #include "tools/adapters/socket/kumomta/redis_names.h"
 
 /** Note that the receiver has refused a connection of this queue. */
-void reduce_queue_connections(struct service *service, const char *binding, const char *site);
+void slow_start_note_refusal(struct service *service, const char *binding, const char *site);
 
 /** Must a further lease of this name wait? */
-bool queue_is_in_slow_start(struct service *service, const char *text,
-                            const struct lease_name *name);
+bool slow_start_delays_lease(struct service *service, const char *text,
+                             const struct lease_name *name);

@@ -208,7 +208,7 @@ static bool count_messages(struct service *service, struct client *client, const
     if (kind == NAME_MAIL) {
         answer_announced_mail(service, client, name, &parts);
     } else if (quantity > QUANTITY_MAX) {
-        append_error(client, "at most 1000 messages can be counted in one request");
+        redis_append_error(client, "at most 1000 messages can be counted in one request");
     } else {
         count_or_delay_messages(service, client, name, kind, &parts, quantity, &why, &retry_ms);
     }
@@ -223,11 +223,11 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
     double count = 0;
     double seconds = 0;
     double quantity = 0;
-    if (!parse_number_in_range(word[2], 0, 1e9, &burst) ||
-        !parse_number_in_range(word[3], 1, 1e9, &count) ||
-        !parse_number_in_range(word[4], 1, 1e9, &seconds) ||
-        !parse_number_in_range(word[5], 0, 1e9, &quantity)) {
-        append_error(client, "not a rate");
+    if (!key_value_parse_number(word[2], 0, 1e9, &burst) ||
+        !key_value_parse_number(word[3], 1, 1e9, &count) ||
+        !key_value_parse_number(word[4], 1, 1e9, &seconds) ||
+        !key_value_parse_number(word[5], 0, 1e9, &quantity)) {
+        redis_append_error(client, "not a rate");
         return;
     }
     if (count_messages(service, client, word[1], quantity)) {
@@ -237,12 +237,12 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
     /* It is a throttle of KumoMTA's own. */
     const double unit_ms = seconds * 1000 / count;
     if ((burst + 1) * unit_ms > REFILL_MAX_MS) {
-        append_error(client, "not a rate: too slow");
+        redis_append_error(client, "not a rate: too slow");
         return;
     }
     struct limited *limited = find_or_add_lease_name_entry(service, word[1]);
     if (limited == NULL) {
-        append_error(client, "too many names, or out of memory");
+        redis_append_error(client, "too many names, or out of memory");
         return;
     }
 

@@ -224,8 +224,9 @@ static bool waiting_is_futile(slotshare *handle, const struct slotshare_connecti
 
 /* Return the bit of a limit in a set of sections; 0: there are too many. */
 static uint64_t bit_for_limit_section(struct search *search, const struct slotshare_limit *limit) {
-    const uint64_t hash = XXH3_64bits_withSeed(limit->section, strlen(limit->section),
-                                               get_limit_details(search->handle, limit, NULL).unit);
+    const uint64_t hash =
+        XXH3_64bits_withSeed(limit->section, strlen(limit->section),
+                             limits_read_details(search->handle, limit, NULL).unit);
 
     unsigned i = 0;
     while (i < search->section_count && search->section[i] != hash) {
@@ -245,7 +246,7 @@ static uint64_t bit_for_limit_section(struct search *search, const struct slotsh
  * With a slot for it, a message would take two turns. */
 static bool is_configured_limit(slotshare *handle, const struct slotshare_limit *limit) {
     return limit->limit != SLOTSHARE_UNLIMITED &&
-           (get_limit_details(handle, limit, NULL).flags & SLOTSHARE_DETAIL_PACE) == 0;
+           (limits_read_details(handle, limit, NULL).flags & SLOTSHARE_DETAIL_PACE) == 0;
 }
 
 /* Count messages under these names, too, if they add a section. Further counters of one section
@@ -376,7 +377,8 @@ static int add_limits_of_domain(struct search *search, const char *site, const c
 
     search->to.domain = domain;
     search->to.host = NULL;
-    (void)omit_invalid_name(search->handle, &search->to); /* the limits of the hosts still count */
+    (void)limits_omit_invalid_name(search->handle,
+                                   &search->to); /* the limits of the hosts still count */
 
     bool has_usable_host = false;
     int result;
@@ -509,7 +511,7 @@ int site_count_message_for_sender(slotshare *handle, const struct slotshare_conn
     bool is_closed = false;
 
     *window_ms = 0;
-    (void)omit_invalid_name(handle, &to_host);
+    (void)limits_omit_invalid_name(handle, &to_host);
     while (explain_next_host_of_site(handle, &hosts, &to_host, host, &why)) {
         struct limits_view limits;
         unsigned sender_limits = 0;
@@ -577,7 +579,7 @@ uint64_t site_limits_generation(slotshare *handle, const struct slotshare_connec
 
     do {
         result = slotshare_counters_find(handle, &to_first_host, &counters);
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to_first_host));
+    } while (result == SLOTSHARE_ENAME && limits_omit_invalid_name(handle, &to_first_host));
     return result == SLOTSHARE_OK ? counters.rules : 0;
 }
 

@@ -123,7 +123,7 @@ int count_stage(slotshare *handle, struct slotshare_connection to, unsigned reci
     int result;
     do {
         result = slotshare_count(handle, &to, recipients, what, retry_ms);
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    } while (result == SLOTSHARE_ENAME && limits_omit_invalid_name(handle, &to));
     return result;
 }
 
@@ -131,7 +131,7 @@ static int check_attempt(slotshare *handle, struct slotshare_connection to, unsi
     int result;
     do {
         result = slotshare_private_check_message(handle, &to, recipients, SLOTSHARE_COUNT_ATTEMPT);
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    } while (result == SLOTSHARE_ENAME && limits_omit_invalid_name(handle, &to));
     return result;
 }
 

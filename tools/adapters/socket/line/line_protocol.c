@@ -184,7 +184,7 @@ static int report_reply_of_lease(struct service *service, const struct request *
     do {
         result = slotshare_report_for(handle, &lease->slots.slot[0], &to, report_flags(request),
                                       request->reply);
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, &to));
+    } while (result == SLOTSHARE_ENAME && limits_omit_invalid_name(handle, &to));
     return result;
 }
 

@@ -424,7 +424,7 @@ static int acquire_with_valid_names(struct service *service, const struct client
         } else {
             result = slotshare_acquire(service->segment.handle, to, slot);
         }
-    } while (result == SLOTSHARE_ENAME && omit_invalid_name(service->segment.handle, to));
+    } while (result == SLOTSHARE_ENAME && limits_omit_invalid_name(service->segment.handle, to));
     return result;
 }
 

@@ -95,7 +95,7 @@ static void on_duplicate_socket_hangup(struct event_source *source) {
     connection->poll_at = now;
 }
 
-struct path network_path_of_job(const struct job *job) {
+struct path connection_path_of_job(const struct job *job) {
     struct path path;
     (void)snprintf(path.text, sizeof path.text, "%s %s %u", job->service, job->request.address,
                    job->request.port);
@@ -118,7 +118,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
                                       .copy = -1,
                                       .tcp_copy = -1,
                                       .opened_at = now};
-    connection->path = network_path_of_job(job);
+    connection->path = connection_path_of_job(job);
     memcpy(connection->host, connect->host[0].name, sizeof connection->host);
     memcpy(connection->last_domain, connect->domain, sizeof connection->last_domain);
 

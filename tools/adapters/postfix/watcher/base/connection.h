@@ -19,7 +19,7 @@ struct path {
 };
 
 /** Return the path of the connect() that a job asks for. */
-struct path network_path_of_job(const struct job *job);
+struct path connection_path_of_job(const struct job *job);
 
 enum connection_use {
     USE_BUSY,  /**< smtp(8) has it */

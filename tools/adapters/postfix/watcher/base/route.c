@@ -58,7 +58,7 @@ static uint64_t snapshot_route_limits(struct route *route, unsigned recipients) 
     route->is_paused = pace != NULL && why.counter[pace->index].reserve == 0;
     route->probe_may_bounce =
         route->is_paused &&
-        get_limit_details(segment.handle, &why.counter[pace->index], NULL).reply[0] == '5';
+        limits_read_details(segment.handle, &why.counter[pace->index], NULL).reply[0] == '5';
 
     /* A pace is the last counter, and does not come from the configuration. */
     const uint32_t paces = pace != NULL ? 1 : 0;
@@ -213,7 +213,7 @@ void route_provoke_refusal(const struct route *route, unsigned recipients) {
 
 static void explain_limit_of_zero(const struct route *route, const struct slotshare_limit *limit,
                                   char *out, size_t size) {
-    const int64_t until = get_limit_details(segment.handle, limit, route->binding).until;
+    const int64_t until = limits_read_details(segment.handle, limit, route->binding).until;
 
     (void)snprintf(out, size, "no slot for %s, so not tried: mail under %s is paused%s%s",
                    route->host, limit->counter, until != 0 ? " until " : " by its limit of 0",
@@ -239,7 +239,7 @@ void route_explain_refusal(const struct route *route, unsigned recipients, char 
     }
 }
 
-bool limit_is_slow_to_admit(const struct bound *bound, unsigned messages) {
+bool route_limit_is_slow_to_admit(const struct bound *bound, unsigned messages) {
     enum { SLOW_MS = 5 * 60 * 1000 };
 
     if (bound_is_futile_to_wait_for(bound, SLOW_MS)) {

@@ -50,7 +50,7 @@ void route_provoke_refusal(const struct route *route, unsigned recipients);
 void route_explain_refusal(const struct route *route, unsigned recipients, char *out, size_t size);
 
 /** Would it take this limit more than a few minutes to admit so many messages? */
-bool limit_is_slow_to_admit(const struct bound *bound, unsigned messages);
+bool route_limit_is_slow_to_admit(const struct bound *bound, unsigned messages);
 
 /** Return the recipients, or fewer if a limit never admits so many. */
 unsigned route_max_recipients(const struct route *route, unsigned recipients);

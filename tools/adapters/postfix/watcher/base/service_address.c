@@ -23,7 +23,7 @@ static const char separators[] = ", \t[]";
  * main.cf. The last one wins. */
 static void read_parameter(const char *main_cf, const char *line, const char *name,
                            char out[VALUE_BYTES]) {
-    const char *value = find_postconf_value(main_cf, name);
+    const char *value = settings_find_postconf_value(main_cf, name);
     const char *ends = "\n";
 
     const char *from = line;

@@ -42,7 +42,7 @@ static const struct key_value_row rows[] = {
 
 /* ---- main.cf ---- */
 
-const char *find_postconf_value(const char *lines, const char *name) {
+const char *settings_find_postconf_value(const char *lines, const char *name) {
     enum { SEPARATOR_BYTES = sizeof " = " - 1 };
     const size_t length = strlen(name);
 
@@ -137,11 +137,11 @@ static void read_own_settings(const char *lines, struct settings *out) {
 }
 
 static int64_t read_time_ms(const char *lines, const char *name, int64_t fallback_s) {
-    return parse_postfix_time_ms(find_postconf_value(lines, name), fallback_s, 's');
+    return parse_postfix_time_ms(settings_find_postconf_value(lines, name), fallback_s, 's');
 }
 
 static int64_t read_number(const char *lines, const char *name, int64_t fallback) {
-    return parse_positive_number(find_postconf_value(lines, name), fallback);
+    return parse_positive_number(settings_find_postconf_value(lines, name), fallback);
 }
 
 /* Postfix kills a process whose delivery takes daemon_timeout, and its queue manager with it. So a
@@ -159,9 +159,10 @@ static void read_main_cf(const char *lines, struct settings *out) {
     read_own_settings(lines, out);
     limit_waiting_time(lines, out);
 
-    out->lifetime_s = parse_queue_lifetime_s(find_postconf_value(lines, "maximal_queue_lifetime"));
+    out->lifetime_s =
+        parse_queue_lifetime_s(settings_find_postconf_value(lines, "maximal_queue_lifetime"));
     out->notice_lifetime_s =
-        parse_queue_lifetime_s(find_postconf_value(lines, "bounce_queue_lifetime"));
+        parse_queue_lifetime_s(settings_find_postconf_value(lines, "bounce_queue_lifetime"));
     out->smtp_port = read_number(lines, "smtp_tcp_port", PORT_SMTP);
 
     /* Both smtp(8) and scache(8) limit how long a connection stays in the cache. */
@@ -176,15 +177,18 @@ static void read_main_cf(const char *lines, struct settings *out) {
     out->process_limit = read_number(lines, "default_process_limit", INT_MAX);
     out->active_limit = read_number(lines, "qmgr_message_active_limit", INT_MAX);
 
-    out->has_log_file = *find_postconf_value(lines, "maillog_file") == '/';
-    copy_line(out->relays, sizeof out->relays, find_postconf_value(lines, "relayhost"));
-    copy_line(out->filter, sizeof out->filter, find_postconf_value(lines, "content_filter"));
-    copy_line(out->paused, sizeof out->paused, find_postconf_value(lines, "defer_transports"));
-    copy_line(out->mail_owner, sizeof out->mail_owner, find_postconf_value(lines, "mail_owner"));
+    out->has_log_file = *settings_find_postconf_value(lines, "maillog_file") == '/';
+    copy_line(out->relays, sizeof out->relays, settings_find_postconf_value(lines, "relayhost"));
+    copy_line(out->filter, sizeof out->filter,
+              settings_find_postconf_value(lines, "content_filter"));
+    copy_line(out->paused, sizeof out->paused,
+              settings_find_postconf_value(lines, "defer_transports"));
+    copy_line(out->mail_owner, sizeof out->mail_owner,
+              settings_find_postconf_value(lines, "mail_owner"));
     copy_line(out->setgid_group, sizeof out->setgid_group,
-              find_postconf_value(lines, "setgid_group"));
+              settings_find_postconf_value(lines, "setgid_group"));
     copy_line(out->directory, sizeof out->directory,
-              find_postconf_value(lines, "config_directory"));
+              settings_find_postconf_value(lines, "config_directory"));
 }
 
 /* ---- master.cf ---- */
@@ -253,10 +257,10 @@ static int64_t rate_delay_ms(const char *lines, const char *transport, const cha
     char name[sizeof loaded->service->name + 32];
 
     (void)snprintf(name, sizeof name, "%s_%s_rate_delay", transport, kind);
-    const char *value = find_postconf_value(lines, name);
+    const char *value = settings_find_postconf_value(lines, name);
     if (*value == '\0') {
         (void)snprintf(name, sizeof name, "default_%s_rate_delay", kind);
-        value = find_postconf_value(lines, name);
+        value = settings_find_postconf_value(lines, name);
     }
     return parse_postfix_time_ms(value, 0, 's');
 }
@@ -413,7 +417,7 @@ const struct service *settings_find_service(const char *name) {
     return &unknown;
 }
 
-bool next_hop_is_relayhost(const char *name) {
+bool settings_name_is_relayhost(const char *name) {
     static const char separators[] = "[]:, \t";
     if (*name == '\0') {
         return false;
@@ -429,7 +433,7 @@ bool next_hop_is_relayhost(const char *name) {
     return begins_word && strchr(separators, match[strlen(name)]) != NULL;
 }
 
-bool service_is_in_defer_transports(const char *service) {
+bool settings_transport_is_deferred(const char *service) {
     static const char separators[] = ", \t";
 
     const char *word = settings->paused;
@@ -448,7 +452,7 @@ bool is_loopback(const char *address) {
     return strncmp(address, "127.", strlen("127.")) == 0 || strcmp(address, "::1") == 0;
 }
 
-bool address_needs_slot(const char *address, uint16_t port) {
+bool settings_address_needs_slot(const char *address, uint16_t port) {
     if (!is_loopback(address)) {
         return true;
     }

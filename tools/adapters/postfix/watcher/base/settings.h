@@ -50,7 +50,7 @@ struct settings {
 extern const struct settings *settings;
 
 /** Return the value in the lines "NAME = VALUE", up to its newline; "": there is none. */
-const char *find_postconf_value(const char *lines, const char *name);
+const char *settings_find_postconf_value(const char *lines, const char *name);
 
 /** Set `uses` and `local` from a line of `postconf -Mx` (service_address.c). */
 void service_read_addresses(const char *main_cf, const char *line, struct service *out);
@@ -74,10 +74,10 @@ bool settings_have_changed(void);
 bool settings_are_stale(void);
 
 /** Does relayhost name this host or domain? */
-bool next_hop_is_relayhost(const char *name);
+bool settings_name_is_relayhost(const char *name);
 
 /** Is this service in defer_transports? */
-bool service_is_in_defer_transports(const char *service);
+bool settings_transport_is_deferred(const char *service);
 
 /** Return a service of master.cf, or the defaults. It is valid until the next update. */
 const struct service *settings_find_service(const char *name);
@@ -86,4 +86,4 @@ bool is_loopback(const char *address);
 
 /** Does a connection of smtp(8) to this address need a slot? Other ports on this host are content
  * filters, and need none. */
-bool address_needs_slot(const char *address, uint16_t port);
+bool settings_address_needs_slot(const char *address, uint16_t port);

@@ -412,7 +412,7 @@ static void answer_for_unknown_connection(struct job *job) {
     const struct request *request = &job->request;
     const bool leads_to_tlsproxy = request->address[0] == '\0';
     const bool needs_slot =
-        leads_to_tlsproxy || address_needs_slot(request->address, request->port);
+        leads_to_tlsproxy || settings_address_needs_slot(request->address, request->port);
     const bool is_refused = needs_slot && !segment_is_absent();
 
     job_send_verdict(job, is_refused ? VERDICT_NOT_THIS : VERDICT_UNCOUNTED,

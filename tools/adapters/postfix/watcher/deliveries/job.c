@@ -211,7 +211,7 @@ void job_defer(struct job *job, const struct route *route, const char *reason) {
     }
 
     const struct path path =
-        is_in_session ? connection_of_job(job)->path : network_path_of_job(job);
+        is_in_session ? connection_of_job(job)->path : connection_path_of_job(job);
     resume_save(job, &path);
     add_to_backlog(job, route, is_in_session);
     job_send_verdict(job, VERDICT_DEFER, reason);

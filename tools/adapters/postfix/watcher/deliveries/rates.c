@@ -147,7 +147,7 @@ bool rates_refuse_oversized_message(struct job *job, const struct route *route,
     }
 
     route_explain_refusal(route, recipients, reason, sizeof reason);
-    backlog_warn_of_oversized_message(job->queue_id, reason);
+    listing_warn_of_oversized_message(job->queue_id, reason);
 
     backlog_add("", job->born_at, route, &(struct equal_hosts){0}, 1,
                 job->request.verb == VERB_SEND);

@@ -23,8 +23,8 @@ static void note_health(const struct job *job, enum mail_outcome outcome) {
                                            .to = route_connection_names(route),
                                            .message = job->queue_id,
                                            .age_s = time(NULL) - job->born_at,
-                                           .is_relay = next_hop_is_relayhost(route->domain) ||
-                                                       next_hop_is_relayhost(route->host),
+                                           .is_relay = settings_name_is_relayhost(route->domain) ||
+                                                       settings_name_is_relayhost(route->host),
                                            .is_bounce = knows_sender && job->sender[0] == '\0'};
     receiver_health_note(segment.handle, &result, now / 1000);
 }
@@ -80,7 +80,7 @@ void result_note_refusal(struct job *job, const struct route *route, const char 
 
 static bool went_to_content_filter(const struct job *job) {
     const struct request *last = &job->request;
-    return is_loopback(last->address) && !address_needs_slot(last->address, last->port);
+    return is_loopback(last->address) && !settings_address_needs_slot(last->address, last->port);
 }
 
 void result_record_failure(struct job *job, const struct request *done) {

@@ -49,7 +49,7 @@ static void try_acquire_without_waiting(struct job *job, const struct candidate 
 
     /* A slot of its own must not be the reason why none is free. */
     INVARIANT(!job->has_slot || job->slot_route.limits.key != candidate->route.limits.key);
-    if (candidate->is_queued || has_other_waiters(job, &candidate->route, WAITERS_QUEUED)) {
+    if (candidate->is_queued || waiting_has_other_waiters(job, &candidate->route, WAITERS_QUEUED)) {
         return;
     }
 
@@ -202,7 +202,7 @@ static bool backlog_goes_first(const struct route *route) {
 
 /* Does deferred mail go first at each of the job's candidates? */
 static bool must_defer_behind_backlog(const struct job *job) {
-    if (!may_defer_early(job) || deferral_could_bounce(job)) {
+    if (!waiting_may_defer_early(job) || waiting_deferral_could_bounce(job)) {
         return false;
     }
 
@@ -276,7 +276,7 @@ static void try_to_admit_job(struct job *job) {
     /* Otherwise, wait for all candidates at once. */
     bool is_waiting = false;
     for (unsigned i = 0; !may_go && i < job->candidates; i++) {
-        if (job_may_wait_for_route(job, &job->candidate[i].route)) {
+        if (waiting_is_allowed(job, &job->candidate[i].route)) {
             queue_job_for_limit(job, &job->candidate[i], exhausted[i]);
             is_waiting = true;
         }
@@ -410,8 +410,8 @@ static enum verdict find_alternative_host(struct job *job) {
     }
 
     /* If the other host fails, Postfix does not come back to this one, but defers the message. */
-    const bool may_risk_deferral =
-        !deferral_could_bounce(job) || route_has_slow_limit(job, &job->candidate[0].route);
+    const bool may_risk_deferral = !waiting_deferral_could_bounce(job) ||
+                                   waiting_has_slow_limit(job, &job->candidate[0].route);
 
     for (unsigned i = 0; i < job->hosts && job->connects < settings->address_limit; i++) {
         const struct mx_host *host = &job->host[i];
@@ -461,7 +461,7 @@ static void prepare_connect(struct job *job) {
  * pass the address while the next one waits.
  * @return true: the job must not connect now */
 static bool wait_for_address_to_answer(struct job *job, const struct route *route) {
-    const struct path path = network_path_of_job(job);
+    const struct path path = connection_path_of_job(job);
     if (route->limits.count == 0) {
         return false;
     }
@@ -473,7 +473,7 @@ static bool wait_for_address_to_answer(struct job *job, const struct route *rout
 
     job_enter_state(job, JOB_PARKED);
     job->deadline = now + settings->wait_ms; /* this is no wait for a limit */
-    if (recent_facts_contain(RECENT_DEAD, path.text) && !deferral_could_bounce(job)) {
+    if (recent_facts_contain(RECENT_DEAD, path.text) && !waiting_deferral_could_bounce(job)) {
         job->detour = *route;
         job->is_on_detour = true;
         result_note(job, route, PROGRESS_UNREACHABLE);
@@ -488,8 +488,8 @@ static bool refuse_without_trying(struct job *job, const struct route *route) {
         return true;
     }
 
-    if (job_was_retried_by_watcher(job) && next_hop_is_paused(job->next_hop) &&
-        !deferral_could_bounce(job)) {
+    if (job_was_retried_by_watcher(job) && next_hops_is_paused(job->next_hop) &&
+        !waiting_deferral_could_bounce(job)) {
         job_defer(job, route, "not tried: the last deliveries to this destination have failed");
         return true;
     }
@@ -541,7 +541,7 @@ static void wait_or_refuse(struct job *job, struct candidate *candidate,
     const struct route *route = &candidate->route;
 
     job_release_slot(job);
-    if (job_may_wait_for_route(job, route)) {
+    if (waiting_is_allowed(job, route)) {
         queue_job_for_limit(job, candidate, exhausted);
         return;
     }
@@ -559,7 +559,8 @@ static void try_to_admit_connect(struct job *job) {
     struct candidate *candidate = &job->candidate[0];
     struct route *route = &candidate->route;
 
-    if (segment_is_absent() || !address_needs_slot(job->request.address, job->request.port)) {
+    if (segment_is_absent() ||
+        !settings_address_needs_slot(job->request.address, job->request.port)) {
         job_send_verdict(job, VERDICT_UNCOUNTED, "");
         return;
     }
@@ -567,7 +568,7 @@ static void try_to_admit_connect(struct job *job) {
         prepare_connect(job);
     }
 
-    const struct path path = network_path_of_job(job);
+    const struct path path = connection_path_of_job(job);
     if (resume_passes_over(job, job->request.domain, &path)) {
         job_send_verdict(job, VERDICT_NOT_THIS,
                          "not tried: this delivery continues an earlier one");
@@ -609,7 +610,7 @@ static void warn_of_mail_about_to_expire(void) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         if (job->is_last_attempt && job->state == JOB_WAITING &&
-            route_has_slow_limit(job, &job->candidate[0].route)) {
+            waiting_has_slow_limit(job, &job->candidate[0].route)) {
             if (oldest == NULL || job->born_at < oldest->born_at) {
                 oldest = job;
             }
@@ -633,7 +634,7 @@ bool scheduler_run(void) {
     /* Jobs that hold a connection go first, because they keep a slot from being used. */
     TAILQ_FOREACH(job, &jobs, link) {
         job->is_last_attempt =
-            message_is_about_to_expire(job->queue_id, job->born_at, job->is_original);
+            expiry_is_last_attempt(job->queue_id, job->born_at, job->is_original);
         if (job->request.verb == VERB_SEND) {
             rates_try_to_admit_message(job);
         } else if (job->request.verb == VERB_REUSE) {

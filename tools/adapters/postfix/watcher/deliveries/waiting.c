@@ -64,7 +64,8 @@ static bool competes_for_route(const struct job *job, const struct job *other,
     return false;
 }
 
-bool has_other_waiters(const struct job *job, const struct route *route, enum waiters kind) {
+bool waiting_has_other_waiters(const struct job *job, const struct route *route,
+                               enum waiters kind) {
     const struct job *other;
     TAILQ_FOREACH(other, &jobs, link) {
         if (other != job && competes_for_route(job, other, route, kind)) {
@@ -105,14 +106,14 @@ static bool has_too_many_waiters(const struct job *job) {
     }
 
     /* A sender's first message for a limit need not be deferred because of another's backlog. */
-    return has_other_waiters(job, &job->candidate[0].route, WAITERS_OF_SENDER);
+    return waiting_has_other_waiters(job, &job->candidate[0].route, WAITERS_OF_SENDER);
 }
 
-bool may_defer_early(const struct job *job) {
+bool waiting_may_defer_early(const struct job *job) {
     return job->retried_for[0] == '\0';
 }
 
-bool deferral_could_bounce(const struct job *job) {
+bool waiting_deferral_could_bounce(const struct job *job) {
     if (segment_limits_depend_on_sender()) {
         return job->is_last_attempt;
     }
@@ -128,12 +129,12 @@ bool deferral_could_bounce(const struct job *job) {
     return false;
 }
 
-bool route_has_slow_limit(const struct job *job, const struct route *route) {
+bool waiting_has_slow_limit(const struct job *job, const struct route *route) {
     const unsigned processes = settings_find_service(job->service)->processes;
 
     for (unsigned i = 0; i < route->limits.count; i++) {
         const struct bound *bound = &route->limits.bound[i];
-        if (!bound->admits && limit_is_slow_to_admit(bound, processes)) {
+        if (!bound->admits && route_limit_is_slow_to_admit(bound, processes)) {
             return true;
         }
     }
@@ -145,7 +146,7 @@ static unsigned count_jobs_at_slow_limits(const char *service) {
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         if (job->state == JOB_WAITING && strcmp(job->service, service) == 0 &&
-            route_has_slow_limit(job, &job->candidate[0].route)) {
+            waiting_has_slow_limit(job, &job->candidate[0].route)) {
             count++;
         }
     }
@@ -157,13 +158,13 @@ static unsigned count_jobs_at_slow_limits(const char *service) {
 static bool must_wait_to_avoid_bounce(const struct job *job, const struct route *route) {
     const unsigned processes = settings_find_service(job->service)->processes;
     if (job->standing == STANDING_BEHIND || now >= job->last_deadline ||
-        !deferral_could_bounce(job)) {
+        !waiting_deferral_could_bounce(job)) {
         return false;
     }
 
     const bool is_clogged =
-        active_queue_pressure() == PRESSURE_ACUTE || route_sender_is_over_own_limit(route);
-    if (!route_has_slow_limit(job, route)) {
+        listing_active_queue_pressure() == PRESSURE_ACUTE || route_sender_is_over_own_limit(route);
+    if (!waiting_has_slow_limit(job, route)) {
         return true;
     }
     if (is_clogged) {
@@ -175,7 +176,7 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
 /* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
 static bool job_would_block_other_senders(const struct job *job, const struct route *route) {
     enum { OVERDUE_S = 1 };
-    if (service_is_in_defer_transports(job->service)) {
+    if (settings_transport_is_deferred(job->service)) {
         return false; /* the watcher would not retry it */
     }
 
@@ -183,7 +184,7 @@ static bool job_would_block_other_senders(const struct job *job, const struct ro
     if (route_sender_is_over_own_limit(route) || backlog_has_mail_for(route)) {
         return true;
     }
-    return is_overdue && has_other_waiters(job, route, WAITERS_OF_CAMPAIGN);
+    return is_overdue && waiting_has_other_waiters(job, route, WAITERS_OF_CAMPAIGN);
 }
 
 static bool would_clog_active_queue(const struct job *job, const struct route *route) {
@@ -191,8 +192,8 @@ static bool would_clog_active_queue(const struct job *job, const struct route *r
         return job_would_block_other_senders(job, route);
     }
 
-    if (active_queue_pressure() == PRESSURE_ACUTE &&
-        has_other_waiters(job, route, WAITERS_OF_SERVICE)) {
+    if (listing_active_queue_pressure() == PRESSURE_ACUTE &&
+        waiting_has_other_waiters(job, route, WAITERS_OF_SERVICE)) {
         return true;
     }
     return backlog_is_waiting_for_route(route) != PRESSURE_NONE;
@@ -202,7 +203,7 @@ static bool job_may_keep_waiting(const struct job *job, const struct route *rout
     if (now >= job->deadline) {
         return false;
     }
-    if (!may_defer_early(job)) {
+    if (!waiting_may_defer_early(job)) {
         return true;
     }
     return !would_clog_active_queue(job, route) && !has_too_many_waiters(job);
@@ -232,7 +233,7 @@ static bool cannot_succeed_in_time(const struct job *job, const struct route *ro
            route->result != SLOTSHARE_EGONE;
 }
 
-bool job_may_wait_for_route(const struct job *job, const struct route *route) {
+bool waiting_is_allowed(const struct job *job, const struct route *route) {
     if (!cannot_succeed_in_time(job, route) && job_may_keep_waiting(job, route)) {
         return true;
     }

@@ -7,9 +7,9 @@
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
 
 /** May the job begin or continue to wait for the limits of this route? */
-bool job_may_wait_for_route(const struct job *job, const struct route *route);
+bool waiting_is_allowed(const struct job *job, const struct route *route);
 
-/** Which of the other waiting jobs has_other_waiters() considers. */
+/** Which of the other waiting jobs waiting_has_other_waiters() considers. */
 enum waiters {
     WAITERS_QUEUED,     /**< those that have asked segment.queue for a slot */
     WAITERS_OF_SERVICE, /**< those of the same service in master.cf */
@@ -18,15 +18,15 @@ enum waiters {
 };
 
 /** Do other jobs of this kind wait for a limit of this route? */
-bool has_other_waiters(const struct job *job, const struct route *route, enum waiters kind);
+bool waiting_has_other_waiters(const struct job *job, const struct route *route, enum waiters kind);
 
 /** May the job be deferred before its deadline? A message that the watcher has retried has waited
  * in the deferred queue already, so it may use all of its time here. */
-bool may_defer_early(const struct job *job);
+bool waiting_may_defer_early(const struct job *job);
 
 /** Could a deferral of this job bounce a message whose lifetime is over? */
-bool deferral_could_bounce(const struct job *job);
+bool waiting_deferral_could_bounce(const struct job *job);
 
 /** Would a limit need minutes to admit one message for each process of the job's service? An error
  * of the library counts as such a limit. */
-bool route_has_slow_limit(const struct job *job, const struct route *route);
+bool waiting_has_slow_limit(const struct job *job, const struct route *route);

@@ -176,7 +176,7 @@ void backlog_leave_former_limit(const struct route *route) {
 
 /* ---- messages ---- */
 
-uint64_t delivery_key(const char *queue_id, const char *service, const char *domain) {
+uint64_t backlog_delivery_key(const char *queue_id, const char *service, const char *domain) {
     return table_key(next_hop_id(service, domain), queue_id);
 }
 
@@ -227,7 +227,7 @@ static void add_place(struct deferred *message, struct destination *destination,
 static struct deferred *add_message(const char *queue_id, struct destination *destination,
                                     int64_t arrival) {
     static uint64_t serial;
-    const uint64_t key = delivery_key(queue_id, destination->service, destination->domain);
+    const uint64_t key = backlog_delivery_key(queue_id, destination->service, destination->domain);
     const size_t size = sizeof(struct deferred) + (1 + destination->equals) * sizeof(struct place);
 
     forget_message(key);
@@ -307,7 +307,7 @@ void backlog_add(const char *queue_id, int64_t born_at, const struct route *rout
 }
 
 void backlog_note_attempt(const char *queue_id, const char *service, const char *domain) {
-    const uint64_t key = delivery_key(queue_id, service, domain);
+    const uint64_t key = backlog_delivery_key(queue_id, service, domain);
     forget_message(key);
     if (listing_began_at != 0) {
         (void)table_find_or_add(&attempts, key, sizeof(struct keyed));
@@ -388,7 +388,8 @@ static bool is_placed_at(const struct deferred *message, const struct destinatio
 }
 
 void backlog_note_deferral(const struct deferral *deferral) {
-    const uint64_t key = delivery_key(deferral->queue_id, deferral->service, deferral->domain);
+    const uint64_t key =
+        backlog_delivery_key(deferral->queue_id, deferral->service, deferral->domain);
     if (table_find(&attempts, key) != NULL) {
         return;
     }

@@ -15,7 +15,7 @@
 
 /** The recipients of one message for one next hop. */
 struct deferred {
-    struct keyed keyed;         /**< by delivery_key() */
+    struct keyed keyed;         /**< by backlog_delivery_key() */
     TAILQ_ENTRY(deferred) link; /**< while it is settling */
     char queue_id[QUEUE_ID_BYTES];
     int64_t noted_at;
@@ -26,7 +26,7 @@ struct deferred {
     struct place place[]; /**< for the host that has refused it, and for each equal one */
 };
 
-uint64_t delivery_key(const char *queue_id, const char *service, const char *domain);
+uint64_t backlog_delivery_key(const char *queue_id, const char *service, const char *domain);
 
 size_t backlog_count(void);
 

@@ -32,7 +32,7 @@ enum { LINE_UNLISTED = 1, LINE_DEFERRED_TRANSPORT, LINE_ERRORS };
 
 /* A message that was given back to Postfix, until it has used its limits. */
 struct retry {
-    uint64_t key;                        /* delivery_key() */
+    uint64_t key;                        /* backlog_delivery_key() */
     uint64_t service;                    /* the hash of its name */
     uint64_t line[SLOTSHARE_LIMITS_MAX]; /* the line for each of its limits */
     unsigned lines, recipients;
@@ -75,7 +75,7 @@ static void start_retry(struct deferred *message, const struct route *route) {
 }
 
 bool backlog_on_delivery_begin(const char *queue_id, const char *service, const char *domain) {
-    struct retry *retry = find_retry(delivery_key(queue_id, service, domain));
+    struct retry *retry = find_retry(backlog_delivery_key(queue_id, service, domain));
 
     backlog_note_attempt(queue_id, service, domain);
     if (retry != NULL) {
@@ -85,7 +85,7 @@ bool backlog_on_delivery_begin(const char *queue_id, const char *service, const 
 }
 
 void backlog_on_retry_end(const char *queue_id, const char *service, const char *domain) {
-    struct retry *retry = find_retry(delivery_key(queue_id, service, domain));
+    struct retry *retry = find_retry(backlog_delivery_key(queue_id, service, domain));
     if (retry != NULL && retry->expires_at == 0) {
         retry_count--;
         *retry = retries[retry_count];
@@ -303,7 +303,7 @@ static uint64_t find_pause(const struct deferred *message, const struct route *r
 
     /* A retry overrides defer_transports, for all recipients of the message. Only a listing shows
      * whether it has some on another transport. */
-    if (service_is_in_defer_transports(route->service)) {
+    if (settings_transport_is_deferred(route->service)) {
         return table_key(LINE_DEFERRED_TRANSPORT, route->service);
     }
     if (settings->paused[0] != '\0' && !message->is_listed) {
@@ -314,7 +314,7 @@ static uint64_t find_pause(const struct deferred *message, const struct route *r
     if (route->result != SLOTSHARE_OK && !segment_is_absent()) {
         return (uint64_t)(LINE_ERRORS - route->result);
     }
-    return next_hop_is_paused(next_hop) ? next_hop : 0;
+    return next_hops_is_paused(next_hop) ? next_hop : 0;
 }
 
 static struct obstacle check_limit(const struct place *place, const struct route *route,

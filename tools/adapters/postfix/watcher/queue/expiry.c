@@ -54,7 +54,7 @@ struct command {
 /* Return the command that gives a message of this age another whole lifetime. */
 static struct command command_to_extend_lifetimes(int64_t age_s) {
     enum { DAY_S = 86400, DAYS_MAX = 100 }; /* with more, the queue manager does not start */
-    const int64_t wanted_days = (age_s + lifetime_of_mail_s()) / DAY_S + 1;
+    const int64_t wanted_days = (age_s + lifetimes_of_mail_s()) / DAY_S + 1;
     const int days = wanted_days < DAYS_MAX ? (int)wanted_days : DAYS_MAX;
 
     struct command command;
@@ -89,13 +89,14 @@ static void note_old_message(const struct listed_message *message, int64_t lifet
 void expiry_note_queued_message(const struct listed_message *message) {
     enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
     const int64_t age_s = time(NULL) - message->arrival;
-    const int64_t lifetime_s = message->is_notice ? lifetime_of_bounces_s() : lifetime_of_mail_s();
+    const int64_t lifetime_s =
+        message->is_notice ? lifetimes_of_bounces_s() : lifetimes_of_mail_s();
 
     const bool waits_for_limit = message->has_route_tag && !message->is_held;
     if (waits_for_limit && age_s >= lifetime_s - lifetime_s / 4) {
         note_endangered_message(message, message->arrival + lifetime_s);
     }
-    if (age_s + MARGIN_S + AHEAD_S >= lifetime_of_bounces_s()) {
+    if (age_s + MARGIN_S + AHEAD_S >= lifetimes_of_bounces_s()) {
         note_old_message(message, lifetime_s);
     }
 }
@@ -127,7 +128,7 @@ bool postfix_was_running_at(int64_t time_s) {
     return stat("pid/master.pid", &lock) == 0 && lock.st_mtime <= time_s;
 }
 
-bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_original) {
+bool expiry_is_last_attempt(const char *queue_id, int64_t born_at, bool is_original) {
     const uint64_t key = table_key(0, queue_id);
     const struct old_message *known = table_find(&being_listed, key);
     if (known == NULL) {
@@ -135,7 +136,7 @@ bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_o
     }
 
     if (known == NULL) {
-        return time(NULL) + MARGIN_S >= born_at + lifetime_of_bounces_s();
+        return time(NULL) + MARGIN_S >= born_at + lifetimes_of_bounces_s();
     }
     const int64_t began_at = is_original ? born_at : known->arrival;
     return time(NULL) + MARGIN_S >= began_at + known->lifetime_s;

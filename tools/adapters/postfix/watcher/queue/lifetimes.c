@@ -73,16 +73,16 @@ void lifetimes_detect_qmgr_restart(pid_t master) {
     }
 }
 
-int64_t lifetime_of_mail_s(void) {
+int64_t lifetimes_of_mail_s(void) {
     if (manager.pid == 0) {
         return settings->lifetime_s;
     }
     return MIN(settings->lifetime_s, manager.lifetime_s);
 }
 
-int64_t lifetime_of_bounces_s(void) {
+int64_t lifetimes_of_bounces_s(void) {
     /* Postfix cuts the lifetime of bounces to that of other mail. */
-    const int64_t configured = MIN(settings->notice_lifetime_s, lifetime_of_mail_s());
+    const int64_t configured = MIN(settings->notice_lifetime_s, lifetimes_of_mail_s());
 
     if (manager.pid == 0) {
         return configured;

@@ -48,7 +48,7 @@ static struct {
     int64_t seen_at;
 } oversized;
 
-void backlog_warn_of_oversized_message(const char *queue_id, const char *reason) {
+void listing_warn_of_oversized_message(const char *queue_id, const char *reason) {
     problem_set(PROBLEM_RECIPIENTS, "%s: %s", queue_id, reason);
     (void)snprintf(oversized.queue_id, sizeof oversized.queue_id, "%s", queue_id);
     oversized.seen_at = now;
@@ -60,7 +60,7 @@ enum pressure listing_pressure(void) {
     return pressure;
 }
 
-enum pressure active_queue_pressure(void) {
+enum pressure listing_active_queue_pressure(void) {
     if (segment_limits_depend_on_sender()) {
         return PRESSURE_NONE;
     }

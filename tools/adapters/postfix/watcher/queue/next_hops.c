@@ -58,7 +58,7 @@ void next_hops_note_outcome(uint64_t id, enum outcome outcome) {
     }
 }
 
-bool next_hop_is_paused(uint64_t id) {
+bool next_hops_is_paused(uint64_t id) {
     const struct hop *hop = table_find(&hops, id);
     if (hop == NULL || hop->failures < FAILURES_MAX) {
         return false;

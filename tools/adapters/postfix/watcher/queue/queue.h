@@ -16,7 +16,7 @@ uint64_t next_hop_id(const char *service, const char *domain);
 void next_hops_note_outcome(uint64_t id, enum outcome outcome);
 
 /** Would Postfix have suspended it, if the watcher had retried no mail? */
-bool next_hop_is_paused(uint64_t id);
+bool next_hops_is_paused(uint64_t id);
 
 /* ---- the lifetimes of mail (lifetimes.c) ---- */
 
@@ -27,8 +27,8 @@ pid_t postfix_find_daemon(pid_t master, const char *const *names);
 void lifetimes_detect_qmgr_restart(pid_t master);
 
 /** Return the lifetime in main.cf, or that of the running queue manager if it is shorter. */
-int64_t lifetime_of_mail_s(void);
-int64_t lifetime_of_bounces_s(void);
+int64_t lifetimes_of_mail_s(void);
+int64_t lifetimes_of_bounces_s(void);
 
 /* ---- mail that a deferral would bounce (expiry.c) ---- */
 
@@ -41,7 +41,7 @@ void expiry_on_queue_listing_end(void);
 bool postfix_was_running_at(int64_t time_s);
 
 /** May this be the last attempt for a message? born_at, is_original: as in struct job */
-bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_original);
+bool expiry_is_last_attempt(const char *queue_id, int64_t born_at, bool is_original);
 
 /** Warn of so many last attempts that wait for a closed or slow limit, or end that warning.
  * queue_id, born_at: of the oldest message */
@@ -77,7 +77,7 @@ void backlog_add(const char *queue_id, int64_t born_at, const struct route *rout
                  const struct equal_hosts *equal, unsigned recipients, bool is_aborted);
 
 /** Warn of a message with more recipients than a limit ever admits, while listings show it. */
-void backlog_warn_of_oversized_message(const char *queue_id, const char *reason);
+void listing_warn_of_oversized_message(const char *queue_id, const char *reason);
 
 /** How near the waiting mail is to keeping other mail out of Postfix's active queue. */
 enum pressure {
@@ -87,7 +87,7 @@ enum pressure {
 };
 
 /** Call this while mail waits, so that the result stays current. */
-enum pressure active_queue_pressure(void);
+enum pressure listing_active_queue_pressure(void);
 
 /** Under pressure: does deferred mail stand in line for a limit of this route? */
 enum pressure backlog_is_waiting_for_route(const struct route *route);

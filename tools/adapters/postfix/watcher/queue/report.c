@@ -92,7 +92,7 @@ static void measure_stuck_time(struct mail_class_view *view, struct mail_class *
                                bool is_held) {
     const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
     const bool is_failing =
-        next_hop_is_paused(next_hop_id(class->route.service, class->route.domain));
+        next_hops_is_paused(next_hop_id(class->route.service, class->route.domain));
 
     /* Deferred mail is stuck if its limits have had room for it. */
     int64_t held_at = 0;
@@ -172,7 +172,7 @@ static struct mail_report *build_report(void) {
     if (report->untried > 0) {
         report->untried_stuck_s = stuck_s(census.untried_since, settings->longest_rate_delay_ms);
     }
-    report->lifetime_s = lifetime_of_mail_s();
+    report->lifetime_s = lifetimes_of_mail_s();
     problems_add_to_report(report);
     receiver_health_report(segment.handle, report, now / 1000);
     return report;
