@@ -78,7 +78,7 @@ bool connection_handshake(struct connection *connection);
 /** Receive the greeting of nng's subscribers as far as it is there. @return true: complete */
 bool connection_read_greeting(struct connection *connection);
 
-/** Add a message to the queue; if the queue is full, drop the oldest message. */
+/** Add a message to the queue. If that is full, drop the oldest message after the first. */
 void connection_enqueue_message(struct connection *connection, struct message *message);
 /** Send as much of the queue as the socket takes now. */
 void connection_send(struct connection *connection);
