@@ -43,7 +43,7 @@ struct side {
     struct watcher watcher;
     struct flow *flow;
     int fd;
-    bool has_data; /* an event has come, and the socket may not have been emptied since */
+    bool has_data; /* there may be data, or an end, to read */
     bool hung_up;  /* the peer has closed its side, or the socket has an error */
     bool is_reset; /* the socket has an error */
 };
@@ -302,7 +302,7 @@ static void forward_from_server(struct flow *flow) {
     }
 }
 
-/* Between two messages, a session that can be resumed gives up its slot at no cost. */
+/* Between two messages, a session that can be resumed can give up its slot at no cost. */
 static bool should_park_before_mail(struct flow *flow, const struct smtp_tracker *smtp) {
     if (smtp->messages == 0 || !smtp_tracker_can_reconnect(smtp)) {
         return false;
@@ -379,8 +379,7 @@ static void finish_connect(struct flow *flow) {
     union address peer;
     socklen_t size = sizeof peer;
 
-    /* A receiver that has sent a refusal and then a reset is no peer any more, but has left data.
-     */
+    /* After a refusal and a reset, getpeername() fails, but the refusal can still be read. */
     if (getpeername(relayed->server.fd, &peer.any, &size) == 0 ||
         recv(relayed->server.fd, chunk, 1, MSG_PEEK) > 0) {
         smtp_tracker_begin(&relayed->smtp);

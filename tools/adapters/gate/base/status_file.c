@@ -14,8 +14,8 @@
 
 static int status_fd = -1; /* open until the process ends, because that holds the lock */
 static struct gate_report report;
-static int64_t
-    noted_at[GATE_UNCOUNTED_MAX]; /* when each row of `report.uncounted` was last noted */
+/* When each row of `report.uncounted` was last noted. */
+static int64_t noted_at[GATE_UNCOUNTED_MAX];
 static int64_t untracked_at; /* when a SYN was last dropped because conntrack does not follow it */
 
 static bool write_gate_status_file(void) {
@@ -71,8 +71,8 @@ void status_note_uncounted_messages(const struct slotshare_limit *limit, bool is
                     section, limit->option);
     }
 
-    /* Milder evidence does not renew a note that the limit is likely to be exceeded. */
     const bool is_worse = is_likely_over && !row->is_likely_over;
+    /* Milder evidence does not renew a note that the limit is likely to be exceeded. */
     if (is_new || is_likely_over || !row->is_likely_over) {
         noted_at[index] = clock_ms();
     }

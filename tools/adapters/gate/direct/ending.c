@@ -27,7 +27,8 @@ static void inject_packet_to_server(const struct flow *flow, struct tcp_fields f
     }
 }
 
-/* The packet has the addresses that the receiver sees, so that conntrack undoes NAT for it. */
+/* The packet has the addresses that the receiver sees, so that conntrack recognises it and undoes
+ * NAT. */
 static void inject_packet_to_client(const struct flow *flow, struct tcp_fields fields) {
     const struct tuple reply = {flow->path.tuple.to, flow->path.outer};
     struct tracked entry;

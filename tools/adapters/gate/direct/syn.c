@@ -20,8 +20,8 @@
 
 /* ---- letting the SYN pass ---- */
 
-/* Accept the held SYN, with the time of holding added to its timestamp. If none is held, the next
- * one will pass. */
+/* Accept the held SYN, and if possible add the time of holding to its timestamp. If none is held,
+ * the next one will pass. */
 static void let_held_syn_pass(struct flow *flow) {
     enum { MARGIN_MS = 20 }; /* a timestamp from the future would make the program reset */
     struct wire *wire = flow->wire;
@@ -242,7 +242,7 @@ void syn_handle(struct queued *queued) {
     }
 
     /* If another zone has the same addresses and ports, other logged packets could not tell the two
-     * connections apart. */
+     * connections apart. TCP repeats the SYN. */
     if (flow->path.zone != logged->zone) {
         packet_drop(&queued->ticket);
         return;

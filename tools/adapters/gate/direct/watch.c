@@ -77,7 +77,7 @@ static bool connect_has_failed(const struct tracked *entry, const struct local_s
     return waited_ms >= CONNECT_TIMEOUT_MS;
 }
 
-/* The last row of the table above. */
+/* The last rule of the table at the top of this file. */
 static bool unanswered_syn_must_yield(const struct flow *flow, int64_t waited_ms) {
     if (waited_ms < CLOSE_MS || flow->wire->syn == SYN_AWAITED) {
         return false;
@@ -239,7 +239,8 @@ void check_admitted_flow_if_due(struct flow *flow, int64_t now) {
 
 /* ---- the conversation ---- */
 
-/* A connection that the gate could not half-close now counts as busy. */
+/* SMTP_BUSY keeps the gate from sending a FIN. So it also stands for a connection whose sequence
+ * numbers are unknown, that is closing, that conntrack has lost, or whose command is held. */
 enum smtp_phase observed_smtp_phase_of_flow(const struct flow *flow) {
     const struct wire *wire = flow->wire;
 

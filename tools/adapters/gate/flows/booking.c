@@ -10,7 +10,7 @@
 enum {
     CREDITS = 256,
     CREDIT_MS = 3000,
-    ANSWER_MS = 1000, /* how long a SYN without an answer keeps its reservation */
+    ANSWER_MS = 1000, /* how long an unanswered SYN keeps its reservation, or its count */
     MAIL_MS = 10000   /* how long an open connection without a MAIL keeps its reservation */
 };
 

@@ -54,7 +54,7 @@ static void look_up_host(const char *host) {
     freeaddrinfo(addresses);
 }
 
-/* Look up the MX hosts of a domain, or the domain itself if that query fails. */
+/* Look up the MX hosts of a domain, or the domain itself if the query finds nothing or fails. */
 static void look_up_domain(const char *domain) {
     unsigned char answer[4096];
     char host[NS_MAXDNAME];

@@ -129,8 +129,8 @@ struct sibling_search {
     int first;        /* index into `others`; SIBLINGS_MAX: none */
 };
 
-/* Also note in `search` the first of the other sockets that this process has.
- * @return whether it has the socket of the question */
+/* Return whether this process has the socket of the question. Set `search->first` to the first of
+ * `question->others` that it has. */
 static bool search_process_for_socket(pid_t pid, const struct question *question,
                                       struct sibling_search *search) {
     DIR *files = open_proc_fd_directory(pid);

@@ -147,7 +147,7 @@ static bool is_number(const char *word, unsigned long maximum) {
 }
 
 /* Write a rule that accepts an address or a network. `field` is "saddr" or "daddr".
- * @return false if the word is neither */
+ * @return false if the word is no address or network */
 static bool write_network_match(FILE *out, const char *field, const char *word) {
     char address[INET6_ADDRSTRLEN];
     struct in6_addr bytes;

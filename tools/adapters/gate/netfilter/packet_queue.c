@@ -289,7 +289,7 @@ static int load_table(int owner, int family) {
         put_rule(message, &rules[i]);
     }
 
-    /* Only the last message asks for an acknowledgement. */
+    /* netlink_request_with_retry() expects one acknowledgement for the whole batch. */
     message->nlmsg_flags |= NLM_F_ACK;
     message = netlink_begin_request(mnl_nlmsg_get_payload_tail(message), 0, NFNL_MSG_BATCH_END, 0,
                                     AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
