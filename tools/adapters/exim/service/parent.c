@@ -94,16 +94,14 @@ void exim_answer_before_routing(struct service *service, struct client *client,
         /* A message whose refund awaits its retry needs a real attempt: see needs_probe(). */
         part->is_held = is_full && !receipts_await_retry(exim_hash(request->message, 0));
     }
-    if (!part->is_held) {
-        client_append(client, "ok\n");
-        return;
-    }
 
-    request->recipients = part->recipients;
-    backlog_note_message_waiting(service, request);
-    queue_runs_note_deferral();
-    starts_note_deferral(service, client);
-    client_append(client, "no mail waits: its host has no slot\n");
+    if (part->is_held) {
+        request->recipients = part->recipients;
+        backlog_note_message_waiting(service, request);
+        queue_runs_note_deferral();
+        starts_note_deferral(service, client);
+    }
+    client_append(client, part->is_held ? "no mail waits: its host has no slot\n" : "ok\n");
 }
 
 /* ---- the reservation ---- */
