@@ -17,11 +17,11 @@ from kit.paths import COMMAND_MODULES, import_product_from
 from kit.support import SLOTSHARE, Case
 
 import_product_from(COMMAND_MODULES)
-import exim_gaps
-import haraka_gaps
-import limit_gaps
-import postfix_gaps
-import postfix_senders
+import exim_gaps  # noqa: E402
+import haraka_gaps  # noqa: E402
+import limit_gaps  # noqa: E402
+import postfix_gaps  # noqa: E402
+import postfix_senders  # noqa: E402
 
 SOURCE = Path(os.environ["SLOTSHARE_SOURCE"])
 RECIPES = (SOURCE / "docs/recipes.md").read_text()

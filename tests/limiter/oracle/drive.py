@@ -16,9 +16,9 @@ from kit.paths import use_python_adapter
 
 use_python_adapter()
 
-from kit.bridges import Cluster, wait_for
-import model
-from judge import FindingError, Judge
+from kit.bridges import Cluster, wait_for  # noqa: E402
+import model  # noqa: E402
+from judge import FindingError, Judge  # noqa: E402
 
 MAILS = [model.Mail(0, binding, *receiver, 1, sender)
          for binding in model.BINDINGS for receiver in model.RECEIVERS for sender in model.SENDERS]
