@@ -124,7 +124,7 @@ def crowd(t, relay, *hosts):
     t.send([(SENDER, f"u{n}@d{n % 6}.example") for n in range(30)])
     t.finish()
     if t.with_slotshare:
-        throttled = re.findall(r"domain:([\w.]+)", t.servers[0].host.run("slotshare", "override", "list", "--json"))
+        throttled = re.findall(r"domain:([\w.-]+)", t.servers[0].host.run("slotshare", "override", "list", "--json"))
         t.require(throttled and all("relay" in name for name in throttled), f"these domains have a throttle: {set(throttled)}")
 
 
