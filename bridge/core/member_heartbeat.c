@@ -1,9 +1,20 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Build and send the heartbeats of this member. They renew its session or ask for a new one, and
- * carry its records of the counters that the coordinator must know about.
+ * Build and send the heartbeats of this member.
+ *
+ * An ordinary heartbeat renews the member's session, which is the lease under which it uses its
+ * shares. A *join* is a heartbeat that asks for a new session.
+ *
+ * Heartbeats carry *records*: what the member holds, uses and wants of one counter. A join has
+ * all records, so the coordinator can draw conclusions from a missing one. An ordinary heartbeat
+ * has only those that are due. Heartbeats go out early when there is news; one in each period is
+ * *regular*, and also carries changes that are not urgent.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
+
+enum { REFRESH_STEPS = 16 /* different intervals at which records are repeated */ };
 
 /* The value of quota_state.rates_sent_in once the coordinator has processed the report. */
 #define REPORT_PROCESSED UINT64_MAX
@@ -23,10 +34,12 @@ const struct sent *heartbeat_find_sent(const struct core *core, uint64_t sequenc
 /* The interval depends on the counter, so that records which were sent together are repeated at
  * different times. */
 static uint64_t record_resend_interval_ms(const struct core *core, const struct counter *counter) {
-    return REFRESH_MS + (uint64_t)(counter->hash % 16) * (core->timers.heartbeat / 2);
+    return REFRESH_MS + (uint64_t)(counter->hash % REFRESH_STEPS) * (core->timers.heartbeat / 2);
 }
 
-/* Rule 32: a record is sent when it has changed, until it has arrived, and then now and again. */
+/* Rule 32: a record is sent when it has changed, until it has arrived, and then now and again.
+ * @param has_shortage  workers want more slots than they can acquire
+ * @param is_regular  this is the regular heartbeat of its period */
 static bool record_must_be_sent(const struct core *core, uint64_t now,
                                 const struct counter *counter, const struct core_record *record,
                                 bool has_shortage, bool is_regular) {
@@ -63,10 +76,11 @@ static bool record_must_be_sent(const struct core *core, uint64_t now,
 
 /* ---- heartbeats ---- */
 
-/* Rule 2: workers can use the whole share until the session ends. So a join may say that it has
- * ended only if the slots above the reserve were counted after that. Ask for such a scan if there
- * was none. */
-static bool scan_is_complete(struct core *core) {
+/* Rule 2: workers can use the whole share until the session ends. So a join may say that the
+ * session has ended only if the slots above the reserve were counted after that. Ask the driver
+ * for such a scan if there was none.
+ * @return true if the scan is complete */
+static bool request_scan_if_needed(struct core *core) {
     if (core->member.scan == SCAN_NEEDED &&
         core_push_action(core, (struct core_action){.type = CORE_SCAN})) {
         core->member.scan = SCAN_REQUESTED;
@@ -86,14 +100,14 @@ static struct core_record build_counter_record(const struct core *core, uint64_t
         .wants = core_max(counter->wants, counter->in_use),
         .limit = counter->limit.slots,
         .grant = local_last_grant(core, counter),
-        .offline = core->out.heartbeat.join != CORE_JOIN_NO ? counter->offline : 0,
-        .first = counter->first,
+        .offline = core->out.heartbeat.join != CORE_JOIN_NO ? counter->offline_bound : COUNT_NONE,
+        .first = counter->priority_wants,
     };
 }
 
 /* Rule 55: after a commit or an admission, send all records in one heartbeat, and repeat that until
  * the coordinator has processed it. */
-static void report_all_rate_counters(struct core *core, uint64_t now) {
+static void report_all_quotas(struct core *core, uint64_t now) {
     const struct sent *sent = heartbeat_find_sent(core, core->quota.rates_sent_in);
 
     if (!core->quota.rates_read || core->out.heartbeat.join != CORE_JOIN_NO ||
@@ -135,7 +149,7 @@ static bool needs_no_record(const struct core *core, uint64_t now, const struct 
     if (counter->record != RECORD_NONE || counter->contended || counter->applying) {
         return false;
     }
-    if (has_shortage || counter->offline != 0) {
+    if (has_shortage || counter->offline_bound != COUNT_NONE) {
         return false;
     }
 
@@ -192,7 +206,8 @@ static void fill_heartbeat_records(struct core *core, uint64_t now, bool in_sess
     core->stats.records += core->out.heartbeat.records;
 }
 
-static uint64_t next_heartbeat_number(struct core *core, uint64_t now) {
+/* Return the number for a new heartbeat, and remember when that heartbeat was sent. */
+static uint64_t take_heartbeat_number(struct core *core, uint64_t now) {
     core->member.sequence++;
     if (core->member.sequence > core->persistent.sequence) {
         /* Reserve a block, so that the next bridge starts above all numbers that were sent. */
@@ -205,6 +220,7 @@ static uint64_t next_heartbeat_number(struct core *core, uint64_t now) {
     return core->member.sequence;
 }
 
+/* Return which kind of join the next heartbeat is, or CORE_JOIN_NO for an ordinary heartbeat. */
 static enum core_join choose_join_kind(const struct core *core, uint64_t now) {
     struct core_session session = core->persistent.session;
     struct core_term term = core->persistent.term;
@@ -237,7 +253,7 @@ static void fill_heartbeat(struct core *core, uint64_t now, enum core_join join)
         .from = core->self,
         .boot = core->boot,
         .generation = core->persistent.generation,
-        .sequence = next_heartbeat_number(core, now),
+        .sequence = take_heartbeat_number(core, now),
         .term = core->persistent.term,
         .session = core->persistent.session,
         .epoch = core->committed.epoch,
@@ -267,7 +283,7 @@ static void fill_heartbeat(struct core *core, uint64_t now, enum core_join join)
 
     if (core->holds && core->change.foreign.epoch == 0) {
         heartbeat->all_rates = join != CORE_JOIN_NO && final_join_reports_all_quotas(core);
-        report_all_rate_counters(core, now);
+        report_all_quotas(core, now);
         fill_heartbeat_records(core, now, core_in_session(core, now));
     }
 }
@@ -277,9 +293,11 @@ static bool may_send_heartbeats(const struct core *core, uint64_t now) {
     return now >= core->quiet_until && !core->member.admitting && !core->member.left;
 }
 
-/* Rule 60: a coordinator of an earlier version would take a partial join for a complete one. Return
- * true if this join must wait for that reason. Without a session, ask for a new scan then. */
-static bool join_would_omit_counters(struct core *core, enum core_join join) {
+/* Rule 60: a coordinator of an earlier version would take a join that omits quotas for a
+ * complete one. Such a join must wait. If this node has no session, ask for a new scan
+ * meanwhile.
+ * @return true if the join must not be sent */
+static bool postpone_partial_join(struct core *core, enum core_join join) {
     if (join == CORE_JOIN_NO || core_may_omit_quotas(core) ||
         partial_list_omissions_in_join(core, join) == CORE_OMITS_NOTHING) {
         return false;
@@ -289,7 +307,7 @@ static bool join_would_omit_counters(struct core *core, enum core_join join) {
         if (core->member.scan == SCAN_DONE) {
             core->member.scan = SCAN_NEEDED;
         }
-        (void)scan_is_complete(core);
+        (void)request_scan_if_needed(core);
     }
     return true;
 }
@@ -323,11 +341,11 @@ bool heartbeat_if_due(struct core *core, uint64_t now) {
     }
 
     const enum core_join join = choose_join_kind(core, now);
-    if (join_would_omit_counters(core, join)) {
+    if (postpone_partial_join(core, join)) {
         return false;
     }
     if (join_needs_scan(core, join)) {
-        if (!scan_is_complete(core)) {
+        if (!request_scan_if_needed(core)) {
             return false;
         }
         if (core->persistent.session.number != 0) {

@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* The stages of an operator's statement of how much of a quota is used (statement.h). */
+/*
+ * Carry out a *statement*, with which an operator says how much of one quota is used (`slotshare
+ * quota set-used`). The stated number must replace all that the members count or set aside, and
+ * no interruption may leave too little counted.
+ *
+ * The members in contact are the *takers*. Each of them runs this state machine, whose stages
+ * statement.h shows. A taker first counts the whole number, and in the end only its equal
+ * *part*. Meanwhile the difference is `hidden` from the core, so that the coordinator's account
+ * sees the parts. In a set of takers, bit i stands for taker[i].
+ */
 #include "bridge/core/statement.h"
 
 #include "bridge/core/internal.h"
@@ -10,7 +19,7 @@ enum {
 };
 
 /* Return the bit that stands for a member in sets of takers, or 0 if it is no taker. */
-static uint64_t bit_in_participant_list(const uint64_t *taker, size_t takers, uint64_t member) {
+static uint64_t bit_in_taker_list(const uint64_t *taker, size_t takers, uint64_t member) {
     for (size_t i = 0; i < takers; i++) {
         if (taker[i] == member) {
             return UINT64_C(1) << i;
@@ -19,18 +28,18 @@ static uint64_t bit_in_participant_list(const uint64_t *taker, size_t takers, ui
     return 0;
 }
 
-static uint64_t participant_bit(const struct statement *statement, uint64_t member) {
-    return bit_in_participant_list(statement->taker, statement->takers, member);
+static uint64_t taker_bit(const struct statement *statement, uint64_t member) {
+    return bit_in_taker_list(statement->taker, statement->takers, member);
 }
 
 /* Return what a member counts of the stated number. Only takers that hold shares have a part. */
-static int32_t members_part_of_stated_usage(const struct statement *statement,
-                                            const struct core *core, uint64_t member) {
+static int32_t part_of_stated_usage(const struct statement *statement, const struct core *core,
+                                    uint64_t member) {
     struct share_holders holders = {.count = 0};
 
     for (uint32_t i = 0; i < core->committed.members; i++) {
         const struct core_member *candidate = &core->committed.member[i];
-        if (!candidate->witness && participant_bit(statement, candidate->hash) != 0) {
+        if (!candidate->witness && taker_bit(statement, candidate->hash) != 0) {
             holders.hash[holders.count++] = candidate->hash;
         }
     }
@@ -75,8 +84,8 @@ static bool epoch_or_term_is_outdated(const struct core *core, uint64_t epoch, u
     return epoch != core->committed.epoch || term != core->persistent.term.number;
 }
 
-static bool any_participant_holds_shares(const struct core *core,
-                                         const struct statement_message *message) {
+static bool any_taker_holds_shares(const struct core *core,
+                                   const struct statement_message *message) {
     for (size_t i = 0; i < message->takers; i++) {
         const struct core_member *member = core_find_member(&core->committed, message->taker[i]);
         if (member != NULL && !member->witness) {
@@ -96,10 +105,10 @@ static bool is_new_statement_for_this_node(const struct statement *statement,
     if (epoch_or_term_is_outdated(core, message->epoch, message->term)) {
         return false;
     }
-    return bit_in_participant_list(message->taker, message->takers, core->self) != 0;
+    return bit_in_taker_list(message->taker, message->takers, core->self) != 0;
 }
 
-static bool lacks_regular_session(const struct core *core, uint64_t now) {
+static bool lacks_session_under_majority(const struct core *core, uint64_t now) {
     if (core->member.leaving || core_has_minority_leader(core, now)) {
         return true;
     }
@@ -117,10 +126,10 @@ const char *statement_refusal_reason(const struct statement *statement, const st
     if (share_holders_will_change(core)) {
         return "a change of the members is not committed yet";
     }
-    if (lacks_regular_session(core, now)) {
+    if (lacks_session_under_majority(core, now)) {
         return "this host has no session";
     }
-    if (!any_participant_holds_shares(core, message)) {
+    if (!any_taker_holds_shares(core, message)) {
         return "no member that sends mail is in contact";
     }
     return NULL;
@@ -140,14 +149,14 @@ void statement_begin(struct statement *statement, const struct core *core, uint6
                                     .count = core_max(before, message->used)};
     memcpy(statement->taker, message->taker, message->takers * sizeof *message->taker);
 
-    statement->part = members_part_of_stated_usage(statement, core, core->self);
+    statement->part = part_of_stated_usage(statement, core, core->self);
     statement->hidden = statement->count - core_max(before, statement->part);
 }
 
 void statement_on_count_stored(struct statement *statement, const struct core *core) {
     if (statement->stage == STATEMENT_STORING) {
         statement->stage = STATEMENT_ANNOUNCED;
-        statement->announced |= participant_bit(statement, core->self);
+        statement->announced |= taker_bit(statement, core->self);
     }
 }
 
@@ -159,12 +168,12 @@ void statement_receive(struct statement *statement, uint64_t from,
         return;
     }
 
-    statement->announced |= participant_bit(statement, from);
+    statement->announced |= taker_bit(statement, from);
     if (message->covered) {
         statement->covered = true;
     }
     if (message->done) {
-        statement->done |= participant_bit(statement, from);
+        statement->done |= taker_bit(statement, from);
         statement->set_aside = message->set_aside;
     }
 }
@@ -203,8 +212,10 @@ uint64_t statement_awaited_member(const struct statement *statement) {
 
 /* ---- the coordinator ---- */
 
-/* Everything that an account sets aside ends when it has left the window. What was sent before the
- * statement is in the takers' parts. So for this once, the window begins at the statement. */
+/* Free what the account has set aside for usage from before the statement, because the parts of
+ * the takers now include that usage. An account frees usage when it has left the window. So
+ * shorten the window to the age of the statement, let the account expire its usage, and restore
+ * the window. */
 static void expire_earlier_usage(const struct statement *statement, struct core *core, uint64_t now,
                                  struct account *account) {
     struct counter *counter = account->counter;
@@ -221,10 +232,11 @@ static void expire_earlier_usage(const struct statement *statement, struct core 
     account_mark_dirty(core, account);
 }
 
+/* Return what the account still sets aside for members without a session, beyond their reserves. */
 static int32_t slots_set_aside_above_reserves(const struct core *core,
                                               const struct account *account) {
-    int64_t sum =
-        account->unaccounted - account_reserves_of_unknown_members(core, account->counter, false);
+    int64_t sum = account->unaccounted - account_reserves_of_unknown_members(core, account->counter,
+                                                                             /* pending = */ false);
 
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
@@ -235,32 +247,33 @@ static int32_t slots_set_aside_above_reserves(const struct core *core,
     return core_clamp((int32_t)sum);
 }
 
-static bool is_share_holding_participant(const struct statement *statement,
-                                         const struct peer *peer) {
-    return peer->holds && participant_bit(statement, peer->hash) != 0;
+static bool is_share_holding_taker(const struct statement *statement, const struct peer *peer) {
+    return peer->holds && taker_bit(statement, peer->hash) != 0;
 }
 
 /* Return true if each taker has reported its part. Before that, what one taker ceases to report
- * would be granted to a member that takes no part. */
-static bool all_participants_reported_part(const struct statement *statement, struct core *core,
-                                           uint64_t now) {
+ * would be granted to a member that is no taker. This creates the account if there is none. */
+static bool all_takers_reported_part(const struct statement *statement, struct core *core,
+                                     uint64_t now) {
     const struct account *account = account_find_or_create(core, now, statement->key);
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (!is_share_holding_participant(statement, peer)) {
+        if (!is_share_holding_taker(statement, peer)) {
             continue;
         }
         if (peer->lead.state != PEER_LIVE ||
-            account->entry[i].in_use < members_part_of_stated_usage(statement, core, peer->hash)) {
+            account->entry[i].in_use < part_of_stated_usage(statement, core, peer->hash)) {
             return false;
         }
     }
     return true;
 }
 
-/* Return true if the account is within the limit, or if no taker has more than its part, so that
- * none can send. */
+/* Do the step of the coordinator: expire the earlier usage, and store in `set_aside` what
+ * remains.
+ * @return true if the statement can end: the account is within the limit, or no taker has more
+ * than its part, so that none can send */
 static bool expire_usage_and_check_limit(struct statement *statement, struct core *core,
                                          uint64_t now) {
     struct account *account = account_find_or_create(core, now, statement->key);
@@ -268,9 +281,8 @@ static bool expire_usage_and_check_limit(struct statement *statement, struct cor
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (is_share_holding_participant(statement, peer) &&
-            account->entry[i].outstanding >
-                members_part_of_stated_usage(statement, core, peer->hash)) {
+        if (is_share_holding_taker(statement, peer) &&
+            account->entry[i].outstanding > part_of_stated_usage(statement, core, peer->hash)) {
             any_taker_can_send = true;
         }
     }
@@ -312,7 +324,7 @@ int32_t statement_tick(struct statement *statement, struct core *core, uint64_t 
      */
     const bool account_covers_parts = core_is_coordinator(core, now) &&
                                       statement_awaited_member(statement) == 0 &&
-                                      all_participants_reported_part(statement, core, now);
+                                      all_takers_reported_part(statement, core, now);
     if (account_covers_parts) {
         statement->covered = true;
     }
@@ -335,7 +347,7 @@ int32_t statement_tick(struct statement *statement, struct core *core, uint64_t 
         }
     }
 
-    statement->done |= participant_bit(statement, core->self);
+    statement->done |= taker_bit(statement, core->self);
     end_statement(statement, STATEMENT_DONE, now);
     return statement->count - statement->part;
 }

@@ -1,8 +1,23 @@
 /* SPDX-License-Identifier: MIT */
-/* The coordinator's accounts, one for each contended counter. An account has an upper bound on what
- * each known member holds (`outstanding`), and one on what all unknown members hold together
- * (`unaccounted`). The coordinator grants only what the limit leaves after both. Accounts live in
- * memory, and end with the leadership. */
+/*
+ * The coordinator's accounts, one for each contended counter.
+ *
+ * An account has an upper bound on what each known member holds (`outstanding`), and one on what
+ * all unknown members hold together (`unaccounted`). A member is *unknown* until it has joined
+ * this coordinator. The coordinator grants only what the limit leaves after both bounds.
+ * Accounts live in memory, and end with the leadership, so a new one begins with the whole limit
+ * as unaccounted.
+ *
+ * A silent member is first *lost*: its session has expired. Later it is *gone*: it can hold only
+ * its *reserve*, the small share that needs no session. What it has sent under a rate limit
+ * counts for one more window.
+ *
+ * While a member is down, no configuration can be committed, but shares can already be parts of
+ * a pending limit. That limit is then the account's *grant limit*; 0 stands for the committed
+ * one.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
+ */
 #include "base/macros.h"
 #include "bridge/core/internal.h"
 
@@ -17,7 +32,7 @@ bool coordinator_knows_all_members(const struct core *core) {
     return true;
 }
 
-/* ---- `unaccounted`: what unknown members can hold ---- */
+/* ---- higher limits that are used before their commit ---- */
 
 bool limit_rises_before_commit(const struct core *core, const struct counter *counter) {
     return core->persistent.raised != 0 && core->persistent.raised == core->pending.digest &&
@@ -75,13 +90,13 @@ int32_t account_base_share(const struct core *core, const struct account *accoun
     return core_min(base_share, lower_base_share);
 }
 
-/* Rule 50: this is the second account, for the lower limit. Members without a session count with
- * their new reserves, and absent ones with nothing. Unknown members count with their new base
- * shares, and `unaccounted` covers what they have borrowed. */
+/* Rule 50: the shares must also fit a lower grant limit, so they are summed up a second time.
+ * Members without a session count with their new reserves, and absent ones with nothing. Unknown
+ * members count with their new base shares, and `unaccounted` covers what they have borrowed. */
 int64_t account_free_slots_under_lower_limit(const struct core *core,
                                              const struct account *account) {
     if (!account_has_lower_grant_limit(account)) {
-        return INT32_MAX;
+        return NO_CAP;
     }
 
     int64_t free_slots = account->grant_limit;
@@ -148,7 +163,7 @@ void account_assign_grant_number(struct core *core, const struct account *accoun
     entry->grant = core->lead.grant_sequence - (uint64_t)account->grant_limit;
 
     if (entry->grant_limit != account->grant_limit) {
-        entry->pending_cap = INT32_MAX;
+        entry->pending_cap = NO_CAP;
     }
     entry->grant_limit = account->grant_limit;
     entry->held = core_max(entry->held, entry->share);
@@ -166,9 +181,11 @@ int32_t account_min_share_after_raise(const struct core *core, const struct acco
     int32_t share_at_commit = 0;
 
     if (entry->peer->lead.state != PEER_LIVE) {
-        share_at_commit = limit_reserve_of_member(core, account->counter, member, true);
-    } else if (!entry->recorded) {
-        share_at_commit = limit_base_share_of_member(core, account->counter, member, true);
+        share_at_commit =
+            limit_reserve_of_member(core, account->counter, member, /* pending = */ true);
+    } else if (!entry->share_stored) {
+        share_at_commit =
+            limit_base_share_of_member(core, account->counter, member, /* pending = */ true);
     }
     return core_max(entry->outstanding, share_at_commit);
 }
@@ -203,7 +220,8 @@ int32_t account_reserve(const struct core *core, const struct account *account,
     if (member_will_only_observe(account->counter, peer)) {
         return reserve;
     }
-    return core_min(reserve, limit_reserve_of_member(core, account->counter, peer->hash, true));
+    return core_min(
+        reserve, limit_reserve_of_member(core, account->counter, peer->hash, /* pending = */ true));
 }
 
 /* Rule 39: a member without a session will regain its whole reserve without asking, so borrowers
@@ -216,8 +234,8 @@ void account_reclaim_lent_reserve(struct core *core, struct account *account,
     uint64_t return_due = peer->lead.contact + (uint64_t)LENT_SESSIONS * core->timers.session;
 
     if (limit_rises_before_commit(core, account->counter)) {
-        reserve =
-            core_max(reserve, limit_reserve_of_member(core, account->counter, peer->hash, true));
+        reserve = core_max(reserve, limit_reserve_of_member(core, account->counter, peer->hash,
+                                                            /* pending = */ true));
     }
 
     if (entry->peer != NULL && entry->outstanding < reserve) {
@@ -259,7 +277,7 @@ static bool window_precedes_election(const struct core *core, uint64_t now,
 /* Rule 42: mail counts even if no member remembers it. Only stored usage can be known in full
  * before a window has passed. */
 bool account_may_miss_usage(const struct core *core, uint64_t now, const struct counter *counter) {
-    if (counter->usage_stored && core->quota.starts_known) {
+    if (counter->usage_stored && core->quota.usage_known) {
         return false;
     }
     return window_precedes_election(core, now, counter);
@@ -344,7 +362,8 @@ static void lower_unaccounted_slots(const struct core *core, uint64_t now,
         return;
     }
 
-    const int64_t reserves = account_reserves_of_unknown_members(core, account->counter, false);
+    const int64_t reserves =
+        account_reserves_of_unknown_members(core, account->counter, /* pending = */ false);
     const int32_t offline_usage = offline_usage_bound(core, now, account);
     const struct counter *counter = account->counter;
     const int32_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
@@ -406,8 +425,9 @@ void account_set_grant_limit(struct core *core, uint64_t now, struct account *ac
     }
 }
 
-/* Return what members without a session are known to have sent of a quota. Of those that have not
- * joined, `unaccounted` shows that if it is more than they would hold without having used any. */
+/* Return what members without a session are known to have sent of a quota. Unknown members have
+ * no usage in their entries. `unaccounted` stands for their usage, but only if it exceeds what
+ * they would hold had they sent nothing. */
 static int64_t usage_of_missing_members(const struct core *core, const struct account *account) {
     int64_t sent = 0;
     int64_t held_if_idle = 0;
@@ -438,7 +458,8 @@ static int64_t usage_of_missing_members(const struct core *core, const struct ac
  * waits for its commit, they get only what the missing members have left. */
 int32_t account_max_for_live_members(const struct core *core, const struct account *account) {
     const struct counter *counter = account->counter;
-    const int32_t throttle = counter->throttle != 0 ? counter->throttle - 1 : INT32_MAX;
+    const int32_t throttle =
+        counter->throttle != COUNT_NONE ? decode_optional_count(counter->throttle) : NO_CAP;
 
     const bool lower_quota_is_pending = counter->usage_stored && !counter->pending.observed &&
                                         counter->pending.slots < counter->limit.slots;
@@ -510,8 +531,8 @@ static bool was_at_base_share(const struct core *core, uint64_t now, const struc
     return now <= peer->lead.ended + local_drain_timeout_ms(core, counter);
 }
 
-/* Return the part of a rate limit that nobody else has used lately, because the member knows what
- * it had lent. A host that has restarted does not know that. Rule 42. */
+/* Rule 42: return the part of its share of a rate limit that a member has certainly not lent to
+ * others lately. A host that has rebooted does not know what it had lent, so its part is 0. */
 static int32_t rate_share_not_lent_out(const struct counter *counter,
                                        const struct account_entry *entry) {
     const struct coordinator_view *lead = &entry->peer->lead;
@@ -536,7 +557,7 @@ static int32_t assume_share_of_unreported_member(const struct core *core, uint64
     entry->share = at_base_share ? entry->base_share : entry->reserve;
     entry->outstanding = entry->share;
     entry->wants = entry->outstanding; /* until it reports, keep what it may use */
-    entry->first = 0;
+    entry->priority_wants = 0;
 
     /* Unknown members may have the slots that this member's proposal has freed, or its reserve if
      * it has no session. */
@@ -569,20 +590,23 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
                                 .calm_since = CORE_NEVER,
                                 .priority_only_since = now,
                                 .recall_due = CORE_NEVER};
-    schedule_broadcast_at(core, 0); /* `ask_due` is 0, so ask for records at once */
+    schedule_broadcast_at(core, AT_ONCE); /* `ask_due` is 0, so ask for records at once */
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         struct account_entry *entry = &account->entry[i];
 
-        *entry = (struct account_entry){
-            .confirmed = true, .pending_cap = INT32_MAX, .limit = -1, .resend_due = CORE_NEVER};
+        *entry = (struct account_entry){.confirmed = true,
+                                        .pending_cap = NO_CAP,
+                                        .limit = LIMIT_UNREPORTED,
+                                        .resend_due = CORE_NEVER};
         if (peer->lead.state == PEER_NONE) {
             continue;
         }
 
-        entry->base_share = limit_base_share_of_member(core, counter, peer->hash, false);
-        entry->reserve = limit_reserve_of_member(core, counter, peer->hash, false);
+        entry->base_share =
+            limit_base_share_of_member(core, counter, peer->hash, /* pending = */ false);
+        entry->reserve = limit_reserve_of_member(core, counter, peer->hash, /* pending = */ false);
         entry->peer = peer_is_unknown_to_coordinator(peer) ? NULL : peer;
         if (entry->peer != NULL) {
             unaccounted -= assume_share_of_unreported_member(core, now, counter, entry);

@@ -1,17 +1,28 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Helpers that all files of the protocol core use: timeouts with their allowance for clock drift,
- * comparisons of election terms, the lookup of members, the queue of actions for the driver, and
- * the rate limit on outgoing messages.
+ * Helpers that all files of the protocol core use: timeouts with their allowance for clock
+ * drift, comparisons of election terms, the lookup of members, and the rate limit on outgoing
+ * messages.
+ *
+ * This file also has the queue of actions. The core does no I/O, so it appends what must be
+ * stored or sent, and its driver takes the actions in order. The queue is an array that begins
+ * again at index 0 when the driver has emptied it. If it fills up, messages are dropped first,
+ * which the protocol tolerates.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
 /* ---- durations and random numbers ---- */
 
 uint64_t core_add_clock_drift(uint64_t ms) {
-    return ms + ms / 50 + 2;
+    enum { ROUNDING_MS = 2 };
+
+    return ms + ms / DRIFT_DIVISOR + ROUNDING_MS;
 }
 
+/* Rule 39: a borrower gets acknowledgements for at most LENT_SESSIONS session times after the
+ * last contact with the lender, and its connections end at most one drain timeout later. */
 uint64_t core_reserve_recovery_ms(const struct core_timers *timers) {
     const uint64_t drain_timeout =
         core_add_clock_drift((uint64_t)timers->session + timers->drain + timers->grace);
@@ -51,12 +62,16 @@ bool core_same_session(const struct core_session *a, const struct core_session *
 }
 
 int core_find_peer(const struct core *core, uint64_t hash) {
-    for (int i = 0; hash != 0 && i < core->peers; i++) {
+    if (hash == 0) {
+        return NOT_FOUND; /* 0 marks the unused entries */
+    }
+
+    for (int i = 0; i < core->peers; i++) {
         if (core->peer[i].hash == hash) {
             return i;
         }
     }
-    return -1;
+    return NOT_FOUND;
 }
 
 const struct core_member *core_find_member(const struct core_membership *membership,
@@ -90,7 +105,9 @@ bool core_any_config_pending(const struct core *core) {
     bool pending = core->pending.members != 0;
 
     for (int i = 0; i < core->peers; i++) {
-        pending = pending || core->peer[i].lead.proposed != 0;
+        if (!pending) {
+            pending = core->peer[i].lead.proposed != 0;
+        }
     }
     return pending;
 }
@@ -101,18 +118,19 @@ bool core_action_queue_is_empty(const struct core *core) {
     return core->out.action_head == core->out.action_tail;
 }
 
+/* Return true if one more action fits, and still leaves `spare` entries free. */
 static bool action_queue_has_room(const struct core *core, uint32_t spare) {
     return core->out.action_tail + spare < core->out.action_room;
 }
 
 void core_persist_state_if_dirty(struct core *core) {
-    if (core->persistent_dirty && action_queue_has_room(core, 0)) {
+    if (core->persistent_dirty && action_queue_has_room(core, /* spare = */ 0)) {
         core->out.action[core->out.action_tail++] =
             (struct core_action){.type = CORE_STORE_PERSISTENT, .persistent = core->persistent};
         core->persistent_dirty = false;
     }
 
-    if (core->notes_dirty && core->stores && action_queue_has_room(core, 0)) {
+    if (core->notes_dirty && core->stores && action_queue_has_room(core, /* spare = */ 0)) {
         core->out.action[core->out.action_tail++] = (struct core_action){.type = CORE_STORE_NOTES};
         core->notes_dirty = false;
     }
@@ -133,7 +151,7 @@ bool core_push_action(struct core *core, struct core_action action) {
         /* Rule 7: state is stored before a message that depends on it is sent. */
         core_persist_state_if_dirty(core);
     }
-    if (!action_queue_has_room(core, 0)) {
+    if (!action_queue_has_room(core, /* spare = */ 0)) {
         return false;
     }
 
@@ -152,7 +170,7 @@ struct core_refusal core_take_refusal_for_log(struct core *core) {
 const struct core_action *core_next_action(struct core *core) {
     /* The driver has performed the previous action, so the memory of its message is free again. */
     core->out.queued[core->out.taken] = false;
-    core->out.taken = CORE_STORE_PERSISTENT;
+    core->out.taken = CORE_STORE_PERSISTENT; /* stands for none: its `queued` is never set */
 
     if (core->out.action_head == core->out.action_tail) {
         core->out.action_tail = 0;
@@ -160,7 +178,8 @@ const struct core_action *core_next_action(struct core *core) {
         return NULL;
     }
 
-    const struct core_action *action = &core->out.action[core->out.action_head++];
+    const struct core_action *action = &core->out.action[core->out.action_head];
+    core->out.action_head++;
     core->out.taken = action->type;
     return action;
 }
@@ -169,7 +188,7 @@ const struct core_action *core_next_action(struct core *core) {
 
 uint64_t next_rate_limited_send_time(const struct core *core, uint64_t next, uint64_t now) {
     /* Each message costs `coalesce`, and a sender may be `credit_ms` ahead of its payments. */
-    const uint64_t credit_ms = (uint64_t)(BURST - 1) * core->timers.coalesce;
+    const uint64_t credit_ms = (uint64_t)(MESSAGE_BURST - 1) * core->timers.coalesce;
     const uint64_t paid_off_at = core_later(next + credit_ms, now) + core->timers.coalesce;
 
     return paid_off_at > credit_ms ? paid_off_at - credit_ms : 0;
@@ -182,7 +201,7 @@ void schedule_heartbeat_soon(struct core *core, uint64_t now) {
 }
 
 void schedule_broadcast_at(struct core *core, uint64_t due) {
-    core->lead.publish_due = core_earlier(core->lead.publish_due, due);
+    core->lead.broadcast_due = core_earlier(core->lead.broadcast_due, due);
 }
 
 void reset_leave_acknowledgement(struct core *core) {

@@ -1,7 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * What the committed and the pending configuration mean for one counter: its window, the base
- * share and the reserve of each member, and how a commit would change them.
+ * What the committed and the pending configuration mean for one counter.
+ *
+ * Each member computes two numbers from a limit by itself. Its *base share* is what it may use
+ * while the counter is not contended; all base shares add up to the limit. Its *reserve* is the
+ * smaller part that it may use without a session. A counter with a window is a rate limit.
+ *
+ * A configuration is *pending* from its proposal until all members have committed it. It
+ * *changes* a counter if the members must give up their shares for it, as for a lower limit or
+ * other members. A limit that only *rises* does not count as changed.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "base/macros.h"
 #include "bridge/core/internal.h"
@@ -16,14 +25,15 @@ uint64_t local_drain_timeout_ms(const struct core *core, const struct counter *c
 
 /* ---- base shares ---- */
 
-static const struct division *share_holders_for(const struct core *core,
-                                                const struct counter *counter) {
+/* Return the members among which this limit is divided. Rate limits have a list of their own,
+ * because only they have quarantined parts (rule 44). */
+static const struct division *division_for(const struct core *core, const struct counter *counter) {
     return local_window_ms(counter) != 0 ? &core->rates : &core->slots;
 }
 
 int32_t limit_base_share_of_member(const struct core *core, const struct counter *counter,
                                    uint64_t member, bool pending) {
-    const struct division *division = share_holders_for(core, counter);
+    const struct division *division = division_for(core, counter);
 
     return base_share_of(pending ? &division->pending : &division->committed, member, counter->hash,
                          pending ? counter->pending.slots : counter->limit.slots);
@@ -31,7 +41,7 @@ int32_t limit_base_share_of_member(const struct core *core, const struct counter
 
 int32_t limit_reserve_of_member(const struct core *core, const struct counter *counter,
                                 uint64_t member, bool pending) {
-    const struct division *division = share_holders_for(core, counter);
+    const struct division *division = division_for(core, counter);
 
     return base_reserve_of(pending ? &division->pending : &division->committed, member,
                            pending ? counter->pending.slots : counter->limit.slots);
@@ -47,7 +57,7 @@ bool local_limit_changes(const struct core *core, const struct counter *counter)
     if (core->pending.epoch == 0) {
         return false;
     }
-    if (share_holders_for(core, counter)->change || enforcement_changes) {
+    if (division_for(core, counter)->change || enforcement_changes) {
         return true;
     }
     if (counter->limit.window_ms != counter->pending.window_ms) {
@@ -58,7 +68,7 @@ bool local_limit_changes(const struct core *core, const struct counter *counter)
 
 /* Rule 23: the commit of a higher limit leaves granted shares as they are. */
 bool local_limit_rises(const struct core *core, const struct counter *counter) {
-    const struct share_holders *holders = &share_holders_for(core, counter)->committed;
+    const struct share_holders *holders = &division_for(core, counter)->committed;
 
     return core->pending.epoch != 0 &&
            shares_survive_limit_increase(holders, counter->limit.slots, counter->pending.slots);
@@ -103,15 +113,16 @@ bool local_limit_drops_while_members_absent(const struct core *core,
 /* Rule 46: a counter that the proposal changes is divided only among the members that are not
  * absent. */
 void local_compute_base_shares(struct core *core, struct counter *counter) {
-    const struct division *division = share_holders_for(core, counter);
+    const struct division *division = division_for(core, counter);
     const struct share_holders *pending_holders =
         local_limit_changes(core, counter) ? &division->present : &division->pending;
 
-    counter->base_share = limit_base_share_of_member(core, counter, core->self, false);
+    counter->base_share =
+        limit_base_share_of_member(core, counter, core->self, /* pending = */ false);
     if (counter->record == RECORD_NONE) {
         counter->share = counter->base_share;
     }
-    counter->reserve = limit_reserve_of_member(core, counter, core->self, false);
+    counter->reserve = limit_reserve_of_member(core, counter, core->self, /* pending = */ false);
 
     counter->pending_base_share =
         base_share_of(pending_holders, core->self, counter->hash, counter->pending.slots);

@@ -2,6 +2,16 @@
 /*
  * This member's view of each counter: how many slots its workers may acquire, how many it must
  * report as held, and whether the driver must watch it.
+ *
+ * The *cap* is the most that the member may take: its share while its session lasts, and at most
+ * its reserve afterwards. A pending configuration can lower the cap. The member *holds* its cap,
+ * or more while connections above it are still open.
+ *
+ * Most counters are at their base shares, and cost nothing. The others are *watched*: the driver
+ * reads them regularly, and heartbeats can carry their records. core->watched lists their keys
+ * in no order, and counter->watch is the position in that list, from 1; 0 means not watched.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
@@ -27,7 +37,7 @@ static bool counter_is_only_observed(const struct core *core, const struct count
     if (core->pending.epoch != 0 && pending_config_enforces(core, counter)) {
         return false;
     }
-    return counter->limit.observed && core->holds && counter->throttle == 0;
+    return counter->limit.observed && core->holds && counter->throttle == COUNT_NONE;
 }
 
 /* Rule 34: under a limit that is only observed, connections above the share are reported as demand
@@ -127,7 +137,7 @@ static bool must_be_watched(const struct core *core, uint64_t now, const struct 
     if (counter->record != RECORD_NONE || counter->applying) {
         return true;
     }
-    if (counter->contended || counter->offline != 0) {
+    if (counter->contended || counter->offline_bound != COUNT_NONE) {
         return true;
     }
     if (counter->in_use > counter->base_share ||
@@ -154,7 +164,8 @@ void local_update_polled_counter_set(struct core *core, uint64_t now, struct cou
     }
 }
 
-/* Demand can change often, but only regular heartbeats contain it. So this is seldom true. */
+/* The threshold of a quarter keeps this rare. Smaller changes of the demand, which are frequent,
+ * wait for the next regular heartbeat. */
 bool local_demand_has_fallen(const struct core *core, uint64_t now, const struct counter *counter) {
     const int32_t wants = core_max(counter->wants, counter->in_use);
 

@@ -1,7 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Keep this member's counters in step with the segment: ask the driver to write shares and to read
- * counters, and take in its confirmations, readings and scans.
+ * Keep this member's counters in step with the segment, the shared memory in which workers
+ * acquire slots. The core cannot touch the segment, so it queues actions, and the driver
+ * answers:
+ * - A new share. The counter is `applying` until the driver confirms the share, or that times
+ *   out.
+ * - A reading of one counter. A counter with more slots in use than its cap is *draining*, and
+ *   is read again and again, because another member may wait for those slots.
+ * - A scan for all counters above their reserves, which a join without a session needs. Its
+ *   states are NEEDED, REQUESTED, RUNS and DONE.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
@@ -12,9 +21,11 @@ void local_set_share(struct core *core, struct counter *counter, int32_t share, 
     if (counter->applying) {
         return;
     }
-    if (!core_push_action(core,
-                          (struct core_action){.type = CORE_SET_SHARE,
-                                               .share = {counter->key, share, grant, assumed}})) {
+    if (!core_push_action(core, (struct core_action){.type = CORE_SET_SHARE,
+                                                     .share = {.key = counter->key,
+                                                               .share = share,
+                                                               .grant = grant,
+                                                               .assumed = assumed}})) {
         return;
     }
 
@@ -25,11 +36,11 @@ void local_set_share(struct core *core, struct counter *counter, int32_t share, 
 }
 
 void local_drop_record(struct core *core, struct counter *counter) {
-    const bool may_be_in_segment = counter->record >= RECORD_REFUSED;
+    const bool may_be_in_segment = counter->record >= RECORD_REFUSED; /* or RECORD_STORED */
 
     if (may_be_in_segment) {
-        if (!core_push_action(
-                core, (struct core_action){.type = CORE_DROP_RECORD, .share = {counter->key}})) {
+        if (!core_push_action(core, (struct core_action){.type = CORE_DROP_RECORD,
+                                                         .share = {.key = counter->key}})) {
             return;
         }
     }
@@ -39,7 +50,7 @@ void local_drop_record(struct core *core, struct counter *counter) {
 }
 
 void local_request_usage_reading(struct core *core, const struct counter *counter) {
-    core_push_action(core, (struct core_action){.type = CORE_READ, .share = {counter->key}});
+    core_push_action(core, (struct core_action){.type = CORE_READ, .share = {.key = counter->key}});
 }
 
 /* Rule 4: the segment may have either the old or the new share, so report the larger one, and do
@@ -153,7 +164,7 @@ void core_counter_restore(struct core *core, uint32_t key, int32_t share, uint64
     counter->grant = grant;
     set_in_use(counter, in_use);
     counter->wants = core_clamp(wants);
-    local_update_polled_counter_set(core, 0, counter);
+    local_update_polled_counter_set(core, /* now = */ 0, counter);
 }
 
 void core_counter_set_priority_demand(struct core *core, uint32_t key, int32_t first) {
@@ -164,10 +175,10 @@ void core_counter_set_priority_demand(struct core *core, uint32_t key, int32_t f
     }
 
     /* Rule 52: an increase is reported at once, even if the coordinator knows of a shortage. */
-    if (first > counter->first) {
+    if (first > counter->priority_wants) {
         counter->reported_shortage = false;
     }
-    counter->first = core_clamp(first);
+    counter->priority_wants = core_clamp(first);
 }
 
 bool local_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t in_use,
@@ -243,7 +254,8 @@ static void infer_usage_of_unscanned_counter(const struct core *core, struct cou
     } else if (local_limit_drops_while_members_absent(core, counter)) {
         /* Rule 50: of a lower limit, others can get what is below the reserve, too. So until the
          * next reading, the last cap of the session counts as in use, up to the reserve. */
-        const uint64_t last_moment = core_later(core->persistent.session_end, 1) - 1;
+        const uint64_t session_end = core_later(core->persistent.session_end, 1); /* 0: none */
+        const uint64_t last_moment = session_end - 1;
         const int32_t last_cap = local_slot_cap(core, last_moment, counter);
         counter->in_use = core_max(counter->in_use, core_min(last_cap, counter->reserve));
     }

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* This node's side of a configuration change, which is a two-phase commit: a file is proposed,
- * promised by all members, and then committed. */
+/*
+ * This node's side of a configuration change. Members compute their base shares from their own
+ * files, so a change needs a two-phase commit:
+ * - Proposed: the node has loaded a changed file, which is now *pending*. Workers obey the lower
+ *   caps of both files. The proposal can still be replaced or withdrawn.
+ * - Promised: all members have the same proposal, and this node has stored it irrevocably.
+ * - Committed: all have promised, and fit the new limits. The file gets the next *epoch* number.
+ *
+ * A node can also learn from a message that others have committed. If it has not loaded that
+ * file, the configuration is *foreign*, and the node keeps to its reserve. A node with epoch 0
+ * is new, and has only a proposal. "Rule N" refers to docs/internals/protocol-rules.md.
+ */
 #include "bridge/core/internal.h"
 
 /* ---- the two configurations of this node ---- */
@@ -45,6 +55,8 @@ static void fill_share_holders(struct share_holders *holders,
     share_holders_mark_quarantined(holders, membership->quarantined_hash, quarantined);
 }
 
+/* Fill a division from the two configurations, and note whether the pending one has absent
+ * members. */
 static void fill_holders_of_both_configs(struct core *core, struct division *division,
                                          bool for_rates) {
     fill_share_holders(&division->committed, &core->committed, for_rates);
@@ -55,16 +67,16 @@ static void fill_holders_of_both_configs(struct core *core, struct division *div
     division->change = !share_holders_equal(&division->committed, &division->pending);
 
     division->present = division->pending;
-    core->change.partial = false;
+    core->change.has_absent = false;
     for (uint32_t i = 0; i < core->pending.members; i++) {
         if (core->pending.member[i].absent) {
-            core->change.partial = true;
+            core->change.has_absent = true;
             share_holders_remove(&division->present, core->pending.member[i].hash);
         }
     }
 }
 
-/* Count the members of both configurations. */
+/* Count the nodes that are members of `a`, of `b`, or of both. */
 static uint32_t count_members_of_both_configs(const struct core_membership *a,
                                               const struct core_membership *b) {
     uint32_t count = a->members;
@@ -77,7 +89,8 @@ static uint32_t count_members_of_both_configs(const struct core_membership *a,
     return count;
 }
 
-/* Note which configurations have a peer. Forget it if none has. */
+/* Note to which of the two configurations a peer belongs. If it belongs to neither, free its
+ * entry. */
 static void update_peer_membership(const struct core *core, struct peer *peer) {
     const struct core_member *committed = core_find_member(&core->committed, peer->hash);
     const ptrdiff_t position = committed != NULL ? committed - core->committed.member : MASK_BITS;
@@ -118,8 +131,8 @@ static void add_peers_of_config(struct core *core, const struct core_membership 
 /* Update everything that depends on the two configurations: the peers, and the base shares and
  * reserves from which caps are computed (rule 21). */
 static void recompute_from_configs(struct core *core, uint64_t now) {
-    fill_holders_of_both_configs(core, &core->slots, false);
-    fill_holders_of_both_configs(core, &core->rates, true);
+    fill_holders_of_both_configs(core, &core->slots, /* for_rates = */ false);
+    fill_holders_of_both_configs(core, &core->rates, /* for_rates = */ true);
 
     for (int i = 0; i < core->peers; i++) {
         update_peer_membership(core, &core->peer[i]);
@@ -203,7 +216,8 @@ bool config_pending_removes(const struct core *core, uint64_t hash) {
 
 /* ---- proposals ---- */
 
-/* Return true if others have committed this file after the promise of this node. */
+/* Return true if others have committed the file with this digest, at the epoch that this node
+ * has promised or a later one. */
 static bool promise_is_superseded(const struct core *core, uint64_t digest) {
     return core->change.foreign.epoch >= core->pending.epoch &&
            core->change.foreign.digest == digest;
@@ -259,7 +273,7 @@ static void invalidate_unwatched_readings(struct core *core) {
 
 /* Ask for new readings of the watched counters. The others return to their last readings, because
  * they are read again before they are reported. */
-static void reread_reported_counters(struct core *core) {
+static void reread_watched_counters(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->watch != 0) {
@@ -305,7 +319,7 @@ void core_config_freeze_shares(struct core *core, uint64_t now,
          * rule 42 puts on a rate limit with unknown events. */
         core->change.shares_frozen = local_usable_slots(core, now, counter) == cap;
         if (core->change.shares_frozen) {
-            local_set_share(core, counter, cap, local_last_grant(core, counter), 0);
+            local_set_share(core, counter, cap, local_last_grant(core, counter), /* assumed = */ 0);
         }
     }
 
@@ -359,7 +373,7 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
     core->change.proposed_from = core->member.sequence + 1;
     core->member.scan = SCAN_NEEDED; /* earlier readings may be too low */
     recompute_from_configs(core, now);
-    reread_reported_counters(core);
+    reread_watched_counters(core);
     schedule_heartbeat_soon(core, now);
     return result;
 }
@@ -377,7 +391,8 @@ static bool give_up_rate_limit_shares(struct core *core) {
         struct counter *counter = &core->counter[core->watched[i]];
         if (local_departure_keeps_rate_limit(core, counter) &&
             (counter->share > 0 || counter->applying)) {
-            local_set_share(core, counter, 0, local_last_grant(core, counter), 0);
+            local_set_share(core, counter, /* share = */ 0, local_last_grant(core, counter),
+                            /* assumed = */ 0);
             done = false;
         }
     }
@@ -398,8 +413,9 @@ void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
         return; /* the coordinator repeats its announcement */
     }
 
-    if (core_push_action(
-            core, (struct core_action){.type = CORE_PROMISE, .commit = {epoch, digest, true}})) {
+    if (core_push_action(core, (struct core_action){
+                                   .type = CORE_PROMISE,
+                                   .commit = {.epoch = epoch, .digest = digest, .member = true}})) {
         core->pending.epoch = epoch;
         core->change.promising = true;
     }
@@ -424,9 +440,10 @@ static bool request_commit_from_driver(struct core *core, uint64_t epoch,
                                        const struct core_membership *config) {
     bool stays_member = core_has_member(config, core->self);
 
-    if (!core_push_action(core,
-                          (struct core_action){.type = CORE_COMMIT,
-                                               .commit = {epoch, config->digest, stays_member}})) {
+    if (!core_push_action(core, (struct core_action){.type = CORE_COMMIT,
+                                                     .commit = {.epoch = epoch,
+                                                                .digest = config->digest,
+                                                                .member = stays_member}})) {
         return false;
     }
 
@@ -484,7 +501,7 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     core->committed.epoch = epoch;
     memset(&core->pending, 0, sizeof core->pending);
     core->change.fits = false;
-    config_note_raise_before_commit(core, now, 0);
+    config_note_raise_before_commit(core, now, /* digest = */ 0);
     core->member.gone_before = 0;
     core->member.gone = 0;
     for (uint32_t key = 0; key < core->keys; key++) {
@@ -502,8 +519,8 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
 
 /* Rule 25: others have committed a configuration that is not loaded here. This node cannot know its
  * shares, so it uses only its reserve until that file is loaded. */
-static void record_commit_of_unknown_config(struct core *core, uint64_t now, uint64_t from,
-                                            uint64_t epoch, uint64_t digest) {
+static void record_foreign_commit(struct core *core, uint64_t now, uint64_t from, uint64_t epoch,
+                                  uint64_t digest) {
     const bool is_known =
         core->change.foreign.epoch == epoch && core->change.foreign.digest == digest;
 
@@ -515,10 +532,12 @@ static void record_commit_of_unknown_config(struct core *core, uint64_t now, uin
     core->change.foreign.digest = digest;
     fall_back_to_reserve(core, now);
     core_push_action(
-        core, (struct core_action){.type = CORE_FOREIGN_CONFIG, .config = {from, epoch, digest}});
+        core, (struct core_action){.type = CORE_FOREIGN_CONFIG,
+                                   .config = {.member = from, .epoch = epoch, .digest = digest}});
 }
 
-/* Adopt a later epoch of the committed content. The stored epoch was lost, or is old. */
+/* Others have committed the same content as this node, but with a later epoch: the stored epoch
+ * was lost, or is old. Adopt theirs. */
 static void adopt_later_epoch(struct core *core, uint64_t now, uint64_t epoch) {
     if (!request_commit_from_driver(core, epoch, &core->committed)) {
         return;
@@ -540,7 +559,7 @@ static void give_up_founding_cluster(struct core *core, uint64_t now, uint64_t f
      * did not promise it, so it was never committed. Another file can be loaded. */
     if (core->change.promised && epoch >= core->pending.epoch) {
         core->change.promised = false;
-        record_commit_of_unknown_config(core, now, from, epoch, digest);
+        record_foreign_commit(core, now, from, epoch, digest);
     }
 }
 
@@ -567,7 +586,7 @@ void config_accept_peer_commit(struct core *core, uint64_t now, uint64_t from, u
     } else if (core->committed.epoch == 0) {
         give_up_founding_cluster(core, now, from, epoch, digest);
     } else if (core->committed.digest != digest) {
-        record_commit_of_unknown_config(core, now, from, epoch, digest);
+        record_foreign_commit(core, now, from, epoch, digest);
     } else if (proven || !core->change.promised) {
         adopt_later_epoch(core, now, epoch);
     }

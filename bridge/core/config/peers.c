@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* Track the configurations and the connectivity that the other members report in their heartbeats,
- * and decide when they all agree. */
+/*
+ * Draw conclusions from what the other members report in their heartbeats:
+ * - Which file each one has loaded. Files are compared by their digests, and 0 means none.
+ * - Which members each one hears, so that the best connected one becomes the coordinator.
+ * - Whether all propose the same file, so that they can promise it (config/change.c), or whether
+ *   enough do to use its higher limits before the commit.
+ * - Which members an operator has declared dead (`vouched_dead`). Nobody waits for those.
+ * - Whether another member has promised a file, after which no other one can be committed.
+ *
+ * peer->last is the newest heartbeat of a member, and its `ready` the epoch that the member has
+ * promised and fits. peer->lead is filled only on the coordinator. "Rule N" refers to
+ * docs/internals/protocol-rules.md.
+ */
 #include "bridge/core/internal.h"
 
 enum { DIFFER_MS = 10000 /* files can differ for this long while operators load them */ };
@@ -12,6 +23,8 @@ static uint64_t digest_of_loaded_file(uint64_t committed, uint64_t proposed) {
     return proposed != 0 ? proposed : committed;
 }
 
+/* Ask the driver for a warning if a member has had another file than this node for DIFFER_MS.
+ * There is one warning for each such file. */
 static void warn_if_peer_config_differs(struct core *core, uint64_t now, struct peer *peer) {
     const uint64_t their_digest =
         digest_of_loaded_file(peer->last.epoch_digest, peer->last.proposed);
@@ -34,16 +47,20 @@ static void warn_if_peer_config_differs(struct core *core, uint64_t now, struct 
     }
 
     const uint64_t epoch = peer->last.proposed != 0 ? 0 : peer->last.epoch;
-    if (core_push_action(core, (struct core_action){.type = CORE_WARN_FILE,
-                                                    .config = {peer->hash, epoch, their_digest}})) {
+    if (core_push_action(
+            core, (struct core_action){
+                      .type = CORE_WARN_FILE,
+                      .config = {.member = peer->hash, .epoch = epoch, .digest = their_digest}})) {
         peer->warned = their_digest;
     }
 }
 
-/* Rule 27: accept that a member was declared dead, unless this node has heard from it lately. */
+/* Rule 27: accept that a member was declared dead, unless this node has heard from it lately. A
+ * declaration counts only under the same epoch. */
 static void learn_members_declared_dead(struct core *core, uint64_t now,
                                         const struct core_heartbeat *heartbeat) {
     for (uint32_t i = 0; i < heartbeat->vouched && heartbeat->epoch == core->committed.epoch; i++) {
+
         int index = core_find_peer(core, heartbeat->vouched_dead[i]);
         if (index >= 0 && core->peer[index].hash != core->self &&
             !core_in_contact(core, now, &core->peer[index])) {
@@ -135,9 +152,9 @@ void peers_count_links(struct core *core, uint64_t now) {
     core->out.heartbeat.reach = can_lead_now(core) ? reach : 0;
 }
 
-/* Rule 49: candidates wait for a member with a higher connectivity. So that one which has just
- * failed does not delay an election for long, it counts only for one lease after its last message.
- */
+/* Rule 49: candidates wait for a member with a higher connectivity. That member counts only for
+ * one lease after its last message, so that it does not delay an election for long if it has
+ * just failed. */
 bool peers_have_better_connected(const struct core *core, uint64_t now) {
     if (core->out.heartbeat.reach == 0) {
         return false;
@@ -156,6 +173,7 @@ bool peers_have_better_connected(const struct core *core, uint64_t now) {
 
 /* ---- agreement ---- */
 
+/* Return true if this entry of the peers is in use, for another node that is not declared dead. */
 static bool is_other_member(const struct core *core, const struct peer *peer) {
     return peer->hash != 0 && peer->hash != core->self && !peer->vouched_dead;
 }
@@ -193,7 +211,7 @@ static bool peer_has_same_proposal(const struct core *core, uint64_t now, const 
 
 /* Rule 46: a proposal with absent members is never promised, so it never counts as agreed. */
 bool peers_all_propose_pending_config(const struct core *core, uint64_t now) {
-    return core->pending.members != 0 && !core->change.partial &&
+    return core->pending.members != 0 && !core->change.has_absent &&
            is_true_for_all_other_members(core, now, peer_has_same_proposal);
 }
 
@@ -216,7 +234,7 @@ static uint64_t digest_proposed_by_peer(const struct core *core, uint64_t now,
  * vote of Boyer and Moore, so the caller must still count its votes. */
 static uint64_t find_majority_candidate(const struct core *core, uint64_t now) {
     uint64_t candidate = 0;
-    uint32_t lead = 0;
+    uint32_t margin = 0;
 
     for (int i = 0; i < core->peers; i++) {
         if (!core->peer[i].committed) {
@@ -224,13 +242,13 @@ static uint64_t find_majority_candidate(const struct core *core, uint64_t now) {
         }
 
         const uint64_t proposed = digest_proposed_by_peer(core, now, &core->peer[i]);
-        if (lead == 0) {
+        if (margin == 0) {
             candidate = proposed;
         }
         if (proposed == candidate) {
-            lead += 1;
+            margin += 1;
         } else {
-            lead -= 1;
+            margin -= 1;
         }
     }
     return candidate;
@@ -398,9 +416,11 @@ static bool peer_proposes_pending_config(const struct core *core, uint64_t now,
     return peer->last.proposed == core->pending.digest;
 }
 
-/* Rule 22: several members can have returned to a proposal whose only promise was then lost with a
- * disk. So members that merely propose it do not keep it alive, unless all of them do. One of them
- * may have promised it without being ready yet. In that case this node returns to it later. */
+/* Rule 22: several members can have returned to a proposal because one member had promised it,
+ * and that member can then lose its disk. So members that merely propose the file do not keep
+ * this node from replacing it, unless all of them do. One of those members may have promised the
+ * file without being ready yet. This node then learns of the promise later, and returns to the
+ * file. */
 bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
     if (core->pending.members == 0 || core->change.promised || core->change.overtaken) {
         return false;

@@ -1,8 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Build the allocation message that the coordinator broadcasts. It carries the new shares (grants)
- * of each member, acknowledges the members' heartbeats, and lists the counters whose usage they
- * must report.
+ * Build the allocation message, the only message with which the coordinator answers heartbeats.
+ * It is sent at least once in each heartbeat period, and earlier when there is news.
+ *
+ * The message has a *part* for each member that needs an answer. A part acknowledges a
+ * heartbeat, which extends the member's session, and carries new shares (*grants*). A part that
+ * starts a session is an *admission*. The grants of all parts lie in one array, core->out.grant.
+ *
+ * The rest is for all members: the configuration, the offline note (quota/offline.c), and a list
+ * of contended counters. That list is *whole* from time to time, and otherwise names only the
+ * counters whose records are missing. "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
@@ -10,36 +17,37 @@
 
 /* Return how many grants fit into one message, for all members together. */
 static uint32_t max_grants_in_message(const struct core *core) {
-    return 2 * core->keys;
+    return GRANTS_PER_KEY * core->keys;
 }
 
 /* Append the newest grant of an entry to a member's part.
- * @param used  counts the grants in the whole message
+ * @param grants_used  counts the grants in the whole message
  * @return false if the message is full */
-static bool add_grant_to_message(struct core *core, struct core_part *part, uint32_t *used,
+static bool add_grant_to_message(struct core *core, struct core_part *part, uint32_t *grants_used,
                                  const struct account *account, const struct account_entry *entry) {
     /* Rule 57: the admission of a member that has lost its state names the usage that it must
      * assume. Its share follows in a later grant. */
     const bool names_usage =
         part->admission && entry->peer->lead.lost_state && account->counter->usage_stored;
 
-    if (*used == max_grants_in_message(core)) {
+    if (*grants_used == max_grants_in_message(core)) {
         return false;
     }
 
-    core->out.grant[*used] =
+    core->out.grant[*grants_used] =
         (struct core_grant){.key = account->counter->key,
                             .share = names_usage ? entry->outstanding : entry->share,
                             .grant = entry->grant};
     part->grants++;
-    (*used)++;
+    (*grants_used)++;
     return true;
 }
 
-/* Add the records of an admission: all counters with a grant in this leadership. The others are at
- * their base shares. */
+/* Make a part an admission, with the shares of all counters that have a grant in this
+ * leadership. The other counters are at their base shares.
+ * @return false if the message is full */
 static bool fill_grants_of_admission(struct core *core, const struct peer *peer,
-                                     struct core_part *part, uint32_t *used) {
+                                     struct core_part *part, uint32_t *grants_used) {
     part->admission = true;
     part->grant_floor = peer->lead.grant_floor;
 
@@ -48,7 +56,7 @@ static bool fill_grants_of_admission(struct core *core, const struct peer *peer,
         if (entry->peer == NULL || entry->grant == 0) {
             continue;
         }
-        if (!add_grant_to_message(core, part, used, &core->lead.account[i], entry)) {
+        if (!add_grant_to_message(core, part, grants_used, &core->lead.account[i], entry)) {
             return false;
         }
         entry->resend_due = CORE_NEVER;
@@ -58,7 +66,7 @@ static bool fill_grants_of_admission(struct core *core, const struct peer *peer,
 
 /* Rule 15: each grant is repeated until the member confirms it. */
 static void fill_unconfirmed_grants(struct core *core, uint64_t now, const struct peer *peer,
-                                    struct core_part *part, uint32_t *used) {
+                                    struct core_part *part, uint32_t *grants_used) {
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const struct account *account = &core->lead.account[i];
         struct account_entry *entry = account_entry(core, account, peer);
@@ -67,7 +75,7 @@ static void fill_unconfirmed_grants(struct core *core, uint64_t now, const struc
         if (!is_unconfirmed || entry->resend_due > now) {
             continue;
         }
-        if (add_grant_to_message(core, part, used, account, entry)) {
+        if (add_grant_to_message(core, part, grants_used, account, entry)) {
             entry->resend_due = now + RESEND_MS;
         }
     }
@@ -75,9 +83,9 @@ static void fill_unconfirmed_grants(struct core *core, uint64_t now, const struc
 
 /* Fill a member's part with its acknowledgement, and with its admission or its grants.
  * @return false if the message has nothing for this member */
-static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *peer,
-                                 struct core_part *part, uint32_t *used) {
-    const uint32_t first_grant = *used;
+static bool fill_part_for_member(struct core *core, uint64_t now, struct peer *peer,
+                                 struct core_part *part, uint32_t *grants_used) {
+    const uint32_t first_grant = *grants_used;
 
     /* Rule 39: a borrower that is late in returning a reserve gets no acknowledgement, so that its
      * session expires before the lender regains that reserve. */
@@ -86,19 +94,20 @@ static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *p
     }
     peer->lead.held_back = false; /* until schedule_resend_of_grants() finds that again */
 
-    *part = (struct core_part){.to = peer->hash,
-                               .boot = peer->lead.boot,
-                               .ack = peer->lead.ack,
-                               .processed = peer->lead.processed,
-                               .session = {core->election.term, peer->lead.session},
-                               .grant = &core->out.grant[first_grant]};
+    *part =
+        (struct core_part){.to = peer->hash,
+                           .boot = peer->lead.boot,
+                           .ack = peer->lead.ack,
+                           .processed = peer->lead.processed,
+                           .session = {.term = core->election.term, .number = peer->lead.session},
+                           .grant = &core->out.grant[first_grant]};
     if (peer->lead.ack != 0 && peer->lead.admit) {
-        if (!fill_grants_of_admission(core, peer, part, used)) {
-            *used = first_grant; /* the member joins again */
+        if (!fill_grants_of_admission(core, peer, part, grants_used)) {
+            *grants_used = first_grant; /* the member joins again */
             return false;
         }
     } else if (peer->lead.state == PEER_LIVE) {
-        fill_unconfirmed_grants(core, now, peer, part, used);
+        fill_unconfirmed_grants(core, now, peer, part, grants_used);
     }
 
     if (peer->lead.ack != 0) {
@@ -123,19 +132,19 @@ static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *p
 
 /* Rule 15: if the message is full, the next one begins with the next member. Otherwise members
  * whose shares change all the time could keep the last ones from getting any grant. */
-static void fill_replies_to_members(struct core *core, uint64_t now) {
-    uint32_t used = 0;
+static void fill_parts(struct core *core, uint64_t now) {
+    uint32_t grants_used = 0;
     const int first = core->lead.part_first;
 
     for (int i = 0; i < core->peers; i++) {
         const int index = (first + i) % core->peers;
-        const bool had_room = used < max_grants_in_message(core);
+        const bool had_room = grants_used < max_grants_in_message(core);
         struct core_part *part = &core->out.part[core->out.allocation.parts];
 
-        if (fill_reply_to_member(core, now, &core->peer[index], part, &used)) {
+        if (fill_part_for_member(core, now, &core->peer[index], part, &grants_used)) {
             core->out.allocation.parts++;
         }
-        if (had_room && used == max_grants_in_message(core)) {
+        if (had_room && grants_used == max_grants_in_message(core)) {
             core->lead.part_first = index + 1;
         }
     }
@@ -171,7 +180,8 @@ static bool poll_for_usage_reports_if_due(struct core *core, uint64_t now,
     return must_ask;
 }
 
-/* Note whether members have to confirm grants of this account, and when to send these again. */
+/* Note whether members have yet to confirm grants of this account, and when to send those again.
+ * Rule 39: mark the members that are late in returning a lent reserve as `held_back`. */
 static void schedule_resend_of_grants(struct core *core, uint64_t now, struct account *account) {
     bool any_unconfirmed = false;
 
@@ -206,7 +216,7 @@ static void list_contended_counters(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const bool must_ask = poll_for_usage_reports_if_due(core, now, &core->lead.account[i]);
         if (must_ask || message->whole) {
-            uint32_t bound = 0;
+            uint32_t bound = COUNT_NONE;
             if (has_offline_bounds) {
                 bound = offline_published_usage_bound(core, now, &core->lead.account[i]);
             }
@@ -222,13 +232,14 @@ static void list_contended_counters(struct core *core, uint64_t now) {
 }
 
 /* Return true if all members have reported their usage of quotas, and have confirmed shares that
- * allow for it. Rule 42: members are then no longer restricted to explicit grants. Rule 44: what
- * was sent with quarantined parts must be known, too. */
-static bool knows_all_quota_usage(struct core *core, uint64_t now) {
+ * allow for that usage. If so, also set quota.usage_known. Rule 42: members are then no longer
+ * restricted to explicit grants. Rule 44: what was sent with quarantined parts must be known,
+ * too. */
+static bool update_quota_usage_known(struct core *core, uint64_t now) {
     if (core->committed.epoch == 0) {
         return false; /* others can have founded the cluster already */
     }
-    if (!core->quota.starts_known && !quarantine_usage_is_accounted(core, now)) {
+    if (!core->quota.usage_known && !quarantine_usage_is_accounted(core, now)) {
         return false; /* former members report nothing */
     }
 
@@ -253,7 +264,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
         }
     }
 
-    core->quota.starts_known = true; /* from now on, the accounts contain them all */
+    core->quota.usage_known = true; /* from now on, the accounts contain them all */
     return true;
 }
 
@@ -272,8 +283,9 @@ static bool can_be_named_gone(const struct core *core, uint64_t now,
 }
 
 /* Rule 48: while shares can be parts of a higher limit, name the members that hold only their
- * reserves, so that the next coordinator need not wait for them. */
-static uint64_t gone_members_mask(struct core *core, uint64_t now) {
+ * reserves, so that the next coordinator need not wait for them. Note when each one was named.
+ * @return the set of these members */
+static uint64_t name_gone_members(struct core *core, uint64_t now) {
     const uint64_t drain_timeout = core_drain_timeout_ms(core);
     const bool raised_lately =
         core->change.raised_at != 0 && now <= core->change.raised_at + drain_timeout;
@@ -299,10 +311,10 @@ static bool broadcast_is_due(const struct core *core, uint64_t now) {
     if (!core_is_coordinator(core, now) || core->out.queued[CORE_SEND_ALLOCATION]) {
         return false;
     }
-    if (now < core->lead.publish_next) {
+    if (now < core->lead.broadcast_next) {
         return false; /* the rate limit on messages does not allow one yet */
     }
-    return now >= core->lead.publish_due || now >= core->lead.whole_due;
+    return now >= core->lead.broadcast_due || now >= core->lead.whole_due;
 }
 
 bool broadcast_if_due(struct core *core, uint64_t now) {
@@ -310,7 +322,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         return false;
     }
 
-    core->lead.publish_due = now + core->timers.heartbeat;
+    core->lead.broadcast_due = now + core->timers.heartbeat;
     core->out.allocation = (struct core_allocation){
         .from = core->self,
         .term = core->election.term,
@@ -318,11 +330,11 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         .since = core->lead.since,
         .epoch = core->committed.epoch,
         .epoch_digest = core->committed.digest,
-        .gone = gone_members_mask(core, now),
+        .gone = name_gone_members(core, now),
         .served = notes_past_share_holders(core),
         .minority = core->lead.minority,
         .partial_lists = true,
-        .starts_known = !core->lead.minority && knows_all_quota_usage(core, now),
+        .starts_known = !core->lead.minority && update_quota_usage_known(core, now),
         .part = core->out.part};
 
     /* While `agreed` is 0, this digest names the proposal whose higher limits are in use. */
@@ -334,9 +346,9 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
 
     offline_publish_note(core, now);
     list_contended_counters(core, now);
-    fill_replies_to_members(core, now);
+    fill_parts(core, now);
 
-    core->lead.publish_next = next_rate_limited_send_time(core, core->lead.publish_next, now);
+    core->lead.broadcast_next = next_rate_limited_send_time(core, core->lead.broadcast_next, now);
     return core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
                                                        .allocation = &core->out.allocation});
 }

@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Process heartbeats at the coordinator: decide which ones count, note what they say about the
- * sender's configurations, and pass them on to joins.c or reports.c.
+ * Process heartbeats at the coordinator. A heartbeat passes these steps:
+ * - It must be provably recent: newer than the last one from the same boot of its host, and with
+ *   the *echo* (term and time) of a recent allocation message of this leadership.
+ * - What it says about configurations and the offline note is stored, for any member.
+ * - If the sender holds shares and has the committed configuration, a request for a session (a
+ *   *join*) goes to joins.c, and the records of any other heartbeat go to reports.c.
+ *
+ * peer->lead is the coordinator's view of the sender. "Rule N" refers to
+ * docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
@@ -17,9 +24,9 @@ static bool heartbeat_echoes_recent_message(const struct core *core, uint64_t no
 
 /* ---- configurations of the sender, and the whole heartbeat ---- */
 
-/* Rule 25: return true if an answer could make a new node adopt an outdated configuration. What
- * this node has promised may be committed elsewhere, after an operator declared the name of that
- * new node dead. */
+/* Rule 25: return true if an answer could make a new node adopt an outdated configuration. The
+ * configuration that this coordinator has promised may be committed elsewhere already, after an
+ * operator declared dead the member whose name the new node has. */
 static bool committed_config_may_be_stale(const struct core *core, const struct peer *peer) {
     bool has_promised = core->change.promised || core->change.promising;
 
@@ -43,13 +50,14 @@ static void note_new_proposal(struct core *core, struct peer *peer) {
 
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         struct account_entry *entry = account_entry(core, &core->lead.account[i], peer);
-        entry->pending_cap = INT32_MAX;
-        entry->recorded = false;
+        entry->pending_cap = NO_CAP;
+        entry->share_stored = false;
         account_mark_dirty(core, &core->lead.account[i]);
     }
 }
 
-/* Note what a member reports about its configurations. */
+/* Note what a member reports about its configurations. If the member needs an answer although it
+ * may have no session, arrange for one. */
 static void store_reported_configs(struct core *core, uint64_t now,
                                    const struct core_heartbeat *heartbeat, struct peer *peer) {
     peer->lead.ready = heartbeat->ready;
@@ -71,8 +79,10 @@ static void store_reported_configs(struct core *core, uint64_t now,
     const bool change_is_under_way = core->pending.members != 0 || heartbeat->proposed != 0 ||
                                      heartbeat->epoch != core->committed.epoch;
     if (heartbeat->proposed != core->pending.digest) {
-        core->refusal = (struct core_refusal){"proposal", "its file is not that of the coordinator",
-                                              heartbeat->from, 22};
+        core->refusal = (struct core_refusal){.what = "proposal",
+                                              .reason = "its file is not that of the coordinator",
+                                              .member = heartbeat->from,
+                                              .rule = 22};
     }
 
     /* Rules 22 and 25: a member promises only if the announcement acknowledges its heartbeat. It
@@ -103,7 +113,7 @@ static void note_config_mismatch(struct core *core, uint64_t now,
 
     if (peer->lead.state == PEER_UNKNOWN_GONE ||
         (peer->lead.state == PEER_UNKNOWN && heartbeat->epoch == 0)) {
-        join_count_held_slots(core, now, &empty_join, peer, false);
+        join_count_held_slots(core, now, &empty_join, peer, /* new_boot = */ false);
         peer->lead.state = PEER_GONE;
         accounts_shrink_unaccounted(core, now);
     }
@@ -114,6 +124,7 @@ static void note_accepted_heartbeat(uint64_t now, const struct core_heartbeat *h
                                     struct peer *peer, bool continues_boot) {
     const uint64_t advance = heartbeat->sequence - peer->lead.sequence;
 
+    /* Bit 0 of `processed` stands for the newest heartbeat, so move the earlier ones up. */
     if (continues_boot && advance < MASK_BITS) {
         peer->lead.processed <<= advance;
     } else {
@@ -134,7 +145,7 @@ static void note_accepted_heartbeat(uint64_t now, const struct core_heartbeat *h
 static void process_heartbeat_in_session(struct core *core, uint64_t now,
                                          const struct core_heartbeat *heartbeat,
                                          struct peer *peer) {
-    struct core_session session = {core->election.term, peer->lead.session};
+    struct core_session session = {.term = core->election.term, .number = peer->lead.session};
 
     if (peer->lead.state != PEER_LIVE || peer->lead.session == 0 ||
         !core_same_session(&session, &heartbeat->session)) {
@@ -145,7 +156,7 @@ static void process_heartbeat_in_session(struct core *core, uint64_t now,
     peer->lead.reported = true;
     partial_list_note_quota_report(core, heartbeat, peer);
     if (report_process(core, now, heartbeat, peer)) {
-        peer->lead.processed |= 1;
+        peer->lead.processed |= ACKED_HEARTBEAT_BIT;
     }
 
     peer->lead.ack = heartbeat->sequence;
@@ -153,7 +164,9 @@ static void process_heartbeat_in_session(struct core *core, uint64_t now,
     schedule_broadcast_at(core, now + ACK_MS);
 }
 
-/* Process a recent heartbeat of a member that holds shares. */
+/* Process a recent heartbeat of a member that holds shares.
+ * @param was_heard  an earlier heartbeat of the member was accepted in this leadership
+ * @param same_boot  both are from the same boot of its host */
 static void process_heartbeat_of_holder(struct core *core, uint64_t now,
                                         const struct core_heartbeat *heartbeat, struct peer *peer,
                                         bool was_heard, bool same_boot) {
@@ -161,11 +174,12 @@ static void process_heartbeat_of_holder(struct core *core, uint64_t now,
 
     if (!member_has_same_config(core, heartbeat)) {
         note_config_mismatch(core, now, heartbeat, peer);
-        join_refuse(core, heartbeat, 25, "it has committed another configuration");
+        join_refuse(core, heartbeat, /* rule = */ 25, "it has committed another configuration");
         return;
     }
     if (new_boot && heartbeat->join != CORE_JOIN_FRESH) {
-        join_refuse(core, heartbeat, 14, "its heartbeat is from another boot of its host");
+        join_refuse(core, heartbeat, /* rule = */ 14,
+                    "its heartbeat is from another boot of its host");
         return;
     }
 
@@ -173,7 +187,7 @@ static void process_heartbeat_of_holder(struct core *core, uint64_t now,
     if (is_join && heartbeat->incomplete) {
         core->stats.ignored++;
         join_refuse(
-            core, heartbeat, 31,
+            core, heartbeat, /* rule = */ 31,
             "it has counters that this host has no limit for, or that do not fit into its table");
         return;
     }
@@ -195,7 +209,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
 
     const int index = core_find_peer(core, heartbeat->from);
     if (index < 0) {
-        join_refuse(core, heartbeat, 25, "it is not a member here");
+        join_refuse(core, heartbeat, /* rule = */ 25, "it is not a member here");
         return;
     }
 
@@ -204,7 +218,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
     const bool same_boot = peer->lead.boot == heartbeat->boot;
     const bool is_outdated = was_heard && same_boot && heartbeat->sequence <= peer->lead.sequence;
     if (is_outdated || !heartbeat_echoes_recent_message(core, now, heartbeat)) {
-        join_refuse(core, heartbeat, 14,
+        join_refuse(core, heartbeat, /* rule = */ 14,
                     "its heartbeat is old, or it does not receive the coordinator's messages");
         return;
     }

@@ -1,8 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Process joins at the coordinator. A member that this coordinator has not admitted yet sends a
- * *join*, which lists all that it holds and asks for a session. The coordinator counts that in its
- * accounts, and answers with an *admission*, which replaces all shares of the member.
+ * *join*, which lists all that it holds and asks for a session. The coordinator counts that in
+ * its accounts, and answers with an *admission*, which replaces all shares of the member.
+ *
+ * A join of the kind CORE_JOIN_VALID comes *in a session* of an earlier coordinator, so what it
+ * lists is the member's own. After a join *without a session*, others may have been granted the
+ * same slots. Counting a join moves slots from the account's `unaccounted`, the bound for all
+ * unknown members, to the member's own bound, `outstanding`. Meanwhile, account->join_record is
+ * the join's record of that counter, or NULL. "Rule N" refers to
+ * docs/internals/protocol-rules.md.
  */
 #include "base/macros.h"
 #include "bridge/core/internal.h"
@@ -11,7 +18,8 @@
 void join_refuse(struct core *core, const struct core_heartbeat *heartbeat, int rule,
                  const char *reason) {
     if (heartbeat->join != CORE_JOIN_NO) {
-        core->refusal = (struct core_refusal){"join", reason, heartbeat->from, rule};
+        core->refusal = (struct core_refusal){
+            .what = "join", .reason = reason, .member = heartbeat->from, .rule = rule};
     }
 }
 
@@ -59,10 +67,11 @@ static int32_t slots_accounted_for_by_join(const struct core_heartbeat *heartbea
 }
 
 /* Remove from `unaccounted` what a member holds that was unknown until this join. Rule 47: a join
- * in a session also tells of the grant limit of the previous coordinator. */
+ * in a session also reveals the grant limit of the previous coordinator. */
 static void subtract_from_unaccounted(struct core *core, const struct core_heartbeat *heartbeat,
                                       struct account *account, const struct account_entry *entry) {
-    int64_t reserves_of_others = account_reserves_of_unknown_members(core, account->counter, false);
+    int64_t reserves_of_others =
+        account_reserves_of_unknown_members(core, account->counter, /* pending = */ false);
     if (peer_is_unknown_to_coordinator(entry->peer)) {
         reserves_of_others -= entry->reserve;
     }
@@ -176,7 +185,7 @@ static void account_for_joining_member(struct core *core, uint64_t now,
             add_usage_omitted_from_join(core, heartbeat, peer, account, entry, outstanding);
     }
 
-    entry->recorded = false;
+    entry->share_stored = false;
     if (entry->peer == NULL) {
         entry->peer = peer;
         entry->outstanding = outstanding;
@@ -260,12 +269,12 @@ static void assume_usage_of_lost_state(const struct account *account, struct acc
 /* Rule 17: an admission gives the member what it holds, and raises that to its base share as far as
  * slots are free. Rule 47: slots of a higher limit count as free only once that is announced. */
 static void choose_admission_share(struct core *core, const struct core_heartbeat *heartbeat,
-                                   uint32_t index, struct account_entry *entry) {
-    const int64_t grantable = account_grantable_slots(core, &core->lead.account[index]);
+                                   uint32_t account_index, struct account_entry *entry) {
+    const int64_t grantable = account_grantable_slots(core, &core->lead.account[account_index]);
     /* Without a session, `outstanding` can be the reserve of a higher limit. */
-    const bool has_session = heartbeat->join == CORE_JOIN_VALID;
+    const bool in_session = heartbeat->join == CORE_JOIN_VALID;
     const int64_t free_slots =
-        has_session ? account_free_slots(core, &core->lead.account[index]) : grantable;
+        in_session ? account_free_slots(core, &core->lead.account[account_index]) : grantable;
 
     const int64_t below_base_share = entry->base_share - entry->outstanding;
     const int64_t increase = MIN(below_base_share, grantable);
@@ -280,7 +289,7 @@ static void choose_admission_share(struct core *core, const struct core_heartbea
          * what it has of its reserve. */
         const int64_t fitting = entry->outstanding + free_slots;
         const int32_t guaranteed =
-            reserve_not_lent_out(heartbeat, &core->lead.account[index], entry);
+            reserve_not_lent_out(heartbeat, &core->lead.account[account_index], entry);
         const int64_t share = MAX(fitting, guaranteed);
         entry->share = (int32_t)MIN(share, entry->outstanding);
     }
@@ -291,33 +300,35 @@ static void choose_admission_share(struct core *core, const struct core_heartbea
  * already holds in a session. */
 static int32_t admission_share_under_throttle(const struct core *core,
                                               const struct core_heartbeat *heartbeat,
-                                              uint32_t index) {
-    if (heartbeat->join != CORE_JOIN_VALID || core->lead.account[index].join_record == NULL) {
+                                              uint32_t account_index) {
+    if (heartbeat->join != CORE_JOIN_VALID ||
+        core->lead.account[account_index].join_record == NULL) {
         return 0;
     }
-    return slots_reported_by_member(&core->lead.account[index]);
+    return slots_reported_by_member(&core->lead.account[account_index]);
 }
 
 /* Make the grant that the admission carries for the account with this index. */
 static void grant_at_admission(struct core *core, const struct core_heartbeat *heartbeat,
-                               const struct peer *peer, uint32_t index) {
+                               const struct peer *peer, uint32_t account_index) {
     const struct lead_state *lead = &core->lead;
-    struct account_entry *entry = account_entry(core, &lead->account[index], peer);
+    struct account_entry *entry = account_entry(core, &lead->account[account_index], peer);
 
-    choose_admission_share(core, heartbeat, index, entry);
-    if (account_has_lower_grant_limit(&lead->account[index])) {
-        entry->share = core_min(
-            entry->share, admission_share_under_lower_limit(core, &lead->account[index], peer));
-    }
-    if (account_max_for_live_members(core, &lead->account[index]) != INT32_MAX) {
+    choose_admission_share(core, heartbeat, account_index, entry);
+    if (account_has_lower_grant_limit(&lead->account[account_index])) {
         entry->share =
-            core_min(entry->share, admission_share_under_throttle(core, heartbeat, index));
+            core_min(entry->share,
+                     admission_share_under_lower_limit(core, &lead->account[account_index], peer));
     }
-    if (peer->lead.lost_state && lead->account[index].counter->usage_stored) {
-        assume_usage_of_lost_state(&lead->account[index], entry);
+    if (account_max_for_live_members(core, &lead->account[account_index]) != NO_CAP) {
+        entry->share =
+            core_min(entry->share, admission_share_under_throttle(core, heartbeat, account_index));
+    }
+    if (peer->lead.lost_state && lead->account[account_index].counter->usage_stored) {
+        assume_usage_of_lost_state(&lead->account[account_index], entry);
     }
 
-    account_assign_grant_number(core, &lead->account[index], entry);
+    account_assign_grant_number(core, &lead->account[account_index], entry);
     entry->resend_due = CORE_NEVER; /* sent with the admission */
 }
 
@@ -426,7 +437,7 @@ static void acknowledge_leaving_member(struct core *core, uint64_t now,
                                        const struct core_heartbeat *heartbeat, struct peer *peer) {
     peer->lead.state = PEER_LOST;
     peer->lead.left = true;
-    peer->lead.processed |= 1;
+    peer->lead.processed |= ACKED_HEARTBEAT_BIT;
     peer->lead.session = 0;
     peer->lead.ended = now;
     peer->lead.ack = heartbeat->sequence;
@@ -455,16 +466,18 @@ void join_process(struct core *core, uint64_t now, const struct core_heartbeat *
         if (old_state != PEER_LIVE) {
             peer->lead.state = PEER_GONE;
         }
-        join_refuse(core, heartbeat, 13, "not all members are known since the take-over");
+        join_refuse(core, heartbeat, /* rule = */ 13,
+                    "not all members are known since the take-over");
         return;
     }
     if (may_be_reported_gone(core, now, peer)) {
         peer->lead.last_ack = now; /* so it is not named any more */
-        join_refuse(core, heartbeat, 48, "a member can still report it as gone");
+        join_refuse(core, heartbeat, /* rule = */ 48, "a member can still report it as gone");
         return;
     }
     if (in_session && join_must_await_lenders(core, now, peer)) {
-        join_refuse(core, heartbeat, 40, "it may have borrowed from members that have not joined");
+        join_refuse(core, heartbeat, /* rule = */ 40,
+                    "it may have borrowed from members that have not joined");
         return;
     }
 

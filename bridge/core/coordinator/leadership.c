@@ -1,15 +1,27 @@
 /* SPDX-License-Identifier: MIT */
-/* The part of the coordinator in the protocol: leadership, members without contact, and commits.
- * accounts/accounts.c has its accounts, coordinator/heartbeat.c processes heartbeats,
- * accounts/allocate.c divides the slots of one counter, and coordinator/broadcast.c sends
- * allocation messages. */
+/*
+ * The periodic work of the coordinator, from the start of its leadership until it steps down.
+ * Every PASS_MS, coordinator_run() does the following:
+ * - It writes off silent members. A LIVE member becomes LOST when its session expires, and GONE
+ *   when its connections above its reserve must have ended. A member that has not joined this
+ *   coordinator is UNKNOWN, and after a similar wait UNKNOWN_GONE.
+ * - It steps down if another member is better suited to lead.
+ * - It commits the pending configuration if all members are ready, and adapts the accounts.
+ * - It divides the slots of a batch of accounts (accounts/allocate.c).
+ *
+ * Accounts that an event has made dirty are divided at once. "Rule N" refers to
+ * docs/internals/protocol-rules.md.
+ */
 #include "bridge/core/internal.h"
 
 enum {
     /* A coordinator steps down for another member at most once in so many session times. */
     GIVE_WAY_SESSIONS = 5,
-    PASSES_PER_SECOND = 1000 / FULL_PASS_MS,
+    PASSES_PER_SECOND = 1000 / PASS_MS,
 };
+
+/* A time that never comes, and to which a duration can still be added without overflow. */
+#define FAR_FUTURE (UINT64_MAX / 2)
 
 /* ---- leadership ---- */
 
@@ -20,7 +32,7 @@ void coordinator_assume_leadership(struct core *core, uint64_t now) {
     core->election.last_without_better_peer = now;
     core->lead.since = now;
 
-    core->quota.starts_known = false;
+    core->quota.usage_known = false;
     core->quota.inherited = (struct offline){.id = 0};
     core->quota.published = (struct core_offline){.id = 0};
     core->quota.from_dead = (struct inheritance_from_dead){.began = 0};
@@ -33,15 +45,15 @@ void coordinator_assume_leadership(struct core *core, uint64_t now) {
     core->lead.session_number = 0;
     for (int i = 0; i < core->peers; i++) {
         struct peer *peer = &core->peer[i];
-        /* Until a heartbeat tells its age, each member's segment counts as young (rule 42). */
+        /* Until a heartbeat reports its age, each member's segment counts as young (rule 42). */
         peer->lead = (struct coordinator_view){.state = peer->holds ? PEER_UNKNOWN : PEER_NONE,
-                                               .created = UINT64_MAX / 2};
+                                               .created = FAR_FUTURE};
     }
 
-    core->lead.full_due = now;
-    core->lead.publish_next = 0;
-    core->lead.whole_due = 0;
-    core->lead.publish_due = 0;
+    core->lead.pass_due = now;
+    core->lead.broadcast_next = 0;
+    core->lead.whole_due = AT_ONCE;
+    core->lead.broadcast_due = AT_ONCE;
     core->stats.takeovers++;
     schedule_heartbeat_soon(core, now);
 }
@@ -56,8 +68,9 @@ static bool can_lead_pending_change(const struct core *core, uint64_t now,
     return peer->last.proposed == core->pending.digest && core_in_contact(core, now, peer);
 }
 
-/* Rules 26, 45 and 49: step down for a member that stays if this one will be removed, that has the
- * proposal of the majority, or that reaches more members. */
+/* Rules 26, 45 and 49: step down in favour of another member in three cases: the pending
+ * configuration removes this node and keeps that member; that member has the proposal of the
+ * majority; or it reaches more members. */
 static void step_down_for_better_peer(struct core *core, uint64_t now) {
     if (!peers_have_better_connected(core, now) && !peers_outvote_own_proposal(core, now)) {
         core->election.last_without_better_peer = now;
@@ -69,7 +82,9 @@ static void step_down_for_better_peer(struct core *core, uint64_t now) {
     /* The other member must have been better for a whole session. */
     bool has_successor = now > core->election.last_without_better_peer + core->timers.session;
     for (int i = 0; config_pending_removes(core, core->self) && i < core->peers; i++) {
-        has_successor = has_successor || can_lead_pending_change(core, now, &core->peer[i]);
+        if (!has_successor) {
+            has_successor = can_lead_pending_change(core, now, &core->peer[i]);
+        }
     }
     if (!has_successor) {
         return;
@@ -119,7 +134,7 @@ static void mark_member_gone(struct core *core, uint64_t now, struct peer *peer)
         account_reclaim_lent_reserve(core, account, peer);
         account_reduce_to_reserve(core, now, account, peer);
         entry->confirmed = true;
-        entry->first = 0;
+        entry->priority_wants = 0;
         entry->wants = 0;
         account_mark_dirty(core, account);
     }
@@ -159,10 +174,11 @@ static void expire_silent_members(struct core *core, uint64_t now) {
 
 /* ---- commit of a pending configuration ---- */
 
-/* Return true if a commit that ends no shares keeps all members together within the new limit. A
- * higher limit normally gives them at most the increase, so it is enough that they fit the old one.
- * Rule 45: if it is allocated already, count what each has after the commit instead. Do so, too, if
- * the parts of a rate limit change. */
+/* Return true if all members together stay within the new limit after a commit that lets them
+ * keep their shares. A higher limit normally gives them at most the increase, so it is enough
+ * that they fit the old limit. Rule 45: they may exceed the old limit if the higher one is
+ * allocated already. In that case, or if the parts of a rate limit change, count what each
+ * member has after the commit. */
 static bool kept_shares_fit_new_limit(const struct core *core, const struct account *account) {
     const int32_t unaccounted_events =
         local_window_ms(account->counter) != 0 ? account->unaccounted : 0;
@@ -183,9 +199,10 @@ static bool kept_shares_fit_new_limit(const struct core *core, const struct acco
     return free_after >= 0;
 }
 
-/* Return true if a member can use at once what a commit adds to its base share or its reserve. One
- * without a session can, if that ended long ago. A dead member cannot, and a new node counts its
- * base share of each quota as sent (rule 57). Neither could be admitted before the commit. */
+/* Return true if a member can use at once what a commit adds to its base share or its reserve.
+ * Even a member without a session can, if its session ended long ago. The exceptions are a dead
+ * member, and a new node, which counts its base share of each quota as sent (rule 57). Neither
+ * of the two could be admitted before the commit. */
 static bool member_can_use_raised_share(const struct counter *counter, const struct peer *peer) {
     if (peer->lead.state == PEER_LIVE) {
         return true;
@@ -210,13 +227,15 @@ static bool commit_raises_share(const struct core *core, const struct account *a
     bool any = false;
 
     for (int i = 0; i < core->peers; i++) {
-        any = any || member_gains_at_commit(core, account, &account->entry[i]);
+        if (!any) {
+            any = member_gains_at_commit(core, account, &account->entry[i]);
+        }
     }
     return any;
 }
 
 /* Return true if all members fit the new limit according to this account. */
-static bool accounts_fit_new_limits(const struct core *core, const struct account *account) {
+static bool account_fits_new_limit(const struct core *core, const struct account *account) {
     const struct counter *counter = account->counter;
 
     /* Rule 43: a commit does not wait for events to leave the window, if it gives nobody more. */
@@ -236,7 +255,8 @@ static bool accounts_fit_new_limits(const struct core *core, const struct accoun
             member_will_only_observe(counter, peer)) {
             continue;
         }
-        if (entry->outstanding > limit_base_share_of_member(core, counter, peer->hash, true)) {
+        if (entry->outstanding >
+            limit_base_share_of_member(core, counter, peer->hash, /* pending = */ true)) {
             return false;
         }
     }
@@ -280,7 +300,7 @@ static bool may_commit_pending_config(const struct core *core) {
     }
 
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
-        if (!accounts_fit_new_limits(core, &core->lead.account[i])) {
+        if (!account_fits_new_limit(core, &core->lead.account[i])) {
             return false;
         }
     }
@@ -336,7 +356,7 @@ static void grow_quarantined_part(const struct core *core, struct account *accou
 static void count_share_after_commit(const struct core *core, const struct account *account,
                                      const struct counter *counter, struct account_entry *entry,
                                      bool was_below_base_share) {
-    entry->limit = -1;
+    entry->limit = LIMIT_UNREPORTED;
 
     const int32_t slots = account_min_share_after_raise(core, account, entry);
     if (local_rate_change_keeps_shares(core, counter) && entry->share > entry->base_share) {
@@ -357,7 +377,7 @@ static void carry_entry_over_commit(const struct core *core, struct account *acc
                                     int32_t reserve) {
     /* Below its base share, it has stored what an earlier proposal had lowered, and keeps that. */
     const bool was_below_base_share = entry->outstanding < entry->base_share;
-    entry->base_share = limit_base_share_of_member(core, counter, peer->hash, true);
+    entry->base_share = limit_base_share_of_member(core, counter, peer->hash, /* pending = */ true);
     entry->reserve = reserve;
     if (entry->peer == NULL) {
         return; /* it can join later */
@@ -383,13 +403,14 @@ static void keep_shares_at_commit(struct core *core, uint64_t now, struct accoun
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         struct account_entry *entry = &account->entry[i];
-        const int32_t reserve = limit_reserve_of_member(core, counter, peer->hash, true);
+        const int32_t reserve =
+            limit_reserve_of_member(core, counter, peer->hash, /* pending = */ true);
 
         if (is_rate && peer->pending_holds && entry->peer == NULL) { /* it begins to hold shares */
             *entry = (struct account_entry){.peer = peer,
                                             .confirmed = true,
                                             .outstanding = reserve,
-                                            .pending_cap = INT32_MAX,
+                                            .pending_cap = NO_CAP,
                                             .resend_due = CORE_NEVER};
         }
         carry_entry_over_commit(core, account, counter, is_rate, peer, entry, reserve);
@@ -411,9 +432,9 @@ static void note_bounds_of_leaving_members(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         struct peer *peer = &core->peer[i];
         if (peer->holds && !peer->pending_holds) {
-            peer->leaves_with = quarantine_bound_for_leaving_member(core, peer);
+            peer->leaving_bound = quarantine_bound_for_leaving_member(core, peer);
         } else {
-            peer->leaves_with = 0;
+            peer->leaving_bound = 0;
         }
     }
 }
@@ -421,7 +442,9 @@ static void note_bounds_of_leaving_members(struct core *core) {
 /* Rule 23: counters that change start again from their base shares, so drop their accounts. That
  * moves the last account into the gap, so the loop runs backwards. */
 static void carry_accounts_over_commit(struct core *core, uint64_t now) {
-    for (uint32_t i = core->lead.accounts; i-- > 0;) {
+    uint32_t i = core->lead.accounts;
+    while (i > 0) {
+        i--;
         const struct counter *counter = core->lead.account[i].counter;
         if (local_limit_changes(core, counter) && !local_rate_change_keeps_shares(core, counter)) {
             account_drop(core, &core->lead.account[i]);
@@ -463,14 +486,14 @@ static void commit_pending_config(struct core *core, uint64_t now) {
 
     const bool committed = config_commit(core, now, epoch);
     for (int i = 0; i < core->peers; i++) {
-        core->peer[i].leaves_with = 0;
+        core->peer[i].leaving_bound = 0;
     }
     if (!committed) {
         return;
     }
 
     update_member_states_after_commit(core, now);
-    core->lead.whole_due = 0;
+    core->lead.whole_due = AT_ONCE;
     schedule_broadcast_at(core, now);
 }
 
@@ -478,17 +501,17 @@ static void commit_pending_config(struct core *core, uint64_t now) {
 
 /* Accounts change slowly with time, so check only a part of them. Each is checked once a second. */
 static void check_next_batch_of_accounts(struct core *core, uint64_t now) {
-    uint64_t remaining = core_later(core->lead.accounts / PASSES_PER_SECOND + 1, SLICE_ACCOUNTS);
+    uint64_t remaining = core_max_u64(core->lead.accounts / PASSES_PER_SECOND + 1, BATCH_ACCOUNTS);
 
-    if (core->lead.slice == 0 || core->lead.slice > core->lead.accounts) {
-        core->lead.slice = core->lead.accounts;
+    if (core->lead.unchecked == 0 || core->lead.unchecked > core->lead.accounts) {
+        core->lead.unchecked = core->lead.accounts;
     }
 
     /* A check can drop the account and move the last one into its place, so go backwards. */
-    while (core->lead.slice > 0 && remaining > 0) {
+    while (core->lead.unchecked > 0 && remaining > 0) {
         struct account *accounts = core->lead.account;
-        core->lead.slice--;
-        account_divide_slots(core, now, &accounts[core->lead.slice]);
+        core->lead.unchecked--;
+        account_divide_slots(core, now, &accounts[core->lead.unchecked]);
         remaining--;
     }
 }
@@ -514,8 +537,8 @@ static void commit_if_ready(struct core *core, uint64_t now) {
 }
 
 void coordinator_run(struct core *core, uint64_t now) {
-    if (core_is_coordinator(core, now) && now >= core->lead.full_due) {
-        core->lead.full_due = now + FULL_PASS_MS;
+    if (core_is_coordinator(core, now) && now >= core->lead.pass_due) {
+        core->lead.pass_due = now + PASS_MS;
         expire_silent_members(core, now);
         step_down_for_better_peer(core, now);
         if (!core->lead.leading) {
@@ -535,7 +558,7 @@ void coordinator_run(struct core *core, uint64_t now) {
 }
 
 uint64_t coordinator_next_deadline(const struct core *core) {
-    uint64_t publish = core_later(core->lead.publish_due, core->lead.publish_next);
+    uint64_t publish = core_later(core->lead.broadcast_due, core->lead.broadcast_next);
 
-    return core_earlier(publish, core_earlier(core->lead.lease_end, core->lead.full_due));
+    return core_earlier(publish, core_earlier(core->lead.lease_end, core->lead.pass_due));
 }

@@ -1,7 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Update the coordinator's accounts from the records that a member sends during its session. They
- * report its usage and its demand, and confirm grants.
+ * Update the coordinator's accounts from the *records* in the heartbeats of a member that has a
+ * session. A record describes one counter: how many slots the member can take (`cap`), can hold
+ * (`held`), uses and wants, and which grant it has applied last.
+ *
+ * The account's entry for the member has `outstanding`, an upper bound on what the member holds.
+ * A record may lower that bound only if it confirms the latest grant, because otherwise a larger
+ * share may still be on its way. A counter gets an account only when a record shows that the
+ * base shares do not suit it. "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
@@ -10,7 +16,7 @@ void report_store_demand(struct core *core, struct account_entry *entry, const s
     const bool limit_differs = record->limit != core->counter[record->key].limit.slots;
 
     entry->wants = core_clamp(record->wants);
-    entry->first = core_min(core_clamp(record->first), entry->wants);
+    entry->priority_wants = core_min(core_clamp(record->first), entry->wants);
     entry->in_use = core_clamp(record->in_use);
     entry->cap = core_clamp(record->cap);
     if (core->counter[record->key].usage_stored) {
@@ -20,9 +26,10 @@ void report_store_demand(struct core *core, struct account_entry *entry, const s
 
     /* Rule 20: log which member has another limit, once for each value that it reports. */
     if (record->limit != entry->limit && limit_differs && core->pending.epoch == 0) {
-        core_push_action(core,
-                         (struct core_action){.type = CORE_WARN_LIMIT,
-                                              .warn = {peer->hash, record->key, record->limit}});
+        core_push_action(
+            core, (struct core_action){
+                      .type = CORE_WARN_LIMIT,
+                      .warn = {.member = peer->hash, .key = record->key, .limit = record->limit}});
     }
     entry->limit = record->limit;
 }
@@ -54,19 +61,20 @@ static bool record_needs_no_account(const struct core *core, const struct counte
     if (grant_limit != 0 && grant_limit != account_next_grant_limit(core, counter)) {
         return false;
     }
-    return held == limit_base_share_of_member(core, counter, peer->hash, false);
+    return held == limit_base_share_of_member(core, counter, peer->hash, /* pending = */ false);
 }
 
-/* Learn from a confirmed grant how much the member's pending file allows, so that what it refuses
- * is not granted again. A grant from before the proposal says nothing about that, because an
- * earlier file may have refused it. */
+/* Note whether the member has stored a share since its proposal. If it holds less than it was
+ * granted, learn from that how much its pending file allows, so that the rest is not granted
+ * again. A grant from before the proposal says nothing about that, because an earlier file may
+ * have refused it. */
 static void learn_pending_cap(struct account_entry *entry, const struct peer *peer, int32_t held) {
-    entry->recorded = entry->grant > peer->lead.grant_proposed;
+    entry->share_stored = entry->grant > peer->lead.grant_proposed;
 
-    if (held < entry->share && peer->lead.proposed != 0 && entry->recorded) {
+    if (held < entry->share && peer->lead.proposed != 0 && entry->share_stored) {
         entry->pending_cap = held;
     } else if (held > entry->pending_cap) {
-        entry->pending_cap = INT32_MAX;
+        entry->pending_cap = NO_CAP;
     }
 }
 

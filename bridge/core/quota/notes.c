@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Facts about other members that each member stores on disk (struct core_notes), above all which of
- * them have ever held shares. A node with an empty disk cannot tell whether it is new or has lost
- * the record of what it sent under its quotas, so the others remember that for it.
+ * Keep the *notes*: facts about the cluster that each member stores on disk (struct core_notes),
+ * and that are valid for one epoch of the configuration. They are the ages of quarantines
+ * (quarantine.c), the offline note (offline.c), and the members that have ever held shares.
+ *
+ * That last set is called `served`, and has one bit for each member. A node with an empty disk
+ * cannot know whether it is new, or has lost the record of what it sent under its quotas. So the
+ * others remember that for it. A new node that finds itself in `served` has *lost its state*.
+ *
+ * "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
@@ -63,9 +69,10 @@ void notes_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
         quarantine_merge_ages(core, now, heartbeat->quarantine_age);
     }
 
-    /* If it is back as a new node, it can send again, so its hand-over is no longer complete. */
-    if (peer->inherited && heartbeat->epoch == 0) {
-        peer->inherited = false;
+    /* A member that has handed its usage over, and is back as a new node, can send again. So its
+     * hand-over is no longer complete. */
+    if (peer->handed_over && heartbeat->epoch == 0) {
+        peer->handed_over = false;
     }
 }
 

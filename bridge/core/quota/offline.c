@@ -18,11 +18,16 @@
  * Members store them, too, and so a note outlasts a restart of all bridges.
  *
  * A cluster that is new, or was off for a window, has no coordinator to publish a note. There each
- * member begins with a *downtime note*, of all members that it has not heard from. Its number
+ * member begins with a *downtime note*, of all members that it has not heard from. Its id
  * follows from those members, so the members that run come to confirm the same note.
  */
 #include "base/macros.h"
 #include "bridge/core/internal.h"
+
+/* The numbers of a note are optional counts (see internal.h), and this is the highest one. */
+enum { MAX_ENCODED_BOUND = CONF_LIMIT_MAX + 1 };
+/* Any higher age of a note counts as this one, about 50 days. */
+#define MAX_NOTE_AGE_MS UINT32_MAX
 
 static bool is_in_member_set(uint64_t members, const struct peer *peer) {
     return (members & peer->bit) != 0;
@@ -32,7 +37,7 @@ static bool is_in_member_set(uint64_t members, const struct peer *peer) {
 
 static void forget_offline_bounds(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
-        core->counter[core->watched[i]].offline = 0;
+        core->counter[core->watched[i]].offline_bound = COUNT_NONE;
     }
     core->quota.offline.complete = false;
 }
@@ -113,14 +118,14 @@ void offline_set_usage_bounds(struct core *core, uint64_t now, const struct core
     forget_offline_bounds(core);
     for (uint32_t i = 0; i < count; i++) {
         struct counter *counter = &core->counter[key[i]];
-        counter->offline = (int32_t)core_earlier(bound[i], CONF_LIMIT_MAX + 1);
+        counter->offline_bound = (int32_t)core_min_u64(bound[i], MAX_ENCODED_BOUND);
         local_update_polled_counter_set(core, now, counter);
     }
 
     core->quota.offline.complete = true;
     core->quota.offline.at_base_share = note->at_base_share;
     core->quota.offline.reported = note->reported;
-    core->quota.offline.since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
+    core->quota.offline.since = (int64_t)now - (int64_t)core_min_u64(note->age, MAX_NOTE_AGE_MS);
 }
 
 /* Rule 56: a member confirms a note by storing it, and stores its numbers when a message has them
@@ -157,7 +162,7 @@ void offline_on_allocation(struct core *core, uint64_t now,
 }
 
 uint32_t core_offline_usage_bound(const struct core *core, uint32_t key) {
-    return key < core->keys ? (uint32_t)core->counter[key].offline : 0;
+    return key < core->keys ? (uint32_t)core->counter[key].offline_bound : COUNT_NONE;
 }
 
 struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t now) {
@@ -215,7 +220,7 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
         return;
     }
 
-    const int64_t since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
+    const int64_t since = (int64_t)now - (int64_t)core_min_u64(note->age, MAX_NOTE_AGE_MS);
     /* The highest age wins, because one from a disk lacks the time since it was stored. */
     if (core->quota.inherited.id == note->id && since < core->quota.inherited.since) {
         core->quota.inherited.since = since;
@@ -231,7 +236,8 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
                                              .reported = note->reported};
     for (uint32_t i = 0; i < core->lead.accounts; i++) {
         const struct core_record *record = core->lead.account[i].join_record;
-        core->lead.account[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
+        core->lead.account[i].offline_bound =
+            record != NULL ? core_max(record->offline, COUNT_NONE) : COUNT_NONE;
     }
 }
 
@@ -244,7 +250,7 @@ bool offline_note_covers_member(const struct core *core, const struct peer *peer
 /* Rule 56: once the note no longer covers a member, its usage is unknown until it is admitted. */
 void offline_note_ends_for_member(struct core *core, const struct peer *peer) {
     if (peer->holds && offline_note_covers_member(core, peer)) {
-        core->quota.starts_known = false;
+        core->quota.usage_known = false;
     }
 }
 
@@ -286,8 +292,8 @@ int32_t offline_usage_bound(const struct core *core, uint64_t now, const struct 
         }
     }
 
-    if (covers_any && account->offline != 0) {
-        return account->offline - 1;
+    if (covers_any && account->offline_bound != COUNT_NONE) {
+        return decode_optional_count(account->offline_bound);
     }
     return default_bound;
 }
@@ -312,7 +318,8 @@ static bool unjoined_are_at_base_share(const struct core *core, uint64_t now) {
     return !core_any_config_pending(core);
 }
 
-/* Return true if the accounts say what this member can hold, and it gets no more. */
+/* Return true if the note can list this member: the accounts cover all that it can hold, and it
+ * is granted nothing more. */
 static bool member_counts_as_offline(const struct core *core, uint64_t now,
                                      const struct peer *peer) {
     const struct coordinator_view *lead = &peer->lead;
@@ -342,9 +349,9 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
     return peer->last.leaving || !core_in_contact(core, now, peer);
 }
 
-/* Return the members for the note. If the rest would be no majority, add none to the last note.
- * Such a note would never be trusted, but would replace one that is. That would happen each time a
- * bridge shuts down while a host is off. */
+/* Return the set of members for the note. If the unlisted members would be no majority, add none
+ * to the last note: the larger note would never be trusted, but would replace one that is. That
+ * would happen each time a bridge shuts down while a host is off. */
 static uint64_t offline_members(const struct core *core, uint64_t now) {
     uint64_t members = 0;
     uint32_t listed = 0;
@@ -354,7 +361,7 @@ static uint64_t offline_members(const struct core *core, uint64_t now) {
             members |= core->peer[i].bit;
             listed++;
         } else if (peer_is_unknown_to_coordinator(&core->peer[i])) {
-            return 0; /* it could not confirm this note, and the last one may be about it */
+            return 0; /* the member could not confirm this note, and the last one may list it */
         }
     }
 
@@ -403,7 +410,7 @@ static void describe_member_in_note(const struct core *core, uint64_t now, const
     if (at_base_share) {
         note->at_base_share |= peer->bit;
     }
-    note->age = core_earlier(note->age, (uint64_t)((int64_t)now - session_end));
+    note->age = core_min_u64(note->age, (uint64_t)((int64_t)now - session_end));
     if (note->reported) {
         note->reported = is_covered ? inherited->reported : has_reported_all_usage(core, peer);
     }
@@ -423,7 +430,7 @@ static uint64_t choose_note_id(struct core *core, const struct core_offline *not
     if (is_inherited) {
         return core->quota.inherited.id;
     }
-    return 1 + core_random(core, UINT64_MAX);
+    return 1 + core_random(core, UINT64_MAX); /* 0 would mean that there is no note */
 }
 
 /* Rule 56: the note lists the members without a session, for how long they have had none, and
@@ -431,7 +438,7 @@ static uint64_t choose_note_id(struct core *core, const struct core_offline *not
 void offline_publish_note(struct core *core, uint64_t now) {
     struct core_offline note = {.id = core->quota.published.id,
                                 .members = offline_members(core, now),
-                                .age = UINT32_MAX,
+                                .age = MAX_NOTE_AGE_MS,
                                 .reported = true};
     bool lists_holders = false;
 
@@ -448,9 +455,10 @@ void offline_publish_note(struct core *core, uint64_t now) {
         note = (struct core_offline){.id = 0};
     } else if (note.members != core->quota.published.members) {
         note.id = choose_note_id(core, &note);
-        core->lead.whole_due = 0; /* the numbers travel with the whole list of counters */
+        core->lead.whole_due = AT_ONCE; /* the numbers travel with the whole list of counters */
     }
-    core->out.allocation.offline = core->quota.published = note;
+    core->quota.published = note;
+    core->out.allocation.offline = core->quota.published;
 }
 
 /* Rule 56: the number covers all that the listed members can have used. It does not rise above that
@@ -458,7 +466,7 @@ void offline_publish_note(struct core *core, uint64_t now) {
 uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
                                        const struct account *account) {
     int64_t added_usage = 0;    /* of the members that this coordinator has added to the note */
-    int64_t unjoined_usage = 0; /* of the members that have not joined it */
+    int64_t unjoined_usage = 0; /* of the members that have not joined this coordinator */
     int64_t covered_reserves = 0;
     bool any_covered = false;
     bool any_unknown = false;
@@ -475,7 +483,9 @@ uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
             unjoined_usage += entry->outstanding;
             covered_reserves += entry->reserve;
         } else {
-            any_unknown = any_unknown || entry->peer == NULL;
+            if (!any_unknown) {
+                any_unknown = entry->peer == NULL;
+            }
             added_usage += entry->outstanding;
         }
     }
@@ -493,7 +503,9 @@ uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
     }
 
     if (!account->counter->usage_stored) {
-        return 0;
+        return COUNT_NONE;
     }
-    return (uint32_t)core_earlier((uint64_t)(added_usage + unjoined_usage), CONF_LIMIT_MAX) + 1;
+
+    const uint64_t usage = core_min_u64((uint64_t)(added_usage + unjoined_usage), CONF_LIMIT_MAX);
+    return (uint32_t)usage + 1; /* as an optional count */
 }

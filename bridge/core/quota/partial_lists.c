@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Let a member omit quotas from its lists of counters. A join lists every counter above the
- * reserve, and the report after a commit every quota above the base share. A daily quota for each
- * domain can have more of those than any table or message holds, and a member that could not join
- * would hold up all of its mail for a day.
+ * Let a member omit quotas from its lists of counters. A *quota* is a rate limit with a long
+ * window, whose usage each host stores. A join (the request for a session) lists every counter
+ * above the reserve, and the *report* after a commit lists every quota above the base share. A
+ * daily quota for each domain can have more of those than any table or message holds, and a
+ * member that could not join would hold up all of its mail for a day.
  *
- * So the member lists what fits, and says how much it can have used of the rest (enum core_omits).
- * If that is at most its base share, the coordinator counts the base share, as for any member in a
- * session. If it can be more, the coordinator knows a quota's usage only when the member has sent
- * its record, which each member does as soon as the quota is contended.
+ * So the member lists what fits, and says how much it can have used of the rest (enum
+ * core_omits, whose values rise from NOTHING to ANY). If that is at most its base share, the
+ * coordinator counts the base share, as for any member in a session. If it can be more, the
+ * coordinator knows a quota's usage only when the member has sent its record, which each member
+ * does as soon as the quota is contended. "Rule N" refers to docs/internals/protocol-rules.md.
  */
 #include "bridge/core/internal.h"
 
@@ -39,7 +41,7 @@ bool partial_list_may_omit_counter(const struct peer *peer, const struct counter
 }
 
 bool member_has_unlisted_quotas(const struct core *core, const struct peer *peer) {
-    return peer->lead.omits >= CORE_OMITS_ANY && !core->quota.starts_known;
+    return peer->lead.omits >= CORE_OMITS_ANY && !core->quota.usage_known;
 }
 
 /* Rule 60: the usage of an omitted quota stays in `unaccounted` until the member sends its record.
@@ -65,7 +67,7 @@ void partial_list_note_quota_report(const struct core *core, const struct core_h
     }
 
     lead->rates_epoch = heartbeat->epoch;
-    lead->rates_excess = (uint32_t)core_earlier(heartbeat->rates_excess, CORE_WHOLE);
+    lead->rates_excess = (uint32_t)core_min_u64(heartbeat->rates_excess, CORE_WHOLE);
     lead->rates_omits = heartbeat->incomplete ? CORE_OMITS_ANY : heartbeat->omits;
 
     /* A complete report lists all quotas above their base shares, also those that the join omitted.

@@ -20,25 +20,30 @@
 /* The highest age in milliseconds, about 35 years. */
 static const uint64_t for_ever = UINT64_C(1) << 40;
 
+/* A bound is a fraction of each quota, in units of 1 / CORE_WHOLE, or this value. */
+enum { NO_BOUND = 0 };
+
+/* Return the time from `since`, which can be before the boot, until now, but at most `for_ever`. */
 static uint64_t clamped_age_ms(uint64_t now, int64_t since) {
-    return core_earlier((uint64_t)((int64_t)now - since), for_ever);
+    return core_min_u64((uint64_t)((int64_t)now - since), for_ever);
 }
 
+/* Return the index of a node in the quarantines of a configuration, or NOT_FOUND. */
 static int find_quarantined_node(const struct core_membership *membership, uint64_t hash) {
     for (uint32_t i = 0; i < membership->quarantined; i++) {
         if (membership->quarantined_hash[i] == hash) {
             return (int)i;
         }
     }
-    return -1;
+    return NOT_FOUND;
 }
 
 /* ---- ages ---- */
 
 void quarantine_start(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        core->quota.quarantine[i] =
-            (struct quarantine){.changed = (int64_t)now, .uncounted = (int64_t)now, .bound = 0};
+        core->quota.quarantine[i] = (struct quarantine){
+            .changed = (int64_t)now, .uncounted = (int64_t)now, .bound = NO_BOUND};
     }
     core->quota.rates_read = false;
 }
@@ -58,7 +63,7 @@ void quarantine_get_ages(const struct core *core, uint64_t now, struct core_quar
 static bool merge_quarantine_age(const struct core *core, uint64_t now, int64_t *since,
                                  uint64_t reported_age) {
     const uint64_t known_age = clamped_age_ms(now, *since);
-    const uint64_t age = core_earlier(reported_age, for_ever);
+    const uint64_t age = core_min_u64(reported_age, for_ever);
 
     if (age > known_age) {
         *since = (int64_t)now - (int64_t)age;
@@ -69,11 +74,11 @@ static bool merge_quarantine_age(const struct core *core, uint64_t now, int64_t 
 /* Take over a bound that another member reports, if it is lower. Rule 59: the lowest one wins.
  * @return true if the bound has changed */
 static bool merge_quarantine_bound(struct quarantine *part, uint64_t reported_bound) {
-    if (reported_bound == 0) {
+    if (reported_bound == NO_BOUND) {
         return false;
     }
 
-    const uint32_t known_bound = part->bound != 0 ? part->bound : CORE_WHOLE;
+    const uint32_t known_bound = part->bound != NO_BOUND ? part->bound : CORE_WHOLE;
     if (reported_bound >= known_bound) {
         return false;
     }
@@ -107,7 +112,8 @@ static uint32_t fraction_of_limit(int64_t count, int64_t limit) {
     return (uint32_t)((count * CORE_WHOLE + limit - 1) / limit);
 }
 
-/* Return what a holder has reported under this epoch of usage that it cannot list. */
+/* Return the usage that a holder has reported under this epoch, but cannot list by quota. It is
+ * a fraction of each quota, in units of 1 / CORE_WHOLE. */
 static uint32_t unlisted_usage_of_member(const struct core *core, const struct peer *peer) {
     if (!peer->holds || peer->lead.rates_epoch != core->committed.epoch) {
         return 0;
@@ -119,7 +125,9 @@ static bool any_member_has_unlisted_usage(const struct core *core) {
     bool any = false;
 
     for (int i = 0; i < core->peers; i++) {
-        any = any || unlisted_usage_of_member(core, &core->peer[i]) != 0;
+        if (!any) {
+            any = unlisted_usage_of_member(core, &core->peer[i]) != 0;
+        }
     }
     return any;
 }
@@ -162,7 +170,7 @@ static int64_t max_quota_usage_of_member(const struct core *core, const struct a
     return usage;
 }
 
-/* Return what the smallest bound sets aside of a limit. */
+/* Return a limit divided by the number of holders, rounded up. No bound sets aside less. */
 static int64_t equal_part_of_limit(const struct core *core, int64_t limit) {
     return (limit + core->rates.committed.count - 1) / core->rates.committed.count;
 }
@@ -171,7 +179,7 @@ static int64_t equal_part_of_limit(const struct core *core, int64_t limit) {
 static bool can_inherit_from(const struct core *core, const struct peer *peer) {
     const bool ceases_to_hold = peer->holds && !peer->pending_holds;
 
-    if (!peer->vouched_dead || !ceases_to_hold || peer->inherited) {
+    if (!peer->vouched_dead || !ceases_to_hold || peer->handed_over) {
         return false;
     }
     return accounts_cover_usage_of_member(core, peer);
@@ -198,7 +206,7 @@ static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) 
 
         int32_t inherited = 0;
         if (excess > 0) {
-            inherited = (int32_t)core_earlier((uint64_t)excess, CONF_LIMIT_MAX);
+            inherited = (int32_t)core_min_u64((uint64_t)excess, CONF_LIMIT_MAX);
             any_excess = true;
         }
         account_entry(core, account, peer)->inherited = inherited;
@@ -215,7 +223,7 @@ static uint64_t age_of_borrowed_usage(const struct core *core, uint64_t now,
     if (age <= 0) {
         return 0;
     }
-    return (uint64_t)(age - age / 25); /* less twice the clock drift of 2% */
+    return (uint64_t)(age - age / (DRIFT_DIVISOR / 2)); /* less twice the clock drift */
 }
 
 /* Ask the driver to add what dead members have borrowed to the usage of this node, if there is any.
@@ -226,7 +234,7 @@ static void request_inheritance_from_dead(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (choose_usage_to_inherit(core, peer)) {
-            action.age_ms = core_earlier(action.age_ms, age_of_borrowed_usage(core, now, peer));
+            action.age_ms = core_min_u64(action.age_ms, age_of_borrowed_usage(core, now, peer));
         }
     }
 
@@ -251,10 +259,12 @@ uint32_t core_usage_to_inherit(const struct core *core, uint32_t key) {
     const struct account *account = key < core->keys ? core->counter[key].account : NULL;
     uint64_t sum = 0;
 
-    for (int i = 0; account != NULL && i < core->peers; i++) {
-        sum += (uint64_t)account->entry[i].inherited;
+    if (account != NULL) {
+        for (int i = 0; i < core->peers; i++) {
+            sum += (uint64_t)account->entry[i].inherited;
+        }
     }
-    return (uint32_t)core_earlier(sum, CONF_LIMIT_MAX);
+    return (uint32_t)core_min_u64(sum, CONF_LIMIT_MAX);
 }
 
 void core_on_dead_members_usage_stored(struct core *core) {
@@ -279,24 +289,24 @@ uint32_t quarantine_bound_for_leaving_member(const struct core *core, const stru
             usage -= account_entry(core, account, peer)->inherited;
         }
         if (usage > equal_part_of_limit(core, limit)) {
-            bound = (uint32_t)core_later(bound, fraction_of_limit(usage, limit));
+            bound = (uint32_t)core_max_u64(bound, fraction_of_limit(usage, limit));
         }
     }
 
     if (bound >= CORE_WHOLE || !accounts_cover_usage_of_member(core, peer)) {
-        return 0;
+        return NO_BOUND;
     }
     return bound;
 }
 
 /* Return the bound of a part whose node leaves now. A node can leave twice without a hand-over, and
- * then the two bounds add up. The sum is unknown (0) if either is. */
+ * then the two bounds add up. The sum is unknown if either is. */
 static uint32_t add_usage_bounds(uint64_t now, const struct quarantine *part, uint32_t bound) {
     if (clamped_age_ms(now, part->uncounted) == for_ever) {
         return bound;
     }
-    if (part->bound == 0 || bound == 0 || part->bound + bound >= CORE_WHOLE) {
-        return 0;
+    if (part->bound == NO_BOUND || bound == NO_BOUND || part->bound + bound >= CORE_WHOLE) {
+        return NO_BOUND;
     }
     return part->bound + bound;
 }
@@ -318,18 +328,19 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
         if (old_index >= 0) {
             next[i] = core->quota.quarantine[old_index];
         } else {
-            next[i] = (struct quarantine){
-                .changed = (int64_t)now, .uncounted = (int64_t)now - (int64_t)for_ever, .bound = 0};
+            next[i] = (struct quarantine){.changed = (int64_t)now,
+                                          .uncounted = (int64_t)now - (int64_t)for_ever,
+                                          .bound = NO_BOUND};
         }
 
         if (!is_next_epoch || leaves) {
             next[i].changed = (int64_t)now;
         }
         if (!is_next_epoch) {
-            next[i].bound = 0;
+            next[i].bound = NO_BOUND;
             next[i].uncounted = (int64_t)now;
-        } else if (leaves && !peer->inherited) {
-            next[i].bound = add_usage_bounds(now, &next[i], peer->leaves_with);
+        } else if (leaves && !peer->handed_over) {
+            next[i].bound = add_usage_bounds(now, &next[i], peer->leaving_bound);
             next[i].uncounted = (int64_t)now;
         }
     }
@@ -337,7 +348,7 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
     memcpy(core->quota.quarantine, next, core->pending.quarantined * sizeof *next);
     core->quota.rates_read = false;
     for (int i = 0; i < core->peers; i++) {
-        core->peer[i].inherited = false;
+        core->peer[i].handed_over = false;
     }
 }
 
@@ -380,7 +391,7 @@ bool quarantine_affects_counter(const struct core *core, uint64_t now,
         const struct quarantine *part = &core->quota.quarantine[i];
         const bool usage_is_bounded =
             counter->usage_stored &&
-            (part->bound != 0 || clamped_age_ms(now, part->uncounted) > window_ms);
+            (part->bound != NO_BOUND || clamped_age_ms(now, part->uncounted) > window_ms);
 
         if (clamped_age_ms(now, part->changed) > window_ms) {
             continue;
@@ -452,7 +463,7 @@ void core_report_usage_inherited(struct core *core, uint64_t member) {
     const int index = core_find_peer(core, member);
 
     if (index >= 0) {
-        core->peer[index].inherited = true;
+        core->peer[index].handed_over = true;
     }
 }
 
@@ -484,7 +495,8 @@ void core_report_quotas_read(struct core *core, const struct share_holders *lost
     local_resend_records(core);
 }
 
-/* A member of an earlier version ends all quarantines together, and cannot merge a list that ends
+/* Return true if all other members send the ages of quarantines under this epoch. A member of an
+ * earlier version does not. It ends all quarantines together, and cannot merge a list that ends
  * only some. */
 static bool all_support_quarantine_ages(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
@@ -499,14 +511,17 @@ static bool all_support_quarantine_ages(const struct core *core) {
     return true;
 }
 
-/* A node that has lost its state, or has left without a hand-over, may have used more than its part
- * is now: it had borrowed, or a node was added since. The other quarantined parts may cover that,
- * so none ends early while such usage counts. */
+/* Return true if usage that is in no counter can still be within the longest window. A node that
+ * has lost its state, or has left without a hand-over, may have used more than its present part,
+ * because it had borrowed or a node was added since. The other quarantined parts may cover that
+ * usage, so none of them ends early meanwhile. */
 static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64_t longest) {
     bool uncounted = any_member_has_unlisted_usage(core);
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        uncounted = uncounted || clamped_age_ms(now, core->quota.quarantine[i].uncounted) < longest;
+        if (!uncounted) {
+            uncounted = clamped_age_ms(now, core->quota.quarantine[i].uncounted) < longest;
+        }
     }
     return uncounted;
 }
@@ -530,5 +545,8 @@ uint64_t core_quarantines_ready_to_end(const struct core *core, uint64_t now, ui
             all_are_ready = false;
         }
     }
-    return all_are_ready || may_end_singly ? ready : 0;
+    if (!all_are_ready && !may_end_singly) {
+        return 0;
+    }
+    return ready;
 }
