@@ -6,21 +6,21 @@
 
 enum { CUT_LINK, SET_WANT, LOAD_FILE, ALL_BUSY, RESET_PEAK, CHECK_FAIR, SET_FIRST };
 
-/* Callers that go first have what they want, up to three quarters. The others have the rest. Odd
- * slots can be on their way to the next member. */
+/* Callers that go first have what they want, up to three quarters. The others have the rest.
+ * Remainder slots can be on their way to the next member. */
 static void check_first(struct sim *sim, int busy, int32_t wanted) {
     int32_t limit = sim->config[0].limit[0], most = limit - limit / 4, first = 0;
-    int32_t others = 0, firsts = 0, hungry = 0;
+    int32_t others = 0, firsts = 0, with_shortage = 0;
 
     for (int i = 0; i < busy; i++) {
         const struct sim_node *n = &sim->node[i];
         first += n->in_use[0] < n->first ? n->in_use[0] : n->first;
         others += n->first < n->demand[0] ? n->in_use[0] : 0;
         firsts += n->first > 0;
-        hungry += n->first < n->demand[0];
+        with_shortage += n->first < n->demand[0];
     }
     if (first < (wanted <= most ? wanted : most - (firsts - 1)) ||
-        (hungry > 0 && others < limit / 4 - (hungry - 1)) || sim->peak[0] < limit) {
+        (with_shortage > 0 && others < limit / 4 - (with_shortage - 1)) || sim->peak[0] < limit) {
         (void)snprintf(sim->stuck, sizeof sim->stuck,
                        "%d want to go first and have %d; others have %d; all have had %lld of %d",
                        wanted, first, others, (long long)sim->peak[0], limit);

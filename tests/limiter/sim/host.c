@@ -141,9 +141,9 @@ int32_t node_cap(struct sim *sim, int node, int key) {
         return 0;
     }
     int32_t reserve = n->reserve[n->config + 1][key];
-    bool sure =
+    bool usage_is_known =
         now >= n->persistent.usage_known_since + lingers || now >= n->persistent.session_end;
-    return !sure && reserve < share ? reserve : share;
+    return !usage_is_known && reserve < share ? reserve : share;
 }
 
 /* ---- workers ---- */

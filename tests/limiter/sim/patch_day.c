@@ -19,7 +19,7 @@ enum {
     REBOOT,
     DIE,
     WARM_UP,
-    HUNGRY,
+    SHORTAGE,
     JUDGE,
     STATE,
     CONTINUE
@@ -236,7 +236,7 @@ static void story(struct sim *sim, uint64_t what, uint64_t which) {
         die(sim, day, node);
     } else if (what == WARM_UP) {
         warm_up(sim, day, node);
-    } else if (what == HUNGRY) {
+    } else if (what == SHORTAGE) {
         for (int key = 0; key < sim->keys; key++) {
             sim->node[node].demand[key] = 2 * sim->config[0].limit[key];
         }
@@ -348,7 +348,8 @@ void patch_day_begin(struct sim *sim, uint64_t seed) {
         plan_fault(sim, at + sim_draw_uniform(random, 0, 3), (int)sim_draw(random, 4));
     }
     for (int i = 0; i < NODES; i++) {
-        plan(sim, sim->seconds - 4 - (day->calm ? 0 : sim_draw_uniform(random, 0, 10)), HUNGRY, i);
+        plan(sim, sim->seconds - 4 - (day->calm ? 0 : sim_draw_uniform(random, 0, 10)), SHORTAGE,
+             i);
     }
     uint64_t steps = seed;
     for (double at = 5 + sim_draw_uniform(&steps, 0, 15); seed % 7 < 3 && at < busy;

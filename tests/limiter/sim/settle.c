@@ -37,7 +37,7 @@ static void heal_all(struct sim *sim) {
 
 /* Let all nodes want slots. If there are sets, each member wants either single counters or one set.
  * On one host, they would refuse each other, which does not concern the protocol. */
-static void hungry_all(struct sim *sim) {
+static void raise_all_demand(struct sim *sim) {
     const struct sim_config *config = &sim->config[sim->committed];
     int place = 0;
 
@@ -64,20 +64,20 @@ static double all_turns(const struct sim *sim) {
 
 /* Return whether the node wants a connection, and has had none since all nodes want slots. */
 static bool starves(const struct sim *sim, const struct sim_node *node) {
-    bool hungry = false;
+    bool is_starving = false;
 
     for (int key = 0; key < sim->keys; key++) {
-        hungry = hungry || (node->demand[key] > 0 && node->in_use[key] == 0 &&
-                            (node->opened >> key & 1) == 0);
+        is_starving = is_starving || (node->demand[key] > 0 && node->in_use[key] == 0 &&
+                                      (node->opened >> key & 1) == 0);
     }
     for (int set = 0; set < sim->sets; set++) {
         /* Older connections of this node can still use the slot that it needs. */
         int refused = node->set_refused[set];
-        hungry =
-            hungry || (node->set_demand[set] > 0 && (node->opened >> (sim->keys + set) & 1) == 0 &&
+        is_starving = is_starving ||
+                      (node->set_demand[set] > 0 && (node->opened >> (sim->keys + set) & 1) == 0 &&
                        (refused == 0 || node->in_use[refused - 1] == 0));
     }
-    return hungry;
+    return is_starving;
 }
 
 /* Return how much longer than connections starts can count. */
@@ -221,11 +221,12 @@ void sim_settle(struct sim *sim) {
             sim_run(sim, now += 1);
         } while (now < end + longest_window(sim) && sim->over == 0 && !committed_everywhere(sim));
     }
-    hungry_all(sim);
+    raise_all_demand(sim);
     /* A member that is cut off now can return without a session. Then it uses only its reserve of a
      * rate until no start of others with its part can count. */
-    double unsure = longest_window(sim) > 0 ? expiry + 20 : 0;
-    for (end = now + expiry + 20 + unsure + all_turns(sim); now < end && sim->over == 0; now += 1) {
+    double usage_unknown = longest_window(sim) > 0 ? expiry + 20 : 0;
+    for (end = now + expiry + 20 + usage_unknown + all_turns(sim); now < end && sim->over == 0;
+         now += 1) {
         if (full_within(sim, now + 1)) {
             return;
         }

@@ -45,12 +45,12 @@ static uint64_t chance(struct fuzz *fuzz, uint64_t below) {
     return (fuzz->random >> 33) % below;
 }
 
-static uint64_t odd(struct fuzz *fuzz, uint64_t likely) {
+static uint64_t hostile(struct fuzz *fuzz, uint64_t likely) {
     const uint64_t values[] = {likely, likely, likely, likely, 0, 1, UINT64_MAX, UINT64_MAX / 2};
     return values[chance(fuzz, 8)];
 }
 
-static int32_t odd32(struct fuzz *fuzz) {
+static int32_t hostile32(struct fuzz *fuzz) {
     const int32_t values[] = {0, 1, 5, 10, 30, -1, INT32_MAX, INT32_MIN};
     return values[chance(fuzz, 8)];
 }
@@ -67,11 +67,12 @@ static void drain(struct fuzz *fuzz) {
             assert_in_range(action->share.share, 0, LIMIT); /* at most its own limit */
             if (chance(fuzz, 10) != 0) {
                 core_share_applied(fuzz->core, fuzz->now, action->share.key, action->share.grant,
-                                   odd32(fuzz));
+                                   hostile32(fuzz));
             }
             break;
         case CORE_READ:
-            core_counter_update(fuzz->core, fuzz->now, action->share.key, odd32(fuzz), odd32(fuzz));
+            core_counter_update(fuzz->core, fuzz->now, action->share.key, hostile32(fuzz),
+                                hostile32(fuzz));
             break;
         case CORE_SCAN:
             core_scan_begin(fuzz->core, fuzz->now);
@@ -94,8 +95,8 @@ static void drain(struct fuzz *fuzz) {
 static struct core_term some_term(struct fuzz *fuzz) {
     struct core_term term = fuzz->term;
     if (chance(fuzz, 40) == 0) {
-        term.number = odd(fuzz, term.number + chance(fuzz, 3));
-        term.candidate = odd(fuzz, 7);
+        term.number = hostile(fuzz, term.number + chance(fuzz, 3));
+        term.candidate = hostile(fuzz, 7);
     }
     return term;
 }
@@ -106,28 +107,29 @@ static void send_heartbeat(struct fuzz *fuzz) {
 
     records = chance(fuzz, 50) == 0 ? KEYS + 8 : records;
     for (uint32_t i = 0; i < KEYS + 8; i++) {
-        record[i] = (struct core_record){.key = chance(fuzz, 20) == 0 ? (uint32_t)odd(fuzz, i) : i,
-                                         .held = odd32(fuzz),
-                                         .in_use = odd32(fuzz),
-                                         .wants = odd32(fuzz),
-                                         .limit = odd32(fuzz),
-                                         .grant = odd(fuzz, chance(fuzz, 100))};
+        record[i] =
+            (struct core_record){.key = chance(fuzz, 20) == 0 ? (uint32_t)hostile(fuzz, i) : i,
+                                 .held = hostile32(fuzz),
+                                 .in_use = hostile32(fuzz),
+                                 .wants = hostile32(fuzz),
+                                 .limit = hostile32(fuzz),
+                                 .grant = hostile(fuzz, chance(fuzz, 100))};
     }
     struct core_heartbeat heartbeat = {.from = hash[chance(fuzz, 3)],
-                                       .boot = odd(fuzz, 9),
+                                       .boot = hostile(fuzz, 9),
                                        .generation = 1,
-                                       .sequence = odd(fuzz, fuzz->now),
+                                       .sequence = hostile(fuzz, fuzz->now),
                                        .term = some_term(fuzz),
-                                       .session = {some_term(fuzz), odd(fuzz, 1)},
-                                       .epoch = odd(fuzz, 1),
-                                       .epoch_digest = odd(fuzz, 1),
-                                       .proposed = odd(fuzz, 0),
-                                       .ready = odd(fuzz, 0),
+                                       .session = {some_term(fuzz), hostile(fuzz, 1)},
+                                       .epoch = hostile(fuzz, 1),
+                                       .epoch_digest = hostile(fuzz, 1),
+                                       .proposed = hostile(fuzz, 0),
+                                       .ready = hostile(fuzz, 0),
                                        .vouched = (uint32_t)chance(fuzz, 3),
                                        .vouched_dead = hash,
                                        .echo_term = some_term(fuzz),
-                                       .echo_time = odd(fuzz, fuzz->allocation_time),
-                                       .age = odd(fuzz, 1000),
+                                       .echo_time = hostile(fuzz, fuzz->allocation_time),
+                                       .age = hostile(fuzz, 1000),
                                        .join = (enum core_join)chance(fuzz, 6),
                                        .leaving = chance(fuzz, 10) == 0,
                                        .incomplete = chance(fuzz, 10) == 0,
@@ -144,31 +146,31 @@ static void send_allocation(struct fuzz *fuzz) {
     struct core_part part[2] = {{0}};
 
     for (uint32_t i = 0; i < KEYS + 8; i++) {
-        grant[i] = (struct core_grant){chance(fuzz, 20) == 0 ? (uint32_t)odd(fuzz, i) : i,
-                                       odd32(fuzz), odd(fuzz, chance(fuzz, 100))};
-        contended[i % KEYS] = (uint32_t)odd(fuzz, i);
+        grant[i] = (struct core_grant){chance(fuzz, 20) == 0 ? (uint32_t)hostile(fuzz, i) : i,
+                                       hostile32(fuzz), hostile(fuzz, chance(fuzz, 100))};
+        contended[i % KEYS] = (uint32_t)hostile(fuzz, i);
     }
     struct core_term term = some_term(fuzz);
     term.number += chance(fuzz, 30) == 0 ? 1 : 0;
     for (int i = 0; i < 2; i++) {
         part[i] = (struct core_part){.to = 11,
-                                     .boot = odd(fuzz, 5),
-                                     .ack = odd(fuzz, 1 + chance(fuzz, 2000)),
-                                     .session = {term, odd(fuzz, 1)},
+                                     .boot = hostile(fuzz, 5),
+                                     .ack = hostile(fuzz, 1 + chance(fuzz, 2000)),
+                                     .session = {term, hostile(fuzz, 1)},
                                      .admission = chance(fuzz, 2) == 0,
-                                     .grant_floor = odd(fuzz, 3),
-                                     .processed = odd(fuzz, 7),
+                                     .grant_floor = hostile(fuzz, 3),
+                                     .processed = hostile(fuzz, 7),
                                      .grants = (uint32_t)chance(fuzz, KEYS + 8),
                                      .grant = grant};
     }
     struct core_allocation allocation = {.from = hash[1 + chance(fuzz, 2)],
                                          .term = term,
-                                         .time = odd(fuzz, fuzz->now),
-                                         .since = odd(fuzz, fuzz->now),
-                                         .epoch = odd(fuzz, 1),
-                                         .epoch_digest = odd(fuzz, 1),
-                                         .agreed = odd(fuzz, 2),
-                                         .agreed_digest = odd(fuzz, 2),
+                                         .time = hostile(fuzz, fuzz->now),
+                                         .since = hostile(fuzz, fuzz->now),
+                                         .epoch = hostile(fuzz, 1),
+                                         .epoch_digest = hostile(fuzz, 1),
+                                         .agreed = hostile(fuzz, 2),
+                                         .agreed_digest = hostile(fuzz, 2),
                                          .minority = chance(fuzz, 10) == 0,
                                          .whole = chance(fuzz, 2) == 0,
                                          .contended = KEYS,
@@ -179,13 +181,14 @@ static void send_allocation(struct fuzz *fuzz) {
 }
 
 static void send_votes(struct fuzz *fuzz) {
-    struct core_vote_request request = {hash[chance(fuzz, 3)], odd(fuzz, 1), odd(fuzz, 1),
-                                        some_term(fuzz),       odd(fuzz, 1), chance(fuzz, 5) == 0};
+    struct core_vote_request request = {hash[chance(fuzz, 3)], hostile(fuzz, 1),
+                                        hostile(fuzz, 1),      some_term(fuzz),
+                                        hostile(fuzz, 1),      chance(fuzz, 5) == 0};
     struct core_vote vote = {.from = hash[chance(fuzz, 3)],
                              .to = 11,
                              .to_boot = 5,
                              .to_generation = 1,
-                             .round = odd(fuzz, fuzz->asked.round),
+                             .round = hostile(fuzz, fuzz->asked.round),
                              .granted = chance(fuzz, 8) != 0,
                              .term = some_term(fuzz)};
     if (chance(fuzz, 5) == 0) {
@@ -219,8 +222,8 @@ static void fuzz_one(uint64_t seed) {
             send_votes(&fuzz);
             break;
         case 3:
-            core_counter_update(fuzz.core, fuzz.now, (uint32_t)odd(&fuzz, chance(&fuzz, KEYS)),
-                                odd32(&fuzz), odd32(&fuzz));
+            core_counter_update(fuzz.core, fuzz.now, (uint32_t)hostile(&fuzz, chance(&fuzz, KEYS)),
+                                hostile32(&fuzz), hostile32(&fuzz));
             break;
         default:
             fuzz.now += chance(&fuzz, 100);

@@ -73,7 +73,7 @@ static void test_nobody_leads_without_a_majority(void **state) {
     finish(sim);
 }
 
-static void test_the_hungry_get_what_others_do_not_want(void **state) {
+static void test_members_with_a_shortage_get_what_others_do_not_want(void **state) {
     struct sim *sim = world(3, 30, 50, 0);
     (void)state;
 
@@ -395,7 +395,7 @@ int main(void) {
         cmocka_unit_test(test_opening_allocation_costs_no_record),
         cmocka_unit_test(test_one_coordinator_known_to_all),
         cmocka_unit_test(test_nobody_leads_without_a_majority),
-        cmocka_unit_test(test_the_hungry_get_what_others_do_not_want),
+        cmocka_unit_test(test_members_with_a_shortage_get_what_others_do_not_want),
         cmocka_unit_test(test_a_burst_needs_few_grants),
         cmocka_unit_test(test_a_cut_off_node_falls_to_its_reserve),
         cmocka_unit_test(test_a_member_s_part_comes_back),

@@ -15,8 +15,8 @@ enum {
     FITS_B,
     ALONE_C,
     HEAR_C,
-    HUNGRY_ALL,
-    HUNGRY_B_ONLY,
+    SHORTAGE_ALL,
+    SHORTAGE_B_ONLY,
     MODEST,
     GREEDY_C,
     FIRST,
@@ -51,11 +51,11 @@ static void config_story(struct sim *sim, uint64_t what, uint64_t b) {
         isolate(sim, C, true, false);
         demand(sim, C, 60);
         break;
-    case HUNGRY_ALL:
+    case SHORTAGE_ALL:
         demand(sim, A, 60);
         demand(sim, B, 60);
         break;
-    case HUNGRY_B_ONLY:
+    case SHORTAGE_B_ONLY:
         demand(sim, A, 20); /* equals its base share in the second configuration */
         demand(sim, B, 60);
         break;
@@ -110,7 +110,7 @@ void commit_alone_begin(struct sim *sim, uint64_t seed) {
     at(sim, 5.1, LOAD_C);
     at(sim, 5.2, LOAD_B_BUSY);
     at(sim, moment(sim, 9.5, 10), ALONE_C);
-    at(sim, 30, HUNGRY_ALL);
+    at(sim, 30, SHORTAGE_ALL);
     at(sim, 40, FITS_B);
     at(sim, 56, HEAR_C);
 }
@@ -136,7 +136,7 @@ void old_report_begin(struct sim *sim, uint64_t seed) {
     at(sim, 5, LOAD_B);
     at(sim, 5.1, LOAD_C);
     at(sim, 10, MODEST);
-    at(sim, 12, HUNGRY_B_ONLY);
+    at(sim, 12, SHORTAGE_B_ONLY);
     at(sim, moment(sim, 29.5, 30), LOAD_A);
     at(sim, 31.2, GREEDY_C);
 }
@@ -163,7 +163,7 @@ void old_grant_begin(struct sim *sim, uint64_t seed) {
     at(sim, 8, LOAD_A);
     at(sim, 8.1, LOAD_B);
     at(sim, 8.2, LOAD_C);
-    at(sim, 13, HUNGRY_ALL);
+    at(sim, 13, SHORTAGE_ALL);
     at(sim, 13, GREEDY_C);
 }
 
@@ -190,7 +190,7 @@ void commit_use_begin(struct sim *sim, uint64_t seed) {
     at(sim, 19, FITS_B);
     at(sim, moment(sim, 17.9, 18.1), FIRST);
     at(sim, 20.7, HEAL_C);
-    at(sim, 21, HUNGRY_ALL);
+    at(sim, 21, SHORTAGE_ALL);
 }
 
 /* A commit happens while C drains. C has promised its new base share, and can still use that many
@@ -208,7 +208,7 @@ void leave_commit_begin(struct sim *sim, uint64_t seed) {
     at(sim, 6.2, LOAD_B_BUSY);
     at(sim, moment(sim, 9, 10), GO_C);
     at(sim, 10.2, FITS_B);
-    at(sim, 11.5, HUNGRY_ALL);
+    at(sim, 11.5, SHORTAGE_ALL);
 }
 
 /* C joins the next coordinator before it has applied the commit, because its segment has no room
@@ -235,7 +235,7 @@ void behind_join_begin(struct sim *sim, uint64_t seed) {
     start(sim, seed, config_story);
     sim->intercept = behind_intercept;
     sim_add_config(sim, 7, &limit);
-    at(sim, 3, HUNGRY_ALL);
+    at(sim, 3, SHORTAGE_ALL);
     at(sim, 5, LOAD_A);
     at(sim, 5.1, LOAD_C);
     at(sim, 5.2, LOAD_B_BUSY);
@@ -328,7 +328,7 @@ void promised_join_begin(struct sim *sim, uint64_t seed) {
 
 /* ---- a promise is overtaken, and a third file is loaded ---- */
 
-enum { FIRST_ALL, SECOND_AB, HUNGRY_ALL_THREE, SECOND_C, THIRD_C };
+enum { FIRST_ALL, SECOND_AB, SHORTAGE_ALL_THREE, SECOND_C, THIRD_C };
 
 static void overtaken_story(struct sim *sim, uint64_t what, uint64_t b) {
     (void)b;
@@ -337,7 +337,7 @@ static void overtaken_story(struct sim *sim, uint64_t what, uint64_t b) {
             node_load_file(sim, i, 1);
         } else if (what == SECOND_AB && i != C) {
             node_load_file(sim, i, 2);
-        } else if (what == HUNGRY_ALL_THREE) {
+        } else if (what == SHORTAGE_ALL_THREE) {
             demand(sim, i, 60);
         }
     }
@@ -363,14 +363,14 @@ void overtaken_begin(struct sim *sim, uint64_t seed) {
     sim_add_config(sim, 7, &same);
     at(sim, 5, FIRST_ALL);
     at(sim, moment(sim, 9, 10), SECOND_AB);
-    at(sim, 14, HUNGRY_ALL_THREE);
+    at(sim, 14, SHORTAGE_ALL_THREE);
     at(sim, 22, SECOND_C);
     at(sim, moment(sim, 22.001, 22.003), THIRD_C); /* before C receives the commit */
 }
 
 /* ---- during a commit, the remaining members elect another coordinator ---- */
 
-enum { D = C + 1, E, FILLS_A, WITHOUT_BC, LOOK_B, HUNGRY_DE };
+enum { D = C + 1, E, FILLS_A, WITHOUT_BC, LOOK_B, SHORTAGE_DE };
 
 static void majority_story(struct sim *sim, uint64_t what, uint64_t b) {
     (void)b;
@@ -413,7 +413,7 @@ void old_majority_begin(struct sim *sim, uint64_t seed) {
     at(sim, 3, FILLS_A);
     at(sim, 5, WITHOUT_BC);
     at(sim, moment(sim, 15, 15.5), LOOK_B);
-    at(sim, 17, HUNGRY_DE);
+    at(sim, 17, SHORTAGE_DE);
 }
 
 /* ---- a promise that some members do not receive ---- */

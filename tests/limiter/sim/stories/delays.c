@@ -3,7 +3,7 @@
 #include "tests/limiter/sim/stories/stories.h"
 
 enum {
-    HUNGRY_C,
+    SHORTAGE_C,
     IDLE_C,
     TAKE_AB,
     DEAF_A,
@@ -18,9 +18,9 @@ enum {
 static void delay_story(struct sim *sim, uint64_t what, uint64_t b) {
     (void)b;
     switch (what) {
-    case HUNGRY_C:
+    case SHORTAGE_C:
     case IDLE_C:
-        demand(sim, C, what == HUNGRY_C ? 60 : 0);
+        demand(sim, C, what == SHORTAGE_C ? 60 : 0);
         break;
     case TAKE_AB:
         demand(sim, A, 10);
@@ -66,7 +66,7 @@ void deaf_candidate_begin(struct sim *sim, uint64_t seed) {
 void later_term_begin(struct sim *sim, uint64_t seed) {
     start(sim, seed, delay_story);
     at(sim, moment(sim, 5, 6), LATER_C);
-    at(sim, 13, HUNGRY_C);
+    at(sim, 13, SHORTAGE_C);
     at(sim, 20, C_HAS_ALL);
 }
 
@@ -83,7 +83,7 @@ void resign_begin(struct sim *sim, uint64_t seed) {
 
 void calm_begin(struct sim *sim, uint64_t seed) {
     start(sim, seed, delay_story);
-    at(sim, 5, HUNGRY_C);
+    at(sim, 5, SHORTAGE_C);
     at(sim, moment(sim, 6, 7), IDLE_C);
     at(sim, 22, AT_BASE_SHARE);
 }
@@ -92,7 +92,7 @@ void calm_begin(struct sim *sim, uint64_t seed) {
 void idle_base_shares_begin(struct sim *sim, uint64_t seed) {
     start(sim, seed, delay_story);
     const double wants = moment(sim, 5, 15);
-    at(sim, wants, HUNGRY_C);
+    at(sim, wants, SHORTAGE_C);
     at(sim, wants + 1, C_HAS_ALL);
 }
 
@@ -107,7 +107,7 @@ static double lost_record_intercept(struct sim *sim, int from, int to,
 void lost_record_begin(struct sim *sim, uint64_t seed) {
     start(sim, seed, delay_story);
     sim->intercept = lost_record_intercept;
-    at(sim, moment(sim, 9, 10), HUNGRY_C);
+    at(sim, moment(sim, 9, 10), SHORTAGE_C);
     at(sim, 14, C_HAS_ALL);
 }
 

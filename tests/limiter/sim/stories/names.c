@@ -189,7 +189,7 @@ void dead_waits_begin(struct sim *sim, uint64_t seed) {
 
 /* ---- one node founds a cluster alone, and the others found another one ---- */
 
-enum { OTHER_FILE_AB, HUNGRY, THIRD_FILE, C_KNOWS, FOUNDER_DIES, VOUCH, REMOVE_C, BRING_BACK_C };
+enum { OTHER_FILE_AB, SHORTAGE, THIRD_FILE, C_KNOWS, FOUNDER_DIES, VOUCH, REMOVE_C, BRING_BACK_C };
 
 /* Return the node that has died. */
 static int founder(const struct sim *sim) {
@@ -213,7 +213,7 @@ static void found_story(struct sim *sim, uint64_t what, uint64_t b) {
         if (what == VOUCH && sim->node[i].exists) {
             core_declare_dead(sim->node[i].core, sim_local(sim, i), sim->node[founder(sim)].hash);
         }
-        if (what == HUNGRY) {
+        if (what == SHORTAGE) {
             demand(sim, i, 60);
         } else if (what == THIRD_FILE || (what == OTHER_FILE_AB && i != C)) {
             node_load_file(sim, i, what == THIRD_FILE ? 2 : 1);
@@ -239,7 +239,7 @@ void found_alone_begin(struct sim *sim, uint64_t seed) {
     sim->intercept = found_intercept;
     sim_add_config(sim, 3, &limit);
     at(sim, moment(sim, 9, 10), OTHER_FILE_AB);
-    at(sim, 14, HUNGRY);
+    at(sim, 14, SHORTAGE);
 }
 
 /* One node founds the cluster, uses a rate, and fails before the others know of the commit. */
@@ -248,7 +248,7 @@ void found_rate_begin(struct sim *sim, uint64_t seed) {
     sim->lone_s = 10;
     sim->window_s = 40;
     start(sim, seed, found_story);
-    at(sim, 1, HUNGRY);
+    at(sim, 1, SHORTAGE);
     at(sim, moment(sim, 12, 13), FOUNDER_DIES);
     at(sim, 17, VOUCH);
 }
@@ -269,7 +269,7 @@ void founder_bound_begin(struct sim *sim, uint64_t seed) {
 static void back_story(struct sim *sim, uint64_t what, uint64_t b) {
     (void)b;
     for (int i = A; i <= C; i++) {
-        if (what == HUNGRY) {
+        if (what == SHORTAGE) {
             demand(sim, i, 60);
         } else {
             node_load_file(sim, i, what == REMOVE_C ? 1 : 2);
@@ -294,5 +294,5 @@ void back_soon_begin(struct sim *sim, uint64_t seed) {
     sim_add_config(sim, 7, &limit);
     at(sim, moment(sim, 5, 6), REMOVE_C);
     at(sim, 7, BRING_BACK_C);
-    at(sim, 8, HUNGRY);
+    at(sim, 8, SHORTAGE);
 }

@@ -962,9 +962,9 @@ void lowered_rest_begin(struct sim *sim, uint64_t seed) {
     step(sim, 18, SEND, A, 0);
     step(sim, 30, LOAD, A, 1);
     for (int node = A; node <= C; node++) {
-        struct sim_step *hungry = plan_step(sim, 34, STEP_DEMAND);
-        hungry->node = node;
-        hungry->demand[0] = 60;
+        struct sim_step *shortage = plan_step(sim, 34, STEP_DEMAND);
+        shortage->node = node;
+        shortage->demand[0] = 60;
     }
     step(sim, 40, SENT, A, 18);
 }

@@ -358,12 +358,12 @@ void raise_unseen_begin(struct sim *sim, uint64_t seed) {
     at(sim, 40.6, STOP_A);
 }
 
-/* @param odd  the node with the other file */
-static void odd_story(struct sim *sim, uint64_t step, uint64_t odd) {
-    const int busy = (int)(odd + 1) % 3;
+/* @param differing  the node with the other file */
+static void different_file_story(struct sim *sim, uint64_t step, uint64_t differing) {
+    const int busy = (int)(differing + 1) % 3;
 
     if (step == 0) {
-        node_load_file(sim, (int)odd, 2);
+        node_load_file(sim, (int)differing, 2);
     } else if (step == 1) {
         node_load_file(sim, busy, 1);
         node_load_file(sim, (busy + 1) % 3, 1);
@@ -375,12 +375,12 @@ static void odd_story(struct sim *sim, uint64_t step, uint64_t odd) {
 
 /* One node has another file, perhaps the coordinator, when a warm-up doubles the limit. A busy node
  * gets all of it, except for the reserves of the other two. */
-void raise_odd_begin(struct sim *sim, uint64_t seed) {
+void raise_different_file_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30;
     const double times[] = {6, 9, 28};
 
     start_raise(sim, seed);
-    sim->story = odd_story;
+    sim->story = different_file_story;
     sim->config[1].membership.same_file = true;
     sim_add_config(sim, 7, &limit);
     for (uint64_t i = 0; i < 3; i++) {

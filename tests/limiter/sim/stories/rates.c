@@ -127,7 +127,7 @@ void rate_row_begin(struct sim *sim, uint64_t seed) {
 
 /* A has used B's part when its host restarts. B returns and becomes coordinator, but no member can
  * report the starts of A. C is a witness. */
-void rate_sure_begin(struct sim *sim, uint64_t seed) {
+void rate_usage_known_begin(struct sim *sim, uint64_t seed) {
     sim->witnesses = 1 << C;
     start_rate(sim, seed, 20);
     at(sim, 33, LONE_B);

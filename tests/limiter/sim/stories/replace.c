@@ -363,7 +363,7 @@ void replace_higher_begin(struct sim *sim, uint64_t seed) {
 
 /* ---- a coordinator replaces its proposal before it has a session of its own term ---- */
 
-enum { HUNGRY_BC, LESS_B, UNDO_B };
+enum { SHORTAGE_BC, LESS_B, UNDO_B };
 
 static void joins_story(struct sim *sim, uint64_t what, uint64_t b) {
     (void)b;
@@ -374,7 +374,7 @@ static void joins_story(struct sim *sim, uint64_t what, uint64_t b) {
         demand(sim, B, 60);
         demand(sim, C, 60);
     }
-    if (what != HUNGRY_BC) {
+    if (what != SHORTAGE_BC) {
         node_load_file(sim, B, what == LESS_B ? 1 : 0);
     }
 }
@@ -403,7 +403,7 @@ void replace_joins_begin(struct sim *sim, uint64_t seed) {
     sim->story = joins_story;
     sim->intercept = joins_intercept;
     sim_add_config(sim, 15, &more);
-    at(sim, 3, HUNGRY_BC);
+    at(sim, 3, SHORTAGE_BC);
     at(sim, 9, LESS_B);
     at(sim, moment(sim, 9.9, 10.2), UNDO_B);
 }

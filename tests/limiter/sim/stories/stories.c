@@ -6,16 +6,16 @@
 
 /* ---- a forgotten vote leads to two coordinators ---- */
 
-enum { HUNGRY_A, CUT_AC, HUNGRY_C, CRASH_B, RESTART_B };
+enum { SHORTAGE_A, CUT_AC, SHORTAGE_C, CRASH_B, RESTART_B };
 
 static void vote_story(struct sim *sim, uint64_t what, uint64_t b) {
     (void)b;
-    if (what == HUNGRY_A) {
+    if (what == SHORTAGE_A) {
         demand(sim, A, 60);
     } else if (what == CUT_AC) {
         set_cut(sim, A, C, true);
         set_cut(sim, C, A, true);
-    } else if (what == HUNGRY_C) {
+    } else if (what == SHORTAGE_C) {
         demand(sim, C, 60);
     } else {
         isolate(sim, A, true, true);
@@ -29,9 +29,9 @@ static void vote_story(struct sim *sim, uint64_t what, uint64_t b) {
 
 static void vote_begin(struct sim *sim, uint64_t seed, uint64_t crash) {
     start(sim, seed, vote_story);
-    at(sim, 3, HUNGRY_A);
+    at(sim, 3, SHORTAGE_A);
     at(sim, 10, CUT_AC);
-    at(sim, 12, HUNGRY_C);
+    at(sim, 12, SHORTAGE_C);
     at(sim, moment(sim, 14, 15), crash);
 }
 
@@ -45,7 +45,7 @@ static void kept_vote_begin(struct sim *sim, uint64_t seed) {
 
 /* ---- a join of an earlier incarnation arrives after the next one was admitted ---- */
 
-enum { BOOT, HUNGRY_B, OTHERS };
+enum { BOOT, SHORTAGE_B, OTHERS };
 
 static double stale_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
     if (from == C && to == A && message->type == CORE_SEND_HEARTBEAT && seconds(sim) > 5 &&
@@ -59,7 +59,7 @@ static void stale_story(struct sim *sim, uint64_t what, uint64_t b) {
     (void)b;
     if (what == BOOT) {
         node_host_crash(sim, C, 0.01);
-    } else if (what == HUNGRY_B) {
+    } else if (what == SHORTAGE_B) {
         demand(sim, C, 60);
     } else {
         demand(sim, A, 60);
@@ -72,7 +72,7 @@ static void stale_begin(struct sim *sim, uint64_t seed) {
     sim->intercept = stale_intercept;
     at(sim, 5, BOOT);
     at(sim, moment(sim, 7.6, 7.9), BOOT);
-    at(sim, 11, HUNGRY_B);
+    at(sim, 11, SHORTAGE_B);
     at(sim, 18, OTHERS);
 }
 
@@ -274,11 +274,11 @@ static void lost_grant_begin(struct sim *sim, uint64_t seed) {
 
 /* ---- a node without a majority that still receives messages ---- */
 
-enum { HALF_CUT_C, ALL_HUNGRY };
+enum { HALF_CUT_C, SHORTAGE_ALL };
 
 static void seen_story(struct sim *sim, uint64_t what, uint64_t b) {
     (void)b;
-    if (what == ALL_HUNGRY) {
+    if (what == SHORTAGE_ALL) {
         for (int i = A; i <= C; i++) {
             demand(sim, i, 60);
         }
@@ -295,7 +295,7 @@ static void seen_begin(struct sim *sim, uint64_t seed) {
         node_host_crash(sim, i, 0.001); /* restart with the new timers */
     }
     at(sim, moment(sim, 7, 8), HALF_CUT_C);
-    at(sim, 9, ALL_HUNGRY);
+    at(sim, 9, SHORTAGE_ALL);
 }
 
 const struct sim_scenario sim_directed[] = {
@@ -331,11 +331,11 @@ const struct sim_scenario sim_directed[] = {
     {"lent-late", 24, false, lent_late_begin},
     {"raise", 16, false, raise_begin},
     {"raise-mute", 20, false, raise_mute_begin},
-    {"raise-odd", 30, false, raise_odd_begin},
+    {"raise-odd", 30, false, raise_different_file_begin},
     {"raise-refused", 20, false, raise_refused_begin},
     {"rate-gone", 62, false, rate_gone_begin},
     {"rate-row", 82, false, rate_row_begin},
-    {"rate-sure", 90, false, rate_sure_begin},
+    {"rate-sure", 90, false, rate_usage_known_begin},
     {"stored-missing", 90, false, stored_missing_begin},
     {"stored-join", 62, false, stored_join_begin},
     {"stored-unmade", 90, false, stored_unmade_begin},

@@ -112,7 +112,7 @@ void lent_late_begin(struct sim *sim, uint64_t seed);
 
 void raise_begin(struct sim *sim, uint64_t seed);
 void raise_mute_begin(struct sim *sim, uint64_t seed);
-void raise_odd_begin(struct sim *sim, uint64_t seed);
+void raise_different_file_begin(struct sim *sim, uint64_t seed);
 void raise_refused_begin(struct sim *sim, uint64_t seed);
 void raise_dropped_begin(struct sim *sim, uint64_t seed);
 void raise_elsewhere_begin(struct sim *sim, uint64_t seed);
@@ -169,7 +169,7 @@ void late_lender_begin(struct sim *sim, uint64_t seed);
 
 void rate_gone_begin(struct sim *sim, uint64_t seed);
 void rate_row_begin(struct sim *sim, uint64_t seed);
-void rate_sure_begin(struct sim *sim, uint64_t seed);
+void rate_usage_known_begin(struct sim *sim, uint64_t seed);
 void stored_missing_begin(struct sim *sim, uint64_t seed);
 void stored_join_begin(struct sim *sim, uint64_t seed);
 void stored_unmade_begin(struct sim *sim, uint64_t seed);
