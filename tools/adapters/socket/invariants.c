@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Check in test builds that the clients, the leases and what the keeper knows of them agree with
- * each other. */
+/*
+ * Check in test builds that the lists of clients and leases agree with their counts, and with the
+ * *holdings*: the summary in shared memory by which the keeper decides how long to keep the slots
+ * after the service has ended. Each lease must also have only what its state allows (lease.h).
+ */
 #include "tools/adapters/socket/invariants.h"
 
 #include "base/invariant.h"
@@ -42,7 +45,7 @@ static void check_lease(const struct service *service, const struct lease *lease
     }
 }
 
-/* @return how many of them have slots */
+/* Check each lease of a list. @return how many of them have slots */
 static unsigned check_leases(const struct service *service, const struct lease *list) {
     unsigned count = 0;
     for (const struct lease *lease = list; lease != NULL; lease = lease->next) {
@@ -84,7 +87,7 @@ void check_invariants(const struct service *service) {
 
     unsigned with_slots = check_leases(service, service->leases);
     for (size_t i = 0; i < NAME_HASHES && kumomta->limited_count > 0; i++) {
-        for (const struct limited *entry = kumomta->limited[i]; entry != NULL;
+        for (const struct name_entry *entry = kumomta->names[i]; entry != NULL;
              entry = entry->next) {
             with_slots += check_leases(service, entry->leases);
         }

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Read this host's outgoing TCP connections from the kernel (sock_diag), and narrow down which of
- * them can belong to a lease. close_detect.h explains the method. */
+/*
+ * A slot must stay taken until the receiver has seen its connection end, but KumoMTA does not say
+ * which TCP connection belongs to a lease. So this file reads all outgoing connections of the host
+ * from the kernel (sock_diag) into a table. When a lease is released, the connections that can be
+ * its own become its candidates. Later readings rule them out, and the slot is free when none is
+ * left. Whatever is not known counts as open.
+ *
+ * The last section does the same for all leases at once, for the keeper of a service that has
+ * ended.
+ */
 #include "tools/adapters/socket/kumomta/close_detect.h"
 
 #include <arpa/inet.h>
@@ -18,10 +26,10 @@
 enum {
     SLACK_MS = 1000, /* longest time that KumoMTA needs between two steps */
     STALE_MS = 2000, /* a receiver that does not close a connection for so long is not waited for */
-    STEP_MS = 10,    /* longest step of the kernel's times */
-    QUIT_BYTES = 100,     /* a QUIT has fewer, also with TLS, and a message has more */
-    CLIENT_PORTS = 32768, /* the kernel gives clients ports from here on, by default */
-    CPU_DIVISOR = 10      /* reading connections may take a tenth of the time */
+    KERNEL_TICK_MS = 10,       /* longest step of the kernel's times */
+    QUIT_BYTES = 100,          /* a QUIT has fewer, also with TLS, and a message has more */
+    FIRST_CLIENT_PORT = 32768, /* the kernel gives clients ports from here on, by default */
+    CPU_DIVISOR = 10           /* reading connections may take a tenth of the time */
 };
 
 #define AWAITS_REPLY UINT32_MAX /* as idle_ms */
@@ -43,9 +51,10 @@ static struct outgoing *find_by_cookie(const struct outgoing_table *table, uint6
     return array_search(&key, table->row, table->count, sizeof key, compare_by_socket_cookie);
 }
 
-/* Does an open connection wait for the greeting, or for a reply? A sender often follows a reply
- * within the same step of the kernel's times. But a reply acknowledges all that was sent. So that
- * data is newer if its acknowledgement is missing, or came later. */
+/* Does an open connection wait for the greeting, or for a reply? It does if it has sent data after
+ * it last received some. The two often fall into the same tick of the kernel's clock. But a reply
+ * acknowledges all that was sent before it, so the sent data is the later event if its
+ * acknowledgement is missing, or came after the reply. */
 static bool connection_awaits_reply(const struct inet_diag_msg *found,
                                     const struct sock_diag_traffic *traffic) {
     enum { SYN_BYTES = 1 };
@@ -76,7 +85,7 @@ static bool add_connection(const struct inet_diag_msg *found, void *arg) {
     const uint16_t local_port = ntohs(found->id.idiag_sport);
     const uint16_t remote_port = ntohs(found->id.idiag_dport);
 
-    const bool is_incoming = local_port <= remote_port && local_port < CLIENT_PORTS;
+    const bool is_incoming = local_port <= remote_port && local_port < FIRST_CLIENT_PORT;
     if (is_incoming) {
         return true;
     }
@@ -116,7 +125,7 @@ static bool read_outgoing_connections(struct outgoing_table *table, int64_t now,
                                       .idiag_states = 1U << TCP_SYN_SENT | 1U << TCP_ESTABLISHED |
                                                       1U << TCP_FIN_WAIT1 | 1U << TCP_FIN_WAIT2};
     struct outgoing_table fresh = {.at = now};
-    struct reading reading = {table, &fresh};
+    struct reading reading = {.previous = table, .fresh = &fresh};
 
     if (table->at == now) {
         return table->known;
@@ -127,10 +136,10 @@ static bool read_outgoing_connections(struct outgoing_table *table, int64_t now,
 
     const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
     wanted.sdiag_family = AF_INET;
-    fresh.known = sock_diag_query(&wanted, true, add_connection, &reading);
+    fresh.known = sock_diag_query(&wanted, /* all = */ true, add_connection, &reading);
     wanted.sdiag_family = AF_INET6;
     if (fresh.known) {
-        fresh.known = sock_diag_query(&wanted, true, add_connection, &reading);
+        fresh.known = sock_diag_query(&wanted, /* all = */ true, add_connection, &reading);
     }
 
     const int64_t pause_begins = MAX(table->next, now);
@@ -144,13 +153,13 @@ static bool read_outgoing_connections(struct outgoing_table *table, int64_t now,
 }
 
 bool outgoing_table_read(struct outgoing_table *table, int64_t now) {
-    return read_outgoing_connections(table, now, 0);
+    return read_outgoing_connections(table, now, /* ahead_ms = */ 0);
 }
 
 /* ---- the connection of one lease ---- */
 
 static bool may_be_connection_of_lease(const struct outgoing *row, int64_t now, uid_t user,
-                                       int64_t used_ms) {
+                                       int64_t since_extension_ms) {
     if (row->closing != 0) {
         return now - row->closing < STALE_MS;
     }
@@ -162,11 +171,12 @@ static bool may_be_connection_of_lease(const struct outgoing *row, int64_t now, 
     if (row->idle_ms < SLACK_MS) {
         return true;
     }
-    return row->idle_ms + SLACK_MS > used_ms && row->idle_ms < used_ms + SLACK_MS;
+    return row->idle_ms + SLACK_MS > since_extension_ms &&
+           row->idle_ms < since_extension_ms + SLACK_MS;
 }
 
 void candidates_find(struct candidates *out, struct outgoing_table *table, int64_t now, uid_t user,
-                     int64_t since, int64_t used_ms) {
+                     int64_t since, int64_t since_extension_ms) {
     *out = (struct candidates){.at = now};
 
     /* Read now, even if early: without candidates, the slot is kept for the longest time. */
@@ -179,17 +189,21 @@ void candidates_find(struct candidates *out, struct outgoing_table *table, int64
 
     for (size_t i = 0; i < table->count && out->known; i++) {
         const struct outgoing *row = &table->row[i];
-        if (row->since >= since && may_be_connection_of_lease(row, now, user, used_ms)) {
-            const bool was_active = (int64_t)row->idle_ms + STEP_MS < used_ms;
-            out->row[out->count++] = (struct candidate){row->cookie, row->sent, row->heard,
-                                                        row->may_await_reply && was_active};
+        if (row->since >= since && may_be_connection_of_lease(row, now, user, since_extension_ms)) {
+            const bool was_active = (int64_t)row->idle_ms + KERNEL_TICK_MS < since_extension_ms;
+            out->row[out->count++] = (struct candidate){
+                .cookie = row->cookie,
+                .sent = row->sent,
+                .heard = row->heard,
+                .only_if_halted = row->may_await_reply && was_active,
+            };
         }
     }
 }
 
 /* An extension that comes with the release may have begun before the queue was halted. */
 void candidates_on_lease_extension(struct candidates *candidates, int64_t now) {
-    if (now - candidates->at >= STEP_MS) {
+    if (now - candidates->at >= KERNEL_TICK_MS) {
         candidates->queue_is_running = true;
     }
 }
@@ -258,7 +272,8 @@ void open_connections_snapshot(struct candidates *out, struct outgoing_table *ta
     }
 }
 
-enum { OTHER_MS = 30000, MAIL_MS = 600000 }; /* see open_connections_remain() in the header */
+/* How long a connection counts at most: one to a port for mail, and any other or unknown one. */
+enum { MAIL_MS = 600000, OTHER_MS = 30000 };
 
 static bool connection_still_counts(const struct outgoing *row, int64_t elapsed_ms, int64_t now) {
     const int64_t longest_ms = port_is_for_mail(row->port) ? MAIL_MS : OTHER_MS;
@@ -271,15 +286,20 @@ static bool connection_still_counts(const struct outgoing *row, int64_t elapsed_
 bool open_connections_remain(const struct candidates *survivors, struct outgoing_table *table,
                              int64_t now) {
     const int64_t elapsed_ms = now - survivors->at;
-    bool any_counts = !survivors->known && elapsed_ms < OTHER_MS;
+    const bool unknown_ones_count = !survivors->known && elapsed_ms < OTHER_MS;
 
     if (survivors->count > 0 && !outgoing_table_read(table, now)) {
         return elapsed_ms < MAIL_MS;
     }
-
-    for (size_t i = 0; i < survivors->count && !any_counts; i++) {
-        const struct outgoing *row = find_by_cookie(table, survivors->row[i].cookie);
-        any_counts = row != NULL && connection_still_counts(row, elapsed_ms, now);
+    if (unknown_ones_count) {
+        return true;
     }
-    return any_counts;
+
+    for (size_t i = 0; i < survivors->count; i++) {
+        const struct outgoing *row = find_by_cookie(table, survivors->row[i].cookie);
+        if (row != NULL && connection_still_counts(row, elapsed_ms, now)) {
+            return true;
+        }
+    }
+    return false;
 }

@@ -56,15 +56,16 @@ struct candidates {
 bool outgoing_table_read(struct outgoing_table *table, int64_t now);
 
 /** Find the connections that can be that of a lease which is released now.
- * @param since    when the lease began, in ms
- * @param used_ms  since KumoMTA has last extended the lease */
+ * @param since               when the lease began, in ms
+ * @param since_extension_ms  the time since KumoMTA has last extended the lease */
 void candidates_find(struct candidates *out, struct outgoing_table *table, int64_t now, uid_t user,
-                     int64_t since, int64_t used_ms);
+                     int64_t since, int64_t since_extension_ms);
 
 /** Note that KumoMTA has extended another lease of the same queue. */
 void candidates_on_lease_extension(struct candidates *candidates, int64_t now);
 
-/** Return whether the connection of the lease may still be open at the receiver. */
+/** Drop the candidates that can be ruled out now.
+ * @return whether the connection of the lease may still be open at the receiver. */
 bool candidates_any_still_open(struct candidates *candidates, struct outgoing_table *table,
                                int64_t now);
 
@@ -72,7 +73,7 @@ bool candidates_any_still_open(struct candidates *candidates, struct outgoing_ta
  * Find the connections that can be those of any lease, after the service has ended: those of its
  * clients' users that lead to a port for mail, or are not older than all leases.
  * @param users  a set of user_bit()
- * @param since  when the oldest lease began, in ms
+ * @param since               when the oldest lease began, in ms
  */
 void open_connections_snapshot(struct candidates *out, struct outgoing_table *table, int64_t now,
                                uint64_t users, int64_t since);

@@ -10,15 +10,15 @@ enum { NAME_HASHES = 4096 };
 struct redisReply;
 
 struct kumomta {
-    struct limited *limited[NAME_HASHES]; /**< by name */
-    unsigned limited_count; /**< the number of entries in `limited`, including ready queues */
+    struct name_entry *names[NAME_HASHES]; /**< the hash table of redis_names.h */
+    unsigned limited_count; /**< the number of entries in `names`, plus that of ready queues */
     unsigned domain_count;  /**< the number of domains of all sites */
     struct pending_lease *pending_leases; /**< the oldest first */
     struct pending_lease *newest_pending_lease;
     struct pending_lease *pending_by_name[NAME_HASHES];
     int64_t wait_ms;          /**< how long KumoMTA waits for an answer, until `short_wait_until` */
     int64_t short_wait_until; /**< when `wait_ms` ceases to apply, in ms */
-    int64_t end_at;           /**< latest time to end, in ms; 0: KumoMTA can have slots */
+    int64_t end_at; /**< when the service exits at the latest, in ms; 0: it is not exiting */
     struct outgoing_table outgoing_table;
 };
 
@@ -36,7 +36,7 @@ static inline struct kumomta_lease *kumomta_lease_of(struct lease *lease) {
 }
 
 /** Answer a request in Redis's protocol. */
-void redis_answer(struct service *service, struct client *client, const struct redisReply *reply);
+void redis_answer(struct service *service, struct client *client, const struct redisReply *request);
 
 /** Call lease_sweep() for the leases of each name, and forget names that are not used any more. */
 void redis_sweep_leases_and_names(struct service *service);

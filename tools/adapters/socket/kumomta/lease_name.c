@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse the names of KumoMTA's leases, and the fields of its log records. */
+/*
+ * Our Lua module writes the binding, domain and hosts of a connection into the name of its lease or
+ * throttle, and passes on the fields of log records. This file parses both:
+ *
+ *     name       slotshare binding=ip1 domain=example.net host=(mx1|mx2).example.net idle=2
+ *     site       ip1->(mx1|mx2).example.net@smtp_client
+ *     queue      campaign:tenant@example.net!routing.example
+ *     response   "451 4.7.0 Try later", or a text of KumoMTA that quotes one reply for each host:
+ *                ... Response { code: 421, ... class: 4, subject: 7, detail: 0 ... content: "..."
+ */
 #include "tools/adapters/socket/kumomta/lease_name.h"
 
 #include <stdio.h>
@@ -57,11 +66,16 @@ static bool is_non_smtp_queue(const struct lease_name *name) {
     return false;
 }
 
+#define IDLE_MAX_S 1e9
+#define CAPACITY_MAX 1e15
+
 enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name) {
+    enum { USUAL_CAPACITY = 1024 }; /* as the Lua module assumes without max_ready */
     enum { BINDING, DOMAIN, HOST, MX, IDLE, READY, SKIP, KEYS };
-    enum { USUAL_CAPACITY = 1024 };
     static const char *const keys[KEYS] = {
-        " binding=", " domain=", " host=", " mx=", " idle=", " ready=", " skip="};
+        [BINDING] = " binding=", [DOMAIN] = " domain=", [HOST] = " host=", [MX] = " mx=",
+        [IDLE] = " idle=",       [READY] = " ready=",   [SKIP] = " skip=",
+    };
     static const char slot[] = "slotshare";
     static const char mail[] = "slotshare-mail";
     char *text = out->text;
@@ -108,16 +122,17 @@ enum name_kind kumomta_parse_lease_name(struct lease_name *out, const char *name
         .host = value[MX] != NULL ? value[MX] : value[HOST],
     };
 
-    /* A misspelt key must not pass as a part of a name, because then limits would not apply. */
+    /* A misspelt key must not pass as a part of the value before it, because then limits would not
+     * apply. Only a binding can have a "=", since a source can have any name. */
     for (int i = 0; i < KEYS; i++) {
         if (value[i] != NULL && strchr(value[i], '=') != NULL && i != BINDING) {
             return NAME_INVALID;
         }
     }
-    if (value[IDLE] != NULL && !key_value_parse_number(value[IDLE], 1, 1e9, &idle_s)) {
+    if (value[IDLE] != NULL && !key_value_parse_number(value[IDLE], 1, IDLE_MAX_S, &idle_s)) {
         return NAME_INVALID;
     }
-    if (value[READY] != NULL && !key_value_parse_number(value[READY], 0, 1e15, &capacity)) {
+    if (value[READY] != NULL && !key_value_parse_number(value[READY], 0, CAPACITY_MAX, &capacity)) {
         return NAME_INVALID;
     }
     if (strcmp(text, first_word) != 0) { /* something stands before the first key */

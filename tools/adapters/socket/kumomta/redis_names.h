@@ -9,34 +9,54 @@
 
 enum { NAMES_MAX = 100000 };
 
-/** Something that KumoMTA limits by this name: leases, or a rate limit. Or a site, or a queue. */
-struct limited {
-    struct limited *next; /* the next entry with the same hash */
+/** The state that is kept under one name. Each kind of name uses only its own group of fields.
+ * Times are in ms of service_clock(). */
+struct name_entry {
+    struct name_entry *next; /**< the next entry with the same hash */
+
+    /* The name of a lease */
     struct lease *leases;
-    double refilled_at;     /* when the rate limit's whole burst is available again, in ms */
-    int64_t quiet_until;    /* earliest time to log about it again, in ms */
-    int64_t refused_at;     /* since when its messages are refused, in ms; 0: they are not */
-    int64_t shared_until;   /* its slots move between nodes, until then, in ms */
-    unsigned refusing_slot; /* index of the slot that has refused its last message */
-    struct site *site;      /* the state of its ready queue: see redis_ready_queue.c */
-    int64_t slow_until;     /* a queue gets connections slowly until then, in ms */
-    double max_connections; /* connections that the queue may have just after its last refusal */
-    bool was_refused; /* the queue was refused since `max_connections` was last compared with its
-                         leases */
-    char name[];
+
+    /* The name of a throttle of KumoMTA's own */
+    double refilled_at; /**< when its whole burst is available again */
+
+    /* Any name */
+    int64_t quiet_until; /**< earliest time to log about it again; for a note, when it expires */
+
+    /* The name of a lease with slots */
+    int64_t refused_at;     /**< since when its messages are refused; 0: they are not */
+    int64_t shared_until;   /**< until then, its slots count as moving between nodes */
+    unsigned refusing_slot; /**< index of the slot that has refused its last message */
+
+    /* The internal name of a site */
+    struct site *site; /**< its domains and ready queues (redis_ready_queue.h) */
+
+    /* The internal name of a ready queue in slow start (redis_slow_start.h) */
+    int64_t slow_until;     /**< when the slow start ends */
+    double max_connections; /**< connections that the queue may have just after its last refusal */
+    bool was_refused;       /**< `max_connections` is yet to be compared with the open leases */
+
+    char name[]; /**< the key in the table */
 };
 
-/** Return the link to this name; it leads to NULL if there is none. A refresh of a ready queue
- * renames its lease under open connections, with any domain of its site. So skip= is ignored, and
- * a name with idle= is identified by its binding and site alone. */
-struct limited **find_lease_name_entry(struct service *service, const char *name);
+/** Begins the names that the service makes up for its own notes, to set them apart from KumoMTA's.
+ */
+#define INTERNAL_NAME_PREFIX "\n"
 
-/** @return NULL: out of memory, too many names, or the name is too long. */
-struct limited *find_or_add_lease_name_entry(struct service *service, const char *name);
+/** Return the link in the hash chain that points to the entry of a name. If there is no such entry,
+ * that is the NULL link at the end of the chain. Several lease names can have the same entry. */
+struct name_entry **find_lease_name_entry(struct service *service, const char *name);
 
-/** Find the service's own note of this kind about a queue. @return NULL: none, or no room */
-struct limited *find_entry_of_queue(struct service *service, const char *kind, const char *binding,
-                                    const char *site, bool add);
+/** Return the entry of a name. A new one is zeroed, and lasts until a sweep finds it unused.
+ * @return NULL: out of memory, too many names, or the name is too long */
+struct name_entry *find_or_add_lease_name_entry(struct service *service, const char *name);
+
+/** Return the entry for a note of the service about the ready queue of a binding and site.
+ * @param kind  a word that sets different notes about one queue apart
+ * @param add   add the entry if it is missing
+ * @return NULL: there is none, or no room for it */
+struct name_entry *find_entry_of_queue(struct service *service, const char *kind,
+                                       const char *binding, const char *site, bool add);
 
 /** Log a text, once a minute at most for each name. */
 void log_rate_limited_per_name(struct service *service, const char *name, const char *text);

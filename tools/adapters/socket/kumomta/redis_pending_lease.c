@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep KumoMTA's requests for a slot in a list, oldest first, and retry them until they are granted
- * or their time is over. */
+/*
+ * KumoMTA's requests for a lease that needs slots. A request without a free slot becomes a pending
+ * lease. These are in a list, oldest first, and are tried again every TRY_MS. Each has two phases:
+ *
+ * 1. The client waits for its answer (`client` is set). It gets the lease, an error, or a refusal
+ *    when its time is over.
+ * 2. After a refusal (`client` is NULL), the service keeps trying for AGAIN_MS, so that the cluster
+ *    still sees the demand. Slots that it gets are kept for the next request of the same process
+ *    under the same name, which takes over the pending lease.
+ */
 #include "tools/adapters/socket/kumomta/redis_pending_lease.h"
 
 #include <limits.h>
@@ -17,40 +25,48 @@
 #include "tools/adapters/socket/kumomta/redis_slow_start.h"
 
 /* How long a new connection may keep a slot that another node wants, while slots move between
- * nodes. See lease_must_be_given_up(). */
+ * nodes. See update_turn_and_check_excess(). */
 enum { TURN_MS = 5000 };
 
-/* A result besides those of the library: see request_waits_for_skipped_host(). */
-enum { OUTDATED = INT_MAX };
+/* A result besides those of the library: the lease's name still counts for a host that KumoMTA
+ * has just been told to skip. */
+enum { NAME_IS_OUTDATED = INT_MAX };
+
+#define SKIP_NOTE "skip" /* the kind of a note, for find_entry_of_queue() */
 
 /* ---- leases ---- */
 
-static bool connection_may_be_open(struct service *service, struct lease *lease, int64_t now) {
-    struct kumomta_lease *kumomta = kumomta_lease_of(lease);
+/* Return whether the connection of a released lease may still be open. The first call collects the
+ * TCP connections that it can be (close_detect.h), and later calls rule them out. */
+static bool search_for_open_connection(struct service *service, struct lease *lease, int64_t now) {
+    struct kumomta_lease *kumomta_lease = kumomta_lease_of(lease);
     struct outgoing_table *table = &service->kumomta->outgoing_table;
 
-    if (kumomta->search == CANDIDATES_LATER) {
-        kumomta->search = CANDIDATES_FOUND;
-        candidates_find(&kumomta->candidates, table, now, lease->user, lease->since,
-                        now - kumomta->used_at);
+    if (kumomta_lease->search == CANDIDATES_LATER) {
+        kumomta_lease->search = CANDIDATES_FOUND;
+        candidates_find(&kumomta_lease->candidates, table, now, lease->user, lease->since,
+                        now - kumomta_lease->used_at);
     }
-    return kumomta->search != CANDIDATES_NONE &&
-           candidates_any_still_open(&kumomta->candidates, table, now);
+    return kumomta_lease->search != CANDIDATES_NONE &&
+           candidates_any_still_open(&kumomta_lease->candidates, table, now);
 }
 
 static void free_candidates(struct lease *lease) {
     free(kumomta_lease_of(lease)->candidates.row);
 }
 
-static const struct lease_kind lease_kind = {sizeof(struct kumomta_lease), connection_may_be_open,
-                                             free_candidates};
+static const struct lease_kind lease_kind = {
+    .size = sizeof(struct kumomta_lease),
+    .may_be_connected = search_for_open_connection,
+    .free_own_fields = free_candidates,
+};
 
 void pending_lease_grant(struct service *service, struct client *client, const char *name,
                          const char *id, int64_t duration_ms, struct site_slots *slots) {
-    struct limited *limited = find_or_add_lease_name_entry(service, name);
+    struct name_entry *entry = find_or_add_lease_name_entry(service, name);
     struct lease *lease = NULL;
-    if (limited != NULL) {
-        lease = lease_add(service, &limited->leases, &lease_kind, client, true);
+    if (entry != NULL) {
+        lease = lease_add(service, &entry->leases, &lease_kind, client, /* until_exit = */ true);
     }
     if (lease == NULL) {
         redis_append_error(
@@ -60,14 +76,14 @@ void pending_lease_grant(struct service *service, struct client *client, const c
 
     if (slots->count > 0) {
         lease_set_slots(service, lease, slots);
-        slots->count = 0;
+        slots->count = 0; /* the lease owns them now */
     }
 
-    struct kumomta_lease *kumomta = kumomta_lease_of(lease);
+    struct kumomta_lease *kumomta_lease = kumomta_lease_of(lease);
     memcpy(lease->id, id, sizeof lease->id);
-    kumomta->used_at = service_clock();
-    lease->until = kumomta->used_at + duration_ms;
-    kumomta->turn_until = lease->since < limited->shared_until ? lease->since + TURN_MS : 0;
+    kumomta_lease->used_at = service_clock();
+    lease->until = kumomta_lease->used_at + duration_ms;
+    kumomta_lease->turn_until = lease->since < entry->shared_until ? lease->since + TURN_MS : 0;
     client_append(client, "+OK\r\n");
 }
 
@@ -75,7 +91,7 @@ void pending_lease_grant(struct service *service, struct client *client, const c
 
 enum {
     WAIT_MS = 30000,    /* longest time until the answer */
-    IMPATIENT_MS = 200, /* the same, if KumoMTA does not wait */
+    IMPATIENT_MS = 200, /* least value to which that is lowered if KumoMTA gives up earlier */
     AGAIN_MS = 4000,    /* after a refusal, KumoMTA asks again within this time */
     TRY_MS = 50,        /* slots can come from other processes and nodes, too */
     REFUSED_MAX = 64,   /* refused requests that are tried in each round; all ask again anyway */
@@ -89,7 +105,7 @@ struct pending_lease {
     struct client *client; /* gets the answer; NULL: it was refused, and will ask again */
     pid_t pid;
     int64_t since;       /* when the client has asked */
-    int64_t until;       /* then the client is refused, or the pending lease is over */
+    int64_t until;       /* when its current phase ends */
     int64_t duration_ms; /* how long the lease lasts, in ms */
     char id[sizeof((struct lease *)0)->id];
     uint64_t segment;        /* the generation of the segment that the slots are from */
@@ -183,9 +199,10 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
 
 void pending_lease_note_skipped_hosts(struct service *service, const char *binding,
                                       const char *site) {
-    struct limited *skipping = find_entry_of_queue(service, "skip", binding, site, true);
-    if (skipping != NULL) {
-        skipping->quiet_until = service_clock() + AGAIN_MS;
+    struct name_entry *note =
+        find_entry_of_queue(service, SKIP_NOTE, binding, site, /* add = */ true);
+    if (note != NULL) {
+        note->quiet_until = service_clock() + AGAIN_MS;
     }
 }
 
@@ -198,10 +215,13 @@ static void list_blocking_hosts(slotshare *handle, const struct lease_name *name
 
 uint32_t pending_lease_hash_blocked(struct service *service, pid_t pid) {
     slotshare *handle = service->segment.handle;
-    uint32_t hash = 0;
+    if (handle == NULL) {
+        return 0;
+    }
 
-    for (const struct pending_lease *pending = service->kumomta->pending_leases;
-         pending != NULL && handle != NULL; pending = pending->newer) {
+    uint32_t hash = 0;
+    for (const struct pending_lease *pending = service->kumomta->pending_leases; pending != NULL;
+         pending = pending->newer) {
         char closed[HOST_BYTES];
         struct lease_name name;
         (void)kumomta_parse_lease_name(&name, pending->name);
@@ -210,21 +230,22 @@ uint32_t pending_lease_hash_blocked(struct service *service, pid_t pid) {
         /* Skipping helps only if the site has an open host, whatever the domain. */
         name.to.domain = NULL;
         if (pending->pid == pid && closed[0] != '\0' &&
-            !site_all_hosts_are_closed(handle, &name.to, -1)) {
+            !site_all_hosts_are_closed(handle, &name.to, SITE_ONLY_IF_CLOSED)) {
             hash += XXH32(closed, strlen(closed), XXH32(pending->name, strlen(pending->name), 0));
         }
     }
     return hash;
 }
 
-/* Does a request wait for a host that KumoMTA has just been told to skip? */
-static bool request_waits_for_skipped_host(struct service *service, const struct lease_name *name) {
-    struct limited *skipping =
-        find_entry_of_queue(service, "skip", name->to.binding, name->site, false);
+/* If KumoMTA has just been told to skip hosts of this site, use up the note about that.
+ * @return true: there was such a note, and this name still counts for a closed host */
+static bool consume_skip_note(struct service *service, const struct lease_name *name) {
+    struct name_entry *note =
+        find_entry_of_queue(service, SKIP_NOTE, name->to.binding, name->site, /* add = */ false);
     char closed[HOST_BYTES] = "";
 
-    if (skipping != NULL && skipping->quiet_until > service_clock()) {
-        skipping->quiet_until = 0;
+    if (note != NULL && note->quiet_until > service_clock()) {
+        note->quiet_until = 0;
         list_blocking_hosts(service->segment.handle, name, closed);
     }
     return closed[0] != '\0';
@@ -235,8 +256,8 @@ static int try_acquire(struct service *service, struct pending_lease *pending, i
     struct lease_name name;
     (void)kumomta_parse_lease_name(&name, pending->name);
 
-    const struct limited *limited = *find_lease_name_entry(service, pending->name);
-    const struct lease *leases = limited != NULL ? limited->leases : NULL;
+    const struct name_entry *entry = *find_lease_name_entry(service, pending->name);
+    const struct lease *leases = entry != NULL ? entry->leases : NULL;
     const struct ready_queue *queue =
         ready_queue_find_and_update(service, pending->pid, &name, leases, SILENT_AFTER_ACQUIRE_MS);
 
@@ -252,13 +273,14 @@ static int try_acquire(struct service *service, struct pending_lease *pending, i
     if (slow_start_delays_lease(service, pending->name, &name)) {
         return SLOTSHARE_FULL;
     }
-    if (pending->client != NULL && request_waits_for_skipped_host(service, &name)) {
-        return OUTDATED;
+    if (pending->client != NULL && consume_skip_note(service, &name)) {
+        return NAME_IS_OUTDATED;
     }
     return ready_queue_acquire_slots(service, queue, &name, wanted, &pending->slots);
 }
 
-/* If the segment was replaced, try once more with the new one. */
+/* Call try_acquire() with an open segment. If the segment was replaced, try once more with the new
+ * one. @return as site_acquire(), or NAME_IS_OUTDATED */
 static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending,
                                      int wanted) {
     const bool is_ending = service->kumomta->end_at != 0;
@@ -272,7 +294,7 @@ static int acquire_for_pending_lease(struct service *service, struct pending_lea
         if (result == SLOTSHARE_OK) {
             result = try_acquire(service, pending, wanted);
         }
-        service_handle_error(service, result != OUTDATED ? result : SLOTSHARE_FULL);
+        service_handle_error(service, result != NAME_IS_OUTDATED ? result : SLOTSHARE_FULL);
     }
     return result;
 }
@@ -305,11 +327,11 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
         }
         pending_lease_grant(service, client, pending->name, pending->id, duration_ms,
                             &pending->slots);
-    } else if (result == OUTDATED) {
+    } else if (result == NAME_IS_OUTDATED) {
         redis_append_error(
             client, "slotshare: a host of this site is closed, and the next attempt skips it");
     } else if (should_refuse_rather_than_fail(result)) {
-        redis_append_number(client, 1); /* KumoMTA retries after 3 s, whatever the number is */
+        redis_append_lease_refusal(client);
     } else {
         struct slotshare_explanation why;
         client_append(client, "-ERR slotshare: %s\r\n", explain_refusal(service, result, &why));
@@ -323,8 +345,8 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
 /* Return how many leases have this name, but at most COUNT_MAX. */
 static int count_leases_with_name(struct service *service, const char *name) {
     enum { COUNT_MAX = 32 };
-    const struct limited *limited = *find_lease_name_entry(service, name);
-    const struct lease *lease = limited != NULL ? limited->leases : NULL;
+    const struct name_entry *entry = *find_lease_name_entry(service, name);
+    const struct lease *lease = entry != NULL ? entry->leases : NULL;
 
     int count = 0;
     while (lease != NULL && count < COUNT_MAX) {
@@ -336,7 +358,7 @@ static int count_leases_with_name(struct service *service, const char *name) {
 
 /* Try to get the slots of a pending lease. KumoMTA usually wants more than the one that it has
  * asked for, so ask the cluster for as many as it has.
- * @return false: it is over */
+ * @return false: the caller must forget the pending lease */
 static bool try_pending_lease(struct service *service, struct pending_lease *pending) {
     const int wanted = 1 + count_leases_with_name(service, pending->name);
     const int result = acquire_for_pending_lease(service, pending, wanted);
@@ -345,7 +367,7 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
     const bool is_decided = result != SLOTSHARE_FULL || now >= pending->until;
     if (pending->client != NULL && is_decided) {
         struct slotshare_explanation why;
-        const bool mail_waits = result != SLOTSHARE_OK && result != OUTDATED;
+        const bool mail_waits = result != SLOTSHARE_OK && result != NAME_IS_OUTDATED;
         if (mail_waits && service->kumomta->end_at == 0) {
             log_why_mail_waits(service, pending->name, explain_refusal(service, result, &why));
         }
@@ -411,16 +433,15 @@ void redis_cancel_pending_lease(struct service *service, struct client *client, 
 }
 
 static bool any_lease_has_slots(const struct service *service) {
-    bool found = false;
-
-    for (size_t i = 0; i < NAME_HASHES && !found; i++) {
-        const struct limited *entry = service->kumomta->limited[i];
-        while (entry != NULL && !found) {
-            found = entry->leases != NULL && entry->leases->segment != 0;
-            entry = entry->next;
+    for (size_t i = 0; i < NAME_HASHES; i++) {
+        for (const struct name_entry *entry = service->kumomta->names[i]; entry != NULL;
+             entry = entry->next) {
+            if (entry->leases != NULL && entry->leases->segment != 0) {
+                return true;
+            }
         }
     }
-    return found;
+    return false;
 }
 
 bool redis_drain_before_exit(struct service *service) {

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Answer the requests that KumoMTA sends to a Redis server (docs/mta/kumomta.md). KumoMTA acquires
- * a lease before it connects, and chooses the lease's name and id. */
+/*
+ * Answer the requests that KumoMTA sends to what it takes for a Redis server. A request is an array
+ * of words, and the table `requests` at the end maps the first word to a function. There are three
+ * groups, which docs/internals/kumomta-requests.md lists:
+ *
+ * - Leases. KumoMTA acquires one before it connects, extends it before each message, and releases
+ * it at the end. It chooses the lease's name and id. A lease with a name of slotshare holds slots.
+ * - Requests that only our Lua module (slotshare.lua) sends.
+ * - Commands with which any Redis client sets up its connection.
+ *
+ * The table bounds the number of words, so each function can index them without a check.
+ */
 #include <hiredis.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -30,7 +40,7 @@ enum { WORDS_MAX = 8 };
 /* ---- names ---- */
 
 /* Does an entry without leases still hold something that must be remembered? */
-static bool entry_has_state(const struct limited *entry) {
+static bool entry_has_state(const struct name_entry *entry) {
     if (entry->refilled_at > (double)service_clock() || entry->shared_until > service_clock()) {
         return true;
     }
@@ -40,9 +50,9 @@ static bool entry_has_state(const struct limited *entry) {
     return entry->quiet_until > service_clock() || entry->slow_until > service_clock();
 }
 
-static void sweep_hash_chain(struct service *service, struct limited **link) {
+static void sweep_hash_chain(struct service *service, struct name_entry **link) {
     while (*link != NULL) {
-        struct limited *entry = *link;
+        struct name_entry *entry = *link;
         ready_queue_expire_old_entries(service, entry);
         const unsigned lease_count = lease_sweep(service, &entry->leases);
 
@@ -57,28 +67,30 @@ static void sweep_hash_chain(struct service *service, struct limited **link) {
 }
 
 void redis_sweep_leases_and_names(struct service *service) {
-    for (struct limited **chain = service->kumomta->limited;
-         chain < service->kumomta->limited + NAME_HASHES; chain++) {
+    for (struct name_entry **chain = service->kumomta->names;
+         chain < service->kumomta->names + NAME_HASHES; chain++) {
         sweep_hash_chain(service, chain);
     }
 }
 
 /* ---- leases ---- */
 
-/* Answer EVALSHA SCRIPT 1 NAME NOW EXPIRES LIMIT ID: give a lease if there are fewer than LIMIT.
- * The script differs between versions of KumoMTA, but its arguments do not. */
+/* Answer EVALSHA SCRIPT KEY_COUNT NAME NOW EXPIRES LIMIT ID: give a lease if there are fewer than
+ * LIMIT. The script differs between versions of KumoMTA, but its arguments do not. */
 static void answer_acquire(struct service *service, struct client *client, char **word) {
-    const char *name = word[3];
-    const char *id = word[7];
+    enum { KEY_COUNT = 2, NAME = 3, NOW = 4, EXPIRES = 5, LIMIT = 6, ID = 7 };
+    const char *name = word[NAME];
+    const char *id = word[ID];
     double start = 0;
     double expires = 0;
     double limit = 0;
 
-    const bool has_valid_names = strcmp(word[2], "1") == 0 && strlen(id) == LEASE_ID_BYTES - 1 &&
+    const bool has_valid_names = strcmp(word[KEY_COUNT], "1") == 0 &&
+                                 strlen(id) == LEASE_ID_BYTES - 1 &&
                                  strlen(name) <= NAME_LENGTH_MAX;
-    if (!has_valid_names || !key_value_parse_number(word[4], 0, UNIX_TIME_MAX_S, &start) ||
-        !key_value_parse_number(word[5], 0, UNIX_TIME_MAX_S, &expires) ||
-        !key_value_parse_number(word[6], 0, LEASE_LIMIT_MAX, &limit)) {
+    if (!has_valid_names || !key_value_parse_number(word[NOW], 0, UNIX_TIME_MAX_S, &start) ||
+        !key_value_parse_number(word[EXPIRES], 0, UNIX_TIME_MAX_S, &expires) ||
+        !key_value_parse_number(word[LIMIT], 0, LEASE_LIMIT_MAX, &limit)) {
         redis_append_error(client, "not a lease of KumoMTA");
         return;
     }
@@ -86,7 +98,7 @@ static void answer_acquire(struct service *service, struct client *client, char 
     struct lease_name parts;
     const int64_t duration_ms = (int64_t)((expires - start) * 1000);
     const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
-    struct limited *limited = *find_lease_name_entry(service, name);
+    struct name_entry *entry = *find_lease_name_entry(service, name);
     if (kind == NAME_INVALID) {
         static const char advice[] = "write the name as: slotshare binding=B domain=D host=SITE";
         log_why_mail_waits(service, name, advice);
@@ -94,9 +106,10 @@ static void answer_acquire(struct service *service, struct client *client, char 
         return;
     }
 
-    const bool is_at_limit = limited != NULL && lease_sweep(service, &limited->leases) >= limit;
+    /* The sweep returns how many leases are left. */
+    const bool is_at_limit = entry != NULL && lease_sweep(service, &entry->leases) >= limit;
     if (is_at_limit || (kind == NAME_SLOT && service->kumomta->end_at != 0)) {
-        redis_append_number(client, 1); /* a number is a refusal */
+        redis_append_lease_refusal(client);
     } else if (kind == NAME_SLOT) {
         pending_lease_acquire(service, client, name, id, duration_ms);
     } else {
@@ -113,65 +126,83 @@ static bool is_valid_lease_with_id(const struct service *service, const struct l
     return lease->segment == 0 || lease->segment == service->segment.generation;
 }
 
-/* Find the lease if its slots are still valid. NULL: there is none. */
+/* Sweep the leases of a name, and return that with this id if it is still valid. NULL: none. */
 static struct lease *find_lease(struct service *service, const char *name, const char *id) {
-    struct limited *limited = *find_lease_name_entry(service, name);
-    if (limited == NULL || id[0] == '\0') {
+    struct name_entry *entry = *find_lease_name_entry(service, name);
+    if (entry == NULL || id[0] == '\0') {
         return NULL;
     }
 
-    (void)lease_sweep(service, &limited->leases);
-    struct lease *lease = limited->leases;
+    (void)lease_sweep(service, &entry->leases);
+    struct lease *lease = entry->leases;
     while (lease != NULL && !is_valid_lease_with_id(service, lease, id)) {
         lease = lease->next;
     }
     return lease;
 }
 
-/* Must its connection end, because more slots are in use than this node may have, or because this
- * program ends? A node that begins to send gets a slot at once. But a slot that moves back and
- * forth would spend its time on greetings. So then a connection has a turn, which ends early enough
- * for its last message to end before the deadline. */
-static bool lease_must_be_given_up(const struct service *service, struct limited *limited,
-                                   struct lease *lease) {
-    enum { SHARED_MS = 60000 };
-    const int64_t now = service_clock();
-    struct kumomta_lease *kumomta = kumomta_lease_of(lease);
-    bool must_end = service->kumomta->end_at != 0 && lease->slots.count > 0;
+/* Shorten the turn of a lease whose slot is in excess and must be released by a deadline, and note
+ * that the slots of its name move between nodes. The turn may use a third of the time that is left,
+ * so that the connection's last message ends before the deadline.
+ * @param deadline  in ms of CLOCK_BOOTTIME */
+static void shorten_turn(struct name_entry *entry, struct kumomta_lease *lease, uint64_t deadline,
+                         int64_t now) {
+    enum { SHARED_MS = 60000, TURN_DIVISOR = 3 };
+    const int64_t left_ms = (int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME);
+    const int64_t latest = now + left_ms / TURN_DIVISOR;
 
-    for (unsigned i = 0; i < lease->slots.count && !must_end; i++) {
+    lease->turn_until = MIN(latest, lease->turn_until);
+    entry->shared_until = now + SHARED_MS;
+}
+
+/* Update the turn of a lease, and return whether its connection must end: because this program
+ * ends, or because more slots are in use than this node may have.
+ *
+ * A node that begins to send gets a slot at once. But a slot that moves back and forth between
+ * nodes would spend its time on greetings. So while slots move, a new connection has a turn, during
+ * which it may keep a slot that is in excess. */
+static bool update_turn_and_check_excess(const struct service *service, struct name_entry *entry,
+                                         struct lease *lease) {
+    const int64_t now = service_clock();
+    if (service->kumomta->end_at != 0 && lease->slots.count > 0) {
+        return true;
+    }
+
+    for (unsigned i = 0; i < lease->slots.count; i++) {
         uint64_t deadline = UINT64_MAX;
-        must_end = slotshare_excess(service->segment.handle, lease->slots.slot[i], &deadline) ==
-                   SLOTSHARE_EXCESS;
-        if (must_end && deadline != UINT64_MAX) {
-            /* The turn may use a third of the time that is left. */
-            const int64_t left_ms = (int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME);
-            const int64_t latest = now + left_ms / 3;
-            kumomta->turn_until = MIN(latest, kumomta->turn_until);
-            limited->shared_until = now + SHARED_MS;
-            must_end = now >= kumomta->turn_until;
+        if (slotshare_excess(service->segment.handle, lease->slots.slot[i], &deadline) !=
+            SLOTSHARE_EXCESS) {
+            continue;
+        }
+        if (deadline == UINT64_MAX) {
+            return true;
+        }
+
+        shorten_turn(entry, kumomta_lease_of(lease), deadline, now);
+        if (now >= kumomta_lease_of(lease)->turn_until) {
+            return true;
         }
     }
-    return must_end;
+    return false;
 }
 
 /* Note that a connection of this lease is active. @return its ready queue; NULL: there is none */
 static const struct ready_queue *
-record_queue_activity(struct service *service, const struct client *client, const char *text) {
+record_queue_activity(struct service *service, const struct client *client, const char *name_text) {
     struct lease_name name;
-    if (kumomta_parse_lease_name(&name, text) != NAME_SLOT) {
+    if (kumomta_parse_lease_name(&name, name_text) != NAME_SLOT) {
         return NULL;
     }
 
     const pid_t pid = client->pid;
-    const struct limited *limited = *find_lease_name_entry(service, text);
-    return ready_queue_find_and_update(service, pid, &name, limited->leases, SILENT_MS);
+    const struct name_entry *entry = *find_lease_name_entry(service, name_text);
+    return ready_queue_find_and_update(service, pid, &name, entry->leases, SILENT_MS);
 }
 
 /* An extension shows that the ready queue is not halted. That helps to find the connections of its
  * released leases: see close_detect.h. */
-static void note_extension_in_released_leases(const struct limited *limited) {
-    for (struct lease *lease = limited->leases; lease != NULL; lease = lease->next) {
+static void note_extension_in_released_leases(const struct name_entry *entry) {
+    for (struct lease *lease = entry->leases; lease != NULL; lease = lease->next) {
         if (lease_is_over(lease)) {
             candidates_on_lease_extension(&kumomta_lease_of(lease)->candidates, service_clock());
         }
@@ -180,59 +211,66 @@ static void note_extension_in_released_leases(const struct limited *limited) {
 
 /* @param expires_s  in Unix time */
 static void extend_lease(struct lease *lease, const double *expires_s) {
-    struct kumomta_lease *kumomta = kumomta_lease_of(lease);
+    struct kumomta_lease *kumomta_lease = kumomta_lease_of(lease);
 
-    kumomta->used_at = service_clock();
-    lease->until = kumomta->used_at + (int64_t)(*expires_s * 1000) - clock_read_ms(CLOCK_REALTIME);
+    kumomta_lease->used_at = service_clock();
+    lease->until =
+        kumomta_lease->used_at + (int64_t)(*expires_s * 1000) - clock_read_ms(CLOCK_REALTIME);
 
     /* From now on, the lease can have a connection. */
     if (lease->segment != 0) {
         const bool must_search = lease->same_netns && lease->slots.limited;
-        kumomta->search = must_search ? CANDIDATES_LATER : CANDIDATES_FOUND;
+        kumomta_lease->search = must_search ? CANDIDATES_LATER : CANDIDATES_FOUND;
     }
 }
 
-/* Decide this for the request ZADD in `word`, and note the activity of the lease's queue. */
-static bool connection_may_continue(struct service *service, const struct client *client,
-                                    char **word, struct limited *limited, struct lease *lease) {
-    if (lease_must_be_given_up(service, limited, lease)) {
+/* The words of a request ZADD. */
+enum { ZADD_NAME = 1, ZADD_EXPIRES = 4, ZADD_ID = 5 };
+
+/* Review a lease that the request ZADD in `word` has extended, and note the activity of its queue.
+ * @return false: its connection must end */
+static bool review_extended_lease(struct service *service, const struct client *client, char **word,
+                                  struct name_entry *entry, struct lease *lease) {
+    if (update_turn_and_check_excess(service, entry, lease)) {
         return false;
     }
 
-    const struct ready_queue *queue = record_queue_activity(service, client, word[1]);
+    const struct ready_queue *queue = record_queue_activity(service, client, word[ZADD_NAME]);
     return ready_queue_is_covered_by_slots(queue, &lease->slots);
 }
 
 /* Answer ZADD NAME XX CH EXPIRES ID: extend a lease. KumoMTA does that before it connects, and
  * before each message. If it cannot, it ends the connection. */
 static void answer_lease_extension(struct service *service, struct client *client, char **word) {
-    struct lease *lease = find_lease(service, word[1], word[5]);
+    struct lease *lease = find_lease(service, word[ZADD_NAME], word[ZADD_ID]);
     double expires_s = 0;
-    if (!key_value_parse_number(word[4], 0, UNIX_TIME_MAX_S, &expires_s)) {
+    if (!key_value_parse_number(word[ZADD_EXPIRES], 0, UNIX_TIME_MAX_S, &expires_s)) {
         redis_append_error(client, "not a time");
         return;
     }
 
-    struct limited *limited = *find_lease_name_entry(service, word[1]);
+    struct name_entry *entry = *find_lease_name_entry(service, word[ZADD_NAME]);
     if (lease != NULL) {
-        note_extension_in_released_leases(limited);
+        note_extension_in_released_leases(entry);
         extend_lease(lease, &expires_s);
     }
-    redis_append_number(client, lease != NULL &&
-                                    connection_may_continue(service, client, word, limited, lease));
+    const bool may_continue =
+        lease != NULL && review_extended_lease(service, client, word, entry, lease);
+    redis_append_number(client, may_continue ? 1 : 0);
 }
 
 /* Answer ZREM NAME ID: release a lease. KumoMTA does that just after it has closed the connection,
  * or before it sends QUIT. So look at the connections before the answer. */
 static void answer_release(struct service *service, struct client *client, char **word) {
-    struct lease *lease = find_lease(service, word[1], word[2]);
+    enum { NAME = 1, ID = 2 };
+    struct lease *lease = find_lease(service, word[NAME], word[ID]);
     if (lease != NULL) {
-        (void)record_queue_activity(service, client, word[1]);
+        (void)record_queue_activity(service, client, word[NAME]);
         lease_end(service, lease);
         service->kumomta->outgoing_table.at = 0; /* read them again, even in the same millisecond */
 
-        struct limited *limited = *find_lease_name_entry(service, word[1]);
-        (void)lease_sweep(service, &limited->leases);
+        struct name_entry *entry = *find_lease_name_entry(service, word[NAME]);
+        (void)lease_sweep(service, &entry->leases);
     }
     redis_append_number(client, lease != NULL);
 }
@@ -241,7 +279,8 @@ static void answer_release(struct service *service, struct client *client, char 
 
 /* Answer DOMAIN SITE DOMAIN: KumoMTA has mail for this domain, which belongs to the site. */
 static void answer_domain_command(struct service *service, struct client *client, char **word) {
-    ready_queue_note_domain(service, word[1], kumomta_domain_without_port(word[2]));
+    enum { SITE = 1, DOMAIN = 2 };
+    ready_queue_note_domain(service, word[SITE], kumomta_domain_without_port(word[DOMAIN]));
     client_append(client, "+OK\r\n");
 }
 
@@ -257,16 +296,18 @@ static enum counted_before parse_counted_before(const char *word) {
  * which it counts. */
 static void answer_tenant_admission_query(struct service *service, struct client *client,
                                           char **word) {
+    enum { TENANT = 1, DOMAIN = 2, SITE = 3, COUNTED = 4 };
     char identity[SLOTSHARE_BINDING_MAX + 1];
-    const struct slotshare_connection to = {identity, kumomta_domain_without_port(word[2]),
-                                            word[3]};
+    const struct slotshare_connection to = {.binding = identity,
+                                            .domain = kumomta_domain_without_port(word[DOMAIN]),
+                                            .host = word[SITE]};
     int64_t window_ms = 0;
 
-    (void)slotshare_with_sender(identity, NULL, word[1]);
+    (void)slotshare_with_sender(identity, NULL, word[TENANT]);
     int result = service_ensure_segment_open(service);
     if (result == SLOTSHARE_OK) {
         result = site_count_message_for_sender(service->segment.handle, &to,
-                                               parse_counted_before(word[4]), &window_ms);
+                                               parse_counted_before(word[COUNTED]), &window_ms);
         service_handle_error(service, result);
     }
 
@@ -276,7 +317,7 @@ static void answer_tenant_admission_query(struct service *service, struct client
         (void)snprintf(text, sizeof text, "mail of KumoMTA waits for its tenant %s: %s",
                        identity_split(identity).sender, explain_refusal(service, result, &why));
         /* Use one name for all tenants, or they could fill the table. */
-        log_rate_limited_per_name(service, "\ntenants", text);
+        log_rate_limited_per_name(service, INTERNAL_NAME_PREFIX "tenants", text);
     }
 
     const int64_t answer = result == SLOTSHARE_OK ? window_ms / 1000 : -1;
@@ -293,17 +334,19 @@ static void answer_kumod_started(struct service *service, struct client *client,
 /* Answer CLOSED SOURCE SITE BEST ALL with those of ALL hosts that are closed, or with none if the
  * BEST ones all are, because their mail must not go to a backup. */
 static void answer_closed_hosts_query(struct service *service, struct client *client, char **word) {
-    struct slotshare_connection to = {.binding = kumomta_binding_of_source(word[1]),
-                                      .host = word[3]};
+    enum { SOURCE = 1, SITE = 2, BEST = 3, ALL = 4 };
+    struct slotshare_connection to = {.binding = kumomta_binding_of_source(word[SOURCE]),
+                                      .host = word[BEST]};
     char closed[LINE_BYTES / 4] = "";
 
     if (service->segment.handle != NULL &&
-        !site_all_hosts_are_closed(service->segment.handle, &to, -1)) {
-        to.host = word[4];
-        site_list_closed_hosts(service->segment.handle, &to, NULL, closed, sizeof closed);
+        !site_all_hosts_are_closed(service->segment.handle, &to, SITE_ONLY_IF_CLOSED)) {
+        to.host = word[ALL];
+        site_list_closed_hosts(service->segment.handle, &to, /* skip = */ NULL, closed,
+                               sizeof closed);
     }
     if (closed[0] != '\0') {
-        pending_lease_note_skipped_hosts(service, to.binding, word[2]);
+        pending_lease_note_skipped_hosts(service, to.binding, word[SITE]);
     }
 
     client_append(client, "$%zu\r\n%s\r\n", strlen(closed), closed);
@@ -343,17 +386,18 @@ static bool refuses_connection(int meaning, bool has_peer) {
 /* Answer REPORT SITE QUEUE PEER RESPONSE, which are fields of a log record, with the number of
  * receivers' replies in it. The record names no peer if all hosts have refused the connection. */
 static void answer_log_record(struct service *service, struct client *client, char **word) {
+    enum { SITE = 1, QUEUE = 2, PEER = 3, RESPONSE = 4 };
     struct slotshare_connection to;
     char host[HOST_BYTES], reply[REASON_BYTES];
-    const char *rest = word[4];
-    int count = 0;
+    const char *rest = word[RESPONSE];
+    int reply_count = 0;
 
-    if (service->segment.handle != NULL && kumomta_parse_log_record(&to, word[1], word[2])) {
+    if (service->segment.handle != NULL && kumomta_parse_log_record(&to, word[SITE], word[QUEUE])) {
         const struct slotshare_connection queue = to;
-        const bool has_peer = word[3][0] != '\0';
+        const bool has_peer = word[PEER][0] != '\0';
 
         if (has_peer) {
-            to.host = word[3];
+            to.host = word[PEER];
         }
         site_choose_host(service->segment.handle, &to, host);
         to.host = host;
@@ -365,7 +409,7 @@ static void answer_log_record(struct service *service, struct client *client, ch
         while (kumomta_next_smtp_reply_in_log(&rest, reply, sizeof reply)) {
             const int meaning = slotshare_report_closed(service->segment.handle, &to, reply);
             if (meaning >= 0) {
-                count++;
+                reply_count++;
             }
             if (refuses_connection(meaning, has_peer)) {
                 was_refused = true;
@@ -376,29 +420,31 @@ static void answer_log_record(struct service *service, struct client *client, ch
             slow_start_note_refusal(service, queue.binding, queue.host);
         }
     }
-    redis_append_number(client, count);
+    redis_append_number(client, reply_count);
 }
 
 /* Answer OUTCOME SITE QUEUE PEER RESPONSE ID AGE, which are from the log record of an attempt, with
  * whether it was recorded. A response without a receiver's reply means that no host was reached. */
 static void answer_outcome_of_attempt(struct service *service, struct client *client, char **word) {
-    struct request request = {.message = word[5]};
+    enum { SITE = 1, QUEUE = 2, PEER = 3, RESPONSE = 4, ID = 5, AGE = 6 };
+    struct request request = {.message = word[ID]};
     double age_s = 0;
-    if (service->segment.handle == NULL || !key_value_parse_number(word[6], 0, INT32_MAX, &age_s) ||
-        !kumomta_parse_log_record(&request.to, word[1], word[2])) {
+    if (service->segment.handle == NULL ||
+        !key_value_parse_number(word[AGE], 0, INT32_MAX, &age_s) ||
+        !kumomta_parse_log_record(&request.to, word[SITE], word[QUEUE])) {
         redis_append_number(client, 0);
         return;
     }
 
     char host[HOST_BYTES], reply[REASON_BYTES];
-    if (word[3][0] != '\0') {
-        request.to.host = word[3];
+    if (word[PEER][0] != '\0') {
+        request.to.host = word[PEER];
     }
     site_choose_host(service->segment.handle, &request.to, host);
     request.to.host = host;
     request.queued_ms = 1000 * (int64_t)age_s;
 
-    const char *rest = word[4];
+    const char *rest = word[RESPONSE];
     enum mail_outcome outcome = MAIL_UNREACHABLE;
     if (kumomta_next_smtp_reply_in_log(&rest, reply, sizeof reply)) {
         outcome = reply[0] == '2' ? MAIL_ACCEPTED : outcome_of_refusal(reply);
@@ -433,7 +479,7 @@ static void answer_hello(struct service *service, struct client *client, char **
 }
 
 /* Answer COMMAND INFO NAME. If CL.THROTTLE were missing, KumoMTA would send a script for it. CLOSED
- * tells the Lua module that this service knows all its requests. */
+ * shows the Lua module that this service knows all its requests. */
 static void answer_command_info(struct service *service, struct client *client, char **word) {
     (void)service;
     if (strcasecmp(word[2], "CL.THROTTLE") == 0) {
@@ -449,47 +495,51 @@ static void answer_command_info(struct service *service, struct client *client, 
  * the socket decide who can connect, and there is only one database. */
 static const struct {
     const char *verb;
-    size_t min_words, max_words;
+    size_t min_words, max_words; /* including the verb */
     void (*answer)(struct service *, struct client *, char **word);
-    const char *text; /* instead of `answer` */
-} requests[] = {{"EVALSHA", 8, 8, answer_acquire, NULL},
-                {"ZADD", 6, 6, answer_lease_extension, NULL},
-                {"ZREM", 3, 3, answer_release, NULL},
-                {"CL.THROTTLE", 6, 6, answer_cl_throttle, NULL},
-                {"COMMAND", 3, 3, answer_command_info, NULL},
-                {"HELLO", 1, 7, answer_hello, NULL},
-                {"PING", 1, 1, NULL, "+PONG\r\n"},
-                {"AUTH", 2, 3, NULL, "+OK\r\n"},
-                {"SELECT", 2, 2, NULL, "+OK\r\n"},
-                {"CLIENT", 2, 4, NULL, "+OK\r\n"},
-                {"DOMAIN", 3, 3, answer_domain_command, NULL},
-                {"SENDER", 5, 5, answer_tenant_admission_query, NULL},
-                {"START", 1, 1, answer_kumod_started, NULL},
-                {"CLOSED", 5, 5, answer_closed_hosts_query, NULL},
-                {"BLOCKED", 1, 1, answer_blocked_requests_query, NULL},
-                {"OUTCOME", 7, 7, answer_outcome_of_attempt, NULL},
-                {"REPORT", 5, 5, answer_log_record, NULL}};
+    const char *text; /* a fixed answer, instead of the function */
+} requests[] = {
+    {.verb = "EVALSHA", .min_words = 8, .max_words = 8, .answer = answer_acquire},
+    {.verb = "ZADD", .min_words = 6, .max_words = 6, .answer = answer_lease_extension},
+    {.verb = "ZREM", .min_words = 3, .max_words = 3, .answer = answer_release},
+    {.verb = "CL.THROTTLE", .min_words = 6, .max_words = 6, .answer = answer_cl_throttle},
+    {.verb = "COMMAND", .min_words = 3, .max_words = 3, .answer = answer_command_info},
+    {.verb = "HELLO", .min_words = 1, .max_words = 7, .answer = answer_hello},
+    {.verb = "PING", .min_words = 1, .max_words = 1, .text = "+PONG\r\n"},
+    {.verb = "AUTH", .min_words = 2, .max_words = 3, .text = "+OK\r\n"},
+    {.verb = "SELECT", .min_words = 2, .max_words = 2, .text = "+OK\r\n"},
+    {.verb = "CLIENT", .min_words = 2, .max_words = 4, .text = "+OK\r\n"},
+    {.verb = "DOMAIN", .min_words = 3, .max_words = 3, .answer = answer_domain_command},
+    {.verb = "SENDER", .min_words = 5, .max_words = 5, .answer = answer_tenant_admission_query},
+    {.verb = "START", .min_words = 1, .max_words = 1, .answer = answer_kumod_started},
+    {.verb = "CLOSED", .min_words = 5, .max_words = 5, .answer = answer_closed_hosts_query},
+    {.verb = "BLOCKED", .min_words = 1, .max_words = 1, .answer = answer_blocked_requests_query},
+    {.verb = "OUTCOME", .min_words = 7, .max_words = 7, .answer = answer_outcome_of_attempt},
+    {.verb = "REPORT", .min_words = 5, .max_words = 5, .answer = answer_log_record},
+};
 
 /* Is this a string without NUL bytes? */
 static bool is_text(const struct redisReply *word) {
     return word->type == REDIS_REPLY_STRING && strlen(word->str) == (size_t)word->len;
 }
 
-void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {
+void redis_answer(struct service *service, struct client *client,
+                  const struct redisReply *request) {
     char *words[WORDS_MAX + 1] = {0}; /* ends with NULL */
 
     /* A request is a short array of strings. */
-    bool is_valid =
-        reply->type == REDIS_REPLY_ARRAY && reply->elements > 0 && reply->elements <= WORDS_MAX;
-    for (size_t i = 0; is_valid && i < reply->elements; i++) {
-        const struct redisReply *word = reply->element[i];
+    bool is_valid = request->type == REDIS_REPLY_ARRAY && request->elements > 0 &&
+                    request->elements <= WORDS_MAX;
+    for (size_t i = 0; is_valid && i < request->elements; i++) {
+        const struct redisReply *word = request->element[i];
         is_valid = is_text(word);
         words[i] = word->str;
     }
 
+    /* An invalid request gets the same error as an unknown one. */
     for (size_t i = 0; is_valid && i < ARRAY_SIZE(requests); i++) {
-        const bool count_fits =
-            reply->elements >= requests[i].min_words && reply->elements <= requests[i].max_words;
+        const bool count_fits = request->elements >= requests[i].min_words &&
+                                request->elements <= requests[i].max_words;
         if (!count_fits || strcasecmp(words[0], requests[i].verb) != 0) {
             continue;
         }

@@ -1,6 +1,20 @@
 /* SPDX-License-Identifier: MIT */
-/* Track which domains can have mail in each ready queue of KumoMTA, and decide when to flush a
- * queue. redis_ready_queue.h explains the method. */
+/*
+ * Track which domains can have mail in each ready queue of KumoMTA, and decide when to flush a
+ * queue. The service cannot look into a queue. It only learns when mail is about to enter one of a
+ * site (the mail is "announced"), and when a connection asks to send a message.
+ *
+ * - A site is a set of MX hosts. It has a list of the domains that have had mail,
+ *   and one ready queue for each kumod process and binding.
+ * - The connections of a queue take slots for its own domain, and for its "counted" domains: all
+ *   others with a limit whose mail the queue can still contain.
+ * - A domain's mail has left a queue once its `entered_by` is not after the queue's
+ * `drained_up_to`.
+ * - Slots record the queue's `version`. They are stale when that has changed.
+ *
+ * A flush takes a queue from FLOWING, directly or by way of FLUSH_DUE, to FLUSHING, and back when
+ * its last connection has ended.
+ */
 #include "tools/adapters/socket/kumomta/redis_ready_queue.h"
 
 #include <search.h>
@@ -12,83 +26,103 @@
 #include "base/macros.h"
 
 enum {
-    COUNTED_MAX = 32,     /* domains that one connection counts for */
-    DOMAINS_MAX = 200000, /* of all sites */
+    COUNTED_MAX = 32,     /* counted domains of one queue */
+    DOMAINS_MAX = 200000, /* remembered domains of all sites together */
     KEEP_MS = 600000,     /* least time for which a domain is remembered after its last mail */
-    TICK_MS = 1000,       /* a domain is noted, and a queue's closed ones are sought, this often */
+    TICK_MS = 1000,       /* least time between two updates of a domain, or checks of a queue */
     ENTER_MS = 2000,      /* announced mail is in its queue by then; the module caches for 1 s */
-    UNHEARD_MS = 3000,    /* the Lua module notices a new service within this time */
+    NOTICE_MS = 3000,     /* the Lua module notices a new service within this time */
     EXHAUSTED_MS = 60000, /* a domain whose rate limit is exhausted for longer counts as closed */
     RESTART_MS = 120000   /* a queue that is older than the service asks within this time */
 };
 
-/* A domain that has had mail, with or without a limit, because it can get one at any time. */
+/* A domain that has had mail. It is kept even without a limit, because it can get one at any time.
+ */
 struct mail_domain {
-    const char *name; /* first, for compare_names() */
+    const char *name; /* points to `text`; must be first, for compare_names() */
     struct mail_domain *newer, *older;
-    uint64_t number; /* grows from the oldest to the newest */
-    int64_t until;   /* its messages have entered before this time, in ms */
+    uint64_t serial;    /* grows from the oldest domain to the newest */
+    int64_t entered_by; /* all of its announced mail has entered a queue by this time, in ms */
     char text[];
 };
 
 struct site {
-    const char *name;
-    void *tree; /* of its domains, for tsearch() */
-    struct mail_domain *newest, *oldest;
+    const char *name;                    /* points into the site's name_entry */
+    void *tree;                          /* its domains by name, for tsearch() */
+    struct mail_domain *newest, *oldest; /* the same domains, in the order of their last mail */
     struct ready_queue *queues;
     bool is_announced; /* each message is announced, so mail can be kept out of its queues */
 };
 
-struct ready_queue {
-    struct ready_queue *next;
-    struct site *site;
-    pid_t pid;
-    char binding[SLOTSHARE_BINDING_MAX + 1];
-    char domain[HOST_BYTES]; /* of its connections: that of the lease, until it is closed */
-    int64_t capacity;
-    bool can_flush;
-    enum { FLOWING, TO_FLUSH, FLUSHED /* but its connections can still hold messages */ } state;
-
-    struct site_domain *counted; /* domains with limits whose mail it can contain */
-    bool has_dropped;            /* there were more than COUNTED_MAX */
-    uint64_t version;            /* changes when older slots do not count for all of them */
-    uint64_t seen;               /* number of the newest domain that was examined */
-    uint64_t rules, segment;     /* the generations of both at that time */
-
-    /* Times in ms */
-    int64_t clean_at;     /* all messages that have entered before are gone */
-    int64_t active_until; /* if it is silent for longer, it is empty */
-    int64_t flushed_at, checked_at;
-    int64_t marked_at, sent; /* `sent` counts the messages that have left since `marked_at` */
+enum flush_state {
+    FLOWING,
+    FLUSH_DUE, /* the check before the next message will flush the queue */
+    FLUSHING   /* the queue was flushed, but its connections can still hold messages */
 };
+
+/* Times are in ms of service_clock(). */
+struct ready_queue {
+    struct ready_queue *next; /* of the same site */
+    struct site *site;
+    pid_t pid; /* of its kumod */
+    char binding[SLOTSHARE_BINDING_MAX + 1];
+    char domain[HOST_BYTES]; /* its own domain: that of its lease, until that is closed; "": none */
+    int64_t capacity;        /* messages that it can hold */
+    bool can_flush;          /* its idle_timeout is known */
+    enum flush_state state;
+
+    struct site_domain *counted; /* other domains with limits whose mail it can contain */
+    bool has_uncounted;          /* such a domain was left out, because of COUNTED_MAX */
+    uint64_t version;            /* changes when existing slots no longer cover all its domains */
+
+    /* The site's domains up to this serial have been examined for limits, with these generations.
+     */
+    uint64_t examined_serial;
+    uint64_t limits_generation, segment_generation;
+
+    int64_t drained_up_to; /* all messages that had entered by this time have left */
+    int64_t active_until;  /* without a request until then, it counts as idle */
+    int64_t flushed_at;    /* when its last flush began */
+    int64_t checked_at;    /* when its domains were last checked; 0: check at once */
+    int64_t sent_since;    /* when `sent_count` was last 0 */
+    int64_t sent_count;    /* messages that have left it since then */
+};
+
+/* Let the next count_newly_limited_domains() examine all domains of the site. */
+static void reset_examined_domains(struct ready_queue *queue) {
+    queue->examined_serial = 0;
+}
 
 /* ---- the domains of a site ---- */
 
+/* Compare two struct mail_domain by their first member. So the address of a name can be a key. */
 static int compare_names(const void *a, const void *b) {
     return strcasecmp(*(const char *const *)a, *(const char *const *)b);
 }
 
-static struct limited *find_site(struct service *service, const char *site) {
-    static const char prefix[] = "\nsite ";
-    char name[NAME_LENGTH_MAX + 1];
-    if (site == NULL || site[0] == '\0') {
+/* Return the entry of a site in the table of names, with entry->site set.
+ * @return NULL: the name is empty, the table is full, or out of memory */
+static struct name_entry *find_or_add_site_entry(struct service *service, const char *site_name) {
+    static const char prefix[] = INTERNAL_NAME_PREFIX "site ";
+    char entry_name[NAME_LENGTH_MAX + 1];
+    if (site_name == NULL || site_name[0] == '\0') {
         return NULL;
     }
 
-    (void)snprintf(name, sizeof name, "%s%s", prefix, site);
-    struct limited *limited = find_or_add_lease_name_entry(service, name);
-    if (limited == NULL) {
+    (void)snprintf(entry_name, sizeof entry_name, "%s%s", prefix, site_name);
+    struct name_entry *entry = find_or_add_lease_name_entry(service, entry_name);
+    if (entry == NULL) {
         return NULL;
     }
 
-    if (limited->site == NULL) {
+    if (entry->site == NULL) {
         struct site *added = calloc(1, sizeof *added);
-        limited->site = added;
+        entry->site = added;
         if (added != NULL) {
-            limited->site->name = limited->name + strlen(prefix);
+            entry->site->name = entry->name + strlen(prefix);
         }
     }
-    return limited->site != NULL ? limited : NULL;
+    return entry->site != NULL ? entry : NULL;
 }
 
 static void unlink_domain(struct site *site, const struct mail_domain *domain) {
@@ -130,11 +164,12 @@ static void forget_oldest_domain(struct service *service, struct site *site) {
     free(domain);
 }
 
+/* Add a domain to the site's tree. The caller must link it into the list. NULL: out of memory. */
 static struct mail_domain *add_domain(struct service *service, struct site *site,
                                       const char *name) {
     if (service->kumomta->domain_count >= DOMAINS_MAX && site->oldest != NULL) {
         log_rate_limited_per_name(
-            service, "\ndomains",
+            service, INTERNAL_NAME_PREFIX "domains",
             "KumoMTA has mail for more than 200,000 domains, so the oldest are forgotten: a "
             "limit that you add for one of them misses the mail that is in a ready queue");
         forget_oldest_domain(service, site);
@@ -154,102 +189,123 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
     return domain;
 }
 
-/* Note that messages of a domain enter within so many ms. */
+/* Note that mail of a domain enters a queue within `within_ms`. Unless that was known already,
+ * the domain becomes the site's newest, so that each queue examines it again. */
 static void record_mail_for_domain(struct service *service, struct site *site, const char *name,
                                    int64_t within_ms) {
     if (name == NULL || strlen(name) >= HOST_BYTES) {
         return;
     }
 
-    const int64_t until = service_clock() + within_ms;
+    const int64_t entered_by = service_clock() + within_ms;
     struct mail_domain **found = tfind(&name, &site->tree, compare_names);
     struct mail_domain *domain = found != NULL ? *found : add_domain(service, site, name);
     if (domain == NULL) {
         return;
     }
     if (found != NULL) {
-        if (domain->until >= until) {
+        if (domain->entered_by >= entered_by) {
             return;
         }
         unlink_domain(site, domain);
     }
 
     /* Add a tick, so that further mail within that time needs no update. */
-    domain->until = until + TICK_MS;
-    domain->number = ++service->last_id;
+    domain->entered_by = entered_by + TICK_MS;
+    domain->serial = ++service->last_id;
     link_as_newest_domain(site, domain);
 }
 
 static bool domain_is_closed_for_queue(slotshare *handle, const struct ready_queue *queue,
                                        const char *domain) {
-    return site_all_hosts_are_closed(
-        handle, &(struct slotshare_connection){queue->binding, domain, queue->site->name},
-        EXHAUSTED_MS);
+    return site_all_hosts_are_closed(handle,
+                                     &(struct slotshare_connection){.binding = queue->binding,
+                                                                    .domain = domain,
+                                                                    .host = queue->site->name},
+                                     EXHAUSTED_MS);
 }
 
 /* Is a domain closed whichever source KumoMTA chooses? A section for a binding or a host can
- * replace that of the domain. */
+ * replace that of the domain, so each queue is asked, too. */
 static bool domain_is_closed(slotshare *handle, const struct site *site, const char *domain) {
-    bool closed = site->queues != NULL &&
-                  site_all_hosts_are_closed(
-                      handle, &(struct slotshare_connection){.domain = domain}, EXHAUSTED_MS);
-
-    for (const struct ready_queue *queue = site->queues; queue != NULL && closed;
-         queue = queue->next) {
-        closed = domain_is_closed_for_queue(handle, queue, domain);
+    if (site->queues == NULL) {
+        return false;
     }
-    return closed;
-}
-
-/* Return the newest domain that is not closed; NULL: there is none among the last few. */
-static const struct mail_domain *find_newest_open_domain(slotshare *handle,
-                                                         const struct site *site) {
-    const struct mail_domain *domain = site->newest;
-    for (int i = 0; domain != NULL && domain_is_closed(handle, site, domain->name); i++) {
-        domain = i < COUNTED_MAX ? domain->older : NULL;
-    }
-    return domain;
-}
-
-void ready_queue_note_domain(struct service *service, const char *site, const char *domain) {
-    enum { MEMOIZED_MS = 10000 };
-    const struct limited *limited = find_site(service, site);
-    if (limited != NULL) {
-        record_mail_for_domain(service, limited->site, domain, MEMOIZED_MS + ENTER_MS);
-    }
-}
-
-/* Mail that blocks no other mail waits in the ready queue, where it costs nothing. */
-bool ready_queue_admits_domain(struct service *service, const char *site, const char *domain) {
-    const struct limited *limited = find_site(service, site);
-    slotshare *handle = service->segment.handle;
-    if (limited == NULL) {
-        return true;
-    }
-
-    limited->site->is_announced = true;
-    if (handle != NULL && domain_is_closed(handle, limited->site, domain) &&
-        find_newest_open_domain(handle, limited->site) != NULL) {
+    if (!site_all_hosts_are_closed(handle, &(struct slotshare_connection){.domain = domain},
+                                   EXHAUSTED_MS)) {
         return false;
     }
 
-    record_mail_for_domain(service, limited->site, domain, ENTER_MS);
+    for (const struct ready_queue *queue = site->queues; queue != NULL; queue = queue->next) {
+        if (!domain_is_closed_for_queue(handle, queue, domain)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Return the newest domain that is not closed. NULL: there is none, or the search has given up
+ * after more than COUNTED_MAX closed ones. */
+static const struct mail_domain *find_newest_open_domain(slotshare *handle,
+                                                         const struct site *site) {
+    int closed_count = 0;
+
+    for (const struct mail_domain *domain = site->newest; domain != NULL; domain = domain->older) {
+        if (!domain_is_closed(handle, site, domain->name)) {
+            return domain;
+        }
+        if (closed_count >= COUNTED_MAX) {
+            break;
+        }
+        closed_count++;
+    }
+    return NULL;
+}
+
+void ready_queue_note_domain(struct service *service, const char *site, const char *domain) {
+    enum { MEMOIZED_MS = 10000 }; /* the Lua module does not repeat the request for so long */
+    const struct name_entry *entry = find_or_add_site_entry(service, site);
+    if (entry != NULL) {
+        record_mail_for_domain(service, entry->site, domain, MEMOIZED_MS + ENTER_MS);
+    }
+}
+
+/* The mail of a closed domain is kept out only if the site has an open domain, too. Otherwise it
+ * blocks nothing, and waits in the ready queue, where it costs nothing. */
+bool ready_queue_admits_domain(struct service *service, const char *site, const char *domain) {
+    const struct name_entry *entry = find_or_add_site_entry(service, site);
+    slotshare *handle = service->segment.handle;
+    if (entry == NULL) {
+        return true;
+    }
+
+    entry->site->is_announced = true;
+    if (handle != NULL && domain_is_closed(handle, entry->site, domain) &&
+        find_newest_open_domain(handle, entry->site) != NULL) {
+        return false;
+    }
+
+    record_mail_for_domain(service, entry->site, domain, ENTER_MS);
     return true;
 }
 
 /* ---- the domains that a queue counts for ---- */
 
+/* Unlink and free the counted domain that `link` points to. */
 static void stop_counting_domain(struct site_domain **link) {
     struct site_domain *domain = *link;
     *link = domain->next;
     free(domain);
 }
 
-/* Count for a domain from now on, if it has a limit. Of too many, keep those with the lowest. */
-static void apply_domain_limits_to_queue(struct service *service, struct ready_queue *queue,
-                                         const char *hosts, const struct mail_domain *mail) {
+/* If a domain has a limit, add it to the counted domains of a queue, or update it there. A full
+ * list keeps the domains with the lowest limits.
+ * @param hosts  the hosts of the site, as site_acquire() takes them */
+static void count_domain_if_limited(struct service *service, struct ready_queue *queue,
+                                    const char *hosts, const struct mail_domain *mail) {
     bool has_rate = false;
-    const struct slotshare_connection to = {queue->binding, mail->name, hosts};
+    const struct slotshare_connection to = {
+        .binding = queue->binding, .domain = mail->name, .host = hosts};
     if (strcasecmp(mail->name, queue->domain) == 0) { /* each connection counts for it anyway */
         return;
     }
@@ -260,67 +316,68 @@ static void apply_domain_limits_to_queue(struct service *service, struct ready_q
 
     /* Search the list for the domain, and on the way for the one with the highest limit. */
     struct site_domain **link = &queue->counted;
-    struct site_domain **highest = link;
+    struct site_domain **highest_link = link;
     unsigned count = 0;
     while (*link != NULL && strcasecmp((*link)->name, mail->name) != 0) {
-        if ((*link)->limit > (*highest)->limit) {
-            highest = link;
+        if ((*link)->limit > (*highest_link)->limit) {
+            highest_link = link;
         }
         count++;
         link = &(*link)->next;
     }
-    struct site_domain *domain = *link;
+    struct site_domain *counted = *link;
     if (count == COUNTED_MAX) {
-        queue->has_dropped = true;
+        queue->has_uncounted = true;
     }
 
-    if (domain == NULL) {
-        if (count >= COUNTED_MAX && limit >= (*highest)->limit) {
+    if (counted == NULL) {
+        if (count >= COUNTED_MAX && limit >= (*highest_link)->limit) {
             return;
         }
-        domain = calloc(1, sizeof *domain + strlen(mail->name) + 1);
-        if (domain == NULL) {
+        counted = calloc(1, sizeof *counted + strlen(mail->name) + 1);
+        if (counted == NULL) {
             return;
         }
 
-        memcpy(domain->name, mail->name, strlen(mail->name));
-        *link = domain;
+        memcpy(counted->name, mail->name, strlen(mail->name));
+        *link = counted;
         queue->version = ++service->last_id;
         if (count == COUNTED_MAX) {
-            stop_counting_domain(highest);
+            stop_counting_domain(highest_link);
         }
     }
 
-    domain->limit = limit;
-    domain->has_rate = has_rate;
-    domain->until = mail->until;
+    counted->limit = limit;
+    counted->has_rate = has_rate;
+    counted->until = mail->entered_by;
 }
 
 /* Examine the domains that have had mail since the last call, and all if limits have changed. */
 static void count_newly_limited_domains(struct service *service, struct ready_queue *queue,
                                         const struct lease_name *name) {
     const struct mail_domain *newest = queue->site->newest;
-    const uint64_t rules = site_limits_generation(service->segment.handle, &name->to);
-    if (rules != queue->rules || service->segment.generation != queue->segment) {
-        queue->rules = rules;
-        queue->segment = service->segment.generation;
-        queue->seen = 0;
+    const uint64_t limits_generation = site_limits_generation(service->segment.handle, &name->to);
+    if (limits_generation != queue->limits_generation ||
+        service->segment.generation != queue->segment_generation) {
+        queue->limits_generation = limits_generation;
+        queue->segment_generation = service->segment.generation;
+        reset_examined_domains(queue);
     }
 
     for (const struct mail_domain *mail = newest; mail != NULL; mail = mail->older) {
-        if (mail->number <= queue->seen || mail->until <= queue->clean_at) {
+        if (mail->serial <= queue->examined_serial || mail->entered_by <= queue->drained_up_to) {
             break;
         }
-        apply_domain_limits_to_queue(service, queue, name->to.host, mail);
+        count_domain_if_limited(service, queue, name->to.host, mail);
     }
-    queue->seen = newest != NULL ? newest->number : 0;
+    queue->examined_serial = newest != NULL ? newest->serial : 0;
 }
 
-/* Has the mail of this domain left? One that is not closed still stays for a while, because all
- * connections end when it is added again. */
+/* May the counted domain at `link` be dropped? Its mail must have left the queue. Even then, an
+ * open domain stays for KEEP_MS, because adding it again would end all connections. */
 static bool may_stop_counting(slotshare *handle, const struct ready_queue *queue,
                               struct site_domain *const *link) {
-    if ((*link)->until > queue->clean_at) {
+    if ((*link)->until > queue->drained_up_to) {
         return false;
     }
     return (*link)->until + KEEP_MS <= service_clock() ||
@@ -338,54 +395,60 @@ static void prune_domains(slotshare *handle, struct ready_queue *queue) {
         }
 
         stop_counting_domain(link);
-        if (queue->has_dropped) { /* there is room for one of those now, so examine all again */
-            queue->seen = 0;
+        if (queue->has_uncounted) { /* a domain that was left out has room now */
+            reset_examined_domains(queue);
         }
-        queue->has_dropped = false;
+        queue->has_uncounted = false;
     }
 }
 
+static bool any_counted_domain_is_closed(slotshare *handle, const struct site *site,
+                                         const struct site_domain *counted) {
+    for (const struct site_domain *domain = counted; domain != NULL; domain = domain->next) {
+        if (domain_is_closed(handle, site, domain->name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Plan a flush if a closed domain blocks the mail of another one. */
-static void flush_if_closed_domain_blocks(slotshare *handle, struct ready_queue *queue) {
+static void plan_flush_if_closed_domain_blocks(slotshare *handle, struct ready_queue *queue) {
     const struct site *site = queue->site;
-    if (!queue->can_flush || !site->is_announced || queue->state == FLUSHED) {
+    if (!queue->can_flush || !site->is_announced || queue->state == FLUSHING) {
         return;
     }
 
     const bool is_own_closed = domain_is_closed(handle, site, queue->domain);
-    bool has_closed = is_own_closed;
-    for (const struct site_domain *domain = queue->counted; domain != NULL && !has_closed;
-         domain = domain->next) {
-        has_closed = domain_is_closed(handle, site, domain->name);
-    }
-    if (!has_closed) {
+    if (!is_own_closed && !any_counted_domain_is_closed(handle, site, queue->counted)) {
         return;
     }
 
     const struct mail_domain *open = find_newest_open_domain(handle, site);
-    if (open == NULL || open->until <= queue->clean_at) {
+    if (open == NULL || open->entered_by <= queue->drained_up_to) {
         return; /* no other mail is in the queue */
     }
 
-    queue->state = TO_FLUSH;
+    queue->state = FLUSH_DUE;
 
-    /* The open domain replaces the queue's own. That becomes one of the others, so examine all
-     * again. */
+    /* The open domain replaces the queue's own. The closed one must then be examined like any
+     * other domain of the site. */
     if (is_own_closed) {
         (void)snprintf(queue->domain, sizeof queue->domain, "%s", open->name);
-        queue->seen = 0;
+        reset_examined_domains(queue);
     }
 }
 
 /* Warn if the limit of one domain holds back the mail of another one. */
-static void warn_if_domain_blocks_others(struct limited *site, const struct ready_queue *queue) {
+static void warn_if_domain_blocks_others(struct name_entry *site_entry,
+                                         const struct ready_queue *queue) {
     const struct site_domain *other = queue->counted;
     while (other != NULL && (other->limit == 0 || strcasecmp(other->name, queue->domain) == 0)) {
         other = other->next;
     }
 
-    if (other != NULL && queue->domain[0] != '\0' && service_clock() >= site->quiet_until) {
-        site->quiet_until = service_clock() + KEEP_MS;
+    if (other != NULL && queue->domain[0] != '\0' && service_clock() >= site_entry->quiet_until) {
+        site_entry->quiet_until = service_clock() + KEEP_MS;
         service_log(
             "%s and %s have the same MX hosts, and KumoMTA sends their mail through the same "
             "connections. So all connections to %.300s count for the limit of %s; limit "
@@ -396,9 +459,12 @@ static void warn_if_domain_blocks_others(struct limited *site, const struct read
 
 /* ---- queues ---- */
 
-static struct limited *find_kumod_start_entry(struct service *service, pid_t pid, bool add) {
-    char name[32];
-    (void)snprintf(name, sizeof name, "\nstart %d", pid);
+/* Return the note that this kumod has started after the service. NULL: there is none.
+ * @param add  add the note if it is missing */
+static struct name_entry *find_kumod_start_entry(struct service *service, pid_t pid, bool add) {
+    enum { NAME_BYTES = 32 };
+    char name[NAME_BYTES];
+    (void)snprintf(name, sizeof name, INTERNAL_NAME_PREFIX "start %d", pid);
 
     if (add) {
         return find_or_add_lease_name_entry(service, name);
@@ -407,9 +473,9 @@ static struct limited *find_kumod_start_entry(struct service *service, pid_t pid
 }
 
 void ready_queue_note_kumod_start(struct service *service, pid_t pid) {
-    struct limited *start = find_kumod_start_entry(service, pid, true);
+    struct name_entry *start = find_kumod_start_entry(service, pid, /* add = */ true);
     if (start != NULL) {
-        start->quiet_until = service->started_at + RESTART_MS;
+        start->quiet_until = service->started_at + RESTART_MS; /* keeps the note until then */
     }
 }
 
@@ -418,9 +484,11 @@ void ready_queue_note_kumod_start(struct service *service, pid_t pid) {
 static bool may_contain_unknown_mail(struct service *service, pid_t pid,
                                      const struct lease_name *name) {
     return name->idle_s > 0 && service_clock() < service->started_at + RESTART_MS &&
-           find_kumod_start_entry(service, pid, false) == NULL;
+           find_kumod_start_entry(service, pid, /* add = */ false) == NULL;
 }
 
+/* Return the queue of this kumod for the lease's binding. A queue counts towards NAMES_MAX.
+ * @return NULL: there is no room for another one */
 static struct ready_queue *find_or_add_queue(struct service *service, struct site *site, pid_t pid,
                                              const struct lease_name *name) {
     const char *binding = name->to.binding != NULL ? name->to.binding : "";
@@ -438,43 +506,55 @@ static struct ready_queue *find_or_add_queue(struct service *service, struct sit
         return NULL;
     }
 
-    const bool is_unknown = may_contain_unknown_mail(service, pid, name);
+    const bool has_unknown_mail = may_contain_unknown_mail(service, pid, name);
     *queue = (struct ready_queue){.next = site->queues,
                                   .site = site,
                                   .pid = pid,
-                                  .state = is_unknown ? TO_FLUSH : FLOWING,
-                                  .clean_at = INT64_MIN,
+                                  .state = has_unknown_mail ? FLUSH_DUE : FLOWING,
+                                  .drained_up_to = INT64_MIN,
                                   .active_until = INT64_MIN,
-                                  .marked_at = service_clock()};
+                                  .sent_since = service_clock()};
     (void)snprintf(queue->binding, sizeof queue->binding, "%s", binding);
     site->queues = queue;
     service->kumomta->limited_count++;
     return queue;
 }
 
-/* Return how many connections a queue has.
- * @param only_stale  count only those whose slots lack one of its domains */
-static int count_connections(const struct ready_queue *queue, const struct lease *leases,
-                             bool only_stale) {
+static bool is_connection_of_queue(const struct lease *lease, const struct ready_queue *queue) {
+    return !lease_is_over(lease) && lease->process->pid == queue->pid;
+}
+
+/* @param leases  those with the queue's name, of all kumod processes */
+static int count_connections(const struct ready_queue *queue, const struct lease *leases) {
     int count = 0;
 
     for (const struct lease *lease = leases; lease != NULL; lease = lease->next) {
-        if (lease_is_over(lease) || lease->process->pid != queue->pid) {
-            continue;
-        }
-        if (!only_stale || lease->slots.domains != queue->version) {
+        if (is_connection_of_queue(lease, queue)) {
             count++;
         }
     }
     return count;
 }
 
-static void note_queue_was_empty(struct ready_queue *queue, int64_t when) {
-    queue->clean_at = MAX(when, queue->clean_at);
+/* Count the connections whose slots were acquired for an earlier version of the queue. */
+static int count_stale_connections(const struct ready_queue *queue, const struct lease *leases) {
+    int count = 0;
+
+    for (const struct lease *lease = leases; lease != NULL; lease = lease->next) {
+        if (is_connection_of_queue(lease, queue) && lease->slots.domains != queue->version) {
+            count++;
+        }
+    }
+    return count;
+}
+
+static void note_drained_up_to(struct ready_queue *queue, int64_t when) {
+    queue->drained_up_to = MAX(when, queue->drained_up_to);
 }
 
 /* Give the connections of a queue the domain that its lease names. A queue that can be flushed, and
- * whose mail is announced, keeps its domain: only flush_if_closed_domain_blocks() changes that. */
+ * whose mail is announced, keeps its domain: only plan_flush_if_closed_domain_blocks() changes
+ * that. */
 static void adopt_domain_of_lease(struct ready_queue *queue, const struct lease_name *name) {
     if (queue->domain[0] != '\0' && queue->can_flush && queue->site->is_announced) {
         return;
@@ -483,15 +563,15 @@ static void adopt_domain_of_lease(struct ready_queue *queue, const struct lease_
     const char *domain = name->to.domain != NULL ? name->to.domain : "";
     if (strncmp(queue->domain, domain, sizeof queue->domain - 1) != 0) {
         (void)snprintf(queue->domain, sizeof queue->domain, "%s", domain);
-        queue->seen = 0;
+        reset_examined_domains(queue);
     }
 }
 
 /* A flush is complete when the last connection has ended, because each can hold messages. */
 static void finish_flush_if_complete(struct service *service, struct ready_queue *queue,
                                      const struct lease *leases) {
-    if (queue->state == FLUSHED && count_connections(queue, leases, false) == 0) {
-        note_queue_was_empty(queue, queue->flushed_at);
+    if (queue->state == FLUSHING && count_connections(queue, leases) == 0) {
+        note_drained_up_to(queue, queue->flushed_at);
         queue->state = FLOWING;
         queue->version = ++service->last_id;
         queue->checked_at = 0;
@@ -503,11 +583,11 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
                                                 const struct lease *leases, int64_t silent_ms) {
     const int64_t now = service_clock();
     slotshare *handle = service->segment.handle;
-    struct limited *site = find_site(service, name->site);
-    if (site == NULL) {
+    struct name_entry *site_entry = find_or_add_site_entry(service, name->site);
+    if (site_entry == NULL) {
         return NULL;
     }
-    struct ready_queue *queue = find_or_add_queue(service, site->site, pid, name);
+    struct ready_queue *queue = find_or_add_queue(service, site_entry->site, pid, name);
     if (queue == NULL) {
         return NULL;
     }
@@ -520,8 +600,8 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
 
     /* A queue that has been silent is probably empty. But other limits of KumoMTA can stop it, too,
      * so only mail that is older than KEEP_MS is taken to be gone. */
-    if (now > queue->active_until && count_connections(queue, leases, false) == 0) {
-        note_queue_was_empty(queue, now - KEEP_MS);
+    if (now > queue->active_until && count_connections(queue, leases) == 0) {
+        note_drained_up_to(queue, now - KEEP_MS);
         queue->domain[0] = '\0';
     }
     queue->active_until = now + silent_ms;
@@ -536,9 +616,9 @@ struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t p
     if (queue->checked_at == 0 || now >= queue->checked_at + TICK_MS) {
         queue->checked_at = now;
         prune_domains(handle, queue);
-        flush_if_closed_domain_blocks(handle, queue);
-        count_newly_limited_domains(service, queue, name); /* both can have reset `seen` */
-        warn_if_domain_blocks_others(site, queue);
+        plan_flush_if_closed_domain_blocks(handle, queue);
+        count_newly_limited_domains(service, queue, name); /* if the two calls above ask for it */
+        warn_if_domain_blocks_others(site_entry, queue);
     }
     return queue;
 }
@@ -547,14 +627,15 @@ int ready_queue_acquire_slots(struct service *service, const struct ready_queue 
                               const struct lease_name *name, int wanted, struct site_slots *out) {
     struct slotshare_connection to = name->to;
     if (queue == NULL) {
-        return site_acquire(service->segment.handle, &to, name->skip, NULL, wanted, out);
+        return site_acquire(service->segment.handle, &to, name->skip, /* others = */ NULL, wanted,
+                            out);
     }
 
-    if (queue->state == FLUSHED) {
+    if (queue->state == FLUSHING) {
         return SLOTSHARE_FULL;
     }
     /* Flush only when the Lua module has noticed this service, and will announce the mail again. */
-    if (queue->state == TO_FLUSH && service_clock() < service->started_at + UNHEARD_MS) {
+    if (queue->state == FLUSH_DUE && service_clock() < service->started_at + NOTICE_MS) {
         return SLOTSHARE_FULL;
     }
 
@@ -568,7 +649,25 @@ int ready_queue_acquire_slots(struct service *service, const struct ready_queue 
 
 bool ready_queue_is_covered_by_slots(const struct ready_queue *queue,
                                      const struct site_slots *slots) {
-    return queue == NULL || (queue->state != FLUSHED && slots->domains == queue->version);
+    return queue == NULL || (queue->state != FLUSHING && slots->domains == queue->version);
+}
+
+/* Can a connection with stale slots break the limit of a counted domain? Refusing to extend its
+ * lease is not enough, because an idle connection takes its next message without asking for that.
+ */
+static bool stale_connections_may_exceed_limit(const struct ready_queue *queue,
+                                               const struct lease *leases) {
+    if (count_stale_connections(queue, leases) <= 0) {
+        return false;
+    }
+
+    bool exceeds_limit = false;
+    for (const struct site_domain *domain = queue->counted; domain != NULL; domain = domain->next) {
+        if (!exceeds_limit) {
+            exceeds_limit = domain->has_rate || count_connections(queue, leases) > domain->limit;
+        }
+    }
+    return exceeds_limit;
 }
 
 bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
@@ -577,29 +676,19 @@ bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
         return false;
     }
 
-    /* An idle connection takes its next message without extending its lease first. */
-    const int stale = count_connections(queue, leases, true);
-    bool exceeds_limit = false;
-    for (const struct site_domain *domain = queue->counted; domain != NULL && stale > 0;
-         domain = domain->next) {
-        if (!exceeds_limit) {
-            exceeds_limit =
-                domain->has_rate || count_connections(queue, leases, false) > domain->limit;
-        }
-    }
-
-    if (queue->state == TO_FLUSH || (queue->state == FLOWING && exceeds_limit)) {
-        queue->state = FLUSHED;
+    const bool exceeds_limit = stale_connections_may_exceed_limit(queue, leases);
+    if (queue->state == FLUSH_DUE || (queue->state == FLOWING && exceeds_limit)) {
+        queue->state = FLUSHING;
         queue->flushed_at = service_clock();
         queue->version = ++service->last_id;
     }
-    return queue->state == FLUSHED;
+    return queue->state == FLUSHING;
 }
 
 bool ready_queue_must_flush_after_refusal(struct service *service, struct ready_queue *queue,
                                           const struct lease *leases) {
     if (queue != NULL && service->segment.handle != NULL) {
-        flush_if_closed_domain_blocks(service->segment.handle, queue);
+        plan_flush_if_closed_domain_blocks(service->segment.handle, queue);
     }
     return ready_queue_must_flush(service, queue, leases);
 }
@@ -610,15 +699,15 @@ void ready_queue_note_sent(struct ready_queue *queue, const struct lease *leases
     if (queue == NULL) {
         return;
     }
-    queue->sent++;
-    if (queue->sent <= queue->capacity) {
+    queue->sent_count++;
+    if (queue->sent_count <= queue->capacity) {
         return;
     }
 
-    if (queue->sent > queue->capacity + count_connections(queue, leases, false)) {
-        note_queue_was_empty(queue, queue->marked_at);
-        queue->marked_at = service_clock();
-        queue->sent = 0;
+    if (queue->sent_count > queue->capacity + count_connections(queue, leases)) {
+        note_drained_up_to(queue, queue->sent_since);
+        queue->sent_since = service_clock();
+        queue->sent_count = 0;
     }
 }
 
@@ -630,9 +719,9 @@ static void free_queue(struct service *service, struct ready_queue *queue) {
     free(queue);
 }
 
-void ready_queue_expire_old_entries(struct service *service, struct limited *limited) {
-    struct site *site = limited->site;
-    int64_t horizon = service_clock() - KEEP_MS;
+void ready_queue_expire_old_entries(struct service *service, struct name_entry *entry) {
+    struct site *site = entry->site;
+    int64_t forget_up_to = service_clock() - KEEP_MS;
     if (site == NULL) {
         return;
     }
@@ -644,7 +733,7 @@ void ready_queue_expire_old_entries(struct service *service, struct limited *lim
         if (queue->active_until + KEEP_MS > service_clock()) {
             const bool is_active = queue->active_until >= service_clock();
             if (is_active) {
-                horizon = MIN(queue->clean_at, horizon);
+                forget_up_to = MIN(queue->drained_up_to, forget_up_to);
             }
             link = &queue->next;
         } else {
@@ -653,12 +742,12 @@ void ready_queue_expire_old_entries(struct service *service, struct limited *lim
         }
     }
 
-    while (site->oldest != NULL && site->oldest->until <= horizon) {
+    while (site->oldest != NULL && site->oldest->entered_by <= forget_up_to) {
         forget_oldest_domain(service, site);
     }
 
     if (site->queues == NULL && site->oldest == NULL) {
         free(site);
-        limited->site = NULL;
+        entry->site = NULL;
     }
 }

@@ -35,12 +35,14 @@ void ready_queue_note_kumod_start(struct service *service, pid_t pid);
 /** Note that a domain gets mail now, and possibly in the next 10 s, as older Lua modules say. */
 void ready_queue_note_domain(struct service *service, const char *site, const char *domain);
 
-/** Can a message enter a ready queue of this site? If so, note its domain. */
+/** Let a message enter a ready queue of this site, and note its domain.
+ * @return false: it must stay outside, because its domain is closed and would block others */
 bool ready_queue_admits_domain(struct service *service, const char *site, const char *domain);
 
 /**
  * Return the queue that a request is about, and bring it up to date. The functions below take NULL.
- * @param leases  all with this name
+ * @param leases     all leases with this name
+ * @param silent_ms  the queue counts as idle if no further request comes within this time
  * @return NULL: the name has no site, or the table of names is full
  */
 struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t pid,
@@ -55,7 +57,8 @@ int ready_queue_acquire_slots(struct service *service, const struct ready_queue 
 bool ready_queue_is_covered_by_slots(const struct ready_queue *queue,
                                      const struct site_slots *slots);
 
-/** Decide before a message. @return true: flush the queue instead of sending it */
+/** Before a message is sent, begin a flush if one is due.
+ * @return true: the queue is being flushed, so the message must be delayed by idle_timeout */
 bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
                             const struct lease *leases);
 
@@ -67,4 +70,4 @@ bool ready_queue_must_flush_after_refusal(struct service *service, struct ready_
 void ready_queue_note_sent(struct ready_queue *queue, const struct lease *leases);
 
 /** Forget the old queues and domains of a site, and then the site. */
-void ready_queue_expire_old_entries(struct service *service, struct limited *limited);
+void ready_queue_expire_old_entries(struct service *service, struct name_entry *entry);

@@ -12,3 +12,9 @@ static inline void redis_append_number(struct client *client, double value) {
 static inline void redis_append_error(struct client *client, const char *text) {
     client_append(client, "-ERR %s\r\n", text);
 }
+
+/** Refuse a request for a lease. KumoMTA takes any number for a refusal, and asks again after 3 s.
+ */
+static inline void redis_append_lease_refusal(struct client *client) {
+    redis_append_number(client, 1);
+}

@@ -1,14 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/* Lower the connections of a ready queue after each refusal by its receiver, and raise them again
- * exponentially. */
+/*
+ * Slow start for a ready queue of KumoMTA whose receiver has refused a connection. Each refusal
+ * lowers the queue's bound on connections by one. The bound then grows by 2^t - 1 in t seconds, and
+ * ends SLOW_MS after the last refusal. The state is a note in the table of names.
+ */
 #include "tools/adapters/socket/kumomta/redis_slow_start.h"
 
 #include <math.h>
 
+#define SLOW_START_NOTE "queue" /* the kind of the note, for find_entry_of_queue() */
+
 enum { SLOW_MS = 20000 }; /* so long after its last refusal, a queue has no bound any more */
 
 /* Return how many connections a queue can have now. */
-static double allowed_queue_connections(const struct limited *queue) {
+static double allowed_queue_connections(const struct name_entry *queue) {
     const int64_t left_ms = queue->slow_until - service_clock();
     if (left_ms <= 0) {
         return INFINITY;
@@ -19,7 +24,8 @@ static double allowed_queue_connections(const struct limited *queue) {
 }
 
 void slow_start_note_refusal(struct service *service, const char *binding, const char *site) {
-    struct limited *queue = find_entry_of_queue(service, "queue", binding, site, true);
+    struct name_entry *queue =
+        find_entry_of_queue(service, SLOW_START_NOTE, binding, site, /* add = */ true);
     if (queue != NULL) {
         queue->max_connections = fmax(allowed_queue_connections(queue) - 1, 0);
         queue->slow_until = service_clock() + SLOW_MS;
@@ -28,7 +34,7 @@ void slow_start_note_refusal(struct service *service, const char *binding, const
 }
 
 static double count_open_leases(struct service *service, const char *name) {
-    const struct limited *entry = *find_lease_name_entry(service, name);
+    const struct name_entry *entry = *find_lease_name_entry(service, name);
     const struct lease *leases = entry != NULL ? entry->leases : NULL;
 
     double count = 0;
@@ -38,26 +44,26 @@ static double count_open_leases(struct service *service, const char *name) {
     return count;
 }
 
-bool slow_start_delays_lease(struct service *service, const char *text,
+bool slow_start_delays_lease(struct service *service, const char *name_text,
                              const struct lease_name *name) {
-    struct limited *queue =
-        find_entry_of_queue(service, "queue", name->to.binding, name->site, false);
+    struct name_entry *queue = find_entry_of_queue(service, SLOW_START_NOTE, name->to.binding,
+                                                   name->site, /* add = */ false);
     if (queue == NULL || queue->slow_until <= service_clock()) {
         return false;
     }
 
     /* After a refusal, growth starts from no more than the connections that are open. */
-    const double open = count_open_leases(service, text);
+    const double open_count = count_open_leases(service, name_text);
     if (queue->was_refused) {
-        queue->max_connections = fmin(queue->max_connections, open);
+        queue->max_connections = fmin(queue->max_connections, open_count);
     }
     queue->was_refused = false;
 
-    if (open < allowed_queue_connections(queue)) {
+    if (open_count < allowed_queue_connections(queue)) {
         return false;
     }
 
-    log_why_mail_waits(service, text,
+    log_why_mail_waits(service, name_text,
                        "the receiver refuses connections, so further ones begin slowly");
     return true;
 }

@@ -13,6 +13,9 @@
 /** Note that the receiver has refused a connection of this queue. */
 void slow_start_note_refusal(struct service *service, const char *binding, const char *site);
 
-/** Must a further lease of this name wait? */
-bool slow_start_delays_lease(struct service *service, const char *text,
+/** Compare the open leases of a name with the bound of its queue, and log if that is reached. The
+ * first call after a refusal also lowers the bound to the number of open leases.
+ * @param name_text  the name of the lease, of which `name` is the parsed form
+ * @return true: a further lease must wait */
+bool slow_start_delays_lease(struct service *service, const char *name_text,
                              const struct lease_name *name);

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Answer CL.THROTTLE. Depending on its name, it announces mail for a ready queue, counts a message
- * under slotshare's limits, or is a throttle of KumoMTA's own. */
+/*
+ * Answer "CL.THROTTLE NAME BURST COUNT SECONDS QUANTITY", the rate limiter of the Redis module
+ * redis-cell. NAME decides what the request means:
+ *
+ * - "slotshare-mail ...": the Lua module asks whether mail may enter a ready queue.
+ * - "slotshare ...", the name of a lease: a message is about to leave a ready queue. It is counted
+ *   with the slots of such a lease, and the rate in the request is ignored.
+ * - Any other name is a throttle of KumoMTA's own, which is enforced here with the given rate.
+ */
 #include "tools/adapters/socket/kumomta/redis_throttle.h"
 
 #include <math.h>
@@ -12,9 +19,12 @@
 #include "tools/adapters/socket/kumomta/redis_ready_queue.h"
 #include "tools/adapters/socket/kumomta/redis_reply.h"
 
+/* The words of the request. */
+enum { WORD_NAME = 1, WORD_BURST, WORD_COUNT, WORD_SECONDS, WORD_QUANTITY };
+
 enum {
-    AWAY_S = 5,   /* the delay for mail that must wait, if no rate limit tells how long */
-    NO_RETRY = -1 /* as retry_s: the request is allowed */
+    DEFAULT_DELAY_S = 5, /* the delay for mail that must wait, if no rate limit gives one */
+    NO_RETRY = -1        /* as retry_s: the request is allowed */
 };
 
 static double now_ms(void) {
@@ -33,18 +43,21 @@ static void append_cl_throttle_reply(struct client *client, bool throttled, doub
 
 /* Tell KumoMTA to put off a message. */
 static void append_delay(struct client *client, double delay_s) {
-    append_cl_throttle_reply(client, true, 1, 0, delay_s, delay_s);
+    append_cl_throttle_reply(client, /* throttled = */ true, /* capacity = */ 1,
+                             /* remaining = */ 0, delay_s, delay_s);
 }
 
-/* Return the seconds after which KumoMTA should ask again for a message, at least 1, because it
- * takes 0 as permission. It puts off the whole queue for this time, unless that is less than its
- * idle_timeout. retry_ms is when this host's own messages free capacity. Other hosts can give
- * capacity earlier, and limits can change. */
-static double choose_retry_delay_s(const struct limited *limited,
+/* Return the seconds after which KumoMTA should ask again for a message. That is at least 1,
+ * because KumoMTA takes 0 as permission. Unless the delay is less than its idle_timeout, KumoMTA
+ * puts off the whole queue for it.
+ * @param limit     the limit that has refused the message; NULL: unknown
+ * @param retry_ms  when this host's own messages free capacity. The delay can be shorter, because
+ *                  other hosts can give capacity earlier, and limits can change */
+static double choose_retry_delay_s(const struct name_entry *entry,
                                    const struct slotshare_limit *limit, uint64_t retry_ms) {
     enum { SOON_S = 1, LATER_S = 5, LATEST_S = 60 };
     const bool cluster_has_room = limit == NULL || limit->cluster_in_use < limit->limit;
-    const bool is_recent = service_clock() - limited->refused_at < INT64_C(1000) * LATER_S;
+    const bool is_recent = service_clock() - entry->refused_at < INT64_C(1000) * LATER_S;
 
     int longest_s = LATEST_S;
     if (cluster_has_room) {
@@ -57,16 +70,16 @@ static double choose_retry_delay_s(const struct limited *limited,
 
 /* Count a message with each slot that has limits for it. Begin with the one that has last refused,
  * because counting cannot be undone. */
-static int count_message(slotshare *handle, struct limited *limited, const struct site_slots *slots,
-                         uint64_t *retry_ms) {
+static int count_message_with_slots(slotshare *handle, struct name_entry *entry,
+                                    const struct site_slots *slots, uint64_t *retry_ms) {
     const unsigned count = slots->counting > 0 ? slots->counting : 1;
-    const unsigned first = limited->refusing_slot;
+    const unsigned first = entry->refusing_slot;
     int result = SLOTSHARE_OK;
 
     for (unsigned i = 0; i < count && result == SLOTSHARE_OK; i++) {
         const unsigned index = (first + i) % count;
         result = slotshare_message(handle, slots->slot[index], retry_ms);
-        limited->refusing_slot = result != SLOTSHARE_OK ? index : first;
+        entry->refusing_slot = result != SLOTSHARE_OK ? index : first;
     }
     return result;
 }
@@ -110,29 +123,31 @@ static void answer_announced_mail(struct service *service, struct client *client
             "the scheduled queue");
     }
 
-    /* The remaining capacity tells the module whether it must send SENDER for each message. */
+    /* The remaining capacity shows the module whether it must send SENDER for each message. */
     slotshare *handle = service->segment.handle;
     const bool has_senders = handle == NULL || slotshare_uses_senders(handle) == 1;
-    const int retry_s = waits ? AWAY_S : NO_RETRY;
-    const int refill_s = waits ? AWAY_S : 0;
-    append_cl_throttle_reply(client, waits, 1, has_senders, retry_s, refill_s);
+    const int retry_s = waits ? DEFAULT_DELAY_S : NO_RETRY;
+    const int refill_s = waits ? DEFAULT_DELAY_S : 0;
+    append_cl_throttle_reply(client, waits, /* capacity = */ 1, /* remaining = */ has_senders,
+                             retry_s, refill_s);
 }
 
 /* Return the delay for a message that a rate limit has refused. A delay of idle_s flushes the
  * ready queue. */
-static double delay_after_refusal_s(struct service *service, struct limited *limited,
-                                    struct ready_queue *queue, const struct lease_name *parts,
-                                    const struct slotshare_explanation *why,
-                                    const uint64_t *retry_ms) {
-    if (limited->refused_at == 0) {
-        limited->refused_at = service_clock();
+static double note_refusal_and_choose_delay_s(struct service *service, struct name_entry *entry,
+                                              struct ready_queue *queue,
+                                              const struct lease_name *parts,
+                                              const struct slotshare_explanation *why,
+                                              const uint64_t *retry_ms) {
+    if (entry->refused_at == 0) {
+        entry->refused_at = service_clock();
     }
-    if (ready_queue_must_flush_after_refusal(service, queue, limited->leases)) {
+    if (ready_queue_must_flush_after_refusal(service, queue, entry->leases)) {
         return (double)parts->idle_s;
     }
 
     const struct slotshare_limit *limit = why->count > 0 ? why->counter : NULL;
-    return choose_retry_delay_s(limited, limit, *retry_ms);
+    return choose_retry_delay_s(entry, limit, *retry_ms);
 }
 
 /* Count messages that are about to leave a ready queue, or delay them. Never answer with an
@@ -142,34 +157,34 @@ static void count_or_delay_messages(struct service *service, struct client *clie
                                     const char *name, enum name_kind kind,
                                     const struct lease_name *parts, double quantity,
                                     struct slotshare_explanation *why, uint64_t *retry_ms) {
-    struct limited *limited = *find_lease_name_entry(service, name);
+    struct name_entry *entry = *find_lease_name_entry(service, name);
     const struct lease *lease = NULL;
-    if (kind == NAME_SLOT && limited != NULL) {
-        lease = find_counting_lease(service, limited->leases, client->pid);
+    if (kind == NAME_SLOT && entry != NULL) {
+        lease = find_counting_lease(service, entry->leases, client->pid);
     }
     if (service->segment.handle == NULL) {
-        append_delay(client, AWAY_S);
+        append_delay(client, DEFAULT_DELAY_S);
         return;
     }
 
     struct ready_queue *queue = NULL;
     if (lease != NULL) {
-        queue =
-            ready_queue_find_and_update(service, client->pid, parts, limited->leases, SILENT_MS);
+        queue = ready_queue_find_and_update(service, client->pid, parts, entry->leases, SILENT_MS);
     }
-    if (queue != NULL && ready_queue_must_flush(service, queue, limited->leases)) {
+    if (queue != NULL && ready_queue_must_flush(service, queue, entry->leases)) {
         append_delay(client, (double)parts->idle_s);
         return;
     }
 
     int result = lease != NULL ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
     for (double i = 0; i < quantity && result == SLOTSHARE_OK; i++) {
-        result = count_message(service->segment.handle, limited, &lease->slots, retry_ms);
+        result = count_message_with_slots(service->segment.handle, entry, &lease->slots, retry_ms);
     }
     if (result == SLOTSHARE_OK) {
-        limited->refused_at = 0;
-        ready_queue_note_sent(queue, limited->leases);
-        append_cl_throttle_reply(client, false, 1, 0, NO_RETRY, 0);
+        entry->refused_at = 0;
+        ready_queue_note_sent(queue, entry->leases);
+        append_cl_throttle_reply(client, /* throttled = */ false, /* capacity = */ 1,
+                                 /* remaining = */ 0, NO_RETRY, /* refill_s = */ 0);
         return;
     }
 
@@ -182,23 +197,24 @@ static void count_or_delay_messages(struct service *service, struct client *clie
     log_why_mail_waits(service, name, reason);
 
     if (result == SLOTSHARE_FULL) {
-        append_delay(client, delay_after_refusal_s(service, limited, queue, parts, why, retry_ms));
+        append_delay(client,
+                     note_refusal_and_choose_delay_s(service, entry, queue, parts, why, retry_ms));
     } else {
-        append_delay(client, AWAY_S);
+        append_delay(client, DEFAULT_DELAY_S);
     }
 }
 
 /* Answer a throttle that has one of slotshare's names. KumoMTA asks this before each message.
  * @return false: it has another name */
-static bool count_messages(struct service *service, struct client *client, const char *asked,
-                           double quantity) {
+static bool answer_if_slotshare_name(struct service *service, struct client *client,
+                                     const char *name_with_rate, double quantity) {
     enum { QUANTITY_MAX = 1000 }; /* each is one call, and KumoMTA asks for 1 */
     char name[NAME_LENGTH_MAX + 1];
     struct slotshare_explanation why = {0};
     struct lease_name parts;
     uint64_t retry_ms = UINT64_MAX;
 
-    (void)snprintf(name, sizeof name, "%s", asked);
+    (void)snprintf(name, sizeof name, "%s", name_with_rate);
     drop_rate_from_name(name);
     const enum name_kind kind = kumomta_parse_lease_name(&parts, name);
     if (kind == NAME_OWN) {
@@ -215,6 +231,7 @@ static bool count_messages(struct service *service, struct client *client, const
     return true;
 }
 
+#define RATE_NUMBER_MAX 1e9
 #define ROUNDING_ERROR 1e-6
 #define REFILL_MAX_MS 1e15
 
@@ -223,34 +240,35 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
     double count = 0;
     double seconds = 0;
     double quantity = 0;
-    if (!key_value_parse_number(word[2], 0, 1e9, &burst) ||
-        !key_value_parse_number(word[3], 1, 1e9, &count) ||
-        !key_value_parse_number(word[4], 1, 1e9, &seconds) ||
-        !key_value_parse_number(word[5], 0, 1e9, &quantity)) {
+    if (!key_value_parse_number(word[WORD_BURST], 0, RATE_NUMBER_MAX, &burst) ||
+        !key_value_parse_number(word[WORD_COUNT], 1, RATE_NUMBER_MAX, &count) ||
+        !key_value_parse_number(word[WORD_SECONDS], 1, RATE_NUMBER_MAX, &seconds) ||
+        !key_value_parse_number(word[WORD_QUANTITY], 0, RATE_NUMBER_MAX, &quantity)) {
         redis_append_error(client, "not a rate");
         return;
     }
-    if (count_messages(service, client, word[1], quantity)) {
+    if (answer_if_slotshare_name(service, client, word[WORD_NAME], quantity)) {
         return;
     }
 
-    /* It is a throttle of KumoMTA's own. */
+    /* It is a throttle of KumoMTA's own. Its whole state is the time at which it is refilled, and
+     * each unit that it admits puts that time off by unit_ms. */
     const double unit_ms = seconds * 1000 / count;
     if ((burst + 1) * unit_ms > REFILL_MAX_MS) {
         redis_append_error(client, "not a rate: too slow");
         return;
     }
-    struct limited *limited = find_or_add_lease_name_entry(service, word[1]);
-    if (limited == NULL) {
+    struct name_entry *entry = find_or_add_lease_name_entry(service, word[WORD_NAME]);
+    if (entry == NULL) {
         redis_append_error(client, "too many names, or out of memory");
         return;
     }
 
-    const double used = fmax(limited->refilled_at - now_ms(), 0) / unit_ms;
+    const double used = fmax(entry->refilled_at - now_ms(), 0) / unit_ms;
     const double left = burst + 1 - used - quantity;
     const bool throttled = left < -ROUNDING_ERROR;
     if (!throttled) {
-        limited->refilled_at = now_ms() + (used + quantity) * unit_ms;
+        entry->refilled_at = now_ms() + (used + quantity) * unit_ms;
     }
 
     /* A request that is throttled uses nothing. */
@@ -258,6 +276,6 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
     const double unused = throttled ? left + quantity : left;
     const double remaining = floor(fmax(unused, 0) + ROUNDING_ERROR);
     const double retry_s = throttled ? ceil(-left * unit_ms / 1000) : NO_RETRY;
-    const double refill_s = ceil(fmax(limited->refilled_at - now_ms(), 0) / 1000);
+    const double refill_s = ceil(fmax(entry->refilled_at - now_ms(), 0) / 1000);
     append_cl_throttle_reply(client, throttled, capacity, remaining, retry_s, refill_s);
 }

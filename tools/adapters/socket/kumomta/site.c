@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Expand the host pattern of a KumoMTA site, collect the counters of all its hosts and domains, and
- * acquire them together. */
+/*
+ * Acquire the slots for a connection that can go to any MX host of a site, and answer questions
+ * about the limits of all those hosts. Acquiring takes three steps:
+ *
+ * 1. Expand the site's pattern: "(mx1|mx2).in?.example.net" means four hosts.
+ * 2. Collect the counters of each host and domain, each counter once (struct search).
+ * 3. Acquire them. One slot holds at most SLOTSHARE_COUNTERS_MAX counters, so they are divided into
+ *    batches, with one slot for each. If a batch is refused, the earlier ones are released.
+ */
 #include "tools/adapters/socket/kumomta/site.h"
 
 #include <stdio.h>
@@ -17,7 +24,8 @@
 
 enum { HOST_BYTES = SLOTSHARE_DOMAIN_MAX + 1 };
 
-/* Results of this file's own. They travel with those of the library, and so borrow its numbers. */
+/* Results of this file's own. The same functions also return results of the library, so these are
+ * aliases of library results. */
 enum {
     NO_MORE_HOSTS = SLOTSHARE_FULL,
     UNUSABLE_HOST = SLOTSHARE_ENAME, /* no configuration can have its name, or it is skipped */
@@ -77,8 +85,10 @@ static int expand_host_pattern(const char *pattern, unsigned number, char host[H
         const unsigned choices = is_optional ? alternatives + 1 : alternatives;
         const unsigned choice = number % choices;
         number /= choices;
-        for (unsigned i = 0; i < choice && choice < alternatives; i++) {
-            label = strchr(label, '|') + 1;
+        if (choice < alternatives) {
+            for (unsigned i = 0; i < choice; i++) {
+                label = strchr(label, '|') + 1;
+            }
         }
         const char *delimiters = is_group ? "|)" : ".,?";
         const size_t size = choice == alternatives ? 0 : strcspn(label, delimiters);
@@ -103,7 +113,7 @@ static int expand_host_pattern(const char *pattern, unsigned number, char host[H
 struct host_iterator {
     const char *pattern; /* NULL: there are no more */
     unsigned number;     /* of the next host of this pattern */
-    unsigned steps;      /* over all patterns */
+    unsigned steps;      /* expansions tried so far, over all patterns */
 };
 
 static struct host_iterator host_iterator_begin(const char *site) {
@@ -120,7 +130,9 @@ static int host_iterator_next(struct host_iterator *hosts, char host[HOST_BYTES]
     enum { HOSTS_MAX = 4096 }; /* the choices of a pattern multiply */
 
     while (hosts->pattern != NULL) {
-        if (hosts->steps++ == HOSTS_MAX) {
+        const unsigned earlier_steps = hosts->steps;
+        hosts->steps++;
+        if (earlier_steps == HOSTS_MAX) {
             return TOO_MANY;
         }
 
@@ -173,12 +185,14 @@ struct search {
     const char *skip;         /* as in site_acquire() */
     slotshare_counters first; /* the counters of the first host; count 0: there was none yet */
     struct counter_set connections, rates;
-    struct counter_id spare; /* a counter of connections without a limit */
+    struct counter_id
+        spare; /* a counter of connections without a limit, to fill a batch that has none */
     bool has_spare;
     bool limited; /* some host has a limit */
-    /* slotshare_message() finds limits by the names in a slot. So a connection has a slot for each
-     * host or domain whose messages have the limit of another section. A *naming* has the names
-     * for one such slot. */
+    /* slotshare_message() finds limits by the names in a slot. The hosts and domains of a site can
+     * have their limits for messages in different sections of the configuration, and a message must
+     * count in all of these. So a connection has one slot for each *naming*: a host and domain that
+     * add such a section. */
     unsigned naming_count, section_count;
     struct naming {
         uint64_t sections; /* a bit for each index of `section` */
@@ -187,7 +201,9 @@ struct search {
     uint64_t section[SECTIONS_MAX]; /* hashes of the limits' places in the configuration */
 };
 
-/* Add a counter if the set does not have it. @return SLOTSHARE_OK; TOO_MANY */
+/* Add a counter if the set does not have it.
+ * @param in_front  make it the first of the set, so that it is acquired first
+ * @return SLOTSHARE_OK; TOO_MANY */
 static int add_counter_once(struct counter_set *set, struct counter_id id, bool in_front) {
     for (unsigned i = 0; i < set->count; i++) {
         if (set->id[i].index == id.index) {
@@ -207,8 +223,6 @@ static int add_counter_once(struct counter_set *set, struct counter_id id, bool 
     return SLOTSHARE_OK;
 }
 
-enum { ONLY_IF_CLOSED = -1 }; /* as wait_ms: waiting for a rate limit is never futile */
-
 /* Is waiting in vain for a connection with this explanation? wait_ms: as limits_find_futile() */
 static bool waiting_is_futile(slotshare *handle, const struct slotshare_connection *to,
                               const struct slotshare_explanation *why, int64_t wait_ms) {
@@ -223,7 +237,8 @@ static bool waiting_is_futile(slotshare *handle, const struct slotshare_connecti
 }
 
 /* Return the bit of a limit in a set of sections; 0: there are too many. */
-static uint64_t bit_for_limit_section(struct search *search, const struct slotshare_limit *limit) {
+static uint64_t find_or_add_section_bit(struct search *search,
+                                        const struct slotshare_limit *limit) {
     const uint64_t hash =
         XXH3_64bits_withSeed(limit->section, strlen(limit->section),
                              limits_read_details(search->handle, limit, NULL).unit);
@@ -260,7 +275,7 @@ static int add_names_for_message_limits(struct search *search, const slotshare_c
         if (!is_configured_limit(search->handle, &why->counter[i])) {
             continue;
         }
-        const uint64_t bit = bit_for_limit_section(search, &why->counter[i]);
+        const uint64_t bit = find_or_add_section_bit(search, &why->counter[i]);
         if (bit == 0) {
             return TOO_MANY;
         }
@@ -282,7 +297,7 @@ static int add_names_for_message_limits(struct search *search, const slotshare_c
             search->naming[kept++] = search->naming[i];
         }
     }
-    search->naming[kept] = (struct naming){sections, *counters};
+    search->naming[kept] = (struct naming){.sections = sections, .names = *counters};
     search->naming_count = kept + 1;
     return SLOTSHARE_OK;
 }
@@ -317,7 +332,7 @@ static int add_counters(struct search *search, const slotshare_counters *counter
 static bool is_skipped_and_closed(const struct search *search,
                                   const struct slotshare_explanation *why) {
     return search->to.host != NULL && host_is_in_list(search->skip, search->to.host) &&
-           waiting_is_futile(search->handle, &search->to, why, ONLY_IF_CLOSED);
+           waiting_is_futile(search->handle, &search->to, why, SITE_ONLY_IF_CLOSED);
 }
 
 /* Add the limits of another host. A host without limits gets no counters, because receivers choose
@@ -377,8 +392,8 @@ static int add_limits_of_domain(struct search *search, const char *site, const c
 
     search->to.domain = domain;
     search->to.host = NULL;
-    (void)limits_omit_invalid_name(search->handle,
-                                   &search->to); /* the limits of the hosts still count */
+    /* If the domain has an invalid name, the limits of the hosts still count. */
+    (void)limits_omit_invalid_name(search->handle, &search->to);
 
     bool has_usable_host = false;
     int result;
@@ -407,13 +422,14 @@ void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
     struct slotshare_explanation why;
     char host[HOST_BYTES];
     const struct slotshare_connection without_domain = {.binding = to->binding, .host = host};
-    bool limited = false;
 
     out[0] = '\0';
-    while (!limited && host_iterator_next(&hosts, host) == SLOTSHARE_OK) {
-        limited =
-            slotshare_explain(handle, &without_domain, &why) == SLOTSHARE_OK && has_limit(&why);
-        if (limited || out[0] == '\0') {
+    while (host_iterator_next(&hosts, host) == SLOTSHARE_OK) {
+        if (slotshare_explain(handle, &without_domain, &why) == SLOTSHARE_OK && has_limit(&why)) {
+            memcpy(out, host, strlen(host) + 1);
+            return;
+        }
+        if (out[0] == '\0') {
             memcpy(out, host, strlen(host) + 1);
         }
     }
@@ -556,7 +572,8 @@ void site_list_closed_hosts(slotshare *handle, const struct slotshare_connection
 
     out[0] = '\0';
     while (explain_next_host_of_site(handle, &hosts, &to_host, host, &why)) {
-        if (to_host.host == NULL || !waiting_is_futile(handle, &to_host, &why, ONLY_IF_CLOSED)) {
+        if (to_host.host == NULL ||
+            !waiting_is_futile(handle, &to_host, &why, SITE_ONLY_IF_CLOSED)) {
             continue;
         }
         if (!host_is_in_list(skip, host) && length + 1 + strlen(host) < size) {
@@ -585,14 +602,14 @@ uint64_t site_limits_generation(slotshare *handle, const struct slotshare_connec
 
 /* ---- slots ---- */
 
-/* Move the next counters of a set into a part. @return how many */
-static uint16_t fill_counter_batch(slotshare_counters *part, const struct counter_set *set,
+/* Move the next counters of a set into a batch, and advance *next. @return how many */
+static uint16_t fill_counter_batch(slotshare_counters *batch, const struct counter_set *set,
                                    unsigned *next, unsigned max_count) {
     uint16_t count = 0;
 
     while (count < max_count && *next < set->count) {
-        part->counter[part->count].index = set->id[*next].index;
-        part->counter[part->count++].generation = set->id[*next].generation;
+        batch->counter[batch->count].index = set->id[*next].index;
+        batch->counter[batch->count++].generation = set->id[*next].generation;
         count++;
         (*next)++;
     }
@@ -600,15 +617,18 @@ static uint16_t fill_counter_batch(slotshare_counters *part, const struct counte
 }
 
 /* The cluster counts refusals to find out how many slots a node wants, so ask `wanted` times. */
-static int acquire_part(const struct search *search, const slotshare_counters *part, int wanted,
-                        struct site_slots *out) {
+static int acquire_batch(const struct search *search, const slotshare_counters *batch, int wanted,
+                         struct site_slots *out) {
     if (out->count >= SITE_PARTS_MAX) {
         return TOO_MANY;
     }
 
     int result = SLOTSHARE_FULL;
-    for (int i = 0; i < wanted && result == SLOTSHARE_FULL; i++) {
-        result = slotshare_counters_acquire(search->handle, part, &out->slot[out->count], 0);
+    for (int i = 0; i < wanted; i++) {
+        result = slotshare_counters_acquire(search->handle, batch, &out->slot[out->count], 0);
+        if (result != SLOTSHARE_FULL) {
+            break;
+        }
     }
     if (result == SLOTSHARE_OK) {
         out->count++;
@@ -616,7 +636,8 @@ static int acquire_part(const struct search *search, const slotshare_counters *p
     return result;
 }
 
-/* Acquire the counters in parts, or none. Rates come last, because a release does not undo them. */
+/* Acquire the counters in batches, or none. Rates come last, because a release does not undo them.
+ */
 static int acquire_in_batches(const struct search *search, int wanted, struct site_slots *out) {
     unsigned next_connection = 0;
     unsigned next_rate = 0;
@@ -633,28 +654,28 @@ static int acquire_in_batches(const struct search *search, int wanted, struct si
     while (next_connection < search->connections.count || next_rate < search->rates.count ||
            out->count < out->counting) {
         const bool more_namings = out->count + 1 < out->counting;
-        slotshare_counters part =
+        slotshare_counters batch =
             out->count < out->counting ? search->naming[out->count].names : search->first;
-        part.count = 0;
+        batch.count = 0;
 
         /* Leave counters for the further namings. A slot cannot consist of rate limits alone. */
         const unsigned max_connections = more_namings ? 1 : SLOTSHARE_COUNTERS_MAX;
         const uint16_t connections =
-            fill_counter_batch(&part, &search->connections, &next_connection, max_connections);
+            fill_counter_batch(&batch, &search->connections, &next_connection, max_connections);
         if (connections == 0 && search->has_spare) {
-            part.counter[0].index = search->spare.index;
-            part.counter[part.count++].generation = search->spare.generation;
+            batch.counter[0].index = search->spare.index;
+            batch.counter[batch.count++].generation = search->spare.generation;
         }
 
         const bool only_rates_left = next_connection == search->connections.count && !more_namings;
         if (only_rates_left) {
-            part.rates =
-                fill_counter_batch(&part, &search->rates, &next_rate, SLOTSHARE_COUNTERS_MAX);
+            batch.rates =
+                fill_counter_batch(&batch, &search->rates, &next_rate, SLOTSHARE_COUNTERS_MAX);
         } else {
-            part.rates = 0;
+            batch.rates = 0;
         }
 
-        result = acquire_part(search, &part, wanted, out);
+        result = acquire_batch(search, &batch, wanted, out);
         if (result != SLOTSHARE_OK) {
             break;
         }
@@ -666,6 +687,23 @@ static int acquire_in_batches(const struct search *search, int wanted, struct si
     return result;
 }
 
+/* Add the limits of the connection's own domain, and those of the other domains. */
+static int add_limits_of_all_domains(struct search *search, const struct slotshare_connection *to,
+                                     const struct site_domain *others) {
+    int result = add_limits_of_domain(search, to->host, to->domain);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+
+    for (const struct site_domain *other = others; other != NULL; other = other->next) {
+        result = add_limits_of_domain(search, to->host, other->name);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+    }
+    return SLOTSHARE_OK;
+}
+
 int site_acquire(slotshare *handle, const struct slotshare_connection *to, const char *skip,
                  const struct site_domain *others, int wanted, struct site_slots *out) {
     enum { TRIES = 100 };
@@ -675,11 +713,7 @@ int site_acquire(slotshare *handle, const struct slotshare_connection *to, const
     for (int i = 0; result == SLOTSHARE_ESTALE && i < TRIES; i++) {
         struct search search = {.handle = handle, .to = *to, .skip = skip};
 
-        result = add_limits_of_domain(&search, to->host, to->domain);
-        for (const struct site_domain *other = others; other != NULL && result == SLOTSHARE_OK;
-             other = other->next) {
-            result = add_limits_of_domain(&search, to->host, other->name);
-        }
+        result = add_limits_of_all_domains(&search, to, others);
         if (result == SLOTSHARE_OK) {
             result = acquire_in_batches(&search, wanted, out);
         }

@@ -47,12 +47,16 @@ void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
 int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connection *to,
                              bool *has_rate);
 
+/** As `within_ms`: no exhausted rate limit counts as closed. */
+enum { SITE_ONLY_IF_CLOSED = -1 };
+
 /** Is each host of a site closed for this connection?
- * @param within_ms  a rate limit that stays exhausted for longer counts as closed; -1: none does */
+ * @param within_ms  a rate limit that stays exhausted for longer counts as closed */
 bool site_all_hosts_are_closed(slotshare *handle, const struct slotshare_connection *to,
                                int64_t within_ms);
 
-/** A closed limit refuses a message in any case. */
+/** Whether the limits for its sender have counted a message already. A closed limit refuses it in
+ * any case. */
 enum counted_before {
     COUNTED_NEVER,
     COUNTED_FOR_THIS_ATTEMPT,
