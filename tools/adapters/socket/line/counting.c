@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Decide when the message of a request is counted: with its slot, later, or in two stages, and
- * count it. */
+/*
+ * Decide when the message of a request is counted by the rate limits, and count it. The choices are
+ * in enum counting (client.h): with its slot, apart from it, or later by "send".
+ *
+ * A *quota* is a rate limit with a window of more than a minute. A message can be counted in two
+ * *stages*: the attempt counts in the shorter rate limits, and the recipients that the receiver has
+ * accepted count in the quotas. A request with the flag "attempt" is one delivery attempt of a
+ * message. It can name the limits that have counted that message before, so that they do not count
+ * it twice.
+ */
 #include "tools/adapters/socket/line/counting.h"
 
 #include <stdio.h>
@@ -12,7 +20,13 @@
 #include "include/private/check.h"
 #include "tools/adapters/lib/sender_word.h"
 
-/* Remove the quotas from a view, because another address of the receiver has had them counted. */
+enum {
+    BOTH_STAGES = 0, /* as a stage */
+    KEY_BASE = 16    /* a client has the key of its limits in hexadecimal */
+};
+
+/* Remove the quotas from a view, because they have counted the message at another address of the
+ * receiver. Then work out again whether the remaining limits can count it later. */
 static void drop_quotas(struct limits_view *limits) {
     unsigned kept = 0;
     limits->can_count_later = true;
@@ -28,13 +42,15 @@ static void drop_quotas(struct limits_view *limits) {
         if (!is_uncontended) {
             limits->can_count_later = false;
         }
-        limits->bound[kept++] = *bound;
+        limits->bound[kept] = *bound;
+        kept++;
     }
     limits->count = kept;
 }
 
-/* Only the library's queue gives turns and priority, and it counts all limits at once. So new mail
- * that must wait for a rate limit pays its quotas there. A retry waits outside. */
+/* Can the quotas be left until the client has the receiver's answers to its recipients? Only the
+ * library's queue gives turns and priority, and it counts all limits at once. So new mail that must
+ * wait for a rate limit has its quotas counted in that queue. A retry waits outside of it. */
 static bool can_count_quotas_before_data(const struct client *client) {
     const struct request *request = &client->request;
     const struct limits_view *limits = &client->limits;
@@ -57,6 +73,7 @@ static bool can_count_quotas_before_data(const struct client *client) {
     return limits->can_count_later || (request->is_retry && all_have_room);
 }
 
+/* Set client->cost, and adjust client->limits to it. */
 static void set_cost_of_attempt(struct service *service, struct client *client,
                                 struct slotshare_connection to) {
     const struct request_hooks *hooks = client->request.hooks;
@@ -66,7 +83,8 @@ static void set_cost_of_attempt(struct service *service, struct client *client,
         client->cost.quotas = QUOTAS_BEFORE_DATA;
     }
 
-    /* The limits were read for the recipients of the request. */
+    /* The limits were read for the recipients of the request, but a hook can charge another number.
+     */
     if (client->cost.recipients != count_recipients(&client->request)) {
         struct slotshare_explanation why;
         (void)explain_connection(service, &to, client->cost.recipients, &why, &client->limits);
@@ -91,9 +109,9 @@ enum counting choose_when_to_count_message(struct service *service, struct clien
 
     if (explain_connection(service, &to, client->cost.recipients, &why, limits) != SLOTSHARE_OK ||
         limits->message_key == 0) {
-        return COUNT_NOW;
+        return COUNT_NOW; /* the limits are unknown, or none is for messages */
     }
-    if (limits->message_key == strtoull(empty_if_null(request->counted), NULL, 16)) {
+    if (limits->message_key == strtoull(empty_if_null(request->counted), NULL, KEY_BASE)) {
         return COUNT_NEVER; /* the same limits have counted it at an earlier attempt */
     }
 
@@ -127,6 +145,7 @@ int count_stage(slotshare *handle, struct slotshare_connection to, unsigned reci
     return result;
 }
 
+/* Ask whether the first stage would admit the message, without counting it. */
 static int check_attempt(slotshare *handle, struct slotshare_connection to, unsigned recipients) {
     int result;
     do {
@@ -162,15 +181,16 @@ int count_message_of_lease(struct service *service, const struct client *client,
     const int64_t stage =
         client->cost.quotas == QUOTAS_WITH_ATTEMPT ? request->stage : SLOTSHARE_COUNT_ATTEMPT;
 
-    char *identity = line_lease_of(lease)->last_identity;
-    identity[0] = '\0';
-    if (request->sender == NULL && stage == 0) {
+    char *last_identity = line_lease_of(lease)->last_identity;
+    last_identity[0] = '\0';
+    if (request->sender == NULL && stage == BOTH_STAGES) {
         return slotshare_message_for(handle, lease->slots.slot[0], recipients, retry_ms);
     }
 
     struct slotshare_connection to = names_of_lease(lease);
     if (request->sender != NULL) {
-        to.binding = sender_word_join(line_lease_of(lease)->binding, request->sender, identity);
+        to.binding =
+            sender_word_join(line_lease_of(lease)->binding, request->sender, last_identity);
     }
 
     return count_stage(handle, to, recipients, stage, retry_ms);

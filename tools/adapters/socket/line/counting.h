@@ -3,8 +3,8 @@
 /** When the message of a request is counted, and by which limits. */
 #include "tools/adapters/socket/line/line_protocol.h"
 
-/** Decide this for a request for a slot. Set client->cost, and client->limits to the limits that
- * must have room for it. */
+/** Decide when the message of a request for a slot is counted. Set client->cost, and client->limits
+ * to the limits that must have room for it. */
 enum counting choose_when_to_count_message(struct service *service, struct client *client,
                                            struct slotshare_connection to);
 
@@ -24,5 +24,5 @@ int count_message_of_lease(struct service *service, const struct client *client,
 int count_stage(slotshare *handle, struct slotshare_connection to, unsigned recipients,
                 int64_t stage, uint64_t *retry_ms);
 
-/** Tell the request's hooks that client->cost is counted. */
+/** Report to the request's hooks that client->cost is counted. */
 void note_message_counted(struct service *service, const struct client *client);

@@ -1,7 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The line protocol of slotshare-socket: parse each request of a client, and answer it, unless it
- * is one of those in take.c. docs/reference/socket-protocol.md describes the requests.
+ * The line protocol of slotshare-socket (docs/reference/socket-protocol.md). A request is one line
+ * with a verb, followed by flags and KEY=VALUE words in any order. The answer is one line, too:
+ *
+ *     take binding=ip1 domain=example.net host=mx.example.net wait=5
+ *     ok 17
+ *
+ * This file parses a line into client->request, and calls the function for its verb. The verbs that
+ * a limit can refuse are answered in take.c, and the others here.
  */
 #include "tools/adapters/socket/line/line_protocol.h"
 
@@ -19,42 +25,61 @@
 
 /* ---- parse a line ---- */
 
+enum { WAITERS_MAX = 1000000, OUTCOME_NOT_GIVEN = MAIL_OUTCOMES };
+
+/* Each row has a word of a request, and the field of struct request that it sets. */
 #define AT(field) offsetof(struct request, field)
-static const struct key_value_row rows[] = {
-    {"binding=", KEY_VALUE_TEXT, AT(to.binding), 0, LINE_BYTES, 0},
-    {"sender=", KEY_VALUE_TEXT, AT(sender), 0, LINE_BYTES, 0},
-    {"domain=", KEY_VALUE_TEXT, AT(to.domain), 0, LINE_BYTES, 0},
-    {"host=", KEY_VALUE_TEXT, AT(to.host), 0, LINE_BYTES, 0},
-    {"message=", KEY_VALUE_TEXT, AT(message), 0, MESSAGE_BYTES - 1, 0},
-    {"recipient=", KEY_VALUE_TEXT, AT(recipient), 0, MESSAGE_BYTES - 1, 0},
-    {"id=", KEY_VALUE_TEXT, AT(id), 0, LINE_BYTES, 0},
-    {"ends=", KEY_VALUE_TEXT, AT(ends), 0, LINE_BYTES, 0},
-    {"alias=", KEY_VALUE_TEXT, AT(alias), 0, LINE_BYTES, 0},
-    {"counted=", KEY_VALUE_TEXT, AT(counted), 0, LINE_BYTES, 0},
-    {"wait=", KEY_VALUE_NUMBER, AT(wait_ms), 0, WAIT_MAX_S, 1000},
-    {"age=", KEY_VALUE_NUMBER, AT(age_ms), 0, INT32_MAX, 1000},
-    {"queued=", KEY_VALUE_NUMBER, AT(queued_ms), 0, INT32_MAX, 1000},
-    {"waiters=", KEY_VALUE_NUMBER, AT(waiters), 0, 1000000, 1},
-    {"recipients=", KEY_VALUE_NUMBER, AT(recipients), 1, RECIPIENTS_MAX, 1},
-    {"until=exit", KEY_VALUE_FLAG, AT(until_exit), 0, 0, 1},
-    {"until=close", KEY_VALUE_FLAG, AT(until_exit), 0, 0, 0},
-    {"untied", KEY_VALUE_FLAG, AT(untied), 0, 0, 1},
-    {"send", KEY_VALUE_FLAG, AT(sends), 0, 0, 1},
-    {"attempt", KEY_VALUE_FLAG, AT(attempt), 0, 0, 1},
-    {"burst", KEY_VALUE_FLAG, AT(burst), 0, 0, 1},
-    {"equal", KEY_VALUE_FLAG, AT(equal), 0, 0, 1},
-    {"staged", KEY_VALUE_FLAG, AT(staged), 0, 0, 1},
-    {"retry", KEY_VALUE_FLAG, AT(is_retry), 0, 0, 1},
-    {"stage=attempt", KEY_VALUE_FLAG, AT(stage), 0, 0, SLOTSHARE_COUNT_ATTEMPT},
-    {"stage=accepted", KEY_VALUE_FLAG, AT(stage), 0, 0, SLOTSHARE_COUNT_ACCEPTED},
-    {"result=accepted", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_ACCEPTED},
-    {"result=deferred", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_DEFERRED},
-    {"result=rejected", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_REJECTED},
-    {"result=unreachable", KEY_VALUE_FLAG, AT(outcome), 0, 0, MAIL_UNREACHABLE},
+#define TEXT(key, field, max_length)                                                               \
+    { .word = (key), .kind = KEY_VALUE_TEXT, .offset = AT(field), .high = (max_length) }
+#define NUMBER(key, field, min, max)                                                               \
+    {                                                                                              \
+        .word = (key), .kind = KEY_VALUE_NUMBER, .offset = AT(field), .low = (min), .high = (max), \
+        .unit = 1                                                                                  \
+    }
+#define SECONDS_AS_MS(key, field, max_s)                                                           \
+    { .word = (key), .kind = KEY_VALUE_NUMBER, .offset = AT(field), .high = (max_s), .unit = 1000 }
+#define FLAG(name, field, value)                                                                   \
+    { .word = (name), .kind = KEY_VALUE_FLAG, .offset = AT(field), .unit = (value) }
+static const struct key_value_row request_words[] = {
+    TEXT("binding=", to.binding, LINE_BYTES),
+    TEXT("sender=", sender, LINE_BYTES),
+    TEXT("domain=", to.domain, LINE_BYTES),
+    TEXT("host=", to.host, LINE_BYTES),
+    TEXT("message=", message, MESSAGE_BYTES - 1),
+    TEXT("recipient=", recipient, MESSAGE_BYTES - 1),
+    TEXT("id=", id, LINE_BYTES),
+    TEXT("ends=", ends, LINE_BYTES),
+    TEXT("alias=", alias, LINE_BYTES),
+    TEXT("counted=", counted, LINE_BYTES),
+    SECONDS_AS_MS("wait=", wait_ms, WAIT_MAX_S),
+    SECONDS_AS_MS("age=", age_ms, INT32_MAX),
+    SECONDS_AS_MS("queued=", queued_ms, INT32_MAX),
+    NUMBER("waiters=", waiters, 0, WAITERS_MAX),
+    NUMBER("recipients=", recipients, 1, RECIPIENTS_MAX),
+    FLAG("until=exit", until_exit, 1),
+    FLAG("until=close", until_exit, 0),
+    FLAG("untied", untied, 1),
+    FLAG("send", sends, 1),
+    FLAG("attempt", attempt, 1),
+    FLAG("burst", burst, 1),
+    FLAG("equal", equal, 1),
+    FLAG("staged", staged, 1),
+    FLAG("retry", is_retry, 1),
+    FLAG("stage=attempt", stage, SLOTSHARE_COUNT_ATTEMPT),
+    FLAG("stage=accepted", stage, SLOTSHARE_COUNT_ACCEPTED),
+    FLAG("result=accepted", outcome, MAIL_ACCEPTED),
+    FLAG("result=deferred", outcome, MAIL_DEFERRED),
+    FLAG("result=rejected", outcome, MAIL_REJECTED),
+    FLAG("result=unreachable", outcome, MAIL_UNREACHABLE),
     {0}};
+#undef FLAG
+#undef SECONDS_AS_MS
+#undef NUMBER
+#undef TEXT
 #undef AT
 
-/* Parse a line. @return NULL; or the invalid word. */
+/* Parse a line in place, so that the texts of the request point into it.
+ * @return NULL: it is valid; otherwise what is invalid, for the answer */
 static const char *parse_request_line(struct request *request, char *line) {
     static const char reply[] = " reply=";
     static const char blanks[] = " \t\r";
@@ -62,7 +87,7 @@ static const char *parse_request_line(struct request *request, char *line) {
                            strncmp(line, "outcome ", strlen("outcome ")) == 0;
     char *reply_word = has_reply ? strstr(line, reply) : NULL;
 
-    *request = (struct request){.outcome = MAIL_OUTCOMES};
+    *request = (struct request){.outcome = OUTCOME_NOT_GIVEN};
     if (reply_word != NULL) { /* the only value with spaces: it lasts to the end of the line */
         *reply_word = '\0';
         request->reply = reply_word + strlen(reply);
@@ -73,7 +98,7 @@ static const char *parse_request_line(struct request *request, char *line) {
     if (request->verb[0] == '\0') {
         return "an empty line";
     }
-    return key_value_parse(rows, request, line, blanks);
+    return key_value_parse(request_words, request, line, blanks);
 }
 
 /* ---- answers ---- */
@@ -109,8 +134,9 @@ static void answer_tie_slot_to_connection(struct service *service, struct client
     }
 }
 
-/* Find the lease that is tied to the connection in the request, of any client. The kernel reports
- * open connections, so no slot in use is released. NULL: none. */
+/* Find the lease that is tied to the connection with these ends. NULL: none. It may be a lease of
+ * any client: that cannot release a slot in use, because a tied lease keeps its slot while the
+ * kernel shows its connection. */
 static struct lease *find_lease_of_connection(const struct service *service, const char *text) {
     struct connection_ends ends;
     if (!connection_parse_endpoints(&ends, text)) {
@@ -150,8 +176,10 @@ static void answer_release_slot(struct service *service, struct client *client) 
     client_append(client, "ok\n");
 }
 
-/* Report a reply to a closed connection with these names. Exim has several events about one reply,
- * so a message reports each host once in a while. */
+/* Report the reply to a closed connection, by the names in the request. Exim has several events
+ * about one reply. So after a reply with a meaning for the limits, further ones for the same
+ * message and host are ignored for REPORTED_S. The table `reported` uses the host as its recipient.
+ * @return as slotshare_report_for() */
 static int report_reply_of_closed_connection(struct service *service,
                                              const struct request *request) {
     enum { REPORTED_S = 10 };
@@ -171,7 +199,7 @@ static int report_reply_of_closed_connection(struct service *service,
     return result;
 }
 
-/* The reply is about the last message of the connection. */
+/* Report a reply to the last message of a lease's connection. @return as slotshare_report_for() */
 static int report_reply_of_lease(struct service *service, const struct request *request,
                                  struct lease *lease) {
     slotshare *handle = service->segment.handle;
@@ -195,19 +223,19 @@ static bool has_names(const struct request *request) {
 /* Answer "report": of the slot, or of a closed connection with these names. */
 void answer_smtp_reply_report(struct service *service, struct client *client) {
     const struct request *request = &client->request;
-    const bool named = has_names(request);
-    struct lease *lease = named ? NULL : find_lease_with_valid_slot(service, client);
+    const bool is_by_names = has_names(request);
+    struct lease *lease = is_by_names ? NULL : find_lease_with_valid_slot(service, client);
     if (request->reply == NULL) {
         client_append(client, "error reply=TEXT is missing\n");
         return;
     }
-    if (!named && lease == NULL) {
+    if (!is_by_names && lease == NULL) {
         answer_unknown_slot_id(client);
         return;
     }
 
     int result;
-    if (named) {
+    if (is_by_names) {
         result = report_reply_of_closed_connection(service, request);
     } else {
         result = report_reply_of_lease(service, request, lease);
@@ -225,14 +253,14 @@ static void answer_outcome(struct service *service, struct client *client) {
     struct request *request = &client->request;
     struct lease *lease = find_own_lease(service, client);
 
-    if (request->outcome == MAIL_OUTCOMES) {
+    if (request->outcome == OUTCOME_NOT_GIVEN) {
         client_append(client,
                       "error result=accepted, deferred, rejected or unreachable is missing\n");
     } else if (lease == NULL) {
         answer_unknown_slot_id(client);
     } else {
         if (request->outcome == MAIL_DEFERRED && empty_if_null(request->reply)[0] == '4') {
-            receipt_refund(&line_lease_of(lease)->receipt, service->segment.handle, 0,
+            receipt_refund(&line_lease_of(lease)->receipt, service->segment.handle, /* kept = */ 0,
                            REFUND_SENDER_NEVER);
         }
         close_receipt(lease);
@@ -251,7 +279,7 @@ static void answer_list_refused_hosts(struct service *service, struct client *cl
 
     while ((refusal = refused_hosts_next(&service->refused, client->request.message, refusal)) !=
            NULL) {
-        if (client->out_length + HOST_BYTES + 2 < sizeof client->out) {
+        if (client->out_length + HOST_BYTES + strlen(",\n") < sizeof client->out) {
             client_append(client, "%s%s", separator, refusal->host);
             separator = ",";
         }

@@ -44,8 +44,13 @@ struct request_hooks {
     void (*counted)(struct service *, const struct client *);
 };
 
+/** Answer "take": acquire a slot, and count the message if that is due now. */
 void answer_take_slot(struct service *service, struct client *client);
+
+/** Answer "send": count a message in the connection of a lease. */
 void answer_send_request(struct service *service, struct client *client);
+
+/** Answer "report": pass the reply of a receiver to the library. */
 void answer_smtp_reply_report(struct service *service, struct client *client);
 
 /** Let retry_waiting_requests() call `resume` soon. @return false: the client's time is over */

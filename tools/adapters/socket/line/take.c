@@ -1,7 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* The requests of the line protocol that a limit can refuse: "look", "take" and "send". Answer each
- * at once, or let its client wait, in the library's queue or by polling. Remember the refusals, so
- * that mail does not go to another host instead, and answer "waits" from them. */
+/*
+ * The requests of the line protocol that a limit can refuse: "look" (is a slot available?), "take"
+ * (give me one) and "send" (count a message in its connection). A request that cannot succeed at
+ * once can wait until its deadline, in one of two ways:
+ *
+ * - in the library's queue for a slot, which ends with finish_waiting_request();
+ * - by polling, where retry_waiting_requests() calls client->resume every POLL_MS.
+ *
+ * A mail server whose request is refused may go on to a backup host. To prevent that, each refusal
+ * is remembered by message, recipient and host. The mail then "awaits" that host, and gets no slot
+ * for another one. The request "waits" asks about these refusals.
+ */
 #include "tools/adapters/socket/line/take.h"
 
 #include <inttypes.h>
@@ -18,9 +27,12 @@
 /* ---- waits ---- */
 
 enum {
-    POLL_MS = 20, /* between two attempts of a client that waits outside the library's queue */
-    IDLE_MS = 1000
+    POLL_MS = 20,   /* between two attempts of a client that waits outside the library's queue */
+    IDLE_MS = 1000, /* between two calls of retry_waiting_requests() if no client polls */
+    GRACE_MS = 1000 /* a lease that waits for its count outlasts the client's deadline by this */
 };
+
+#define RETRY_UNKNOWN UINT64_MAX /* as retry_ms, which is when a rate limit may have capacity */
 
 static int ms_until_deadline(const struct client *client) {
     const int64_t left = client->deadline - service_clock();
@@ -63,9 +75,9 @@ static bool may_wait_for_other_host(struct service *service, const struct reques
 
 static void store_refusal(struct service *service, const struct request *request) {
     /* Exim tries fallback hosts only after all other deliveries of the message have ended. */
-    enum { REFUSED_S = 60, OF_ATTEMPT_S = 24 * 60 * 60 };
+    enum { REFUSED_S = 60, ATTEMPT_REFUSED_S = 24 * 60 * 60 };
     refused_hosts_record(&service->refused, request->message, request->recipient, request->to.host,
-                         request->attempt ? OF_ATTEMPT_S : REFUSED_S);
+                         request->attempt ? ATTEMPT_REFUSED_S : REFUSED_S);
 }
 
 /* ---- answers ---- */
@@ -83,7 +95,7 @@ static void answer_limits_unavailable(struct service *service, struct client *cl
     }
 }
 
-/* retry_ms: when a rate limit may have capacity; UINT64_MAX: unknown */
+/* Answer "full", and add the ms after which the client should ask again, if they are known. */
 static void answer_limit_is_full(struct service *service, struct client *client, int result,
                                  uint64_t retry_ms) {
     char reason[2 * REASON_BYTES];
@@ -92,13 +104,15 @@ static void answer_limit_is_full(struct service *service, struct client *client,
         client_append(client, "full 60000 %s\n", reason);
     } else if (result != SLOTSHARE_FULL) {
         answer_limits_unavailable(service, client, "full 1000", result);
-    } else if (retry_ms != UINT64_MAX) {
+    } else if (retry_ms != RETRY_UNKNOWN) {
         client_append(client, "full %llu\n", (unsigned long long)retry_ms);
     } else {
         client_append(client, "full\n");
     }
 }
 
+/* Return how many wait for the limit that refuses: by the library's count, or by that of this
+ * service's clients if that is higher. */
 static int count_clients_waiting_for_limit(const struct service *service,
                                            const struct slotshare_explanation *why) {
     const struct slotshare_limit *limit = &why->counter[why->decisive];
@@ -136,8 +150,9 @@ static int count_waiters_with_same_turn(const struct service *service,
     return count;
 }
 
-/* Do as many clients wait for the limit that refuses as this request tolerates? Only mail that
- * waits gets its turn, so a campaign in Exim must leave room for the new mail of others. */
+/* Do at least as many clients wait for the refusing limit as this request tolerates? Only mail
+ * that waits gets its turn, so a campaign in Exim must leave room for the new mail of others. That
+ * mail tolerates twice as many while few waiters have the same turn. */
 static bool has_too_many_waiters(const struct service *service, const struct request *request,
                                  const struct slotshare_explanation *why) {
     const struct slotshare_limit *limit = &why->counter[why->decisive];
@@ -154,12 +169,13 @@ static bool has_too_many_waiters(const struct service *service, const struct req
     return count_clients_waiting_for_limit(service, why) >= max_waiters;
 }
 
-/* Is a slot available for this connection, or worth waiting for? */
-static int check_availability(struct service *service, struct slotshare_connection to,
-                              const struct request *request) {
+/* @return SLOTSHARE_OK: a slot is free for this connection, or worth waiting for; SLOTSHARE_FULL:
+ *         it is not; otherwise an error of the library */
+static int check_availability_for_names(struct service *service, struct slotshare_connection to,
+                                        const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
-    const int result = explain_connection(service, &to, 1, &why, &limits);
+    const int result = explain_connection(service, &to, /* recipients = */ 1, &why, &limits);
     if (result != SLOTSHARE_OK || why.would_admit) {
         return result;
     }
@@ -171,19 +187,19 @@ static int check_availability(struct service *service, struct slotshare_connecti
 }
 
 int check_slot_availability(struct service *service, const struct request *request) {
-    return check_availability(service, names_for_limits(service, request), request);
+    return check_availability_for_names(service, names_for_limits(service, request), request);
 }
 
 int check_any_host_has_slot(struct service *service, struct client *client) {
     struct slotshare_connection to = client->request.to;
-    char none[] = "";
-    /* The hosts are in the client's line, which may be written to. */
-    char *rest = to.host != NULL ? client->line + (to.host - client->line) : none;
+    char no_hosts[] = "";
+    /* strtok_r() needs a writable pointer to the hosts, which are in the client's line. */
+    char *rest = to.host != NULL ? client->line + (to.host - client->line) : no_hosts;
     int result = SLOTSHARE_FULL;
 
     to.host = strtok_r(NULL, ",", &rest);
     do {
-        result = check_availability(service, to, &client->request);
+        result = check_availability_for_names(service, to, &client->request);
         to.host = strtok_r(NULL, ",", &rest);
     } while (result == SLOTSHARE_FULL && to.host != NULL);
     return result;
@@ -246,6 +262,8 @@ static void answer_full_with_limit_key(struct service *service, struct client *c
     client_append(client, "full 0 limit=%" PRIx64 "\n", limits_hash_name(limit->counter));
 }
 
+/* Answer a request that gets no slot, and remember the refusal. If the request has hooks, leave
+ * all of that to them. */
 static void refuse_slot(struct service *service, struct client *client, int result,
                         uint64_t retry_ms) {
     if (client->request.hooks != NULL) {
@@ -294,6 +312,8 @@ struct lease *find_lease_with_valid_slot(const struct service *service,
     return service->segment.handle != NULL ? lease : NULL;
 }
 
+/* ---- grants ---- */
+
 /* Say "ok", the lease's id, and what the client must still have counted. */
 static void append_grant(struct client *client, const struct lease *lease, bool owes_quotas) {
     client_append(client, "ok %s", lease->id);
@@ -308,6 +328,8 @@ static void append_grant(struct client *client, const struct lease *lease, bool 
     client_append(client, "\n");
 }
 
+/* Answer a request that has got its slot. Reserve capacity for what is yet to be counted, and
+ * update the backlog. */
 static void answer_with_lease(struct service *service, struct client *client, struct lease *lease) {
     const struct request *request = &client->request;
     const bool owes_quotas = client->cost.quotas == QUOTAS_BEFORE_DATA;
@@ -323,7 +345,7 @@ static void answer_with_lease(struct service *service, struct client *client, st
     append_grant(client, lease, owes_quotas);
 
     backlog_note_slot_granted(service, request);
-    if (request->hooks == NULL && !request->staged) {
+    if (request->hooks == NULL && !request->staged) { /* the client will report no outcome */
         backlog_note_sent(service, request);
     } else if (request->hooks != NULL && request->hooks->granted != NULL) {
         request->hooks->granted(service, client, lease);
@@ -332,13 +354,13 @@ static void answer_with_lease(struct service *service, struct client *client, st
 
 static bool count_may_succeed_in_time(const struct client *client, int result, uint64_t retry_ms) {
     return result == SLOTSHARE_FULL &&
-           (retry_ms == UINT64_MAX || retry_ms <= (uint64_t)ms_until_deadline(client));
+           (retry_ms == RETRY_UNKNOWN || retry_ms <= (uint64_t)ms_until_deadline(client));
 }
 
 /* The second half of COUNT_APART: the slot is taken, so count the message, and then answer. */
 static void count_and_answer_with_lease(struct service *service, struct client *client) {
     struct lease *lease = find_lease_with_valid_slot(service, client);
-    uint64_t retry_ms = UINT64_MAX;
+    uint64_t retry_ms = RETRY_UNKNOWN;
     if (lease == NULL) {
         refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
         return;
@@ -346,7 +368,7 @@ static void count_and_answer_with_lease(struct service *service, struct client *
 
     const int result = count_message_of_lease(service, client, lease, &retry_ms);
     if (result == SLOTSHARE_OK) {
-        lease->until = INT64_MAX;
+        lease->until = INT64_MAX; /* undo the expiry that grant_lease() has set */
         answer_with_lease(service, client, lease);
         return;
     }
@@ -363,6 +385,7 @@ void close_receipt(struct lease *lease) {
     receipt_close(&line_lease_of(lease)->receipt);
 }
 
+/* Make a lease for an acquired slot, and answer the client. Release the slot if that fails. */
 static void grant_lease(struct service *service, struct client *client, slotshare_slot slot) {
     static const struct lease_kind kind = {.size = sizeof(struct line_lease),
                                            .free_own_fields = close_receipt};
@@ -372,7 +395,9 @@ static void grant_lease(struct service *service, struct client *client, slotshar
     struct lease *lease =
         lease_add(service, &service->leases, &kind, client, client->request.until_exit != 0);
     if (awaited != NULL && !client->request.equal) {
-        awaited->recipient = 0; /* if the host is down, the next one can get the mail */
+        /* The mail no longer awaits this host, so that the next one can get it if this one is down.
+         */
+        awaited->recipient = 0;
     }
     if (lease == NULL) {
         (void)slotshare_release(service->segment.handle, slot);
@@ -382,6 +407,7 @@ static void grant_lease(struct service *service, struct client *client, slotshar
 
     lease_set_slots(service, lease, &slots);
 
+    /* Later requests about the lease need the names of its connection. */
     const struct slotshare_connection to = names_for_limits(service, &client->request);
     struct line_lease *line = line_lease_of(lease);
     memcpy(line->binding, identity_split(to.binding).binding, sizeof line->binding);
@@ -400,18 +426,20 @@ static void grant_lease(struct service *service, struct client *client, slotshar
     /* The count may have to wait, and then finds the lease again by its id. */
     memcpy(client->lease_id, lease->id, sizeof client->lease_id);
     client->request.id = client->lease_id;
-    lease->until = client->deadline + IDLE_MS; /* in case the client gives up */
+    lease->until = client->deadline + GRACE_MS; /* in case the client gives up */
     count_and_answer_with_lease(service, client);
 }
 
-static void finish_acquire(struct service *service, struct client *client, int result,
-                           slotshare_slot slot, uint64_t retry_ms) {
+static void grant_or_refuse(struct service *service, struct client *client, int result,
+                            slotshare_slot slot, uint64_t retry_ms) {
     if (result == SLOTSHARE_OK) {
         grant_lease(service, client, slot);
     } else {
         refuse_slot(service, client, result, retry_ms);
     }
 }
+
+/* ---- "take" ---- */
 
 /* Acquire a slot without waiting. A name that no configuration can have is left out. */
 static int acquire_with_valid_names(struct service *service, const struct client *client,
@@ -428,7 +456,7 @@ static int acquire_with_valid_names(struct service *service, const struct client
     return result;
 }
 
-/* If the segment was replaced, try once more with the new one. */
+/* Acquire a slot without waiting. If the segment was replaced, try once more with the new one. */
 static int try_acquire(struct service *service, const struct client *client,
                        struct slotshare_connection *to, slotshare_slot *slot) {
     const unsigned recipients = client->cost.recipients;
@@ -444,9 +472,10 @@ static int try_acquire(struct service *service, const struct client *client,
     return result;
 }
 
-/* Put the client into the library's queue. New mail waits in slices: see BURST_SLICE_MS. */
-static int begin_wait(struct service *service, struct client *client,
-                      const struct slotshare_connection *to) {
+/* Put the client into the library's queue. New mail (request.burst) waits for one slice of
+ * BURST_SLICE_MS at a time, and may_wait_another_slice() decides whether it goes on. */
+static int add_to_slot_queue(struct service *service, struct client *client,
+                             const struct slotshare_connection *to) {
     int wait_ms = ms_until_deadline(client);
     if (client->request.burst && wait_ms > BURST_SLICE_MS) {
         wait_ms = BURST_SLICE_MS;
@@ -473,35 +502,38 @@ static void note_client_waits(struct service *service, struct client *client,
     }
 }
 
-/* Should a refused client get its answer at once? why: has the limit that has refused it */
+/* Should a refused client get its answer at once?
+ * @param why  has only the limit that has refused it */
 static bool waiting_is_futile(struct service *service, const struct client *client,
                               struct slotshare_connection to,
                               const struct slotshare_explanation *why) {
     const struct request *request = &client->request;
-    struct slotshare_explanation all;
-    struct limits_view refusing, limits;
+    struct slotshare_explanation why_all;
+    struct limits_view refusing_limit, all_limits;
 
-    limits_from_explanation(service->segment.handle, &to, why, &refusing);
+    limits_from_explanation(service->segment.handle, &to, why, &refusing_limit);
     if (!request->attempt) {
         /* For a rate limit of connections, only a process of one delivery gets its answer at once,
          * because other clients may ask again at once. */
-        const struct bound *rate = limits_find_exhausted_rate(&refusing, request->wait_ms);
+        const struct bound *rate = limits_find_exhausted_rate(&refusing_limit, request->wait_ms);
         return rate != NULL && (request->until_exit || bound_counts_messages(rate));
     }
 
-    if (explain_connection(service, &to, client->cost.recipients, &all, &limits) != SLOTSHARE_OK) {
+    if (explain_connection(service, &to, client->cost.recipients, &why_all, &all_limits) !=
+        SLOTSHARE_OK) {
         return false;
     }
-    const bool is_new = client->counter[0] == '\0'; /* has not waited yet */
-    if (is_new && request->waiters > 0 && has_too_many_waiters(service, request, &all)) {
+    const bool is_first_wait = client->counter[0] == '\0';
+    if (is_first_wait && request->waiters > 0 && has_too_many_waiters(service, request, &why_all)) {
         return true;
     }
-    if (limits_find_closed(&limits) != NULL) {
+    if (limits_find_closed(&all_limits) != NULL) {
         return true;
     }
 
     /* Unless the message is counted with the slot, its rate limits do not matter. */
-    const struct limits_view *relevant = client->counting == COUNT_NOW ? &limits : &refusing;
+    const struct limits_view *relevant =
+        client->counting == COUNT_NOW ? &all_limits : &refusing_limit;
     return limits_find_exhausted_rate(relevant, ms_until_deadline(client)) != NULL;
 }
 
@@ -510,7 +542,7 @@ void answer_take_slot(struct service *service, struct client *client) {
     struct slotshare_connection to = names_for_limits(service, request);
     struct slotshare_explanation why;
     slotshare_slot slot = {0};
-    uint64_t retry_ms = UINT64_MAX;
+    uint64_t retry_ms = RETRY_UNKNOWN;
 
     if (may_wait_for_other_host(service, request)) {
         refuse_slot(service, client, SLOTSHARE_FULL, retry_ms);
@@ -538,13 +570,13 @@ void answer_take_slot(struct service *service, struct client *client) {
         slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
         const struct slotshare_limit *limit = &why.counter[0];
         if (ms_until_deadline(client) > 0 && !waiting_is_futile(service, client, to, &why) &&
-            begin_wait(service, client, &to) == SLOTSHARE_OK) {
+            add_to_slot_queue(service, client, &to) == SLOTSHARE_OK) {
             note_client_waits(service, client, limit);
             return;
         }
-        retry_ms = limit->seconds != 0 ? limit->retry_ms : UINT64_MAX;
+        retry_ms = limit->seconds != 0 ? limit->retry_ms : RETRY_UNKNOWN;
     }
-    finish_acquire(service, client, result, slot, retry_ms);
+    grant_or_refuse(service, client, result, slot, retry_ms);
 }
 
 /* New mail waits for another slice if its limit has given slots to others meanwhile, or if only a
@@ -579,17 +611,19 @@ void finish_waiting_request(struct service *service, struct client *client, int 
         answer_take_slot(service, client);
         return;
     }
-    finish_acquire(service, client, result, slot, UINT64_MAX);
+    grant_or_refuse(service, client, result, slot, RETRY_UNKNOWN);
 }
+
+/* ---- "send" ---- */
 
 void answer_unknown_slot_id(struct client *client) {
     client_append(client, "error no such slot\n");
 }
 
 /* Settle the lease's booking after its message was counted or refused, and answer the client.
- * @param is_due  the lease has reserved capacity for the message */
+ * @param is_reserved  the lease has reserved capacity for the message */
 static void finish_send_request(struct service *service, struct client *client, struct lease *lease,
-                                bool is_due, int result, const uint64_t *retry_ms) {
+                                bool is_reserved, int result, const uint64_t *retry_ms) {
     struct request *request = &client->request;
 
     if (result == SLOTSHARE_OK) {
@@ -608,8 +642,8 @@ static void finish_send_request(struct service *service, struct client *client, 
         request->hooks->refused(service, client, result);
         return;
     }
-    if (is_due) {
-        request->attempt = true;
+    if (is_reserved) {
+        request->attempt = true; /* so that the refusal is remembered for ATTEMPT_REFUSED_S */
         store_refusal(service, request);
     }
     booking_cancel(&lease->booking);
@@ -626,13 +660,13 @@ void answer_send_request(struct service *service, struct client *client) {
         return;
     }
 
-    const bool is_due = booking_is_reserved(&lease->booking);
+    const bool is_reserved = booking_is_reserved(&lease->booking);
     client->cost = (struct cost){.recipients = count_recipients(request)};
     if (request->hooks != NULL && request->hooks->price != NULL) {
         struct slotshare_explanation why;
         (void)read_limits_of_request(service, request, &why, &client->limits);
-        client->cost = request->hooks->price(service, client, NULL);
-    } else if (request->recipients == 0 && is_due) {
+        client->cost = request->hooks->price(service, client, /* ahead = */ NULL);
+    } else if (request->recipients == 0 && is_reserved) {
         client->cost.recipients = lease->booking.recipients;
     }
 
@@ -645,32 +679,40 @@ void answer_send_request(struct service *service, struct client *client) {
         schedule_request_retry(service, client, answer_send_request)) {
         return;
     }
-    finish_send_request(service, client, lease, is_due, result, &retry_ms);
+    finish_send_request(service, client, lease, is_reserved, result, &retry_ms);
+}
+
+/* ---- polling, and "waits" ---- */
+
+static void resume_polling_clients(struct service *service) {
+    struct client *polling[CLIENTS_MAX];
+    size_t count = 0;
+
+    /* Copy the clients first, because client_serve() can drop one from the list. */
+    service->poll_at = 0;
+    for (struct client *client = service->clients; client != NULL; client = client->next) {
+        if (client->polls) {
+            polling[count] = client;
+            count++;
+        }
+    }
+
+    /* The list has the newest client first, so this begins with the oldest. */
+    while (count > 0) {
+        count--;
+        struct client *client = polling[count];
+        if (client->polls) { /* the loss of the segment ends all waits */
+            client->polls = false;
+            client->waits = false;
+            client->resume(service, client);
+            client_serve(service, client);
+        }
+    }
 }
 
 int retry_waiting_requests(struct service *service) {
     if (service->poll_at != 0 && service->poll_at <= service_clock()) {
-        struct client *polling[CLIENTS_MAX];
-        size_t count = 0;
-
-        /* Copy the clients first, because client_serve() can drop one from the list. */
-        service->poll_at = 0;
-        for (struct client *client = service->clients; client != NULL; client = client->next) {
-            if (client->polls) {
-                polling[count++] = client;
-            }
-        }
-
-        /* The list has the newest client first, so this begins with the oldest. */
-        while (count > 0) {
-            struct client *client = polling[--count];
-            if (client->polls) { /* the loss of the segment ends all waits */
-                client->polls = false;
-                client->waits = false;
-                client->resume(service, client);
-                client_serve(service, client);
-            }
-        }
+        resume_polling_clients(service);
     }
     return service->poll_at != 0 ? POLL_MS : IDLE_MS;
 }
@@ -681,6 +723,7 @@ void answer_whether_recipient_waits(struct service *service, struct client *clie
     const struct request *request = &client->request;
     bool waits = find_awaited_host(service, request) != NULL;
 
+    /* Search the refusals of the message for this host. `refusal` stays NULL without a match. */
     struct refusal *refusal = NULL;
     while (!waits && request->recipient != NULL &&
            (refusal = refused_hosts_next(&service->refused, request->message, refusal)) != NULL) {
