@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* The keeper: a child process that keeps the service's slots counted after the service has ended,
- * until the connections that can belong to them have ended, too. */
+/*
+ * When the service ends, its slots would be reclaimed, although its clients' SMTP connections are
+ * still open. The keeper prevents that. It is a child process with a descriptor that keeps the
+ * slots counted (slotshare_keep_fd()), and it exits when no connection is left that can belong to
+ * them.
+ *
+ * The keeper notices the end of the service by the *lifeline*, a socket between the two. It then
+ * reads the *holdings*, in memory that both share, to learn whose connections it must wait for.
+ * systemd's store of descriptors gets the descriptor, too, and passes it to the next service.
+ */
 #include "tools/adapters/socket/keeper.h"
 
 #include <errno.h>
@@ -17,7 +25,8 @@
 enum {
     SAMPLE_MS = 5000, /* between two checks of the connections, to know their age */
     CONNECT_MS = 500, /* a client that has just got a slot connects within this time */
-    POLL_MS = 50
+    POLL_MS = 50,
+    NO_FD = -1 /* empties systemd's store */
 };
 
 /* ---- the keeper ---- */
@@ -30,7 +39,8 @@ static void wait_until_connections_end(struct candidates *candidates,
     free(candidates->row);
 }
 
-/* Return when the slots can be reclaimed. */
+/* The body of the keeper, which returns when the slots can be reclaimed. It also returns in the
+ * process that it forks for `stand_in`. */
 static void run_keeper(struct service *service, int keep_fd,
                        void (*stand_in)(const struct service *ended)) {
     const struct holdings *holdings = service->holdings;
@@ -64,6 +74,8 @@ static void run_keeper(struct service *service, int keep_fd,
         (void)poll(NULL, 0, CONNECT_MS);
         open_connections_snapshot(&candidates, &service->kumomta->outgoing_table, service_clock(),
                                   holdings->users, holdings->since);
+
+        /* The kernel does not show the connections of another network namespace. */
         candidates.known = candidates.known && !holdings->other_netns;
         wait_until_connections_end(&candidates, &service->kumomta->outgoing_table);
     }
@@ -72,11 +84,11 @@ static void run_keeper(struct service *service, int keep_fd,
 /* ---- the service's side ---- */
 
 struct holdings *keeper_open(struct service *service) {
-    const int inherited = fd_store_inherit();
+    const int inherited_fd = fd_store_inherit();
     struct holdings *holdings =
         mmap(NULL, sizeof *holdings, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies */
-    if (holdings == MAP_FAILED || inherited < 0) {
+    if (holdings == MAP_FAILED || inherited_fd < 0) {
         return holdings != MAP_FAILED ? holdings : NULL;
     }
 
@@ -85,7 +97,7 @@ struct holdings *keeper_open(struct service *service) {
     struct candidates candidates;
     struct keeper inherited_keeper = {0};
     open_connections_snapshot(&candidates, &service->kumomta->outgoing_table, service_clock(),
-                              UINT64_MAX, INT64_MAX);
+                              /* users = */ UINT64_MAX, /* since = */ INT64_MAX);
 
     const pid_t child = keeper_fork(&inherited_keeper);
     if (child == 0) {
@@ -97,8 +109,8 @@ struct holdings *keeper_open(struct service *service) {
     free(candidates.row);
     if (child > 0) {
         keeper_detach(&inherited_keeper);
-        (void)close(inherited);
-        fd_store_replace(-1);
+        (void)close(inherited_fd);
+        fd_store_replace(NO_FD);
     }
     return child > 0 ? holdings : NULL;
 }
@@ -133,17 +145,17 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
 
 bool keeper_hand_over_or_stop(struct service *service, bool keep) {
     enum { END_MS = 5000 };
-    const bool kept = keep && service->holdings->leases > 0;
+    const bool slots_are_kept = keep && service->holdings->leases > 0;
 
     if (keep && keeper_is_running(&service->keeper)) {
-        /* The byte tells the keeper that the service was not killed. */
+        /* The byte shows the keeper that the service was not killed. */
         (void)send(service->keeper.lifeline, "", 1, MSG_NOSIGNAL);
-        (void)keeper_wait_for_lifeline_close(&service->keeper, kept ? 0 : END_MS);
+        (void)keeper_wait_for_lifeline_close(&service->keeper, slots_are_kept ? 0 : END_MS);
         keeper_detach(&service->keeper);
     }
 
     keeper_stop(&service->keeper);
-    fd_store_replace(-1);
+    fd_store_replace(NO_FD);
     service->keeper_at = 0;
-    return kept;
+    return slots_are_kept;
 }

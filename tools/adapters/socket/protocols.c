@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Cut a client's input into requests, and pass each to the layer that answers it. */
+/*
+ * The two implementations of struct protocol. Each cuts a client's input into requests, passes them
+ * to the layer that answers them, and knows how to end a client's wait for a slot.
+ *
+ * - Lines: a request ends with a newline. One that begins with "exim " is for Exim's part of the
+ *   service, and any other is of the line protocol.
+ * - Redis, for KumoMTA: a request is an array of strings in RESP, which hiredis parses.
+ */
 #include "tools/adapters/socket/protocols.h"
 
 #include <hiredis.h>
@@ -21,30 +28,30 @@ void answer_line(struct service *service, struct client *client) {
 
 /* Answer the next line. @return false: there is no complete one. */
 static bool answer_next_line_request(struct service *service, struct client *client) {
-    char *end = memchr(client->in, '\n', client->in_length);
+    char *newline = memchr(client->in, '\n', client->in_length);
     if (client->in_length == 0) {
         return false;
     }
     const bool is_incomplete =
-        end == NULL && !client->ended && client->in_length < sizeof client->in;
+        newline == NULL && !client->ended && client->in_length < sizeof client->in;
     if (is_incomplete) {
         return false;
     }
 
     /* The last line may lack its newline. Of a line that is too long, answer the beginning, and
      * ignore the rest: it can be a receiver's text, and is no request. */
-    const size_t length = end != NULL ? (size_t)(end - client->in) : client->in_length;
+    const size_t length = newline != NULL ? (size_t)(newline - client->in) : client->in_length;
     memcpy(client->line, client->in, length);
     client->line[length] = '\0';
 
-    const size_t used = end != NULL ? length + 1 : length;
+    const size_t used = newline != NULL ? length + 1 : length;
     client->in_length -= used;
     memmove(client->in, client->in + used, client->in_length);
 
-    if (!client->answered) {
+    if (!client->skips_rest_of_line) {
         answer_line(service, client);
     }
-    client->answered = end == NULL;
+    client->skips_rest_of_line = newline == NULL;
     return true;
 }
 
@@ -106,13 +113,13 @@ static bool interrupt_redis_wait(struct service *service, struct client *client)
     if (client->in_length == 0 && client->reader->pos >= client->reader->len) {
         return false;
     }
-    redis_cancel_pending_lease(service, client, true);
+    redis_cancel_pending_lease(service, client, /* impatient = */ true);
     return true;
 }
 
 static void forget_redis_client(struct service *service, struct client *client) {
     if (client->waits) {
-        redis_cancel_pending_lease(service, client, false);
+        redis_cancel_pending_lease(service, client, /* impatient = */ false);
     }
     service->holdings->redis_clients--;
     redisReaderFree(client->reader);

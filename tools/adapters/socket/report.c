@@ -1,5 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Publish the service's last warning, and the backlog of its clients, for `slotshare status`. */
+/*
+ * Publish a report for `slotshare status` every few seconds: the service's last warning, the health
+ * of receivers, and rows for the mail that waits or was sent. The rows come from the classes of the
+ * backlog (backlog.h), each of which is the mail with the same limits.
+ *
+ * Mail is *held* while a limit refuses it, and *stuck* if it stays although no limit explains that.
+ * To see the difference, each report also updates the times in a class: when it was last held, and
+ * since when its mail has been due.
+ */
 #include <string.h>
 
 #include "base/macros.h"
@@ -13,8 +21,9 @@
 enum { PUBLISH_EVERY_MS = 2000 };
 
 /* Read the limits of a class into its view, and return whether they would delay its mail now.
- * Minutes can pass until a client asks again, so only a new snapshot shows that a refusal still
- * stands. A client that hangs keeps its slots and reservations, so those are not to blame then. */
+ * Minutes can pass until a client asks again, so only a new reading shows that a refusal still
+ * stands. A client that hangs keeps its slots and reservations. So while it is silent, only a limit
+ * for which waiting is futile counts as a reason. */
 static bool read_what_holds_mail(struct mail_class_view *view, struct slotshare_connection to) {
     (void)limits_read(view->handle, &to, view->recipients, &view->why, &view->limits);
     if (backlog_client_is_silent()) {
@@ -27,12 +36,15 @@ static bool read_what_holds_mail(struct mail_class_view *view, struct slotshare_
     return limits_would_hold_mail(&view->limits);
 }
 
-/* @param delivery_at  when any client last had a delivery */
+/* Update the times of a class, and add it to the rows of limits and of senders, unless it has
+ * nothing to show.
+ * @param delivery_at  when any client last had a delivery */
 static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
                                    struct mail_rows **senders, struct backlog_class *class,
                                    int64_t delivery_at) {
     const int64_t now = service_clock();
-    struct slotshare_connection to = {class->binding, class->domain, class->host};
+    struct slotshare_connection to = {
+        .binding = class->binding, .domain = class->domain, .host = class->host};
     struct mail_class_view view = {.handle = handle, .binding = class->binding};
 
     view.mail = mail_figures_of_meter(&class->meter, now);
@@ -44,6 +56,7 @@ static void add_mail_class_to_rows(slotshare *handle, struct mail_rows **rows,
     view.mail.retrying_recipients = class->retrying_recipients;
     view.recipients = class->queued > 0 ? class->next_recipients : 1;
 
+    /* Unless its client counts the mail, it may have been deleted, so it is never due for long. */
     if (!class->is_certain || class->due_since == 0) {
         class->due_since = now;
     }
@@ -92,7 +105,7 @@ static void add_rows(struct mail_report *report, slotshare *handle, int64_t deli
     report->untried_stuck_s = mail_stuck_s(tried_at, delivery_at, now, now);
 }
 
-/* @return NULL: there is nothing to report */
+/* @return NULL: there is nothing to report, or no memory */
 static struct mail_report *build_report(const struct service *service) {
     const bool is_listed = service->names_messages && service->segment.handle != NULL;
     char warning[SERVICE_WARNING_BYTES];

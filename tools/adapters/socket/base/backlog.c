@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep the waiting messages, and the classes of mail with the same limits, in two caches of fixed
- * size. backlog.h explains what counts as waiting. */
+/*
+ * Estimate how much mail waits for each limit, for `slotshare status`, from the requests that the
+ * service has refused or delayed. There are two caches of fixed size, in which a new entry can
+ * displace another one:
+ *
+ * - `messages` has an entry for each message and domain that waits. A grant removes it, and it is
+ *   ignored once the message has not come back for `forget_s`.
+ * - `classes` has an entry for each *class*: the mail to which the same limits apply.
+ *
+ * A client that counts its waiting mail itself (Haraka) sends totals instead, each of which is one
+ * entry of `messages`. backlog_sum_by_class() adds the messages up for a report.
+ */
 #include "tools/adapters/socket/base/backlog.h"
 
 #include <stdio.h>
@@ -11,39 +21,48 @@
 #include "tools/adapters/lib/service/service.h"
 
 enum {
-    MESSAGES = 1 << 18,
+    MESSAGES_MAX = 1 << 18,
     FORGET_S = 300,      /* a message that does not come back for so long was probably deleted */
     RETRY_S = 1200,      /* the same after a deferral: Exim retries after 15 minutes */
     MISSED_ATTEMPTS = 3, /* or for so many of its own pauses, if that is longer */
-    REPORTED_S = 35,     /* Haraka repeats each number after 20 s */
+    REPORT_VALID_S = 35, /* Haraka repeats each number after 20 s */
     SILENT_S = 15        /* Haraka sends some report after 5 s */
 };
 
+enum {
+    NOT_TRIED = 0, /* as class_key: the client has not tried this mail, so its limits are unknown */
+    COUNTED_BY_CLIENT = 0 /* as forget_s: the entry is a total from backlog_replace() */
+};
+
 /* The recipients of one message in one domain. */
-static struct waiting {
-    struct cached cached; /* in seconds */
-    uint64_t class;       /* the key of its class; 0: it is not tried yet */
+static struct waiting_message {
+    struct cached cached; /* its key, and when it was last seen, in seconds */
+    uint64_t class_key;   /* the key of its class, or NOT_TRIED */
     int32_t arrived_s;
-    int32_t forget_s;    /* 0: it is from backlog_replace() */
+    int32_t forget_s;    /* how long it counts without coming back, or COUNTED_BY_CLIENT */
     uint32_t recipients; /* of each message */
     uint32_t count;      /* messages that share this name */
-    uint32_t name;       /* a hash of the name of the message alone */
-    bool is_retrying;    /* it is from backlog_note_retry() */
-} messages[MESSAGES];
+    uint32_t name_hash;  /* a hash of the name of the message alone */
+    bool is_retrying;    /* a receiver has deferred it, so it waits for no limit */
+} messages[MESSAGES_MAX];
 
 static struct backlog_class classes[BACKLOG_CLASSES];
-static bool any_has_waited; /* until then, the pages of `messages` need no memory */
-static int32_t reported_s;  /* the last call of backlog_replace(); 0: none */
+static bool any_has_waited;   /* until then, the pages of `messages` need no memory */
+static int32_t last_report_s; /* the last call of backlog_replace(); 0: none */
 
 static int32_t now_s(void) {
     return (int32_t)(service_clock() / 1000 % INT32_MAX);
 }
 
-/* A key is never 0, which marks an unused entry. */
+/* Make a hash usable as the key of a cache, in which 0 marks an unused entry. */
+static uint64_t nonzero_key(uint64_t hash) {
+    return hash | 1;
+}
+
 static uint64_t key_of_message(const struct request *request) {
     const uint64_t message = limits_hash_name(request->message);
     const uint64_t domain = limits_hash_name(empty_if_null(request->to.domain));
-    return (message + 3 * domain) | 1;
+    return nonzero_key(message + 3 * domain);
 }
 
 struct backlog_class *backlog_class_of_request(struct service *service,
@@ -55,14 +74,15 @@ struct backlog_class *backlog_class_of_request(struct service *service,
         return NULL;
     }
 
-    const uint64_t key = (limits.key + limits.message_key) | 1;
+    const uint64_t key = nonzero_key(limits.key + limits.message_key);
     struct backlog_class *class = CACHE_PLACE(classes, key);
     const bool is_new = class->cached.key != key;
     if (is_new) {
         *class = (struct backlog_class){.cached.key = key};
     }
 
-    /* A pace holds single streams, so only their names show why mail waits. */
+    /* A pace delays only some of the connections of a class. So keep the names of one that is
+     * refused, because only those show why mail waits. */
     if (is_new || !why.would_admit) {
         const struct slotshare_connection to = names_for_limits(service, request);
         (void)snprintf(class->binding, sizeof class->binding, "%s", empty_if_null(to.binding));
@@ -76,15 +96,16 @@ struct backlog_class *backlog_class_of_request(struct service *service,
 }
 
 /* Add or refresh the entry of a request's message. */
-static struct waiting *note_waits(struct service *service, const struct request *request,
-                                  uint64_t class, uint32_t count) {
+static struct waiting_message *record_waiting_message(struct service *service,
+                                                      const struct request *request,
+                                                      uint64_t class_key, uint32_t count) {
     const uint64_t key = key_of_message(request);
-    struct waiting *message = CACHE_PLACE(messages, key);
+    struct waiting_message *message = CACHE_PLACE(messages, key);
     if (message->cached.key != key) {
         const int64_t age_s = request->queued_ms > 0 ? request->queued_ms / 1000 : 0;
-        *message = (struct waiting){.cached = {key, now_s()},
-                                    .arrived_s = (int32_t)(now_s() - age_s),
-                                    .forget_s = FORGET_S};
+        *message = (struct waiting_message){.cached = {.key = key, .used_at = now_s()},
+                                            .arrived_s = (int32_t)(now_s() - age_s),
+                                            .forget_s = FORGET_S};
     }
 
     /* The pause between two attempts grows with the queue, so remember the message for longer. */
@@ -94,10 +115,10 @@ static struct waiting *note_waits(struct service *service, const struct request 
     }
 
     message->cached.used_at = now_s();
-    message->class = class;
+    message->class_key = class_key;
     message->recipients = clamp_recipient_count((unsigned)request->recipients);
     message->count = count;
-    message->name = (uint32_t)limits_hash_name(request->message);
+    message->name_hash = (uint32_t)limits_hash_name(request->message);
     message->is_retrying = false;
 
     any_has_waited = true;
@@ -113,13 +134,13 @@ void backlog_note_message_waiting(struct service *service, const struct request 
     struct backlog_class *class = backlog_class_of_request(service, request);
     if (class != NULL) {
         class->held_at = service_clock();
-        (void)note_waits(service, request, class->cached.key, 1);
+        (void)record_waiting_message(service, request, class->cached.key, /* count = */ 1);
     }
 }
 
 void backlog_note_retry(struct service *service, const struct request *request,
                         const struct backlog_class *class) {
-    const bool client_counts = reported_s != 0; /* its grants do not name single messages */
+    const bool client_counts = last_report_s != 0; /* its grants do not name single messages */
     if (class == NULL || request->message == NULL) {
         return;
     }
@@ -127,19 +148,20 @@ void backlog_note_retry(struct service *service, const struct request *request,
         return;
     }
 
-    struct waiting *message = note_waits(service, request, class->cached.key, 1);
+    struct waiting_message *message =
+        record_waiting_message(service, request, class->cached.key, /* count = */ 1);
     message->is_retrying = true;
     message->forget_s = RETRY_S;
 }
 
 void backlog_replace(struct service *service, const struct request *request) {
-    reported_s = now_s();
-    backlog_note_slot_granted(service, request);
+    last_report_s = now_s();
+    backlog_note_slot_granted(service, request); /* removes the previous total */
     if (request->message == NULL || request->waiters <= 0) {
         return;
     }
 
-    uint64_t class_key = 0;
+    uint64_t class_key = NOT_TRIED;
     const bool is_tried = request->to.domain != NULL;
     if (is_tried) {
         const struct backlog_class *class = backlog_class_of_request(service, request);
@@ -149,12 +171,13 @@ void backlog_replace(struct service *service, const struct request *request) {
         class_key = class->cached.key;
     }
 
-    struct waiting *message = note_waits(service, request, class_key, (uint32_t)request->waiters);
-    message->forget_s = 0;
+    struct waiting_message *message =
+        record_waiting_message(service, request, class_key, (uint32_t)request->waiters);
+    message->forget_s = COUNTED_BY_CLIENT;
 }
 
 bool backlog_client_is_silent(void) {
-    return reported_s != 0 && now_s() - reported_s > SILENT_S;
+    return last_report_s != 0 && now_s() - last_report_s > SILENT_S;
 }
 
 /* The beginning of a warning about a message. It also identifies the warning, to end it. */
@@ -187,9 +210,9 @@ void backlog_note_slot_granted(struct service *service, const struct request *re
 
     if (request->message != NULL && any_has_waited) {
         const uint64_t key = key_of_message(request);
-        struct waiting *message = CACHE_PLACE(messages, key);
+        struct waiting_message *message = CACHE_PLACE(messages, key);
         if (message->cached.key == key) {
-            *message = (struct waiting){0};
+            *message = (struct waiting_message){0};
         }
     }
 }
@@ -207,7 +230,7 @@ void backlog_note_sent(struct service *service, const struct request *request) {
 }
 
 int64_t backlog_stuck_s(const struct service *service) {
-    enum { QUEUE_RUN_MS = 45000 }; /* with the rule's own time, a minute and a half */
+    enum { QUEUE_RUN_MS = 45000 }; /* added to the time that mail_stuck_s() itself allows */
     const int64_t now = service_clock();
 
     int64_t held_at = service->started_at;
@@ -217,15 +240,16 @@ int64_t backlog_stuck_s(const struct service *service) {
     return mail_stuck_s(held_at, service->delivery_at, now - QUEUE_RUN_MS, now);
 }
 
-static bool is_forgotten(const struct waiting *message, int64_t now) {
-    if (message->forget_s == 0) { /* its client counts it, and it ages only while that reports */
-        return reported_s - message->cached.used_at > REPORTED_S;
+static bool is_forgotten(const struct waiting_message *message, int64_t now) {
+    if (message->forget_s == COUNTED_BY_CLIENT) { /* it ages only while the client reports */
+        return last_report_s - message->cached.used_at > REPORT_VALID_S;
     }
     return now - message->cached.used_at > message->forget_s;
 }
 
 bool backlog_has_mail_since(int64_t since_ms) {
-    for (const struct waiting *message = messages; message < messages + MESSAGES; message++) {
+    for (const struct waiting_message *message = messages; message < messages + MESSAGES_MAX;
+         message++) {
         if (message->cached.key != 0 && !message->is_retrying &&
             !is_forgotten(message, since_ms / 1000)) {
             return true;
@@ -234,22 +258,23 @@ bool backlog_has_mail_since(int64_t since_ms) {
     return false;
 }
 
-/* Has another domain of this message been counted under the same limit?
- * @param seen  a cache of MESSAGES entries; NULL: there was no memory */
+/* Note a message in `seen`, and return whether another of its domains has been counted under the
+ * same limit.
+ * @param seen  a cache of MESSAGES_MAX entries; NULL: there was no memory */
 static bool note_and_find_repeat(struct cached *seen, const struct backlog_class *class,
-                                 const struct waiting *message) {
-    const uint64_t key = (class->holding_id + 2 * (uint64_t)message->name) | 1;
-    if (seen == NULL || message->forget_s == 0) {
+                                 const struct waiting_message *message) {
+    const uint64_t key = nonzero_key(class->holding_id + 2 * (uint64_t)message->name_hash);
+    if (seen == NULL || message->forget_s == COUNTED_BY_CLIENT) {
         return false;
     }
 
-    struct cached *place = cache_place(seen, MESSAGES, sizeof *seen, key);
+    struct cached *place = cache_place(seen, MESSAGES_MAX, sizeof *seen, key);
     const bool is_repeat = place->key == key;
-    *place = (struct cached){key, 1};
+    *place = (struct cached){.key = key, .used_at = 1};
     return is_repeat;
 }
 
-static void add_to_class(struct backlog_class *class, const struct waiting *message,
+static void add_to_class(struct backlog_class *class, const struct waiting_message *message,
                          struct cached *seen, int64_t now) {
     if (message->is_retrying) {
         class->retrying++;
@@ -260,7 +285,7 @@ static void add_to_class(struct backlog_class *class, const struct waiting *mess
     if (note_and_find_repeat(seen, class, message)) {
         class->repeated++;
     }
-    if (message->forget_s == 0) {
+    if (message->forget_s == COUNTED_BY_CLIENT) {
         class->is_certain = true;
     }
     class->queued += message->count;
@@ -292,17 +317,17 @@ struct backlog_class *backlog_sum_by_class(struct backlog_class *untried) {
         }
     }
 
-    struct cached *seen = any_has_waited ? calloc(MESSAGES, sizeof *seen) : NULL;
-    for (size_t i = 0; i < MESSAGES && any_has_waited; i++) {
-        const struct waiting *message = &messages[i];
+    struct cached *seen = any_has_waited ? calloc(MESSAGES_MAX, sizeof *seen) : NULL;
+    for (size_t i = 0; i < MESSAGES_MAX && any_has_waited; i++) {
+        const struct waiting_message *message = &messages[i];
         if (message->cached.key == 0 || is_forgotten(message, now)) {
             continue;
         }
 
         /* Another class can have taken the place of the message's in the cache. */
         struct backlog_class *class =
-            message->class != 0 ? CACHE_PLACE(classes, message->class) : untried;
-        if (class->cached.key == message->class) {
+            message->class_key != NOT_TRIED ? CACHE_PLACE(classes, message->class_key) : untried;
+        if (class->cached.key == message->class_key) {
             add_to_class(class, message, seen, now);
         }
     }

@@ -41,7 +41,7 @@ struct backlog_class *backlog_class_of_request(struct service *service,
 /** The message of this request waits for a slot. */
 void backlog_note_message_waiting(struct service *service, const struct request *request);
 
-/** A receiver has deferred it. It then waits for no limit, but can be part of a flood. */
+/** A receiver has deferred the message. It then waits for no limit, but can be part of a flood. */
 void backlog_note_retry(struct service *service, const struct request *request,
                         const struct backlog_class *class);
 
@@ -50,7 +50,7 @@ void backlog_note_retry(struct service *service, const struct request *request,
  * time for which the client has tried nothing. */
 void backlog_replace(struct service *service, const struct request *request);
 
-/** Has that client stopped reporting? */
+/** Has the client behind backlog_replace() stopped reporting? */
 bool backlog_client_is_silent(void);
 
 /** The library has just refused Exim's message for its recipients: warn until it gets a slot. */
@@ -59,11 +59,11 @@ void backlog_note_oversized(struct service *service, const struct request *reque
 /** The message has got a slot. */
 void backlog_note_slot_granted(struct service *service, const struct request *request);
 
-/** It is being sent, by a client that will not tell the outcome. */
+/** The message is being sent, by a client that will not report the outcome. */
 void backlog_note_sent(struct service *service, const struct request *request);
 
 /** Was a message waiting at that time of service_clock(), or since, that still has had no slot? */
-bool backlog_has_mail_since(int64_t at);
+bool backlog_has_mail_since(int64_t since_ms);
 
 /** Return mail_stuck_s() for any mail that Exim may have queued. Its class is unknown, so it counts
  * as held while any class is. */

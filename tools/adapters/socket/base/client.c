@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Non-blocking I/O for one client of slotshare-socket: buffer its input, pass each complete request
- * to its protocol, and send the answers.
+ * to its protocol, and send the answers. Requests are answered in order. No further one is taken
+ * while the client waits for a slot, or has not read enough of its answers, so both buffers have a
+ * fixed size. client_serve() can free the client.
  */
 #include <errno.h>
 #include <stdarg.h>

@@ -43,12 +43,12 @@ struct client {
     struct client *next;
     const struct protocol *protocol;
     int fd;
-    pid_t pid;       /**< the client's process, from the kernel */
-    uid_t user;      /**< the client's user, from the kernel */
-    bool same_netns; /**< the kernel shows its TCP connections to this service */
-    bool ended;      /**< the client sends no more data */
-    bool waits;      /**< it waits for a slot, and its further lines wait, too */
-    bool answered;   /**< an overlong line was answered already, so its rest is skipped */
+    pid_t pid;                  /**< the client's process, from the kernel */
+    uid_t user;                 /**< the client's user, from the kernel */
+    bool same_netns;            /**< the kernel shows its TCP connections to this service */
+    bool ended;                 /**< the client sends no more data */
+    bool waits;                 /**< it waits for a slot, and its further lines wait, too */
+    bool skips_rest_of_line;    /**< the beginning of an overlong line was answered already */
     struct redisReader *reader; /**< parser of Redis's protocol; NULL: the client sends lines */
     char in[LINE_BYTES];
     size_t in_length;

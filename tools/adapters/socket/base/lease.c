@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Create leases, move them through the states that lease.h describes, and watch the processes that
- * own them. */
+/*
+ * A lease holds the slots for one connection of a client. Its owner is the client or its process.
+ * When the owner is done, has gone, or lets the lease expire, the lease is "over". Its slots are
+ * still kept while the receiver may count the connection, and are released by a later sweep.
+ *
+ * lease.h lists the states. Only lease_sweep() frees a lease, so a pointer to one stays valid until
+ * its list is swept. The end of a process is noticed through a pidfd in the service's epoll set.
+ */
 #include "tools/adapters/socket/base/lease.h"
 
 #include <poll.h>
@@ -14,14 +20,16 @@
 
 enum {
     SWEEP_MS = 1000, /* between two sweeps of all lists */
-    POLL_MS = 100    /* longest interval of checks for the connection of a tied lease */
+    PAUSE_DIVISOR =
+        16,       /* the next check of a connection comes after this part of the wait so far */
+    POLL_MS = 100 /* longest interval of checks for the connection of a tied lease */
 };
 
 /* ---- processes ---- */
 
-/* A pidfd becomes readable when its process ends. It is then closed, which marks the process as
- * ended. */
-static bool client_process_is_running(struct process *process) {
+/* Check a process, and return whether it still runs. A pidfd becomes readable when its process
+ * ends. It is then closed and set to -1, which marks the process as ended. */
+static bool poll_process(struct process *process) {
     struct pollfd exit_event = {.fd = process->pidfd, .events = POLLIN};
     if (process->pidfd >= 0 && poll(&exit_event, 1, 0) > 0) {
         (void)close(process->pidfd);
@@ -34,7 +42,7 @@ struct process *watch_for_process_exit(struct service *service, pid_t pid) {
     struct epoll_event event = {.events = EPOLLIN | EPOLLONESHOT, .data.ptr = &service->processes};
 
     for (struct process *process = service->processes; process != NULL; process = process->next) {
-        if (process->pid == pid && client_process_is_running(process)) {
+        if (process->pid == pid && poll_process(process)) {
             return process;
         }
     }
@@ -98,7 +106,7 @@ void lease_set_slots(struct service *service, struct lease *lease, const struct 
     lease->segment = service->segment.generation;
     lease->slots = *slots;
 
-    /* Tell the keeper whose connections it would have to wait for. */
+    /* Record for the keeper whose connections it would have to wait for. */
     struct holdings *holdings = service->holdings;
     if (holdings->leases == 0) {
         holdings->since = lease->since;
@@ -114,9 +122,12 @@ static void release_slots(struct service *service, struct lease *lease) {
         site_release(service->segment.handle, &lease->slots);
         service->try_at = 0; /* a waiting request of KumoMTA can have them at once */
     }
-    service->holdings->leases -= lease->segment != 0;
+
+    service->holdings->leases -= lease->segment != 0; /* it counts only leases with slots */
 }
 
+/* Change the state, and give up what the new one may not have. States only advance, and a lease
+ * that is over can only be released. */
 static void lease_enter_state(struct service *service, struct lease *lease,
                               enum lease_state state) {
     INVARIANT(state >= lease->state && lease_is_over(lease) == (state == LEASE_RELEASED));
@@ -144,7 +155,7 @@ void lease_end(struct service *service, struct lease *lease) {
     if (!lease_is_over(lease)) {
         lease_enter_state(service, lease, lease_is_tied(lease) ? LEASE_CLOSING : LEASE_ENDED);
     }
-    lease->check_at = lease->over_at;
+    lease->check_at = lease->over_at; /* so the next sweep checks it */
 }
 
 static bool lease_has_expired(const struct lease *lease, int64_t now) {
@@ -168,6 +179,7 @@ static bool receiver_still_counts_connection(struct service *service, struct lea
     return state != CONNECTION_GONE;
 }
 
+/* End a lease that has expired, and release one that is over if its connection no longer counts. */
 static void advance_lease(struct service *service, struct lease *lease, int64_t now) {
     if (!lease_is_over(lease) && lease_has_expired(lease, now)) {
         lease_end(service, lease);
@@ -179,7 +191,7 @@ static void advance_lease(struct service *service, struct lease *lease, int64_t 
     if (receiver_still_counts_connection(service, lease, now)) {
         /* Most receivers close at once, and then another connection can use the slot. So check
          * often at first, and then at growing intervals. */
-        const int64_t pause_ms = MIN((now - lease->over_at) / 16, POLL_MS);
+        const int64_t pause_ms = MIN((now - lease->over_at) / PAUSE_DIVISOR, POLL_MS);
         lease->check_at = now + MAX(1, pause_ms);
     } else {
         lease_enter_state(service, lease, LEASE_RELEASED);
@@ -214,15 +226,15 @@ unsigned lease_sweep(struct service *service, struct lease **list) {
 int lease_sweep_all(struct service *service, bool process_ended,
                     void (*sweep_others)(struct service *)) {
     const int64_t now = service_clock();
-    int64_t next = now + SWEEP_MS;
+    int64_t next_sweep_at = now + SWEEP_MS;
     const bool sweeps_all = process_ended || now >= service->sweep_at;
 
     if (sweeps_all) {
         for (struct process *process = service->processes; process != NULL;
              process = process->next) {
-            (void)client_process_is_running(process); /* notes if it has ended */
+            (void)poll_process(process);
         }
-        service->sweep_at = next;
+        service->sweep_at = next_sweep_at;
     }
 
     /* Each sweep lowers `oldest` and `sweep_at` for the leases that it keeps. */
@@ -234,6 +246,6 @@ int lease_sweep_all(struct service *service, bool process_ended,
         forget_exited_processes(service); /* their leases are over */
     }
 
-    next = MIN(next, service->sweep_at);
-    return next > now ? (int)(next - now) : 0;
+    next_sweep_at = MIN(next_sweep_at, service->sweep_at);
+    return next_sweep_at > now ? (int)(next_sweep_at - now) : 0;
 }

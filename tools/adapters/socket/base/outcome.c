@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Pass the outcome of an attempt to the meter of its class, to the backlog, and to the alarms about
- * receivers. */
+/*
+ * Record what became of a delivery attempt, for `slotshare status`. The outcome goes to the meter
+ * of the mail's class (the mail with the same limits), and to the alarms about receivers. A message
+ * that the receiver has deferred also enters the backlog, as a retry.
+ */
 #include "tools/adapters/socket/base/outcome.h"
 
 #include "shm/monitor/mail/receiver_health.h"

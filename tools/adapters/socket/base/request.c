@@ -1,12 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Find the names under which a request counts, and read its limits. */
+/*
+ * Find the names under which a request counts, and read its limits. These are the binding, domain
+ * and host that the client has sent, unless the request has an *alias*: another name of its host.
+ * The alias replaces the host if a section of the configuration names it, and none names the host.
+ * For Exim, an alias that names a smarthost can also replace the domain.
+ */
 #include "tools/adapters/socket/base/request.h"
 
 #include <string.h>
 
 #include "tools/lib/smarthost.h"
 
-/* In the line protocol, an alias is only another name of the host. */
 static bool is_from_exim(const struct request *request) {
     return strcmp(empty_if_null(request->verb), "exim") == 0;
 }
@@ -57,7 +61,7 @@ bool request_waits_only_for_pace(struct service *service, const struct request *
         return false;
     }
 
-    bool waits = false;
+    bool a_pace_refuses = false;
     for (const struct bound *bound = limits.bound; bound < limits.bound + limits.count; bound++) {
         if (bound->admits) {
             continue;
@@ -65,7 +69,7 @@ bool request_waits_only_for_pace(struct service *service, const struct request *
         if (!is_learned_or_written_pace(bound)) {
             return false;
         }
-        waits = true;
+        a_pace_refuses = true;
     }
-    return waits;
+    return a_pace_refuses;
 }

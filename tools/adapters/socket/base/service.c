@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* The service's segment and listening sockets. The fuzz target replaces this file. */
+/*
+ * The service's access to its segment, and its listening sockets. The segment can be missing or be
+ * replaced at any time, so it is opened on demand, and closed when the library reports it as lost.
+ *
+ * A socket's path can be left over from an earlier service, or belong to the *stand-in*: a process
+ * that refuses KumoMTA's requests while no service runs. Both are replaced, but the socket of a
+ * running service is not. The fuzz target replaces this file.
+ */
 #include "tools/adapters/socket/base/service.h"
 
 #include <errno.h>
@@ -20,10 +27,11 @@
 enum {
     LOCK_MS = 1000,   /* longest wait for the lock of a socket's directory */
     QUIET_MS = 60000, /* between two log lines about errors of the library */
-    BACKLOG = 128
+    LISTEN_BACKLOG = 128
 };
 
 #define NO_GROUP ((gid_t)-1)
+#define SAME_USER ((uid_t)-1) /* for chown() */
 
 bool service_watch_fd(struct service *service, int fd, void *what) {
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = what};
@@ -60,16 +68,17 @@ void service_handle_error(struct service *service, int result) {
     }
 }
 
-/* @return false, and errno */
+/* @return false: it has failed, and errno is set */
 static bool set_access_and_listen(int fd, const char *path, gid_t group, mode_t mode) {
-    if (group != NO_GROUP && chown(path, (uid_t)-1, group) != 0) {
+    if (group != NO_GROUP && chown(path, SAME_USER, group) != 0) {
         return false;
     }
-    return chmod(path, mode) == 0 && listen(fd, BACKLOG) == 0;
+    return chmod(path, mode) == 0 && listen(fd, LISTEN_BACKLOG) == 0;
 }
 
-/* Replace the socket at this address, unless another service listens there. The socket of
- * refuse_until_restart() has the sticky bit, and gives way. @return false, after a message */
+/* Replace the socket at this address, unless another service listens there. The stand-in marks
+ * its socket with the sticky bit, and is replaced although it listens.
+ * @return false, after a message */
 static bool bind_address(int fd, const struct sockaddr_un *address, gid_t group, mode_t mode) {
     const char *path = address->sun_path;
     struct stat file;
@@ -95,8 +104,11 @@ static void lock_directory(int directory) {
     if (directory < 0) {
         return;
     }
-    for (int ms = 0; flock(directory, LOCK_EX | LOCK_NB) != 0 && ms < LOCK_MS; ms++) {
+
+    int waited_ms = 0;
+    while (flock(directory, LOCK_EX | LOCK_NB) != 0 && waited_ms < LOCK_MS) {
         (void)poll(NULL, 0, 1);
+        waited_ms++;
     }
 }
 
