@@ -298,6 +298,28 @@ static void stop_counting_domain(struct site_domain **link) {
     free(domain);
 }
 
+/* Where a search of a queue's counted domains has ended. */
+struct counted_search {
+    struct site_domain **link;         /* points to the domain, or is the NULL link at the end */
+    struct site_domain **highest_link; /* points to the passed domain with the highest limit */
+    unsigned passed;                   /* the number of domains before `link` */
+};
+
+static void search_counted_domains(struct ready_queue *queue, const struct mail_domain *wanted,
+                                   struct counted_search *out) {
+    out->link = &queue->counted;
+    out->highest_link = out->link;
+    out->passed = 0;
+
+    while (*out->link != NULL && strcasecmp((*out->link)->name, wanted->name) != 0) {
+        if ((*out->link)->limit > (*out->highest_link)->limit) {
+            out->highest_link = out->link;
+        }
+        out->passed++;
+        out->link = &(*out->link)->next;
+    }
+}
+
 /* If a domain has a limit, add it to the counted domains of a queue, or update it there. A full
  * list keeps the domains with the lowest limits.
  * @param hosts  the hosts of the site, as site_acquire() takes them */
@@ -310,28 +332,19 @@ static void count_domain_if_limited(struct service *service, struct ready_queue 
         return;
     }
     const int limit = site_lowest_domain_limit(service->segment.handle, &to, &has_rate);
-    if (limit < 0) {
+    if (limit < 0) { /* SLOTSHARE_UNLIMITED */
         return;
     }
 
-    /* Search the list for the domain, and on the way for the one with the highest limit. */
-    struct site_domain **link = &queue->counted;
-    struct site_domain **highest_link = link;
-    unsigned count = 0;
-    while (*link != NULL && strcasecmp((*link)->name, mail->name) != 0) {
-        if ((*link)->limit > (*highest_link)->limit) {
-            highest_link = link;
-        }
-        count++;
-        link = &(*link)->next;
-    }
-    struct site_domain *counted = *link;
-    if (count == COUNTED_MAX) {
+    struct counted_search search;
+    search_counted_domains(queue, mail, &search);
+    struct site_domain *counted = *search.link;
+    if (search.passed == COUNTED_MAX) {
         queue->has_uncounted = true;
     }
 
     if (counted == NULL) {
-        if (count >= COUNTED_MAX && limit >= (*highest_link)->limit) {
+        if (search.passed >= COUNTED_MAX && limit >= (*search.highest_link)->limit) {
             return;
         }
         counted = calloc(1, sizeof *counted + strlen(mail->name) + 1);
@@ -340,10 +353,10 @@ static void count_domain_if_limited(struct service *service, struct ready_queue 
         }
 
         memcpy(counted->name, mail->name, strlen(mail->name));
-        *link = counted;
+        *search.link = counted;
         queue->version = ++service->last_id;
-        if (count == COUNTED_MAX) {
-            stop_counting_domain(highest_link);
+        if (search.passed == COUNTED_MAX) {
+            stop_counting_domain(search.highest_link);
         }
     }
 

@@ -74,14 +74,17 @@ static int count_message_with_slots(slotshare *handle, struct name_entry *entry,
                                     const struct site_slots *slots, uint64_t *retry_ms) {
     const unsigned count = slots->counting > 0 ? slots->counting : 1;
     const unsigned first = entry->refusing_slot;
-    int result = SLOTSHARE_OK;
 
-    for (unsigned i = 0; i < count && result == SLOTSHARE_OK; i++) {
+    for (unsigned i = 0; i < count; i++) {
         const unsigned index = (first + i) % count;
-        result = slotshare_message(handle, slots->slot[index], retry_ms);
-        entry->refusing_slot = result != SLOTSHARE_OK ? index : first;
+        const int result = slotshare_message(handle, slots->slot[index], retry_ms);
+        if (result != SLOTSHARE_OK) {
+            entry->refusing_slot = index;
+            return result;
+        }
+        entry->refusing_slot = first;
     }
-    return result;
+    return SLOTSHARE_OK;
 }
 
 /* Return a lease whose slots can count a message. Those of one process have the same limits for
