@@ -23,8 +23,8 @@ static void as_request(const char *data, size_t size) {
     char *packet = strndup(data, size);
     if (packet != NULL && request_parse(packet, &request)) {
         check_id(request.queue_id);
-        must(request.hosts <= MX_HOSTS_MAX, "too many hosts");
-        must(request.hosts > 0 || (request.verb != VERB_TURN && request.verb != VERB_CONNECT),
+        must(request.host_count <= MX_HOSTS_MAX, "too many hosts");
+        must(request.host_count > 0 || (request.verb != VERB_TURN && request.verb != VERB_CONNECT),
              "no host");
         must(request.recipients > 0 || request.verb != VERB_SEND, "no recipient");
     }

@@ -24,8 +24,8 @@ CLEAN_UP = (r"(job_release_slot|job_cancel_slot_requests|job_drop_promise|bookin
 KINDS = [
     (rf"(\(void\))?({CLEAN_UP})", "if (!{}) ", ""),
     (r"backlog_saves_capacity_of\(", "!{} && ", "starved"),
-    (r"line->hold = \(struct hold\)\{.at", "if (!{}) ", "mx.dead.example is called stuck"),
-    (r"line->hold = \(struct hold\)\{now, limit", "if (!{}) ", "wrong reason"),
+    (r"line->hold = \(struct hold\)\{\.at = now\}", "if (!{}) ", "mx.dead.example is called stuck"),
+    (r"line->hold = \(struct hold\)\{\.at = now,", "if (!{}) ", "wrong reason"),
     (r"booking_add_to_view\(bound", "if (!{}) ", "loop"),
     (r"note_deliveries\(", "if (!{}) ", "is called stuck"),
     (r"oldest->destination->was_passed = ", "if (!{}) ", "waits behind new mail"),

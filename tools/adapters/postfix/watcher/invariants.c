@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* What is true after each request and each pass of the scheduler, whatever the clients send.
+/* Check that jobs (deliveries/job.h) and connections (base/connection.h) agree with their
+ * states and with each other. In a test build, this runs after each request and each pass of
+ * the scheduler. The invariants hold whatever the smtp processes send.
  *
- * The slots in the segment are not compared here, because the queue's thread acquires them
- * meanwhile. */
+ * The slots in the segment are not compared here, because the thread of segment.queue acquires
+ * them meanwhile. */
 #include "tools/adapters/postfix/watcher/invariants.h"
 
 #include "base/invariant.h"
@@ -19,6 +21,7 @@ static bool job_exists(const struct job *wanted) {
     return false;
 }
 
+/* A job holds only what its state allows, and a waiting job has a route to wait for. */
 static void check_job(const struct job *job) {
     INVARIANT(job->state != JOB_ENDED);
     INVARIANT((job->request.verb != VERB_NONE) == job_may_hold(job, HOLDS_REQUEST));
@@ -32,6 +35,8 @@ static void check_job(const struct job *job) {
     }
 }
 
+/* A connection points only to jobs that exist. The watcher has a copy of its socket while it is
+ * idle, and none while smtp(8) uses it. Only an idle one is promised to a job. */
 static void check_connection(const struct connection *connection) {
     INVARIANT(connection->job == NULL || job_exists(connection->job));
     INVARIANT(connection->use != USE_BUSY || (connection->job != NULL && connection->copy < 0));

@@ -5,10 +5,11 @@
  * Make sure that a watcher runs for the Postfix whose queue directory is the working directory, and
  * exit when one listens. So the watcher needs no systemd unit, and comes back after a crash.
  *
- * The shim runs this program as root, which makes it the starter (starter.c). It is also a spawn(8)
- * service of master.cf, which runs every few seconds, and whenever an smtp process finds no
- * watcher. That service starts a watcher only if there is no starter: because it was killed, or
- * because Postfix runs without the shim, which that watcher then reports.
+ * The shim, slotshare's library in Postfix's daemons, runs this program as root, which makes it the
+ * starter (starter.c). It is also a spawn(8) service of master.cf, which runs every few seconds,
+ * and whenever an smtp process finds no watcher. That service starts a watcher only if there is no
+ * starter: because it was killed, or because Postfix runs without the shim, which that watcher then
+ * reports.
  */
 #include <errno.h>
 #include <limits.h>
@@ -41,8 +42,10 @@ static bool another_watcher_listens(void) {
     return answers;
 }
 
-/* commands: the directory of Postfix's commands; NULL: the usual one */
-static void daemonize(const char *commands) {
+/* Replace the standard descriptors, environment, signal actions and umask that the caller has
+ * left.
+ * @param commands  the directory of Postfix's commands; NULL: the usual one */
+static void reset_inherited_state(const char *commands) {
     char path[PATH_MAX];
 
     redirect_stdio_to_null();
@@ -59,11 +62,12 @@ static void daemonize(const char *commands) {
 }
 
 /* Run as the spawn(8) service: start a watcher, unless one listens or a starter brings one up.
- * @param caller  the shim waits until this descriptor is closed */
+ * @param caller  the shim waits until this descriptor is closed
+ * @return the exit status, also in the child that becomes the watcher */
 static int run_as_service(int caller) {
     enum {
         START_MS = 20000, /* a starter that has the lock can take so long to bring up its watcher */
-        MEND_MS = 3000,   /* and so long to mend a directory that cannot be opened */
+        REPAIR_MS = 3000, /* and so long to repair a directory that cannot be opened */
         POLL_MS = 20
     };
 
@@ -74,6 +78,7 @@ static int run_as_service(int caller) {
         return EX_OK; /* Postfix has just stopped, and a watcher would never notice that */
     }
 
+    /* Wait for the lock, unless a watcher appears or the operator has turned slotshare off. */
     const int64_t began = clock_ms();
     int lock = -1;
     while (!another_watcher_listens() && access(WATCHER_OFF, F_OK) != 0) {
@@ -83,7 +88,7 @@ static int run_as_service(int caller) {
         }
 
         const int64_t waited_ms = clock_ms() - began;
-        const int64_t patience_ms = errno == EWOULDBLOCK ? START_MS : MEND_MS;
+        const int64_t patience_ms = errno == EWOULDBLOCK ? START_MS : REPAIR_MS;
         if (waited_ms > patience_ms) {
             return log_fatal_error("cannot lock " WATCHER_DIRECTORY " in the queue directory");
         }
@@ -102,12 +107,13 @@ static int run_as_service(int caller) {
     }
     (void)close(lock);
 
+    /* The service exits, and its child becomes the watcher. */
     const pid_t child = fork();
     if (child != 0) {
         return child > 0 ? EX_OK : log_fatal_error("fork");
     }
     (void)close(caller);
-    return server_run(listener, master, -1);
+    return server_run(listener, master, NO_STARTER);
 }
 
 int main(int argc, char **argv) {
@@ -122,8 +128,8 @@ int main(int argc, char **argv) {
      * connection of its caller as standard output. */
     const int inherited = is_starter ? STDIN_FILENO : STDOUT_FILENO;
     const int kept = fcntl(inherited, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
-    daemonize(argc == 2 ? argv[1] : getenv("SLOTSHARE_COMMANDS"));
-    close_other_descriptors(&kept, 1);
+    reset_inherited_state(argc == 2 ? argv[1] : getenv("SLOTSHARE_COMMANDS"));
+    close_other_descriptors(&kept, /* count = */ 1);
     openlog(service_program, LOG_PID, LOG_MAIL);
 
     if (is_starter) {

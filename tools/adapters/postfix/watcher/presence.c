@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Warn if Postfix sends without the shim, or will after its next start. A template or a start
- * script that writes main.cf has that effect, and nothing else would show it. */
+/* Warn if Postfix sends without the shim, or will after its next start. The shim is the library
+ * that makes smtp(8) ask for slots, and main.cf loads it. A template or a start script that
+ * writes main.cf can remove it, and nothing else would show that.
+ *
+ * The settings show whether main.cf loads the shim. The running Postfix is known to have it
+ * once the shim has sent a request, or has started this watcher through the starter
+ * (starter.c). */
 #include <stdio.h>
 #include <time.h>
 
@@ -14,6 +19,8 @@
  * starter, whose watcher replaces this one long before this time is over. */
 enum { PATIENCE_MS = 10000 };
 
+enum { FIXED_TEXT_BYTES = 256 }; /* room for the warning without the settings that it quotes */
+
 static bool has_seen_shim;
 
 void presence_note_shim_is_loaded(void) {
@@ -21,7 +28,7 @@ void presence_note_shim_is_loaded(void) {
 }
 
 const char *presence_missing_shim_warning(void) {
-    static char text[sizeof settings->given + 256];
+    static char text[sizeof settings->given + FIXED_TEXT_BYTES];
     const char *option = settings->given[0] != '\0' ? " --set " : "";
 
     (void)snprintf(text, sizeof text,

@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Accept the connections of Postfix's smtp processes on the watcher's socket, and shut the watcher
- * down without failing a delivery.
+/* The watcher's main loop. It accepts the connections of Postfix's smtp processes, the
+ * *clients*, and reads their requests (tools/adapters/postfix/lib/protocol.h). Each delivery of
+ * a client is a *job* (deliveries/job.h). After each round of events, a *pass* answers the jobs
+ * that may go on, releases the slots of ended connections, and retries deferred mail.
  *
- * A watcher retires when its program, its segment or its Postfix is replaced. It removes its socket
- * and drops the clients that have no connection, so these start the next watcher. It serves the
- * others until their connections have ended. No delivery fails because of that. */
+ * A watcher *retires* when its program, its segment or its Postfix is replaced. It removes its
+ * socket and drops the clients that have no SMTP connection, so these start the next watcher.
+ * It serves the others until their connections have ended. No delivery fails because of that. */
 #include <errno.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -41,18 +44,23 @@ enum {
     QUIET_MS = 1000
 };
 
-/* The connection of one smtp process. */
+enum {
+    ACCEPT_PAUSE_US = 1000, /* after a failure to accept a client */
+    FATAL_TEXT_BYTES = 512
+};
 
+/* The connection of one smtp process. */
 struct client {
-    struct event_source source;
+    struct event_source source; /* first, so that on_client_readable() can cast it */
     LIST_ENTRY(client) link;
     int fd;
     struct job *job; /* NULL: between deliveries */
 };
 
 static LIST_HEAD(, client) clients;
-static int listener = -1;      /* -1: this watcher retires */
-static int starter_line = -1;  /* closing it tells the starter that the next watcher is due */
+static int listener = -1; /* -1: this watcher retires */
+static int starter_pipe =
+    NO_STARTER;                /* closing it shows the starter that the next watcher is due */
 static pid_t master_group;     /* of Postfix's daemons; 0: unknown */
 static struct stat own_socket; /* the file of `listener`, when it was bound */
 static volatile sig_atomic_t was_signalled;
@@ -73,13 +81,16 @@ static void drop_client(struct client *client) {
     free(client);
 }
 
-/* copy: set to the attached descriptor; -1: none. */
+/* Receive one packet, and end it with a NUL.
+ * @param copy  set to the attached descriptor; -1: none
+ * @return as recv(2) */
 static ssize_t receive_packet(int fd, char packet[PACKET_BYTES], int *copy) {
     const ssize_t size = fd_passing_receive(fd, packet, PACKET_BYTES - 1, copy, MSG_DONTWAIT);
     packet[size > 0 ? size : 0] = '\0';
     return size;
 }
 
+/* Answer "status" with one character for the verdict, and then the present problems. */
 static void send_status(int fd) {
     char packet[PACKET_BYTES] = {VERDICT_GO};
     segment_open_or_check_health();
@@ -117,6 +128,8 @@ static bool is_step_of_job(enum verb verb) {
     return verb != VERB_JOB && verb != VERB_DONE && verb != VERB_STATUS;
 }
 
+/* Read and handle one packet. This frees the client if it has closed its socket, or if the
+ * packet is invalid. */
 static void read_request(struct client *client) {
     char packet[PACKET_BYTES];
     struct request request;
@@ -174,7 +187,7 @@ static void accept_client(struct event_source *source) {
     if (errno != EAGAIN && errno != ECONNABORTED) {
         problem_set(PROBLEM_RESOURCES, "slotshare-watcher cannot serve another smtp process: %s",
                     strerror(errno));
-        (void)usleep(1000); /* the listener stays readable, so do not spin */
+        (void)usleep(ACCEPT_PAUSE_US); /* the listener stays readable, so do not spin */
     }
     free(client);
     (void)close(fd);
@@ -187,6 +200,7 @@ static void on_stop_signal(int number) {
     was_signalled = 1;
 }
 
+/* Is the file at WATCHER_SOCKET the one that this watcher has bound? A new watcher replaces it. */
 static bool listening_socket_is_still_ours(void) {
     struct stat named;
     return stat(WATCHER_SOCKET, &named) == 0 && named.st_ino == own_socket.st_ino &&
@@ -196,7 +210,7 @@ static bool listening_socket_is_still_ours(void) {
 /* The kernel marks the link to a program whose file was removed or replaced. */
 static bool program_file_was_replaced(void) {
     static const char mark[] = " (deleted)";
-    char program[4096];
+    char program[PATH_MAX];
     const ssize_t length = readlink("/proc/self/exe", program, sizeof program);
 
     return length >= (ssize_t)strlen(mark) &&
@@ -207,13 +221,14 @@ static bool postfix_has_ended(void) {
     return master_group > 1 && kill(-master_group, 0) != 0 && errno == ESRCH;
 }
 
+/* Begin to retire. */
 static void stop_listening(void) {
     if (listening_socket_is_still_ours()) {
         (void)unlink(WATCHER_SOCKET);
     }
     report_close();
     events_close(&listener);
-    (void)close(starter_line);
+    (void)close(starter_pipe);
 }
 
 /* Is the job still using a connection, and not asking for another one? */
@@ -242,7 +257,9 @@ static void drop_clients_without_connection(void) {
 
 /* ---- the loop ---- */
 
-static void look_for_changes(struct event_timer *timer) {
+/* Each second, load changed settings, and retire if the program, the socket, Postfix or the
+ * segment is no longer the one with which this watcher began. */
+static void retire_if_replaced(struct event_timer *timer) {
     if (listener < 0) {
         return;
     }
@@ -290,7 +307,7 @@ static int run_pass(void) {
 
 static void serve_until_retired(void) {
     static struct event_timer next_pass; /* it only ends events_run() */
-    static struct event_timer next_look = {.handle = look_for_changes};
+    static struct event_timer next_look = {.handle = retire_if_replaced};
 
     events_set_timer(&next_look, 0);
     while (listener >= 0 || !TAILQ_EMPTY(&connections)) {
@@ -310,7 +327,7 @@ void log_outside_watcher(int priority, const char *text) {
 }
 
 int log_failure(const char *what, const char *reason) {
-    char text[512];
+    char text[FATAL_TEXT_BYTES];
     (void)snprintf(text, sizeof text, "fatal: %s: %s; run 'slotshare postfix on'", what, reason);
     log_outside_watcher(LOG_ERR, text);
     return EX_UNAVAILABLE;
@@ -326,10 +343,10 @@ int server_listen(void) {
     const int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
 
     (void)unlink(WATCHER_SOCKET);
-    const mode_t mask = umask(0111);
+    const mode_t old_mask = umask(S_IXUSR | S_IXGRP | S_IXOTH);
     const bool is_bound =
         fd >= 0 && bind(fd, (const struct sockaddr *)&address, sizeof address) == 0;
-    (void)umask(mask);
+    (void)umask(old_mask);
 
     if (!is_bound || stat(WATCHER_SOCKET, &own_socket) != 0 || listen(fd, SOMAXCONN) != 0) {
         return -1;
@@ -349,8 +366,8 @@ static void connect_to_postlog(void) {
     }
 }
 
-int server_run(int fd, pid_t master, int starter) {
-    static struct event_source accepting = {accept_client};
+int server_run(int listening_fd, pid_t master, int starter) {
+    static struct event_source accepting = {.handle = accept_client};
 
     (void)setsid();
     (void)service_raise_fd_limit();
@@ -358,10 +375,10 @@ int server_run(int fd, pid_t master, int starter) {
         return log_fatal_error("epoll_create1");
     }
 
-    listener = fd;
+    listener = listening_fd;
     master_group = master;
-    starter_line = starter;
-    if (starter >= 0) {
+    starter_pipe = starter;
+    if (starter >= 0) { /* only the shim runs a starter */
         presence_note_shim_is_loaded();
     }
 

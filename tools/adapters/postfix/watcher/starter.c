@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The starter keeps a watcher running for as long as Postfix loads the shim.
+ * The starter keeps a watcher running for as long as Postfix loads the shim, slotshare's library in
+ * its daemons.
  *
  * master(8) keeps the shim until it stops, but a reload can take the watcher's service away, and a
  * boot or `chown -R` its directories. So the shim runs the starter, while a new daemon is still
- * root (tools/adapters/postfix/lib/starter.h). The starter mends the directories, and forks a
+ * root (tools/adapters/postfix/lib/starter.h). The starter repairs the directories, and forks a
  * watcher without root's rights. When that one retires or dies, the starter runs its own program
  * again, which may be a newer one. It stays in the process group of master(8), and so ends with it.
  *
@@ -41,11 +42,14 @@ enum {
     PAUSE_MS = 1000 /* between two checks, two watchers, or two attempts to run the program */
 };
 
+enum { WARNING_BYTES = 512 }; /* room for a warning without the settings that it quotes */
+
+/* A user, with its primary and its supplementary groups. */
 struct account {
     uid_t uid;
     gid_t gid;
     gid_t group[GROUPS_MAX + 1]; /* the last one is for setgid_group */
-    size_t groups;
+    size_t group_count;
 };
 
 /* ---- the watcher's rights ---- */
@@ -60,22 +64,25 @@ static bool find_account(const char *name, struct account *out) {
 
     *out = (struct account){.uid = entry->pw_uid, .gid = entry->pw_gid};
     (void)getgrouplist(name, out->gid, out->group, &count);
-    out->groups = count < GROUPS_MAX ? (size_t)count : GROUPS_MAX;
+    out->group_count = count < GROUPS_MAX ? (size_t)count : GROUPS_MAX;
     return true;
 }
 
-/* The real group is that of postqueue(1), and child.c gives it to Postfix's commands. So postqueue
- * needs no set-group-ID bit, which no_new_privs ignores, and accepts any MAIL_CONFIG. */
+/* Give up root's rights for good.
+ *
+ * The real group becomes that of postqueue(1), and child.c gives it to Postfix's commands. So
+ * postqueue needs no set-group-ID bit, which no_new_privs ignores, and accepts any MAIL_CONFIG. */
 static bool switch_to_account(struct account account) {
     const struct group *postdrop = getgrnam(settings->setgid_group);
     const gid_t real = postdrop != NULL ? postdrop->gr_gid : account.gid;
 
-    account.group[account.groups++] = real;
-    return setgroups(account.groups, account.group) == 0 && setregid(real, account.gid) == 0 &&
+    account.group[account.group_count++] = real;
+    return setgroups(account.group_count, account.group) == 0 && setregid(real, account.gid) == 0 &&
            setuid(account.uid) == 0;
 }
 
-/* A child process tries it, because the switch to an account cannot be undone. */
+/* May this account open or create the segment? A child process tries, because the switch to an
+ * account cannot be undone. */
 static bool can_write_segment(const struct account *account) {
     char path[PATH_MAX + SLOTSHARE_NAME_MAX];
     int status = -1;
@@ -92,7 +99,7 @@ static bool can_write_segment(const struct account *account) {
     return child > 0 && waitpid(child, &status, 0) == child && status == 0;
 }
 
-/* ---- its directories ---- */
+/* ---- the watcher's directories ---- */
 
 static void create_segment_directory(const struct account *owner) {
     if (mkdir(segment_directory(), 0700) != 0) {
@@ -121,8 +128,11 @@ static bool set_directory_owner_and_mode(int fd, uid_t owner, gid_t group, mode_
     return fchown(fd, 0, group) == 0 && fchmod(fd, mode) == 0 && fchown(fd, owner, group) == 0;
 }
 
-/* Before 0.3.0, Postfix's own user opened the segment, so an operator's directory can be made for
- * that user alone. The watcher then runs as that user. */
+/* Create the segment's directory if it is missing, and set the owner and mode of
+ * WATCHER_DIRECTORY, of which `lock` is a descriptor.
+ *
+ * Before 0.3.0, Postfix's own user opened the segment, so an operator's directory can be made
+ * for that user alone. *watcher is then replaced by Postfix's account. */
 static bool prepare_directories(int lock, struct account *watcher, const struct account *postfix) {
     const uid_t owner = watcher->uid;
 
@@ -135,7 +145,7 @@ static bool prepare_directories(int lock, struct account *watcher, const struct 
     return set_directory_owner_and_mode(lock, owner, postfix->gid, runs_as_postfix ? 0770 : 0750);
 }
 
-/* ---- its life ---- */
+/* ---- the starter's life ---- */
 
 /* Keep the inherited lock, unless the directory has been replaced since it was taken.
  * @return as watcher_directory_lock() */
@@ -160,7 +170,7 @@ static void on_stop_signal(int number) {
 /* Warn now if Postfix is about to start without the shim and the service, because nothing of
  * slotshare will then run that could say so. */
 static void warn_before_restart(void) {
-    char text[sizeof settings->given + 512];
+    char text[sizeof settings->given + WARNING_BYTES];
     if (settings_have_changed()) {
         (void)settings_load();
     }
@@ -171,10 +181,13 @@ static void warn_before_restart(void) {
     }
 }
 
-/* line: a pipe that the watcher closes when it retires or dies
- * @return false: Postfix has ended first */
-static bool wait_for_watcher_to_exit(int line, pid_t master, int lock) {
-    struct pollfd closed = {.fd = line, .events = POLLIN};
+/* Wait until the next watcher is due, and meanwhile keep the settings and the note about
+ * header_checks up to date.
+ * @param watcher_pipe  the watcher closes its other end when it retires or dies
+ * @param lock          the locked descriptor of WATCHER_DIRECTORY
+ * @return false: Postfix has ended first, or the starter was asked to stop */
+static bool supervise_watcher(int watcher_pipe, pid_t master, int lock) {
+    struct pollfd closed = {.fd = watcher_pipe, .events = POLLIN};
     const int64_t earliest = clock_ms() + PAUSE_MS; /* in case each watcher fails at once */
 
     while (closed.revents == 0) {
@@ -191,10 +204,11 @@ static bool wait_for_watcher_to_exit(int line, pid_t master, int lock) {
     return !is_stopping;
 }
 
+/* Run this program again, with the lock as its standard input. This returns only on failure. */
 static int reexec_starter(char *program, int lock) {
     enum { TRIES = 10 }; /* an installation from source removes the file for a moment */
 
-    (void)setenv("SLOTSHARE_PRELOAD", settings->given, 1); /* main.cf may no longer have them */
+    (void)setenv("SLOTSHARE_PRELOAD", settings->given, 1); /* main.cf may have lost the settings */
     (void)signal(SIGTERM, SIG_DFL);
     (void)dup2(lock, STDIN_FILENO);
 
@@ -208,8 +222,8 @@ static int reexec_starter(char *program, int lock) {
 int starter_run(char *program, int inherited) {
     const pid_t master = getpgrp();
     const int lock = inherit_lock(inherited);
-    struct account account, postfix;
-    int line[2];
+    struct account watcher, postfix;
+    int watcher_pipe[2];
 
     if (lock < 0) {
         if (errno == EWOULDBLOCK) {
@@ -224,10 +238,10 @@ int starter_run(char *program, int inherited) {
         return EX_OK;
     }
 
-    if (!find_account(USER, &account) || !find_account(settings->mail_owner, &postfix)) {
+    if (!find_account(USER, &watcher) || !find_account(settings->mail_owner, &postfix)) {
         return log_fatal_error("cannot find the user " USER ", which systemd-sysusers creates");
     }
-    if (!prepare_directories(lock, &account, &postfix)) {
+    if (!prepare_directories(lock, &watcher, &postfix)) {
         return log_fatal_error("cannot prepare " WATCHER_DIRECTORY
                                " in the queue directory for the user " USER);
     }
@@ -235,7 +249,7 @@ int starter_run(char *program, int inherited) {
     (void)unlinkat(lock, basename(WATCHER_OFF), 0); /* a template has turned slotshare on again */
     header_checks_update(lock);
     const int listener = server_listen(); /* a watcher that spawn(8) has started retires now */
-    if (listener < 0 || pipe2(line, O_CLOEXEC) != 0) {
+    if (listener < 0 || pipe2(watcher_pipe, O_CLOEXEC) != 0) {
         return log_fatal_error("cannot listen on " WATCHER_SOCKET " in the queue directory");
     }
 
@@ -249,17 +263,17 @@ int starter_run(char *program, int inherited) {
     child = fork();
     if (child == 0) {
         (void)close(lock);
-        (void)close(line[0]);
-        return switch_to_account(account) ? server_run(listener, master, line[1])
+        (void)close(watcher_pipe[0]);
+        return switch_to_account(watcher) ? server_run(listener, master, watcher_pipe[1])
                                           : log_fatal_error("cannot give up root's rights");
     }
 
     /* The second process stays root, and waits until the next watcher is due. */
     (void)close(listener);
-    (void)close(line[1]);
+    (void)close(watcher_pipe[1]);
     (void)prctl(PR_SET_NAME, "slotshare-start");
     (void)signal(SIGTERM, on_stop_signal);
-    if (wait_for_watcher_to_exit(line[0], master, lock)) {
+    if (supervise_watcher(watcher_pipe[0], master, lock)) {
         return reexec_starter(program, lock);
     }
 

@@ -24,6 +24,8 @@
 
 /* ---- the socket (server.c) ---- */
 
+enum { NO_STARTER = -1 }; /**< for server_run() */
+
 /** Write to Postfix's log from a process that has no list of problems. priority: of syslog(3) */
 void log_outside_watcher(int priority, const char *text);
 
@@ -38,9 +40,10 @@ int server_listen(void);
 
 /** Serve the shim until Postfix has ended, or another watcher must take over.
  * @param master  the process group of Postfix's daemons; 0: unknown
- * @param starter  a descriptor to close when the next watcher is due; -1: spawn(8) has started it
+ * @param starter  a descriptor to close when the next watcher is due, or NO_STARTER if spawn(8)
+ *                 has started this one
  * @return the exit status */
-int server_run(int listener, pid_t master, int starter);
+int server_run(int listening_fd, pid_t master, int starter);
 
 /* ---- the starter (starter.c) ---- */
 

@@ -2,7 +2,9 @@
 /*
  * Run postconf and postqueue as child processes. These documented commands are the watcher's only
  * way to query Postfix.
- */
+ *
+ * All commands append their standard error to one file in memory, from which a warning can
+ * quote the last line. */
 #include <errno.h>
 #include <fcntl.h>
 #include <spawn.h>
@@ -16,24 +18,26 @@
 #include "tools/adapters/postfix/watcher/base/child.h"
 
 /* The standard error of all commands. It is a file, so that none of them blocks on it. */
-static int errors = -1;
+static int error_file = -1;
 
+/* Create the file at the first call, and empty it when it has grown too large. */
 static void prepare_error_file(void) {
     enum { BYTES_MAX = 65536 }; /* Postfix's commands can warn at each call */
 
-    if (errors < 0) {
-        errors = memfd_create("errors", MFD_CLOEXEC);
-        (void)fcntl(errors, F_SETFL, O_APPEND);
+    if (error_file < 0) {
+        error_file = memfd_create("errors", MFD_CLOEXEC);
+        (void)fcntl(error_file, F_SETFL, O_APPEND);
     }
-    if (lseek(errors, 0, SEEK_END) > BYTES_MAX) {
-        (void)!ftruncate(errors, 0);
+    if (lseek(error_file, 0, SEEK_END) > BYTES_MAX) {
+        (void)!ftruncate(error_file, 0);
     }
 }
 
 const char *child_last_error(void) {
-    static char tail[512];
-    const off_t from = lseek(errors, 0, SEEK_END) - (off_t)sizeof tail;
-    const ssize_t size = pread(errors, tail, sizeof tail, from > 0 ? from : 0);
+    enum { TAIL_BYTES = 512 }; /* a longer line loses its beginning */
+    static char tail[TAIL_BYTES];
+    const off_t from = lseek(error_file, 0, SEEK_END) - (off_t)sizeof tail;
+    const ssize_t size = pread(error_file, tail, sizeof tail, from > 0 ? from : 0);
     if (size <= 1) {
         return "it gives no reason";
     }
@@ -43,9 +47,10 @@ const char *child_last_error(void) {
     return newline != NULL ? newline + 1 : tail;
 }
 
-/* The command gets the watcher's real group as its effective one: see switch_to_account() in
- * starter.c.
- * @return 0, or the number of an error */
+/* Start a command with the watcher's real group as its effective one: see switch_to_account()
+ * in starter.c.
+ * @param output  becomes its standard output; -1: it keeps the watcher's
+ * @return 0, or a value of errno */
 static int spawn_command(pid_t *pid, const char *const *arguments, int output) {
     posix_spawn_file_actions_t actions;
     posix_spawnattr_t attributes;
@@ -55,7 +60,7 @@ static int spawn_command(pid_t *pid, const char *const *arguments, int output) {
     (void)posix_spawnattr_setflags(&attributes, POSIX_SPAWN_RESETIDS);
 
     prepare_error_file();
-    (void)posix_spawn_file_actions_adddup2(&actions, errors, STDERR_FILENO);
+    (void)posix_spawn_file_actions_adddup2(&actions, error_file, STDERR_FILENO);
     int error = 0;
     if (output >= 0) {
         error = posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO);
@@ -66,7 +71,7 @@ static int spawn_command(pid_t *pid, const char *const *arguments, int output) {
                              environ);
     }
     if (error != 0) {
-        (void)dprintf(errors, "cannot run %s: %s\n", arguments[0], strerror(error));
+        (void)dprintf(error_file, "cannot run %s: %s\n", arguments[0], strerror(error));
     }
 
     (void)posix_spawnattr_destroy(&attributes);
@@ -75,20 +80,21 @@ static int spawn_command(pid_t *pid, const char *const *arguments, int output) {
 }
 
 pid_t child_start(const char *const *arguments, int *output) {
+    enum { READ_END, WRITE_END };
     int ends[2] = {-1, -1};
     pid_t pid = -1;
     if (output != NULL && pipe2(ends, O_CLOEXEC) != 0) {
         return -1;
     }
 
-    const int error = spawn_command(&pid, arguments, ends[1]);
+    const int error = spawn_command(&pid, arguments, ends[WRITE_END]);
     if (output != NULL) {
-        (void)close(ends[1]);
+        (void)close(ends[WRITE_END]);
         if (error == 0) {
-            *output = ends[0];
+            *output = ends[READ_END];
         } else {
             *output = -1;
-            (void)close(ends[0]);
+            (void)close(ends[READ_END]);
         }
     }
 
@@ -118,6 +124,7 @@ char *child_run_and_capture_output(const char *const *arguments) {
     }
 
     while (waitpid(pid, &status, 0) < 0 && errno == EINTR) {
+        /* wait again */
     }
     if (!has_text || status != 0) {
         free(text);

@@ -9,11 +9,13 @@
 pid_t child_start(const char *const *arguments, int *output);
 
 /** Run one of Postfix's commands to its end.
- * @return its output, to be freed; NULL: it has failed */
+ * @return its output, to be freed; NULL: it has failed, or has printed nothing */
 char *child_run_and_capture_output(const char *const *arguments);
 
 /** Return the last line that such a command has written to its standard error. */
 const char *child_last_error(void);
 
-/** Has it ended? succeeded: set then, unless it is NULL */
+/** Collect a command's exit status if it has ended, without waiting.
+ * @param succeeded  set if it has ended; can be NULL
+ * @return false: it still runs */
 bool child_has_ended(pid_t pid, bool *succeeded);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Tie each slot to its TCP connection, and release it when the receiver no longer counts that.
+/* Tie each slot to its TCP connection, and release the slot when the receiver no longer counts the
+ * connection.
  *
  * After QUIT, and while a connection is in Postfix's cache, the watcher has a copy of the socket
  * and sees the receiver's FIN on it. Otherwise it polls the kernel's state (sock_diag), which works
@@ -37,12 +38,14 @@ enum {
     POLL_MAX_MS = 100
 };
 
+enum { STILL_OPEN = -1 }; /* a result of poll_linger_ms() */
+
 struct connections connections = TAILQ_HEAD_INITIALIZER(connections);
 
 void connection_forget(struct connection *connection) {
     events_close(&connection->copy);
     events_close(&connection->tcp_copy);
-    keeper_remove_connection(connection->kept);
+    keeper_remove_connection(connection->keeper_row);
     TAILQ_REMOVE(&connections, connection, link);
     free(connection);
 }
@@ -52,17 +55,18 @@ static void release_connection(struct connection *connection) {
     connection_forget(connection);
 }
 
-/* Send the end of file that Postfix's close() would have sent. But if tlsproxy closed the last
- * descriptor of the TCP socket, the reply to QUIT would reset it, and hide the receiver's FIN. */
-static void shut_down_duplicated_socket(const struct connection *connection) {
-    if (connection->alias == 0 || connection->tcp_copy >= 0) {
+/* Send the end of file that Postfix's close() would have sent. But do not if it would make
+ * tlsproxy close the last descriptor of the TCP socket: the reply to QUIT would then reset the
+ * connection, and hide the receiver's FIN. */
+static void shut_down_copy(const struct connection *connection) {
+    if (connection->proxy_cookie == 0 || connection->tcp_copy >= 0) {
         (void)shutdown(connection->copy, SHUT_WR);
     }
 }
 
 /* Close the socket to tlsproxy, and go on with the TCP socket, as if there had been no proxy.
  * @return false: the watcher has no copy of that */
-static bool close_tlsproxy_socket_keep_tcp(struct connection *connection) {
+static bool switch_to_tcp_copy(struct connection *connection) {
     events_close(&connection->copy);
     if (connection->tcp_copy < 0 ||
         !events_add(connection->tcp_copy, EPOLLRDHUP, &connection->source)) {
@@ -71,21 +75,22 @@ static bool close_tlsproxy_socket_keep_tcp(struct connection *connection) {
 
     connection->copy = connection->tcp_copy;
     connection->tcp_copy = -1;
-    connection->alias = 0;
+    connection->proxy_cookie = 0;
     connection->left_at = now;
-    shut_down_duplicated_socket(connection);
+    shut_down_copy(connection);
     return true;
 }
 
-/* The other end of the copy has closed. If that is tlsproxy, the receiver may not have yet. */
-static void on_duplicate_socket_hangup(struct event_source *source) {
+/* The other end of the copy has closed. If that is the receiver, the connection is over. If it
+ * is tlsproxy, the receiver may still have the connection. */
+static void on_copy_hangup(struct event_source *source) {
     struct connection *connection = (struct connection *)source;
-    if (connection->alias == 0) {
+    if (connection->proxy_cookie == 0) {
         release_connection(connection);
         return;
     }
 
-    if (!close_tlsproxy_socket_keep_tcp(connection)) {
+    if (!switch_to_tcp_copy(connection)) {
         /* If no end was under way, tlsproxy may have been killed, which says nothing of the
          * receiver. */
         connection->receiver_has_ended = connection->use == USE_ENDING;
@@ -110,11 +115,11 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
         return NULL;
     }
 
-    *connection = (struct connection){.source = {on_duplicate_socket_hangup},
+    *connection = (struct connection){.source = {.handle = on_copy_hangup},
                                       .route = *route,
                                       .slot = slot,
                                       .cookie = connect->cookie,
-                                      .kept = -1,
+                                      .keeper_row = NOT_KEPT,
                                       .copy = -1,
                                       .tcp_copy = -1,
                                       .opened_at = now};
@@ -130,7 +135,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
 struct connection *connection_by_cookie(uint64_t cookie) {
     struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
-        if (cookie != 0 && (connection->cookie == cookie || connection->alias == cookie)) {
+        if (cookie != 0 && (connection->cookie == cookie || connection->proxy_cookie == cookie)) {
             break;
         }
     }
@@ -150,9 +155,9 @@ struct connection *connection_of_job(const struct job *job) {
 void connection_set_endpoints(struct connection *connection, const struct connection_ends *ends) {
     connection->ends = *ends;
 
-    const bool is_known_to_keeper = connection->kept >= 0;
+    const bool is_known_to_keeper = connection->keeper_row >= 0;
     if (!is_known_to_keeper && ends->family != AF_UNSPEC && connection->route.limits.key != 0) {
-        connection->kept = keeper_add_connection(ends);
+        connection->keeper_row = keeper_add_connection(ends);
     }
 }
 
@@ -165,7 +170,7 @@ void connection_assign_to_job(struct connection *connection, struct job *job) {
     /* A job has one connection at a time. */
     struct connection *earlier = connection_of_job(job);
     if (earlier != NULL && earlier != connection) {
-        connection_on_smtp_client_close(earlier, ENDING_OTHER, -1);
+        connection_on_smtp_client_close(earlier, ENDING_OTHER, /* copy = */ -1);
         earlier->job = NULL;
     }
 
@@ -190,7 +195,7 @@ static bool adopt_copy(struct connection *connection, enum ending ending, int co
     connection->copy = copy;
     connection->use = ending == ENDING_IDLE ? USE_IDLE : USE_ENDING;
     if (connection->use == USE_ENDING) {
-        shut_down_duplicated_socket(connection);
+        shut_down_copy(connection);
     }
     return true;
 }
@@ -198,9 +203,11 @@ static bool adopt_copy(struct connection *connection, enum ending ending, int co
 void connection_on_smtp_client_close(struct connection *connection, enum ending ending, int copy) {
     if (connection->use == USE_BUSY) {
         connection->use = ending == ENDING_QUIT ? USE_ENDING : USE_LOOSE;
-        connection->left_at = connection->poll_at = now;
+        connection->poll_at = now;
+        connection->left_at = now;
+        /* Only a session that has broken off can leave a message under way. */
         connection->in_transaction &= ending == ENDING_OTHER;
-        route_refresh_limits(&connection->route, 1, 0);
+        route_refresh_limits(&connection->route, /* recipients = */ 1, /* max_age_ms = */ 0);
 
         if (adopt_copy(connection, ending, copy)) {
             return;
@@ -221,7 +228,7 @@ void connection_send_quit(struct connection *connection) {
     }
 
     (void)send(connection->copy, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
-    shut_down_duplicated_socket(connection);
+    shut_down_copy(connection);
     connection->use = USE_ENDING;
     connection->promised_to = NULL;
     connection->left_at = now;
@@ -229,7 +236,8 @@ void connection_send_quit(struct connection *connection) {
 
 /* ---- polling ---- */
 
-/* is_new: the connection has had its slot only briefly */
+/* Is the TCP handshake of this connection still to be completed?
+ * @param is_new  the connection has had its slot only briefly */
 static bool awaits_answer(const struct connection *connection, bool is_new) {
     if (connection->use != USE_BUSY || connection->in_transaction) {
         return false;
@@ -265,16 +273,15 @@ enum address_state connections_address_reachability(const struct path *path) {
     return state;
 }
 
-/* Ask the kernel about the connection.
- * @return for how long after our side has closed it the receiver may still count it; -1: it is open
- */
-static int64_t ms_to_keep_slot_after_close(struct connection *connection) {
+/* Ask the kernel for the state of the connection, and note if it is half closed.
+ * @return for how long after `closed_at` the receiver may still count it, or STILL_OPEN */
+static int64_t poll_linger_ms(struct connection *connection) {
     const int64_t grace_ms = connection->in_transaction ? CLOSE_MS : RESET_GRACE_MS;
 
     switch (connection_tcp_state(&connection->ends)) {
     case TCP_SYN_SENT:
     case TCP_ESTABLISHED:
-        return -1;
+        return STILL_OPEN;
 
     case TCP_FIN_WAIT1:
     case TCP_FIN_WAIT2:
@@ -313,7 +320,7 @@ static bool poll_for_end(struct connection *connection, int64_t since_left_ms) {
     const int64_t pause_ms = has_limits ? since_left_ms / POLL_DIVISOR : POLL_MAX_MS;
     connection->poll_at = now + MIN(MAX(pause_ms, POLL_MIN_MS), POLL_MAX_MS);
 
-    const int64_t linger_ms = ms_to_keep_slot_after_close(connection);
+    const int64_t linger_ms = poll_linger_ms(connection);
     if (linger_ms < 0) {
         return false;
     }
@@ -341,12 +348,12 @@ static bool advance_ending(struct connection *connection) {
     }
 
     /* The copy shows when the other end closes, so only timeouts are left to check. */
-    const bool leads_to_tlsproxy = connection->alias != 0;
+    const bool leads_to_tlsproxy = connection->proxy_cookie != 0;
     if (!leads_to_tlsproxy) {
         return since_left_ms >= CLOSE_MS;
     }
     if (since_left_ms >= PROXY_QUIT_MS) {
-        (void)close_tlsproxy_socket_keep_tcp(connection);
+        (void)switch_to_tcp_copy(connection);
     }
     return false;
 }
@@ -354,7 +361,7 @@ static bool advance_ending(struct connection *connection) {
 /* Has smtp(8) just passed the connection to tlsproxy? After a failed handshake, the job makes its
  * next request, or ends. */
 static bool may_be_in_handshake(const struct connection *connection) {
-    if (connection->use != USE_LOOSE || connection->alias != 0 || connection->job == NULL) {
+    if (connection->use != USE_LOOSE || connection->proxy_cookie != 0 || connection->job == NULL) {
         return false;
     }
     return connection->job->request.verb == VERB_NONE && now - connection->left_at < HANDSHAKE_MS;
@@ -362,7 +369,7 @@ static bool may_be_in_handshake(const struct connection *connection) {
 
 /* The copy of the TCP socket keeps the connection open, so it may last only while the watcher would
  * notice that tlsproxy closes. */
-static bool may_keep_duplicate_tcp_fd(const struct connection *connection) {
+static bool may_keep_tcp_copy(const struct connection *connection) {
     if (connection->route.limits.count == 0) {
         return false;
     }
@@ -377,7 +384,7 @@ bool connections_sweep(void) {
          connection = next) {
         next = TAILQ_NEXT(connection, link);
 
-        if (!may_keep_duplicate_tcp_fd(connection)) {
+        if (!may_keep_tcp_copy(connection)) {
             events_close(&connection->tcp_copy);
         }
         if (advance_ending(connection)) {

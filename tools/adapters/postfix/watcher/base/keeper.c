@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* The watcher's keeper (tools/adapters/lib/service/keeper.h) knows each connection from a shared
- * table. It waits for one delivery at most, because the next watcher refuses to reuse these
- * connections. */
+/* If the watcher is killed, Postfix's connections stay open, so their slots must stay taken.
+ * The *keeper* is a child process that shares the descriptor which owns the slots. It sleeps
+ * until the watcher has ended, and exits when the watcher's connections have ended too.
+ *
+ * The keeper knows those connections from a table in shared memory, and polls the kernel for
+ * their state. It waits for one delivery at most, because the next watcher refuses to reuse
+ * them. */
 #include <errno.h>
 #include <poll.h>
 #include <string.h>
@@ -15,11 +19,16 @@
 #include "tools/adapters/postfix/watcher/base/problems.h"
 #include "tools/lib/safe_call.h"
 
-enum { KEPT_MAX = 65536, POLL_MS = 50 };
+enum {
+    KEPT_MAX = 65536, /* the rows of the table */
+    POLL_MS = 50,
+    UNLISTED_MS = 500,   /* the time allowed for connections that are not in the table yet */
+    RESET_GRACE_MS = 250 /* as in connection.c */
+};
 
 /* Shared with the keeper, which reads it only after the watcher has ended. */
 struct table {
-    int rows;                             /* the number of rows that were ever used */
+    int row_count;                        /* the number of rows that were ever used */
     struct connection_ends row[KEPT_MAX]; /* family AF_UNSPEC: free */
 };
 
@@ -28,7 +37,7 @@ static struct table *table;
 static struct keeper keeper;
 
 static bool has_connection_in_state(enum connection_state state) {
-    for (int i = 0; i < table->rows; i++) {
+    for (int i = 0; i < table->row_count; i++) {
         if (table->row[i].family != AF_UNSPEC && connection_state(&table->row[i]) == state) {
             return true;
         }
@@ -36,15 +45,14 @@ static bool has_connection_in_state(enum connection_state state) {
     return false;
 }
 
-/* The life of the keeper's process: hold the slots until the watcher has ended, and then its
- * connections. slots: the descriptor that owns them */
-static void run_keeper(int slots) {
-    enum { UNTIED_MS = 500, RESET_MS = 250 }; /* the second is RESET_GRACE_MS of connection.c */
+/* The life of the keeper's process: wait until the watcher has ended, and then until its
+ * connections have.
+ * @param slots_fd  the descriptor that owns the slots */
+static void run_keeper(int slots_fd) {
+    close_other_descriptors((const int[]){slots_fd, keeper.lifeline}, /* count = */ 2);
+    (void)keeper_wait_for_lifeline_close(&keeper, /* timeout_ms = */ -1);
 
-    close_other_descriptors((const int[]){slots, keeper.lifeline}, 2);
-    (void)keeper_wait_for_lifeline_close(&keeper, -1);
-
-    (void)poll(NULL, 0, UNTIED_MS); /* a connection that has just got its slot is in no row yet */
+    (void)poll(NULL, 0, UNLISTED_MS); /* a connection that has just got its slot is in no row yet */
     while (has_connection_in_state(CONNECTION_OPEN)) {
         (void)poll(NULL, 0, POLL_MS);
     }
@@ -54,7 +62,7 @@ static void run_keeper(int slots) {
     while (has_connection_in_state(CONNECTION_CLOSING) && clock_ms() < deadline) {
         (void)poll(NULL, 0, POLL_MS);
     }
-    (void)poll(NULL, 0, RESET_MS);
+    (void)poll(NULL, 0, RESET_GRACE_MS);
 }
 
 /* @return NULL: see errno */
@@ -64,10 +72,10 @@ static struct table *map_table(void) {
     return memory != MAP_FAILED ? memory : NULL;
 }
 
-/* slots: the result of slotshare_keep_fd() */
-static void warn_of_missing_keeper(int slots) {
-    const bool is_library_error = slots < 0 && slots != SLOTSHARE_ESYSTEM;
-    const char *reason = is_library_error ? slotshare_strerror(slots) : strerror(errno);
+/* slots_fd: the result of slotshare_keep_fd(), which can be an error of the library */
+static void warn_of_missing_keeper(int slots_fd) {
+    const bool is_library_error = slots_fd < 0 && slots_fd != SLOTSHARE_ESYSTEM;
+    const char *reason = is_library_error ? slotshare_strerror(slots_fd) : strerror(errno);
 
     problem_set(PROBLEM_KEEPER, "no process keeps the slots if slotshare-watcher is killed: %s",
                 reason);
@@ -81,19 +89,19 @@ void keeper_ensure_running(slotshare *handle) {
         table = map_table();
     }
 
-    const int slots = table != NULL ? slotshare_keep_fd(handle) : SLOTSHARE_ESYSTEM;
-    const pid_t pid = slots >= 0 ? keeper_fork(&keeper) : -1;
+    const int slots_fd = table != NULL ? slotshare_keep_fd(handle) : SLOTSHARE_ESYSTEM;
+    const pid_t pid = slots_fd >= 0 ? keeper_fork(&keeper) : -1;
     if (pid == 0) {
-        run_keeper(slots);
+        run_keeper(slots_fd);
         _exit(0);
     }
 
     if (pid < 0) {
-        warn_of_missing_keeper(slots);
+        warn_of_missing_keeper(slots_fd);
     } else {
         problem_clear(PROBLEM_KEEPER);
     }
-    (void)close(slots);
+    (void)close(slots_fd);
 }
 
 void keeper_end(void) {
@@ -102,28 +110,28 @@ void keeper_end(void) {
 
 int keeper_add_connection(const struct connection_ends *ends) {
     if (table == NULL) {
-        return -1;
+        return NOT_KEPT;
     }
 
-    int number = 0;
-    while (number < table->rows && table->row[number].family != AF_UNSPEC) {
-        number++;
+    int row = 0;
+    while (row < table->row_count && table->row[row].family != AF_UNSPEC) {
+        row++;
     }
-    if (number == KEPT_MAX) {
+    if (row == KEPT_MAX) {
         problem_set(PROBLEM_RESOURCES,
                     "more than %d connections are open; if slotshare-watcher is "
                     "killed, the further ones lose their slots",
                     KEPT_MAX);
-        return -1;
+        return NOT_KEPT;
     }
 
-    table->row[number] = *ends;
-    table->rows += number == table->rows; /* if the row is used for the first time */
-    return number;
+    table->row[row] = *ends;
+    table->row_count += row == table->row_count; /* if the row is used for the first time */
+    return row;
 }
 
-void keeper_remove_connection(int number) {
-    if (number >= 0) {
-        table->row[number].family = AF_UNSPEC;
+void keeper_remove_connection(int row) {
+    if (row >= 0) {
+        table->row[row].family = AF_UNSPEC;
     }
 }

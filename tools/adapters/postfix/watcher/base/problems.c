@@ -2,7 +2,10 @@
 /*
  * The watcher's current warnings. They go to Postfix's log and into the report, and `slotshare
  * postfix check` lists them.
- */
+ *
+ * Each kind of problem keeps only its latest text. Warnings go to syslog, and for a Postfix
+ * with maillog_file also to postlogd(8). The socket to postlogd can come late, from an smtp
+ * process, so a warning stays due until it has been sent. */
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -18,8 +21,14 @@
 
 enum { REPEAT_MS = 5 * 60 * 1000 }; /* each kind of problem is logged at most this often */
 
+enum {
+    TEXT_BYTES = 1024,
+    LOG_PREFIX_BYTES = 256, /* room for the time, the host and the program before the text */
+    HOST_BYTES = 64
+};
+
 static struct {
-    char text[1024]; /* "": there is no such problem now */
+    char text[TEXT_BYTES]; /* "": there is no such problem now */
     int64_t set_at;
     int64_t quiet_until; /* it is not logged again before this time */
     bool is_due;         /* it is still to be sent to postlogd */
@@ -27,10 +36,11 @@ static struct {
 
 static int postlog = -1; /* a socket to postlogd(8) */
 
-/* postlog(1) would do this, but Debian does not let other users than root run it. */
+/* Send a problem to postlogd if it is due. postlog(1) would do this, but Debian does not let
+ * other users than root run it. */
 static void write_to_postlog(enum problem problem) {
-    char line[sizeof problems->text + 256];
-    char host[64] = "";
+    char line[sizeof problems->text + LOG_PREFIX_BYTES];
+    char host[HOST_BYTES] = "";
     if (!problems[problem].is_due || postlog < 0 || problems[problem].text[0] == '\0') {
         return;
     }
@@ -90,23 +100,23 @@ void problems_list(char *out, size_t size) {
 
 void problems_add_to_report(struct mail_report *report) {
     static const struct {
-        const char *about;
-        bool is_event; /* nothing clears it, so it would keep an alert firing */
+        const char *about; /* its name in the report */
+        bool is_event; /* it leaves the report after REPEAT_MS, or it would keep an alert firing */
     } kinds[PROBLEM_RECIPIENTS + 1] = {
-        [PROBLEM_PRESENCE] = {"presence", false},
-        [PROBLEM_SEGMENT] = {"segment", false},
-        [PROBLEM_LISTING] = {"listing", false},
-        [PROBLEM_RETRY] = {"retry", true},
-        [PROBLEM_KEEPER] = {"keeper", false},
-        [PROBLEM_RESOURCES] = {"resources", true},
-        [PROBLEM_PROTOCOL] = {"protocol", true},
-        [PROBLEM_QUEUE_FILE] = {"queue-file", true},
-        [PROBLEM_TLS] = {"tls", true},
-        [PROBLEM_SENDERS] = {"senders", true},
-        [PROBLEM_EXPIRY] = {"expiry", false},
-        [PROBLEM_LAST_ATTEMPT] = {"last-attempt", false},
-        [PROBLEM_LOGINS] = {"logins", false},
-        [PROBLEM_RECIPIENTS] = {"recipients", false},
+        [PROBLEM_PRESENCE] = {.about = "presence"},
+        [PROBLEM_SEGMENT] = {.about = "segment"},
+        [PROBLEM_LISTING] = {.about = "listing"},
+        [PROBLEM_RETRY] = {.about = "retry", .is_event = true},
+        [PROBLEM_KEEPER] = {.about = "keeper"},
+        [PROBLEM_RESOURCES] = {.about = "resources", .is_event = true},
+        [PROBLEM_PROTOCOL] = {.about = "protocol", .is_event = true},
+        [PROBLEM_QUEUE_FILE] = {.about = "queue-file", .is_event = true},
+        [PROBLEM_TLS] = {.about = "tls", .is_event = true},
+        [PROBLEM_SENDERS] = {.about = "senders", .is_event = true},
+        [PROBLEM_EXPIRY] = {.about = "expiry"},
+        [PROBLEM_LAST_ATTEMPT] = {.about = "last-attempt"},
+        [PROBLEM_LOGINS] = {.about = "logins"},
+        [PROBLEM_RECIPIENTS] = {.about = "recipients"},
     };
 
     for (enum problem i = 0; i <= PROBLEM_RECIPIENTS; i++) {

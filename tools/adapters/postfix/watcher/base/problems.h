@@ -3,7 +3,9 @@
 /** Warnings for Postfix's log, for `slotshare postfix check` and for the report. */
 #include <stddef.h>
 
+/** The kinds of warning. Their order decides where they are shown, apart from the log. */
 enum problem {
+    /* Shown by `slotshare postfix check`, and in the report */
     PROBLEM_PRESENCE,
     PROBLEM_SEGMENT,
     PROBLEM_LISTING,
@@ -17,22 +19,29 @@ enum problem {
     PROBLEM_EXPIRY,
     PROBLEM_LAST_ATTEMPT,
     PROBLEM_LOGINS,
-    PROBLEM_CHECKED, /**< `check` does not list those after it */
+    PROBLEM_CHECKED, /**< no problem, but the end of that group */
+
+    /* Shown in the report */
     PROBLEM_RECIPIENTS,
+
+    /* Only logged */
     PROBLEM_ABORTED,
     PROBLEM_ADDRESS,
     PROBLEMS
 };
 
-/** Write a warning to Postfix's log, unless one of this kind is recent. */
+/** Make this the present text of a problem. It is also written to Postfix's log, unless a
+ * problem of this kind was logged in the last five minutes. */
 void problem_set(enum problem problem, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 void problem_clear(enum problem problem);
 
-/** Write the present problems, one per line. */
+/** Write the present problems that `slotshare postfix check` shows, one per line. */
 void problems_list(char *out, size_t size);
 
 struct mail_report;
+
+/** Add the present problems to the report for `slotshare status`. */
 void problems_add_to_report(struct mail_report *report);
 
 /** Take over a socket to postlogd(8), for a Postfix with maillog_file. */

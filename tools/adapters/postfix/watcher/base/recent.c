@@ -2,7 +2,9 @@
 /*
  * A cache of recent facts about names, such as that an address did not answer. Losing an entry only
  * costs time.
- */
+ *
+ * The cache has a fixed size, and stores only a hash of each fact and name, with the time at
+ * which it was set. CACHE_PLACE() returns the row that has a key, or else the row to replace. */
 #include <string.h>
 
 #define XXH_INLINE_ALL

@@ -19,5 +19,8 @@ enum recent_fact {
     RECENT_DEFERRED
 };
 
+/** Remember a fact about a name from now on, or forget it if `is_true` is false. */
 void recent_facts_set(enum recent_fact fact, const char *name, bool is_true);
+
+/** Was the fact set for this name, and has it neither expired nor been evicted? */
 bool recent_facts_contain(enum recent_fact fact, const char *name);

@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 /* Parse the two kinds of text that the watcher reads from outside: the shim's requests, and the
- * lines of `postqueue -j`. Neither is trusted. */
+ * lines of `postqueue -j`. Neither is trusted.
+ *
+ * A request is a verb and its words (tools/adapters/postfix/lib/protocol.h):
+ *   turn example.org 10:mx1.example.org 20:mx2.example.org
+ *
+ * A line of the listing is a JSON object for one message. If slotshare has deferred a
+ * recipient, its delay_reason ends with a *route tag*, which names the service, the domain and
+ * the MX host:
+ *   connect to HOST: slotshare: TEXT <smtp example.org mx1.example.org>
+ *
+ * A function that takes `const char **text` moves *text behind what it has read. */
 #include "tools/adapters/postfix/watcher/base/request.h"
 
 #include <ctype.h>
@@ -58,6 +68,7 @@ static bool read_sender(const char **text, const char *ends, char out[SENDER_BYT
     return found;
 }
 
+/* Read a decimal number of at most `max`. *text moves on even if the word is invalid. */
 static bool read_number(const char **text, const char *ends, uint64_t max, uint64_t *out) {
     char word[sizeof "18446744073709551615"];
     if (!read_until(text, ends, word, sizeof word) || word[strspn(word, "0123456789")] != '\0') {
@@ -80,6 +91,7 @@ static bool is_queue_id(const char *text) {
 
 /* ---- requests ---- */
 
+/* Parse "VERSION SERVICE QUEUE_ID BIRTH RECIPIENTS DUE [SENDER [LOSS]]". */
 static bool parse_job_request(const char *text, struct request *out) {
     uint64_t version, birth, recipients, due;
 
@@ -111,24 +123,26 @@ static bool parse_job_request(const char *text, struct request *out) {
 static bool parse_hosts(const char **text, struct request *out) {
     uint64_t preference;
 
-    while (**text != '\0' && out->hosts < MX_HOSTS_MAX) {
-        struct mx_host *host = &out->host[out->hosts];
+    while (**text != '\0' && out->host_count < MX_HOSTS_MAX) {
+        struct mx_host *host = &out->host[out->host_count];
         if (!read_number(text, ":", UINT16_MAX, &preference) || !read_name(text, " ", host->name)) {
             return false;
         }
         host->preference = (unsigned)preference;
-        out->hosts++;
+        out->host_count++;
     }
     return true;
 }
 
+/* Parse "DOMAIN PREFERENCE:HOST...". */
 static bool parse_domain_and_hosts(const char *text, struct request *out) {
     if (!read_name(&text, " ", out->domain) || !parse_hosts(&text, out)) {
         return false;
     }
-    return out->hosts > 0;
+    return out->host_count > 0;
 }
 
+/* Parse "COOKIE ADDRESS PORT". The address "-" stands for a socket that leads to tlsproxy. */
 static bool parse_socket_fields(const char **text, struct request *out) {
     uint64_t port;
     if (!read_number(text, " ", UINT64_MAX, &out->cookie) ||
@@ -144,6 +158,7 @@ static bool parse_socket_fields(const char **text, struct request *out) {
     return true;
 }
 
+/* Parse "RECIPIENTS [STAGE]". */
 static bool parse_send_request(const char *text, struct request *out) {
     uint64_t recipients;
     if (!read_number(&text, " ", RECIPIENTS_MAX, &recipients) || recipients == 0) {
@@ -159,6 +174,7 @@ static bool parse_send_request(const char *text, struct request *out) {
     return true;
 }
 
+/* Parse the word after "left". An unknown one counts as ENDING_OTHER. */
 static bool parse_session_ending(const char *text, struct request *out) {
     out->ending = ENDING_OTHER;
     for (enum ending ending = 0; ending < ENDINGS; ending++) {
@@ -169,8 +185,9 @@ static bool parse_session_ending(const char *text, struct request *out) {
     return true;
 }
 
+/* Parse "OUTCOME [DOMAIN]". */
 static bool parse_outcome(const char *text, struct request *out) {
-    char word[sizeof "refused"] = "";
+    char word[sizeof "refused"] = ""; /* the longest outcome */
     (void)read_until(&text, " ", word, sizeof word);
     (void)read_name(&text, " ", out->domain);
 
@@ -182,6 +199,7 @@ static bool parse_outcome(const char *text, struct request *out) {
     return true;
 }
 
+/* Parse "ADDRESS PORT ADDRESS PORT". */
 static bool parse_endpoints(const char *text, struct request *out) {
     /* After a connect() that has failed at once, there is no local port. That is no error. */
     if (!connection_parse_endpoints(&out->ends, text)) {
@@ -191,9 +209,13 @@ static bool parse_endpoints(const char *text, struct request *out) {
 }
 
 bool request_parse(char *packet, struct request *out) {
-    static const char *const verbs[VERBS] = {"",      "job",    "turn", "connect", "tie",
-                                             "alias", "reuse",  "send", "reply",   "left",
-                                             "done",  "status", "log"};
+    static const char *const verbs[VERBS] = {
+        [VERB_NONE] = "",           [VERB_JOB] = "job",   [VERB_TURN] = "turn",
+        [VERB_CONNECT] = "connect", [VERB_TIE] = "tie",   [VERB_ALIAS] = "alias",
+        [VERB_REUSE] = "reuse",     [VERB_SEND] = "send", [VERB_REPLY] = "reply",
+        [VERB_LEFT] = "left",       [VERB_DONE] = "done", [VERB_STATUS] = "status",
+        [VERB_LOG] = "log",
+    };
     const char *verb = strsep(&packet, " ");
     const char *text = packet != NULL ? packet : "";
 
@@ -259,8 +281,10 @@ static bool parse_route_tag(const char **text, struct deferral *out) {
     return true;
 }
 
-/* Postfix begins the reason with words of its own, so a receiver's reply cannot imitate a refusal.
- * It copies the reason of one message to others when it suspends their destination. */
+/* Read the route from a recipient's delay_reason. Postfix begins the reason with words of its
+ * own, so a receiver's reply cannot imitate a refusal by slotshare. When Postfix suspends a
+ * destination, it copies the reason of one message to the others.
+ * @return false: the reason names no route for an early retry, and `out` may be partly written */
 static bool parse_deferral_reason(const char *text, struct deferral *out) {
     const bool is_copy = skip_prefix(&text, "delivery temporarily suspended: ");
     if (is_copy && skip_prefix(&text, "lost connection with ")) {
@@ -309,31 +333,33 @@ static bool parse_listed_message(const json_t *line, struct listed_message *out)
     return is_queue_id(id) && copy_word(out->queue_id, sizeof out->queue_id, id, strlen(id));
 }
 
-enum { ROUTES_MAX = 16 }; /* of one message; the others leave with these, or are found afterwards */
+/* The routes that are kept for one message. Recipients on further routes leave with these, or are
+ * found by a later listing. */
+enum { DEFERRALS_MAX = 16 };
 
-/* Count a recipient under its route, which is added to `routes` if it is new. */
-static void count_recipient(struct deferral routes[ROUTES_MAX], size_t *count,
+/* Count a recipient under its route, which is added to `deferrals` if it is new. */
+static void count_recipient(struct deferral deferrals[DEFERRALS_MAX], size_t *count,
                             struct deferral *deferral, const char *queue_id) {
     size_t index = 0;
-    while (index < *count && !is_same_route(&routes[index], deferral)) {
+    while (index < *count && !is_same_route(&deferrals[index], deferral)) {
         index++;
     }
 
-    if (index == *count && *count < ROUTES_MAX) {
+    if (index == *count && *count < DEFERRALS_MAX) {
         memcpy(deferral->queue_id, queue_id, sizeof deferral->queue_id);
-        routes[*count] = *deferral;
+        deferrals[*count] = *deferral;
         (*count)++;
     }
     if (index < *count) {
-        routes[index].recipients++;
+        deferrals[index].recipients++;
     }
 }
 
 void parse_postqueue_json_line(const char *line, size_t length,
-                               const struct listing_handlers *found) {
-    struct deferral routes[ROUTES_MAX];
+                               const struct listing_handlers *handlers) {
+    struct deferral deferrals[DEFERRALS_MAX];
     struct listed_message message;
-    size_t count = 0;
+    size_t deferral_count = 0;
 
     json_t *parsed = json_loadb(line, length, 0, NULL);
     if (!parse_listed_message(parsed, &message)) {
@@ -358,14 +384,14 @@ void parse_postqueue_json_line(const char *line, size_t length,
             deferral = (struct deferral){.arrival = message.arrival};
         }
         message.has_route_tag |= deferral.service[0] != '\0';
-        count_recipient(routes, &count, &deferral, message.queue_id);
+        count_recipient(deferrals, &deferral_count, &deferral, message.queue_id);
     }
 
     message.line = parsed;
-    found->message(&message);
+    handlers->message(&message);
     json_decref(parsed);
 
-    for (size_t i = 0; may_retry && i < count; i++) {
-        found->deferral(&routes[i]);
+    for (size_t i = 0; may_retry && i < deferral_count; i++) {
+        handlers->deferral(&deferrals[i]);
     }
 }

@@ -54,7 +54,7 @@ struct request {
     uint16_t port;
     char domain[NAME_BYTES];
     struct mx_host host[MX_HOSTS_MAX];
-    unsigned hosts;
+    unsigned host_count;
     unsigned recipients; /**< 0: unknown */
     struct connection_ends ends;
     enum loss loss;
@@ -72,8 +72,9 @@ struct deferral {
     char queue_id[QUEUE_ID_BYTES];
     int64_t arrival; /**< when the message came, in seconds since 1970 */
     unsigned recipients;
-    /** The route tag. If Postfix has suspended the destination after a lost connection, only `host`
-     * is set. With any other reason, all are empty. */
+    /** The names from the route tag, which ends the reason of slotshare's deferrals. If Postfix has
+     * suspended the destination after a lost connection, only `host` is set. With any other reason,
+     * all are empty. */
     char service[SERVICE_BYTES], sender[SENDER_BYTES], domain[NAME_BYTES], host[NAME_BYTES];
 };
 
@@ -95,4 +96,4 @@ struct listing_handlers {
 
 /** Parse one line of the listing. */
 void parse_postqueue_json_line(const char *line, size_t length,
-                               const struct listing_handlers *found);
+                               const struct listing_handlers *handlers);

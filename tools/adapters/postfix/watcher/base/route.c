@@ -3,7 +3,10 @@
  * A *route* is the binding, the sender, the domain and the MX host of a connection, together with a
  * snapshot of the limits that apply to these. The watcher uses the snapshot only to choose which
  * delivery tries next. Whether it gets a slot is always decided by the library.
- */
+ *
+ * In a snapshot, each enforced limit is a struct bound. A *pace* is a limit that slotshare
+ * derives from a receiver's refusals, and a *stream* is the mail of one identity and domain
+ * under a pace. */
 #include <stdio.h>
 #include <string.h>
 
@@ -16,9 +19,9 @@
 #include "tools/adapters/postfix/watcher/base/settings.h"
 
 struct slotshare_connection route_connection_names(const struct route *route) {
-    return (struct slotshare_connection){route->identity,
-                                         route->omits_domain ? NULL : route->domain,
-                                         route->omits_host ? NULL : route->host};
+    return (struct slotshare_connection){.binding = route->identity,
+                                         .domain = route->omits_domain ? NULL : route->domain,
+                                         .host = route->omits_host ? NULL : route->host};
 }
 
 /* Set the route's identity, and read its limits. @return the result of the library */
@@ -55,6 +58,7 @@ static uint64_t snapshot_route_limits(struct route *route, unsigned recipients) 
     route->read_at = now;
 
     const struct bound *pace = route_find_pace(route);
+    /* The counter of a pace shows a pause as a reserve of 0. */
     route->is_paused = pace != NULL && why.counter[pace->index].reserve == 0;
     route->probe_may_bounce =
         route->is_paused &&
@@ -78,18 +82,20 @@ static uint64_t snapshot_route_limits(struct route *route, unsigned recipients) 
     return sections;
 }
 
+/* Does the setting `first` give priority to both routes, or to neither? */
 static bool has_same_priority(const struct route *one, const struct route *other) {
     return route_has_flag(one, SLOTSHARE_DETAIL_GOES_FIRST) ==
            route_has_flag(other, SLOTSHARE_DETAIL_GOES_FIRST);
 }
 
-/* Hosting panels generate names that leave no room for the address and the sender. Such a name is
- * shortened, unless the configuration spells it out: then another ending would change its limits.
- */
+/* Set the route's binding. Hosting panels generate names that leave no room in the identity for
+ * the address and the sender. Such a name is shortened and gets a hash, unless the
+ * configuration spells it out, so that another ending would change its limits. */
 static void set_binding(struct route *route, const char *name) {
     enum { HASH_BYTES = sizeof "-01234567" - 1 };
     const char *address = settings_find_service(route->service)->address;
-    const size_t address_bytes = *address != '\0' ? strlen(address) + 1 : 0;
+    const size_t address_bytes =
+        *address != '\0' ? strlen(address) + 1 : 0; /* with its separator */
     const size_t max_length = IDENTITY_BINDING_MAX - address_bytes;
 
     (void)snprintf(route->binding, sizeof route->binding, "%s", name);
@@ -99,17 +105,20 @@ static void set_binding(struct route *route, const char *name) {
 
     /* Try the name with another ending. If its limits stay the same, end it with a hash. */
     struct route other = *route;
-    const size_t kept = max_length - HASH_BYTES;
-    memset(other.binding + kept, '-', strlen(other.binding + kept));
-    if (snapshot_route_limits(&other, 1) == snapshot_route_limits(route, 1) &&
+    const size_t kept_length = max_length - HASH_BYTES;
+    memset(other.binding + kept_length, '-', strlen(other.binding + kept_length));
+    if (snapshot_route_limits(&other, /* recipients = */ 1) ==
+            snapshot_route_limits(route, /* recipients = */ 1) &&
         has_same_priority(&other, route)) {
-        (void)snprintf(route->binding + kept, HASH_BYTES + 1, "-%08x",
+        (void)snprintf(route->binding + kept_length, HASH_BYTES + 1, "-%08x",
                        (unsigned)limits_hash_name(name));
     }
 }
 
-/* A receiver counts by source address, so services with one address share the limits that count per
- * binding. A service keeps its own name if the configuration treats it differently. */
+/* A receiver counts by source address, so services with one address share the limits that count
+ * per binding. Give the route the binding of the first such service, its leader, unless the
+ * configuration treats the two differently.
+ * @param sections  what snapshot_route_limits() has returned for the route */
 static void choose_shared_binding(struct route *route, uint64_t sections, unsigned recipients) {
     const struct service *leader = settings_find_service(route->service)->leader;
     if (route->limits.key == 0 || leader == NULL || strcmp(leader->name, route->service) == 0) {
@@ -148,6 +157,7 @@ void route_refresh_limits(struct route *route, unsigned recipients, int max_age_
 
 uint64_t route_wait_queue_id(const struct route *route, const struct bound *bound) {
     if (bound_is_pace(bound) && route->is_paused) {
+        /* The factor makes the order of the two hashes matter. */
         return bound->id + 3 * limits_hash_name(route->identity) + limits_hash_name(route->domain);
     }
 

@@ -9,7 +9,9 @@
 #include "tools/adapters/postfix/watcher/base/request.h"
 
 struct route {
-    char service[SERVICE_BYTES], binding[SERVICE_BYTES], domain[NAME_BYTES], host[NAME_BYTES];
+    char service[SERVICE_BYTES]; /**< its name in master.cf */
+    char binding[SERVICE_BYTES]; /**< the name under which the limits know that service */
+    char domain[NAME_BYTES], host[NAME_BYTES];
     char sender[SENDER_BYTES];     /**< "": none */
     char identity[SERVICE_BYTES];  /**< binding, address and sender, as the library takes them */
     bool omits_domain, omits_host; /**< no configuration can have such a name */
@@ -27,6 +29,7 @@ void route_init_and_read_limits(struct route *route, const char *service, const 
 /** Take another snapshot, unless the last one is younger than this. */
 void route_refresh_limits(struct route *route, unsigned recipients, int max_age_ms);
 
+/** Return the names to pass to the library. They point into the route. */
 struct slotshare_connection route_connection_names(const struct route *route);
 
 /** Return the *line* in which this route waits for one of its limits: a number that is the same for
@@ -38,6 +41,8 @@ uint64_t route_wait_queue_id(const struct route *route, const struct bound *boun
 const struct bound *route_find_pace(const struct route *route);
 
 bool route_has_message_rate_limit(const struct route *route);
+
+/** Does any of its limits have this flag? */
 bool route_has_flag(const struct route *route, enum slotshare_detail_flag flag);
 
 /** Does a limit for its sender refuse the message, and not only for a moment? */

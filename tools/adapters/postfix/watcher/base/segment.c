@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /* Open the segment for the watcher, which never opens a second one. If it is removed or replaced,
- * the watcher finishes its connections and exits, while the next one serves new deliveries. */
+ * the watcher finishes its connections and exits, while the next one serves new deliveries.
+ *
+ * A struct supervisor repeats the attempts to open the segment, and times the checks of its
+ * health. This file supplies its callbacks, and turns a failure into a warning. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -14,26 +17,32 @@
 #include "tools/adapters/postfix/watcher/base/segment.h"
 #include "tools/adapters/postfix/watcher/base/settings.h"
 
+enum { CONFIG_USES_SENDERS = 1 }; /* from slotshare_uses_senders(): not only a pace does */
+
 /* The event only wakes the loop. The scheduler fetches the queue's results in each pass. */
 static void on_queue_ready(struct event_source *source) {
     (void)source;
 }
 
+/* Wake the loop whenever segment.queue has a result for a waiting request. */
 static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
-    static struct event_source results = {on_queue_ready};
+    static struct event_source results = {.handle = on_queue_ready};
     (void)self;
 
     (void)events_add(fd, EPOLLIN, &results); /* if this fails, results are fetched a few ms later */
     return true;
 }
 
-/* Replace the library's advice, which would be to use sudo. */
+/* An error of the library has the form "REASON; ADVICE". Replace the advice, which would be to
+ * use sudo. */
 static void advise_on_denied_access(char *error, size_t size) {
     const size_t advice_at = strcspn(error, ";");
     (void)snprintf(error + advice_at, size - advice_at,
                    "; the user slotshare needs access: chown -R slotshare %s", segment_directory());
 }
 
+/* Open the segment that the settings name. @return a result of the library, which `error`
+ * explains */
 static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
     struct segment_location place = settings->place;
     (void)self;
@@ -45,7 +54,7 @@ static int open_segment(struct supervisor *self, slotshare **out, char *error, s
      * is the one to report. */
     if (result != SLOTSHARE_OK && place.config != NULL) {
         place.config = NULL;
-        if (open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK) {
+        if (open_segment_at(&place, out, /* error = */ NULL, /* size = */ 0) == SLOTSHARE_OK) {
             result = SLOTSHARE_OK;
         }
     }
@@ -101,7 +110,7 @@ bool segment_limits_depend_on_sender(void) {
 }
 
 bool segment_config_depends_on_sender(void) {
-    return slotshare_uses_senders(segment.handle) == 1;
+    return slotshare_uses_senders(segment.handle) == CONFIG_USES_SENDERS;
 }
 
 int segment_note_result(int result) {

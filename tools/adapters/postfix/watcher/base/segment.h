@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The watcher's one segment. */
+/** The *segment*: the shared memory with this host's counters. The watcher uses only one. */
 #include <stdbool.h>
 
 #include "tools/adapters/lib/service/supervisor.h"
 
-/** It is never closed. When it retires, this watcher finishes its connections and exits. */
+/** Its handle is NULL until it could be opened. When it is removed or replaced, this watcher
+ * finishes its connections and exits. */
 extern struct supervisor segment;
 
 const char *segment_directory(void);
@@ -22,5 +23,6 @@ bool segment_limits_depend_on_sender(void);
 /** The same without paces. */
 bool segment_config_depends_on_sender(void);
 
-/** Note the result of a call of the library. @return result */
+/** Pass the result of each call of the library through this, which notices when the segment has
+ * become obsolete. @return result */
 int segment_note_result(int result);

@@ -6,7 +6,9 @@
  *
  * A delivery waits for its slot before Postfix chooses between IPv4 and IPv6. So services that have
  * either address in common count as one address.
- */
+ *
+ * The results are the fields `uses`, `local`, `address` and `leader` of struct service, in
+ * settings.h, which also declares the two functions that this file exports. */
 #include <netdb.h>
 #include <stdio.h>
 #include <string.h>
@@ -54,6 +56,7 @@ struct listed_addresses {
     bool has_more; /* it names another one than `first` */
 };
 
+/* Resolve a name or an address, and add the results of this family to `listed`. */
 static void add_addresses_of_host(const char *host, int family, struct listed_addresses *listed) {
     const struct addrinfo hints = {.ai_family = family, .ai_socktype = SOCK_STREAM};
     struct addrinfo *found = NULL;
@@ -74,8 +77,10 @@ static void add_addresses_of_host(const char *host, int family, struct listed_ad
     freeaddrinfo(found);
 }
 
-/* Write the only address of this family in a list, if there is one. A loopback address in
- * inet_interfaces counts as one of several, but Postfix never binds to it. */
+/* Write the only address of this family in a list, or "" if there is none or several. This
+ * changes `list`.
+ * @param takes_loopback  false for inet_interfaces, where a loopback address counts as one of
+ * several, but Postfix never binds to it */
 static void find_sole_address_of_family(char *list, int family, bool takes_loopback,
                                         char out[INET6_ADDRSTRLEN]) {
     struct listed_addresses listed = {.first = ""};
@@ -99,8 +104,9 @@ void service_read_addresses(const char *main_cf, const char *line, struct servic
     static const struct {
         int family;
         const char *parameter, *protocol;
-    } families[FAMILIES] = {{AF_INET, "smtp_bind_address", "ipv4"},
-                            {AF_INET6, "smtp_bind_address6", "ipv6"}};
+    } families[FAMILIES] = {
+        [IPV4] = {.family = AF_INET, .parameter = "smtp_bind_address", .protocol = "ipv4"},
+        [IPV6] = {.family = AF_INET6, .parameter = "smtp_bind_address6", .protocol = "ipv6"}};
     char value[VALUE_BYTES];
 
     for (int i = 0; i < FAMILIES; i++) {
@@ -121,12 +127,13 @@ void service_read_addresses(const char *main_cf, const char *line, struct servic
 }
 
 /* Does the service use this address? "" is an unknown one, which nobody shares. */
-static bool has_address(const struct service *service, int family, const char *address) {
-    return *address != '\0' && strcmp(service->local[family], address) == 0;
+static bool has_address(const struct service *service, int family_index, const char *address) {
+    return *address != '\0' && strcmp(service->local[family_index], address) == 0;
 }
 
-/* Let all services that count like `other` count like `one`, or the reverse if `other` counts as
- * the host's default address. Other programs on the host count under that name, too. */
+/* Make two services count under one `address`, together with all that count under either
+ * already. The address of `one` prevails, unless `other` counts under the host's default
+ * address, which other programs on the host use too. */
 static void merge_services_source_addresses(struct settings *all, const struct service *one,
                                             const struct service *other) {
     char from[INET6_ADDRSTRLEN], to[INET6_ADDRSTRLEN];
@@ -134,7 +141,7 @@ static void merge_services_source_addresses(struct settings *all, const struct s
 
     memcpy(from, reverses ? one->address : other->address, sizeof from);
     memcpy(to, reverses ? other->address : one->address, sizeof to);
-    for (size_t i = 0; i < all->services; i++) {
+    for (size_t i = 0; i < all->service_count; i++) {
         if (strcmp(all->service[i].address, from) == 0) {
             memcpy(all->service[i].address, to, sizeof to);
         }
@@ -151,6 +158,8 @@ static bool has_same_addresses(const struct service *other, const struct service
            strcmp(other->local[IPV6], service->local[IPV6]) == 0;
 }
 
+/* Compare a service with another one, or with itself, and update their `address` and its
+ * `leader`. */
 static void relate_services(struct settings *all, struct service *service,
                             const struct service *other) {
     if (shares_an_address(other, service)) {
@@ -166,8 +175,8 @@ static void relate_services(struct settings *all, struct service *service,
 
 void services_choose_addresses(struct settings *all) {
     const struct default_addresses found = find_default_source_addresses();
-    const char *const defaults[FAMILIES] = {found.ipv4, found.ipv6};
-    struct service *const end = all->service + all->services;
+    const char *const defaults[FAMILIES] = {[IPV4] = found.ipv4, [IPV6] = found.ipv6};
+    struct service *const end = all->service + all->service_count;
 
     for (struct service *service = all->service; service < end; service++) {
         /* Where the service binds to no address, it uses the host's default one. */
@@ -181,8 +190,8 @@ void services_choose_addresses(struct settings *all) {
 
         /* It counts under an address of its own only if it uses neither default one. */
         if (!uses_default) {
-            const int family = *service->local[IPV4] != '\0' ? IPV4 : IPV6;
-            memcpy(service->address, service->local[family], sizeof service->address);
+            const int family_index = *service->local[IPV4] != '\0' ? IPV4 : IPV6;
+            memcpy(service->address, service->local[family_index], sizeof service->address);
         }
     }
 

@@ -3,7 +3,10 @@
  * Read the watcher's own settings (`slotshare postfix --set`), and the parameters of main.cf and
  * master.cf that it must know. They come from postconf and not from smtp(8), so that Postfix's user
  * cannot choose which files the watcher opens.
- */
+ *
+ * The own settings are the value of the variable SLOTSHARE_PRELOAD, which main.cf puts into the
+ * environment of Postfix's daemons, such as "wait=30,missing=hold". In this file, `main_cf` is
+ * the output of postconf, with a line "NAME = VALUE" for each parameter. */
 #include <limits.h>
 #include <stddef.h>
 #include <stdio.h>
@@ -24,19 +27,51 @@ const struct settings *settings;
 static time_t loaded_at;
 static struct stat loaded_file; /* main.cf */
 
-enum { SETTLED_S = 2 }; /* postconf would block until a file is so old */
+enum {
+    SETTLED_S = 2,          /* postconf would block until a file is so old */
+    STALE_S = SETTLED_S + 2 /* a changed file is expected to be loaded by this age */
+};
+
+/* Postfix's defaults. */
+enum { DAEMON_TIMEOUT_S = 18000, CACHE_TIME_S = 2, BACKOFF_TIME_S = 300 };
 
 /* The words of SLOTSHARE_PRELOAD. */
 #define AT(field) offsetof(struct settings, field)
-static const struct key_value_row rows[] = {
-    {"binding=", KEY_VALUE_TEXT, AT(binding), 0, SLOTSHARE_BINDING_MAX, 0},
-    {"config=", KEY_VALUE_TEXT, AT(place.config), 1, PATH_MAX, 0},
-    {"directory=", KEY_VALUE_TEXT, AT(place.directory), 1, PATH_MAX, 0},
-    {"name=", KEY_VALUE_TEXT, AT(place.name), 1, SLOTSHARE_NAME_MAX, 0},
-    {"missing=hold", KEY_VALUE_FLAG, AT(hold), 0, 0, 1},
-    {"missing=deliver", KEY_VALUE_FLAG, AT(hold), 0, 0, 0},
-    {"port=", KEY_VALUE_NUMBER, AT(port), 1, UINT16_MAX, 1},
-    {"wait=", KEY_VALUE_NUMBER, AT(wait_ms), 0, 1000000, 1000},
+static const struct key_value_row own_settings[] = {
+    {.word = "binding=",
+     .kind = KEY_VALUE_TEXT,
+     .offset = AT(binding),
+     .low = 0,
+     .high = SLOTSHARE_BINDING_MAX},
+    {.word = "config=",
+     .kind = KEY_VALUE_TEXT,
+     .offset = AT(place.config),
+     .low = 1,
+     .high = PATH_MAX},
+    {.word = "directory=",
+     .kind = KEY_VALUE_TEXT,
+     .offset = AT(place.directory),
+     .low = 1,
+     .high = PATH_MAX},
+    {.word = "name=",
+     .kind = KEY_VALUE_TEXT,
+     .offset = AT(place.name),
+     .low = 1,
+     .high = SLOTSHARE_NAME_MAX},
+    {.word = "missing=hold", .kind = KEY_VALUE_FLAG, .offset = AT(hold), .unit = 1},
+    {.word = "missing=deliver", .kind = KEY_VALUE_FLAG, .offset = AT(hold), .unit = 0},
+    {.word = "port=",
+     .kind = KEY_VALUE_NUMBER,
+     .offset = AT(port),
+     .low = 1,
+     .high = UINT16_MAX,
+     .unit = 1},
+    {.word = "wait=",
+     .kind = KEY_VALUE_NUMBER,
+     .offset = AT(wait_ms),
+     .low = 0,
+     .high = 1000000,
+     .unit = 1000},
     {0}};
 #undef AT
 
@@ -61,6 +96,7 @@ const char *settings_find_postconf_value(const char *lines, const char *name) {
     }
 }
 
+/* Return the number at the beginning of the text, or `fallback` unless it is from 1 to INT_MAX. */
 static int64_t parse_positive_number(const char *text, int64_t fallback) {
     const long number = strtol(text, NULL, 10);
     const bool is_valid = *text >= '1' && *text <= '9' && number <= INT_MAX;
@@ -72,6 +108,8 @@ static int64_t parse_positive_number(const char *text, int64_t fallback) {
 static int64_t parse_postfix_time_ms(const char *text, int64_t fallback, char default_unit) {
     static const char units[] = "mhdw";
     static const int64_t seconds[] = {60, 3600, 86400, 604800};
+    _Static_assert(sizeof seconds / sizeof *seconds == sizeof units - 1,
+                   "one length for each unit");
 
     const char letter = text[strspn(text, "0123456789")];
     const bool has_unit = letter != '\0' && letter != '\n';
@@ -88,7 +126,7 @@ static int64_t parse_queue_lifetime_s(const char *text) {
     if (*text == '0') {
         return 0;
     }
-    return parse_postfix_time_ms(text, DEFAULT_DAYS, 'd') / 1000;
+    return parse_postfix_time_ms(text, DEFAULT_DAYS, /* default_unit = */ 'd') / 1000;
 }
 
 static void copy_line(char *out, size_t size, const char *text) {
@@ -96,20 +134,20 @@ static void copy_line(char *out, size_t size, const char *text) {
 }
 
 /* Copy the value of SLOTSHARE_PRELOAD out of a list of environment variables. */
-static void read_slotshare_settings(const char *lines, struct settings *out) {
+static void copy_preload_variable(const char *main_cf, struct settings *out) {
     static const char name[] = "SLOTSHARE_PRELOAD=";
-    const char *word = strstr(lines, name);
+    const char *word = strstr(main_cf, name);
     if (word == NULL) {
         return;
     }
 
     /* In a list of Postfix, a word with a comma or a space is in braces. */
     const char *before = word;
-    while (before > lines && before[-1] == ' ') {
+    while (before > main_cf && before[-1] == ' ') {
         before--;
     }
     const char *value = word + strlen(name);
-    const bool is_in_braces = before > lines && before[-1] == '{';
+    const bool is_in_braces = before > main_cf && before[-1] == '{';
 
     size_t length = strcspn(value, is_in_braces ? "}\n" : " ,\n");
     while (length > 0 && value[length - 1] == ' ') {
@@ -118,82 +156,82 @@ static void read_slotshare_settings(const char *lines, struct settings *out) {
     (void)snprintf(out->given, sizeof out->given, "%.*s", (int)length, value);
 }
 
-static void read_own_settings(const char *lines, struct settings *out) {
+static void read_own_settings(const char *main_cf, struct settings *out) {
     /* While Postfix runs with the shim, a main.cf without it does not change the settings. */
     const char *earlier = loaded != NULL ? loaded->given : getenv("SLOTSHARE_PRELOAD");
 
     /* postconf shows slotshare_environment only while another parameter refers to it. */
     out->loads_shim =
-        strstr(lines, "libslotshare-") != NULL || strstr(lines, "SLOTSHARE_PRELOAD=") != NULL;
+        strstr(main_cf, "libslotshare-") != NULL || strstr(main_cf, "SLOTSHARE_PRELOAD=") != NULL;
     if (out->loads_shim) {
-        read_slotshare_settings(lines, out);
+        copy_preload_variable(main_cf, out);
     } else if (earlier != NULL) {
         (void)snprintf(out->given, sizeof out->given, "%s", earlier);
     }
 
     /* An invalid value keeps its default, and `slotshare postfix check` reports it. */
     memcpy(out->text, out->given, sizeof out->text);
-    (void)key_value_parse(rows, out, out->text, ",");
+    (void)key_value_parse(own_settings, out, out->text, ",");
 }
 
-static int64_t read_time_ms(const char *lines, const char *name, int64_t fallback_s) {
-    return parse_postfix_time_ms(settings_find_postconf_value(lines, name), fallback_s, 's');
+static int64_t read_time_ms(const char *main_cf, const char *name, int64_t fallback_s) {
+    return parse_postfix_time_ms(settings_find_postconf_value(main_cf, name), fallback_s, 's');
 }
 
-static int64_t read_number(const char *lines, const char *name, int64_t fallback) {
-    return parse_positive_number(settings_find_postconf_value(lines, name), fallback);
+static int64_t read_number(const char *main_cf, const char *name, int64_t fallback) {
+    return parse_positive_number(settings_find_postconf_value(main_cf, name), fallback);
 }
 
 /* Postfix kills a process whose delivery takes daemon_timeout, and its queue manager with it. So a
  * delivery waits for half of that at most. */
-static void limit_waiting_time(const char *lines, struct settings *out) {
-    const int64_t half_timeout_ms = read_time_ms(lines, "daemon_timeout", 18000) / 2;
+static void limit_waiting_time(const char *main_cf, struct settings *out) {
+    const int64_t half_timeout_ms = read_time_ms(main_cf, "daemon_timeout", DAEMON_TIMEOUT_S) / 2;
     const int64_t longest_ms = MIN(half_timeout_ms, INT64_C(1000) * WAIT_MAX_S);
 
     out->longest_wait_ms = longest_ms;
     out->wait_ms = MIN(out->wait_ms, longest_ms);
 }
 
-/* The fallbacks of times are Postfix's defaults. */
-static void read_main_cf(const char *lines, struct settings *out) {
-    read_own_settings(lines, out);
-    limit_waiting_time(lines, out);
+static void read_main_cf(const char *main_cf, struct settings *out) {
+    read_own_settings(main_cf, out);
+    limit_waiting_time(main_cf, out);
 
     out->lifetime_s =
-        parse_queue_lifetime_s(settings_find_postconf_value(lines, "maximal_queue_lifetime"));
+        parse_queue_lifetime_s(settings_find_postconf_value(main_cf, "maximal_queue_lifetime"));
     out->notice_lifetime_s =
-        parse_queue_lifetime_s(settings_find_postconf_value(lines, "bounce_queue_lifetime"));
-    out->smtp_port = read_number(lines, "smtp_tcp_port", PORT_SMTP);
+        parse_queue_lifetime_s(settings_find_postconf_value(main_cf, "bounce_queue_lifetime"));
+    out->smtp_port = read_number(main_cf, "smtp_tcp_port", PORT_SMTP);
 
     /* Both smtp(8) and scache(8) limit how long a connection stays in the cache. */
-    out->kept_ms = read_time_ms(lines, "smtp_connection_cache_time_limit", 2);
-    const int64_t cached_ms = read_time_ms(lines, "connection_cache_ttl_limit", 2);
+    out->kept_ms = read_time_ms(main_cf, "smtp_connection_cache_time_limit", CACHE_TIME_S);
+    const int64_t cached_ms = read_time_ms(main_cf, "connection_cache_ttl_limit", CACHE_TIME_S);
     out->kept_ms = MIN(out->kept_ms, cached_ms);
 
-    out->backoff_ms = read_time_ms(lines, "minimal_backoff_time", 300);
-    out->recipient_limit = read_number(lines, "smtp_destination_recipient_limit", RECIPIENTS_MAX);
-    out->address_limit = read_number(lines, "smtp_mx_address_limit", INT_MAX);
-    out->session_limit = read_number(lines, "smtp_mx_session_limit", INT_MAX);
-    out->process_limit = read_number(lines, "default_process_limit", INT_MAX);
-    out->active_limit = read_number(lines, "qmgr_message_active_limit", INT_MAX);
+    out->backoff_ms = read_time_ms(main_cf, "minimal_backoff_time", BACKOFF_TIME_S);
+    out->recipient_limit = read_number(main_cf, "smtp_destination_recipient_limit", RECIPIENTS_MAX);
+    out->address_limit = read_number(main_cf, "smtp_mx_address_limit", INT_MAX);
+    out->session_limit = read_number(main_cf, "smtp_mx_session_limit", INT_MAX);
+    out->process_limit = read_number(main_cf, "default_process_limit", INT_MAX);
+    out->active_limit = read_number(main_cf, "qmgr_message_active_limit", INT_MAX);
 
-    out->has_log_file = *settings_find_postconf_value(lines, "maillog_file") == '/';
-    copy_line(out->relays, sizeof out->relays, settings_find_postconf_value(lines, "relayhost"));
+    out->has_log_file = *settings_find_postconf_value(main_cf, "maillog_file") == '/';
+    copy_line(out->relays, sizeof out->relays, settings_find_postconf_value(main_cf, "relayhost"));
     copy_line(out->filter, sizeof out->filter,
-              settings_find_postconf_value(lines, "content_filter"));
-    copy_line(out->paused, sizeof out->paused,
-              settings_find_postconf_value(lines, "defer_transports"));
+              settings_find_postconf_value(main_cf, "content_filter"));
+    copy_line(out->defer_transports, sizeof out->defer_transports,
+              settings_find_postconf_value(main_cf, "defer_transports"));
     copy_line(out->mail_owner, sizeof out->mail_owner,
-              settings_find_postconf_value(lines, "mail_owner"));
+              settings_find_postconf_value(main_cf, "mail_owner"));
     copy_line(out->setgid_group, sizeof out->setgid_group,
-              settings_find_postconf_value(lines, "setgid_group"));
+              settings_find_postconf_value(main_cf, "setgid_group"));
     copy_line(out->directory, sizeof out->directory,
-              settings_find_postconf_value(lines, "config_directory"));
+              settings_find_postconf_value(main_cf, "config_directory"));
 }
 
 /* ---- master.cf ---- */
 
-/* @return false: the line is not that of an SMTP client */
+/* Parse a line such as "smtp unix - - n - - smtp -o NAME=VALUE", which is changed.
+ * @return false: the line is not that of an SMTP client */
 static bool parse_master_cf_service(const char *main_cf, char *line, int64_t process_limit,
                                     struct service *out) {
     enum { NAME, PROCESS_LIMIT = 6, COMMAND }; /* the columns of master.cf */
@@ -206,7 +244,8 @@ static bool parse_master_cf_service(const char *main_cf, char *line, int64_t pro
 
     for (const char *word = strtok_r(line, " ", &rest); word != NULL && count <= COMMAND;
          word = strtok_r(NULL, " ", &rest)) {
-        field[count++] = word;
+        field[count] = word;
+        count++;
     }
     if (count <= COMMAND || strcmp(field[COMMAND], "smtp") != 0) {
         return false;
@@ -230,18 +269,19 @@ static size_t count_lines(const char *text) {
     return count;
 }
 
-/* @return false: no memory */
-static bool read_master_cf(const char *main_cf, char *lines, struct settings *out) {
-    out->service = calloc(count_lines(lines), sizeof *out->service);
+/* Collect the SMTP clients from the lines of master.cf, which are changed.
+ * @return false: no memory */
+static bool read_master_cf(const char *main_cf, char *master_cf, struct settings *out) {
+    out->service = calloc(count_lines(master_cf), sizeof *out->service);
 
     while (out->service != NULL) {
-        char *line = strsep(&lines, "\n");
+        char *line = strsep(&master_cf, "\n");
         if (line == NULL) {
             break;
         }
         if (parse_master_cf_service(main_cf, line, out->process_limit,
-                                    &out->service[out->services])) {
-            out->services++;
+                                    &out->service[out->service_count])) {
+            out->service_count++;
         }
     }
 
@@ -253,30 +293,39 @@ static bool read_master_cf(const char *main_cf, char *lines, struct settings *ou
 
 /* ---- rate delays ---- */
 
-static int64_t rate_delay_ms(const char *lines, const char *transport, const char *kind) {
-    char name[sizeof loaded->service->name + 32];
+/* Return the parameter TRANSPORT_KIND_rate_delay, or else default_KIND_rate_delay.
+ * @param kind  "destination" or "transport" */
+static int64_t rate_delay_ms(const char *main_cf, const char *transport, const char *kind) {
+    enum { SUFFIX_BYTES = 32 }; /* room for "_destination_rate_delay" */
+    char name[sizeof loaded->service->name + SUFFIX_BYTES];
 
     (void)snprintf(name, sizeof name, "%s_%s_rate_delay", transport, kind);
-    const char *value = settings_find_postconf_value(lines, name);
+    const char *value = settings_find_postconf_value(main_cf, name);
     if (*value == '\0') {
         (void)snprintf(name, sizeof name, "default_%s_rate_delay", kind);
-        value = settings_find_postconf_value(lines, name);
+        value = settings_find_postconf_value(main_cf, name);
     }
-    return parse_postfix_time_ms(value, 0, 's');
+    return parse_postfix_time_ms(value, /* fallback = */ 0, /* default_unit = */ 's');
 }
 
-/* Only the report needs these, so a failure is no reason to keep the old settings. */
-static void read_rate_delays(struct settings *out) {
-    char *lines = child_run_and_capture_output((const char *const[]){"postconf", "-nx", NULL});
-    for (size_t i = 0; lines != NULL && i < out->services; i++) {
+static void set_rate_delays(const char *main_cf, struct settings *out) {
+    for (size_t i = 0; i < out->service_count; i++) {
         struct service *service = &out->service[i];
-        service->rate_delay_ms = rate_delay_ms(lines, service->name, "destination") +
-                                 rate_delay_ms(lines, service->name, "transport");
+        service->rate_delay_ms = rate_delay_ms(main_cf, service->name, "destination") +
+                                 rate_delay_ms(main_cf, service->name, "transport");
         if (service->rate_delay_ms > out->longest_rate_delay_ms) {
             out->longest_rate_delay_ms = service->rate_delay_ms;
         }
     }
-    free(lines);
+}
+
+/* Only the report needs these, so a failure is no reason to keep the old settings. */
+static void read_rate_delays(struct settings *out) {
+    char *main_cf = child_run_and_capture_output((const char *const[]){"postconf", "-nx", NULL});
+    if (main_cf != NULL) {
+        set_rate_delays(main_cf, out);
+    }
+    free(main_cf);
 }
 
 /* ---- loading ---- */
@@ -293,6 +342,7 @@ static struct stat stat_config_file(const char *name) {
     return stat(path, &status) == 0 ? status : (struct stat){0};
 }
 
+/* The record of failures at a relay or a content filter does not apply to its successor. */
 static void forget_replaced_receivers(const struct settings *next) {
     if (strings_differ(loaded->relays, next->relays)) {
         receiver_health_forget_relay();
@@ -302,43 +352,27 @@ static void forget_replaced_receivers(const struct settings *next) {
     }
 }
 
-/* has_moved: set if earlier settings are replaced, to whether the new ones name another segment
+/* The parameters that read_main_cf() and service_address.c look up. Any other one reads as "". */
+#define MAIN_CF_PARAMETERS                                                                         \
+    "slotshare_environment", "import_environment", "config_directory", "daemon_timeout",           \
+        "default_process_limit", "mail_owner", "setgid_group", "maillog_file",                     \
+        "minimal_backoff_time", "smtp_connection_cache_time_limit",                                \
+        "smtp_destination_recipient_limit", "smtp_tcp_port", "qmgr_message_active_limit",          \
+        "maximal_queue_lifetime", "bounce_queue_lifetime", "defer_transports", "relayhost",        \
+        "content_filter", "connection_cache_ttl_limit", "smtp_mx_address_limit",                   \
+        "smtp_mx_session_limit", "smtp_bind_address", "smtp_bind_address6", "inet_interfaces",     \
+        "inet_protocols"
+
+/* Replace the settings by those that postconf shows now.
+ * @param has_moved  set to whether they name another segment, unless this is the first load
  * @return false: the settings stay as they were */
 static bool load_settings(bool *has_moved) {
     enum { DEFAULT_WAIT_MS = 20000 };
     const time_t began = time(NULL);
     struct settings *next = calloc(1, sizeof *next);
 
-    char *main_cf = child_run_and_capture_output((const char *const[]){
-        "postconf",
-        "-x",
-        "slotshare_environment",
-        "import_environment",
-        "config_directory",
-        "daemon_timeout",
-        "default_process_limit",
-        "mail_owner",
-        "setgid_group",
-        "maillog_file",
-        "minimal_backoff_time",
-        "smtp_connection_cache_time_limit",
-        "smtp_destination_recipient_limit",
-        "smtp_tcp_port",
-        "qmgr_message_active_limit",
-        "maximal_queue_lifetime",
-        "bounce_queue_lifetime",
-        "defer_transports",
-        "relayhost",
-        "content_filter",
-        "connection_cache_ttl_limit",
-        "smtp_mx_address_limit",
-        "smtp_mx_session_limit",
-        "smtp_bind_address",
-        "smtp_bind_address6",
-        "inet_interfaces",
-        "inet_protocols",
-        NULL,
-    });
+    char *main_cf = child_run_and_capture_output(
+        (const char *const[]){"postconf", "-x", MAIN_CF_PARAMETERS, NULL});
     char *master_cf = child_run_and_capture_output((const char *const[]){"postconf", "-Mx", NULL});
 
     bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
@@ -382,7 +416,7 @@ bool settings_are_stale(void) {
     const bool has_changed =
         file.st_ino != loaded_file.st_ino || file.st_size != loaded_file.st_size;
 
-    return has_changed && age_s >= 0 && age_s <= SETTLED_S + 2;
+    return has_changed && age_s >= 0 && age_s <= STALE_S;
 }
 
 time_t settings_last_change(void) {
@@ -407,7 +441,7 @@ bool settings_update(void) {
 
 const struct service *settings_find_service(const char *name) {
     static struct service unknown;
-    for (size_t i = 0; i < settings->services; i++) {
+    for (size_t i = 0; i < settings->service_count; i++) {
         if (strcmp(settings->service[i].name, name) == 0) {
             return &settings->service[i];
         }
@@ -436,7 +470,7 @@ bool settings_name_is_relayhost(const char *name) {
 bool settings_transport_is_deferred(const char *service) {
     static const char separators[] = ", \t";
 
-    const char *word = settings->paused;
+    const char *word = settings->defer_transports;
     while (*word != '\0') {
         const size_t length = strcspn(word, separators);
         if (length == strlen(service) && memcmp(word, service, length) == 0) {

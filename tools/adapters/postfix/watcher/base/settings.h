@@ -11,6 +11,7 @@
 
 enum { FAMILIES = 2 }; /* IPv4 and IPv6 */
 
+/** An SMTP client of master.cf. */
 struct service {
     int64_t rate_delay_ms; /**< the pause that Postfix itself makes between two deliveries */
     char name[SERVICE_BYTES];
@@ -27,26 +28,39 @@ struct service {
 struct settings {
     char given[2048]; /**< the value of SLOTSHARE_PRELOAD */
     char text[2048];  /**< its words, which other fields point to */
-    const char *binding;
+
+    /* From those words */
+    const char *binding; /**< for all services; NULL: each has its own name as its binding */
     struct segment_location place;
-    int64_t wait_ms, hold, port;
-    int64_t address_limit; /**< smtp_mx_address_limit */
-    int64_t session_limit; /**< smtp_mx_session_limit */
-    int64_t smtp_port, kept_ms, backoff_ms, recipient_limit, process_limit, active_limit;
+    int64_t wait_ms; /**< how long a delivery may wait for a limit before it is deferred */
+    int64_t hold;    /**< not 0: mail does not leave while there is no segment */
+    int64_t port;    /**< a further port on this host whose connections need slots; 0: none */
+
+    /* From main.cf and master.cf */
+    int64_t address_limit;   /**< smtp_mx_address_limit */
+    int64_t session_limit;   /**< smtp_mx_session_limit */
+    int64_t smtp_port;       /**< smtp_tcp_port */
+    int64_t kept_ms;         /**< how long an idle connection stays in Postfix's cache */
+    int64_t backoff_ms;      /**< minimal_backoff_time */
+    int64_t recipient_limit; /**< smtp_destination_recipient_limit */
+    int64_t process_limit;   /**< default_process_limit */
+    int64_t active_limit;    /**< qmgr_message_active_limit */
     int64_t longest_wait_ms; /**< the longest wait that Postfix allows a delivery */
     /** Postfix's maximal_queue_lifetime and bounce_queue_lifetime. */
     int64_t lifetime_s, notice_lifetime_s;
     int64_t longest_rate_delay_ms; /**< the longest rate_delay_ms of all transports */
-    bool has_log_file;
-    bool loads_shim;   /**< main.cf loads the shim at the next start of Postfix */
-    char paused[1024]; /**< the value of defer_transports */
+    bool has_log_file;             /**< maillog_file names a file */
+    bool loads_shim;               /**< main.cf loads the shim at the next start of Postfix */
+    char defer_transports[1024];
     char relays[1024]; /**< the value of relayhost */
     char filter[256];  /**< the value of content_filter */
     char mail_owner[64], setgid_group[64];
     char directory[1024]; /**< the directory of main.cf */
     struct service *service;
-    size_t services;
+    size_t service_count;
 };
+
+/** NULL before the first load. Each load frees the earlier settings. */
 extern const struct settings *settings;
 
 /** Return the value in the lines "NAME = VALUE", up to its newline; "": there is none. */

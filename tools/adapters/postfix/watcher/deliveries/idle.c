@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /* Idle connections, which wait in Postfix's cache with their slots.
  *
- * A new connection often takes longer than a message, so an idle one is first promised to a job for
- * the same destination. That job then goes on to look in the cache, and Postfix finds the
- * connection by its own rules. A promise is only a guess: if it is wrong, the job waits again in
- * connect().
+ * A new connection often takes longer than a message, so an idle one is first promised to a job
+ * (one delivery, job.h) for the same destination. That job then goes on to look in the cache, and
+ * Postfix finds the connection by its own rules. A promise is only a guess: if it is wrong, the job
+ * waits again in connect().
  *
  * Other mail that needs the slot gets it after TURN_MS, or at once if its binding goes first.
  *
@@ -48,7 +48,7 @@ static bool connection_exceeds_share(const struct connection *connection) {
 }
 
 static bool job_has_mx_host(const struct job *job, const char *name) {
-    for (unsigned i = 0; i < job->hosts; i++) {
+    for (unsigned i = 0; i < job->host_count; i++) {
         if (strcmp(job->host[i].name, name) == 0) {
             return true;
         }
@@ -56,7 +56,8 @@ static bool job_has_mx_host(const struct job *job, const char *name) {
     return false;
 }
 
-/* Postfix finds a connection by next hop, or else by address. */
+/* How well an idle connection suits a job, from worst to best. Postfix finds a connection by next
+ * hop, or else by address. */
 enum match { MATCH_NONE, MATCH_HOST, MATCH_DOMAIN };
 
 static enum match match_connection_to_job(const struct connection *connection,
@@ -97,34 +98,34 @@ static bool idle_slot_would_unblock_job(const struct connection *connection,
 struct rivals {
     int count;
     bool is_due;     /* one of them has waited for a whole turn */
-    bool goes_first; /* `first` lists one of them */
+    bool goes_first; /* the setting `first` gives priority to one of them */
 };
 
 /* Return the job's candidate that lacks only the slot of this connection; NULL: there is none, or
  * the job could use the connection itself. */
-static const struct candidate *find_competing_candidate(const struct connection *connection,
-                                                        const struct job *job) {
-    const struct candidate *competing = NULL;
+static const struct candidate *find_rival_candidate(const struct connection *connection,
+                                                    const struct job *job) {
+    const struct candidate *rival = NULL;
     bool can_reuse = false;
 
     for (unsigned i = 0; i < job->candidates; i++) {
         const struct candidate *candidate = &job->candidate[i];
         if (idle_slot_would_unblock_job(connection, candidate)) {
-            competing = candidate;
+            rival = candidate;
         }
         if (!can_reuse) {
             can_reuse = match_connection_to_job(connection, job, &candidate->route) != MATCH_NONE;
         }
     }
-    return can_reuse ? NULL : competing;
+    return can_reuse ? NULL : rival;
 }
 
-static struct rivals find_competing_jobs(const struct connection *connection) {
+static struct rivals find_rivals(const struct connection *connection) {
     struct rivals rivals = {0};
 
     const struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
-        const struct candidate *candidate = find_competing_candidate(connection, job);
+        const struct candidate *candidate = find_rival_candidate(connection, job);
         if (candidate == NULL) {
             continue;
         }
@@ -140,7 +141,7 @@ static struct rivals find_competing_jobs(const struct connection *connection) {
 }
 
 /* Count the connections whose slots will soon be free for the same waiters. */
-static int count_closing_connections(const struct connection *connection) {
+static int count_ending_connections(const struct connection *connection) {
     int count = 0;
 
     const struct connection *other;
@@ -203,13 +204,15 @@ static bool other_nodes_may_want_slot(const struct connection *connection) {
     return false;
 }
 
+/* Must this idle connection end for other mail, even if a job could use it? This first
+ * refreshes the snapshot of its limits, on which the caller also relies. */
 static bool must_give_up_idle_slot(struct connection *connection) {
-    route_refresh_limits(&connection->route, 1, SNAPSHOT_MS);
+    route_refresh_limits(&connection->route, /* recipients = */ 1, SNAPSHOT_MS);
     if (connection_exceeds_share(connection)) {
         return true;
     }
 
-    const struct rivals rivals = find_competing_jobs(connection);
+    const struct rivals rivals = find_rivals(connection);
     const bool other_program_waits = other_program_waits_for_slot(connection);
     const bool goes_first = route_has_flag(&connection->route, SLOTSHARE_DETAIL_GOES_FIRST);
     const bool yields = !goes_first && route_has_flag(&connection->route, SLOTSHARE_DETAIL_YIELDS);
@@ -226,7 +229,7 @@ static bool must_give_up_idle_slot(struct connection *connection) {
     if (other_program_waits || (yields && rivals.count == 0)) {
         waiters++;
     }
-    return count_closing_connections(connection) < waiters;
+    return count_ending_connections(connection) < waiters;
 }
 
 /* Has this node run out of mail for the connection, while other nodes may want its slot? */
@@ -252,6 +255,7 @@ void idle_close_for_other_waiters(void) {
         if (!is_idle_and_unpromised(connection)) {
             continue;
         }
+
         if (must_give_up_idle_slot(connection)) {
             connection_send_quit(connection);
         } else if (connection->spare_at == 0 && other_nodes_may_want_slot(connection)) {
@@ -292,12 +296,12 @@ bool idle_promise_connection_to_job(struct job *job, const struct route *route, 
 
 /* Are there more waiters for the slot of this connection than slots that will soon be free? */
 static bool has_unserved_waiters(const struct connection *connection) {
-    const int closing = count_closing_connections(connection);
-    int waiters = find_competing_jobs(connection).count;
+    const int ending = count_ending_connections(connection);
+    int waiters = find_rivals(connection).count;
     if (other_program_waits_for_slot(connection)) {
         waiters++;
     }
-    return closing < waiters;
+    return ending < waiters;
 }
 
 void idle_close_unwanted_connections(void) {
@@ -315,23 +319,28 @@ void idle_close_unwanted_connections(void) {
 
 /* ---- reuse ---- */
 
-/* Postfix also reuses a connection of another domain with the same MX address. That is right only
- * if the same counters apply to both. If the connection's host is none of the job's, this must hold
- * for each of the job's best hosts.
- * @param route  set to the job's own names */
-static bool job_has_limits_of_connection(const struct job *job, struct connection *connection,
-                                         struct route *route) {
-    const bool knows_host = job->hosts == 0 || job_has_mx_host(job, connection->host);
+/* Build the route on which the job would use this connection, from new snapshots.
+ *
+ * Postfix also reuses a connection of another domain with the same MX address. That is right
+ * only if the same counters apply to both. If the connection's host is none of the job's, this
+ * must hold for each of the job's most preferred hosts.
+ * @return false: the job has other limits than the connection */
+static bool read_route_for_reuse(const struct job *job, struct connection *connection,
+                                 struct route *route) {
+    const bool knows_host = job->host_count == 0 || job_has_mx_host(job, connection->host);
 
-    route_refresh_limits(&connection->route, job->recipients, 0);
+    route_refresh_limits(&connection->route, job->recipients, /* max_age_ms = */ 0);
     *route = connection->route;
-    if (job->hosts == 0 && strcmp(route->sender, job_sender(job)) != 0) {
+    if (job->host_count == 0 && strcmp(route->sender, job_sender(job)) != 0) {
         route_init_and_read_limits(route, job->service, job_sender(job), connection->route.domain,
                                    connection->route.host, job->recipients);
     }
 
-    for (unsigned i = 0; i < job->hosts && job->host[i].preference == job->host[0].preference;
-         i++) {
+    for (unsigned i = 0; i < job->host_count; i++) {
+        if (job->host[i].preference != job->host[0].preference) {
+            break;
+        }
+
         const char *host = knows_host ? connection->host : job->host[i].name;
         route_init_and_read_limits(route, job->service, job_sender(job), job->domain, host,
                                    job->recipients);
@@ -356,13 +365,15 @@ static bool has_limit_of_zero(const struct route *route) {
     return false;
 }
 
-/* If the job may, its message is also reserved. route: set to the job's own names */
-static bool job_may_reuse_connection(struct job *job, struct connection *connection,
-                                     struct route *route) {
+/* Check that the job may use this connection, and then reserve capacity for its message.
+ * @param route  set to the job's own names
+ * @return false: it may not, or there is no capacity */
+static bool reserve_if_reusable(struct job *job, struct connection *connection,
+                                struct route *route) {
     if (resume_passes_over(job, job->domain, &connection->path)) {
         return false;
     }
-    if (!job_has_limits_of_connection(job, connection, route) || has_limit_of_zero(route)) {
+    if (!read_route_for_reuse(job, connection, route) || has_limit_of_zero(route)) {
         return false;
     }
     if (waits_for_pace(route) && !job->has_slot && job_find_promised_idle_connection(job) == NULL) {
@@ -392,7 +403,7 @@ static void swap_promised_connections(struct job *job, const struct connection *
 }
 
 static void grant_reuse(struct job *job, struct connection *connection, const struct route *route) {
-    char names[2 * NAME_BYTES];
+    char names[2 * NAME_BYTES]; /* the answer is "DOMAIN HOST" */
     (void)snprintf(names, sizeof names, "%s %s", route->domain, route->host);
 
     swap_promised_connections(job, connection);
@@ -427,7 +438,7 @@ void idle_try_to_grant_reuse(struct job *job) {
         answer_for_unknown_connection(job);
         return;
     }
-    if (connection->use != USE_ENDING && job_may_reuse_connection(job, connection, &route)) {
+    if (connection->use != USE_ENDING && reserve_if_reusable(job, connection, &route)) {
         grant_reuse(job, connection, &route);
         return;
     }

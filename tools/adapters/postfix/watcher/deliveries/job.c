@@ -1,9 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * A *job* is one delivery of an smtp(8) process, as the watcher sees it. This file keeps the state
- * of each job, and handles the shim's notifications. scheduler.c answers the requests that may have
- * to wait. The states are drawn in job.h.
- */
+/* A *job* is one delivery of an smtp(8) process, as the watcher sees it. This file keeps the
+ * state of each job (drawn in job.h), and handles the *notifications* of the shim in that
+ * process: the requests that need no answer. scheduler.c answers the requests that may have to
+ * wait.
+ *
+ * - A *route* is the names of a connection together with its limits (base/route.h).
+ * - An *equal host* is another MX host that Postfix could as well have chosen.
+ * - A *detour* begins when the job is turned away from one address, so that Postfix tries the
+ *   next.
+ * - A receiver *puts off* a message with a 4xx reply. The watcher *defers* one because of a
+ *   limit, and adds it to the *backlog* (queue/backlog.h) for an early retry.
+ * - A *pace* is a limit that slotshare derives from a receiver's refusals.
+ * - A *receipt* allows the quota of a message to be refunded if the receiver puts it off. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,6 +29,11 @@
 #include "tools/adapters/postfix/watcher/deliveries/logins.h"
 #include "tools/adapters/postfix/watcher/queue/census.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
+
+enum { ANSWER_BYTES = 1024 }; /* a verdict and its text */
+
+/* The first digit of an SMTP reply. */
+enum { REPLY_ACCEPTED = '2', REPLY_TEMPORARY = '4', REPLY_PERMANENT = '5' };
 
 struct jobs jobs = TAILQ_HEAD_INITIALIZER(jobs);
 
@@ -135,8 +148,8 @@ static enum job_state state_after_verdict(enum verb verb, enum verdict verdict) 
 void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
     job_enter_state(job, state_after_verdict(job->request.verb, verdict));
 
-    char packet[1024];
-    const bool shim_knows_senders = job->due_at != 0;
+    char packet[ANSWER_BYTES];
+    const bool shim_knows_senders = job->due_at != 0; /* an earlier shim sends no due time */
     if (shim_knows_senders && segment_limits_depend_on_sender()) {
         (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
@@ -163,7 +176,7 @@ static bool is_promising_equal_host(const struct job *job, const struct route *r
 static void add_to_backlog(const struct job *job, const struct route *route, bool is_aborted) {
     struct equal_hosts equal = {0};
 
-    for (unsigned i = 0; i < job->hosts && equal.count < CANDIDATES_MAX - 1; i++) {
+    for (unsigned i = 0; i < job->host_count && equal.count < CANDIDATES_MAX - 1; i++) {
         if (!is_promising_equal_host(job, route, i)) {
             continue;
         }
@@ -204,8 +217,8 @@ void job_defer(struct job *job, const struct route *route, const char *reason) {
     job->is_on_detour = false;
     if (is_left_to_back_off(job, route)) {
         resume_forget(job);
-        backlog_add("", job->born_at, route, &(struct equal_hosts){0}, job->recipients,
-                    is_in_session);
+        backlog_add(ONLY_SUSPENDED_MAIL, job->born_at, route, &(struct equal_hosts){0},
+                    job->recipients, is_in_session);
         job_send_verdict(job, VERDICT_NEVER, reason);
         return;
     }
@@ -218,13 +231,14 @@ void job_defer(struct job *job, const struct route *route, const char *reason) {
 }
 
 void job_refuse(struct job *job, const struct route *route) {
-    char reason[768];
+    char reason[REASON_TEXT_BYTES];
     route_explain_refusal(route, job->recipients, reason, sizeof reason);
     job_defer(job, route, reason);
 }
 
-/* Return the first job that is the second one of its sender; NULL: there is none, or `sender` has a
- * job already. Senders with the same hash count as one. */
+/* Return the job before which a new job of `sender` belongs: the first one whose own sender has
+ * an earlier job. NULL means the end of the list, because there is no such job or `sender` has
+ * one already. Senders with the same hash count as one. */
 static struct job *find_fair_position_for_sender(const char *sender) {
     enum { HASHES = 16384 };
     bool is_seen[HASHES] = {false};
@@ -300,7 +314,8 @@ struct job *job_begin(int client, const struct request *request) {
     return job;
 }
 
-/* Postfix does not come back to a host that the job was turned away from, so the watcher does. */
+/* The job has ended on its detour. Postfix does not come back to the host that the job was turned
+ * away from, so the watcher retries the message. */
 static void retry_after_detour(const struct job *job) {
     backlog_expect_more_deferrals();
 
@@ -308,26 +323,27 @@ static void retry_after_detour(const struct job *job) {
         /* A silent address has caused the detour, not a limit. If Postfix has tried other
          * addresses, a retry would only ask them again too soon. */
         if (job->visits.count == 0 && !job->was_put_off) {
-            add_to_backlog(job, &job->detour, false);
+            add_to_backlog(job, &job->detour, /* is_aborted = */ false);
         }
         return;
     }
 
-    /* Postfix skips a host that has no address, or that a TLS policy excludes. One that it has
-     * tried in vain may be unfit for such mail, for example for lack of SMTPUTF8. */
+    /* Postfix skips a host that has no address, or that a TLS policy excludes. A host that
+     * it has tried in vain may be unfit for this mail, for example for lack of SMTPUTF8. */
     const bool was_tried = job->was_tried[job->sent_to - job->host];
-    recent_facts_set(was_tried ? RECENT_PUT_OFF : RECENT_DEAD, job->sent_to->name, true);
+    recent_facts_set(was_tried ? RECENT_PUT_OFF : RECENT_DEAD, job->sent_to->name,
+                     /* is_true = */ true);
 
     if (resume_has_session_left(job)) {
         resume_save(job, NULL);
-        add_to_backlog(job, &job->detour, false);
+        add_to_backlog(job, &job->detour, /* is_aborted = */ false);
     }
 }
 
 void job_end(struct job *job) {
     struct connection *connection = connection_of_job(job);
     if (connection != NULL) {
-        connection_on_smtp_client_close(connection, ENDING_OTHER, -1);
+        connection_on_smtp_client_close(connection, ENDING_OTHER, /* copy = */ -1);
         connection->job = NULL;
     }
 
@@ -355,7 +371,7 @@ static void on_connect_failed(struct job *job, struct connection *connection) {
     enum { TIMEOUT_MS = 1000 }; /* a failure that has taken this long counts as a timeout */
     const bool has_timed_out = now - connection->opened_at >= TIMEOUT_MS;
 
-    recent_facts_set(RECENT_DEAD, connection->host, true);
+    recent_facts_set(RECENT_DEAD, connection->host, /* is_true = */ true);
     recent_facts_set(RECENT_DEAD, connection->path.text, has_timed_out);
     result_note(job, &connection->route, PROGRESS_UNREACHABLE);
     resume_note_visit(job, connection);
@@ -378,12 +394,13 @@ static bool is_presumed_accepted(const struct job *job, enum ending ending) {
            job->result.progress < PROGRESS_MAIL_REJECTED;
 }
 
+/* Handle "left" for a connection that was established. The connection takes over `copy`. */
 static void on_smtp_client_closed_connection(struct job *job, struct connection *connection,
                                              enum ending ending, int copy) {
     receipt_close(&job->receipt);
-    recent_facts_set(RECENT_DEAD, connection->path.text, false);
+    recent_facts_set(RECENT_DEAD, connection->path.text, /* is_true = */ false);
     if (job->counted > 0 && !job->was_put_off) {
-        recent_facts_set(RECENT_PUT_OFF, connection->host, false);
+        recent_facts_set(RECENT_PUT_OFF, connection->host, /* is_true = */ false);
     }
 
     const bool is_accepted = is_presumed_accepted(job, ending);
@@ -419,27 +436,34 @@ static void report_reply(const struct job *job, const struct connection *connect
                          const char *reply) {
     struct route route;
     route_init_and_read_limits(&route, job->service, job->sender, connection->last_domain,
-                               connection->route.host, 1);
+                               connection->route.host, /* recipients = */ 1);
 
     const struct slotshare_connection names = route_connection_names(&route);
-    (void)slotshare_report_for(segment.handle, &connection->slot, &names, 0, reply);
+    (void)slotshare_report_for(segment.handle, &connection->slot, &names, /* flags = */ 0, reply);
+}
+
+static bool is_refusal_of_sole_recipient(const struct job *job) {
+    return job->recipients == 1 && job->result.progress != PROGRESS_ACCEPTED;
 }
 
 /* A pace must not hold mail that some of its recipients accept. So if a delivery has several, its
  * refusal is reported only at the end of the session. A 4xx reply then outranks a 5xx. */
 static void note_refusal(struct job *job, const struct connection *connection, const char *reply) {
     const bool refuses_session = job->counted == 0;
-    if (refuses_session || (job->recipients == 1 && job->result.progress != PROGRESS_ACCEPTED)) {
+    if (refuses_session || is_refusal_of_sole_recipient(job)) {
         report_reply(job, connection, reply);
         return;
     }
 
-    if (job->refusal[0] == '\0' || (job->refusal[0] == '5' && reply[0] == '4')) {
+    if (job->refusal[0] == '\0' ||
+        (job->refusal[0] == REPLY_PERMANENT && reply[0] == REPLY_TEMPORARY)) {
         (void)snprintf(job->refusal, sizeof job->refusal, "%s", reply);
     }
 }
 
-static void report_refusal_of_session(struct job *job, const struct connection *connection) {
+/* At the end of a session, report the reply that note_refusal() has kept, unless the receiver
+ * has accepted the message for some recipient. */
+static void report_kept_refusal(struct job *job, const struct connection *connection) {
     if (job->refusal[0] != '\0' && job->result.progress != PROGRESS_ACCEPTED) {
         report_reply(job, connection, job->refusal);
     }
@@ -448,29 +472,31 @@ static void report_refusal_of_session(struct job *job, const struct connection *
 
 static void on_reply(struct job *job, struct connection *connection, const char *reply) {
     connection->in_transaction = false;
-    if (reply[0] == '4') {
-        receipt_refund(&job->receipt, segment.handle, 0, job_mail_id(job));
+    if (reply[0] == REPLY_TEMPORARY) {
+        receipt_refund(&job->receipt, segment.handle, /* kept = */ 0, job_mail_id(job));
     }
     receipt_close(&job->receipt);
 
-    if (reply[0] == '2') {
+    if (reply[0] == REPLY_ACCEPTED) {
         on_acceptance(job, connection);
         return;
     }
 
     note_refusal(job, connection, reply);
     if (job->counted == 0) { /* the receiver refuses the session */
-        recent_facts_set(RECENT_DEAD, connection->host, true);
-    } else if (reply[0] == '4') {
+        recent_facts_set(RECENT_DEAD, connection->host, /* is_true = */ true);
+    } else if (reply[0] == REPLY_TEMPORARY) {
         job->was_put_off = true;
         job->is_on_detour = job->sent_to != NULL;
-        recent_facts_set(RECENT_DEFERRED, job->queue_id, true);
-        recent_facts_set(RECENT_PUT_OFF, connection->host, true);
+        recent_facts_set(RECENT_DEFERRED, job->queue_id, /* is_true = */ true);
+        recent_facts_set(RECENT_PUT_OFF, connection->host, /* is_true = */ true);
     }
     result_note_refusal(job, &connection->route, reply);
 }
 
-/* Postfix makes a delivery for each next hop of a retried message, and only one is expected. */
+/* Note the next hop of a request, and whether the watcher has retried the message for it.
+ * Postfix makes a delivery for each next hop of a retried message, but the backlog expects only
+ * one. */
 static void note_next_hop(struct job *job, const char *domain) {
     const bool is_first = job->next_hop == 0;
     if (is_first) {
@@ -487,6 +513,7 @@ static void note_next_hop(struct job *job, const char *domain) {
     }
 }
 
+/* Store a request that needs an answer, for the next pass of the scheduler. */
 static void begin_waiting_for_verdict(struct job *job, const struct request *request) {
     enum { SLOW_LOOKUPS_MS = 250 };
 
@@ -510,7 +537,7 @@ static void begin_waiting_for_verdict(struct job *job, const struct request *req
     if (request->verb == VERB_TURN) {
         memcpy(job->domain, request->domain, sizeof job->domain);
         memcpy(job->host, request->host, sizeof job->host);
-        job->hosts = request->hosts;
+        job->host_count = request->host_count;
     }
 
     if (job->queue_id[0] == '\0') {
@@ -538,12 +565,14 @@ static bool handle_notification(struct job *job, struct connection *connection,
         return false;
 
     case VERB_ALIAS:
+        /* "alias 0" brings a copy of the TCP socket. Any other cookie names the socket to tlsproxy.
+         */
         if (request->cookie == 0 && is_busy) {
             connection_keep_duplicate_tcp_fd(connection, copy);
             return true;
         }
         connection_assign_to_job(connection, job);
-        connection->alias = request->cookie;
+        connection->proxy_cookie = request->cookie;
         return false;
 
     case VERB_REPLY:
@@ -558,7 +587,7 @@ static bool handle_notification(struct job *job, struct connection *connection,
             on_connect_failed(job, connection);
             return false;
         }
-        report_refusal_of_session(job, connection);
+        report_kept_refusal(job, connection);
         on_smtp_client_closed_connection(job, connection, request->ending, copy);
         return true;
 

@@ -41,6 +41,8 @@
 #include "tools/adapters/postfix/watcher/deliveries/resume.h"
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
+enum { REASON_TEXT_BYTES = 768 }; /**< for the reason that a refusal gives to Postfix */
+
 /** A route for which a job can get a slot. */
 struct candidate {
     struct job *job;
@@ -88,7 +90,7 @@ struct job {
     char sender[SENDER_BYTES]; /**< as the shim has named it; see job_sender() */
     int64_t due_at; /**< when this attempt could have begun, in seconds since 1970; 0: unknown */
     char retried_for[NAME_BYTES]; /**< the domain for which the watcher has retried it; "": none */
-    char refusal[REPLY_BYTES];    /**< of this session, and not reported yet; "": none */
+    char refusal[REPLY_BYTES];    /**< a reply in this session that is not reported yet; "": none */
     bool was_put_off;             /**< a receiver has deferred it in this attempt */
     unsigned recipients;   /**< recipients of this delivery, as far as they are known; at least 1 */
     unsigned announced;    /**< recipients that its next session will have; 0: unknown */
@@ -105,7 +107,7 @@ struct job {
     int64_t next_try;       /**< when it may next ask an exhausted rate limit, to show its demand */
     int64_t detour_at;      /**< when the scheduler last looked for another host for it */
     struct candidate candidate[CANDIDATES_MAX];
-    unsigned candidates;
+    unsigned candidates; /**< how many of those are in use */
 
     /* The next hop */
     uint64_t next_hop; /**< next_hop_id() of the delivery's first next hop; 0: not known yet */
@@ -114,7 +116,7 @@ struct job {
     bool was_tried[MX_HOSTS_MAX];    /**< Postfix has called connect() for this host */
     bool was_admitted[MX_HOSTS_MAX]; /**< a connect() to host[i] has got a slot */
     bool is_equal[MX_HOSTS_MAX]; /**< Postfix could have chosen host[i] for the last connect() */
-    unsigned hosts;
+    unsigned host_count;
     unsigned connects; /**< calls of connect() so far */
     struct visits visits;
     struct route detour; /**< the route that the job was last turned away from, to try another */
@@ -129,7 +131,7 @@ struct job {
     int64_t slot_at;         /**< when `slot` was acquired */
     struct booking booking;  /**< the reservation of its message in the rate limits */
     unsigned counted;        /**< recipients that are counted for the present session */
-    bool owes_quota;         /**< only windows of up to a minute have counted those */
+    bool owes_quota;         /**< only windows of up to a minute have counted them so far */
 
     struct receipt receipt; /**< for content that awaits its reply */
     struct job_result result;
@@ -137,8 +139,10 @@ struct job {
 TAILQ_HEAD(jobs, job);
 extern struct jobs jobs;
 
-/** @return NULL: no memory */
+/** Handle the request "job". client: the socket to its smtp process. @return NULL: no memory */
 struct job *job_begin(int client, const struct request *request);
+
+/** Release all that it holds, and free it. Its connection lives on without it. */
 void job_end(struct job *job);
 
 /** Change its state, and release all that it may not hold there. */
@@ -163,9 +167,13 @@ void job_refuse(struct job *job, const struct route *route);
 /** As job_refuse(), with another reason. */
 void job_defer(struct job *job, const struct route *route, const char *reason);
 
-/** Give up its requests in segment.queue, or the slot that it holds for its next connect(). */
+/** Withdraw its requests in segment.queue. */
 void job_cancel_slot_requests(struct job *job);
+
+/** Release the slot that it holds for its next connect(), if it has one. */
 void job_release_slot(struct job *job);
+
+/** Give it a slot for its next connect(), in place of its earlier slot and its requests. */
 void job_hold_slot(struct job *job, slotshare_slot slot, const struct route *route);
 
 /** Return the idle connection that is promised to it; NULL: none. */

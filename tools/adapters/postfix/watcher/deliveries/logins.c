@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Warn when the shim could not read the login of a message, so that limits for senders miss it. */
+/* Warn when the login of a message is unknown, so that limits for senders miss that message.
+ *
+ * Behind a content filter, the shim in smtp(8) reads the login from the message's Received
+ * header. If it cannot, its request "job" names the cause as an enum loss. This file turns that
+ * cause into a warning with a remedy, which lasts for an hour. */
 #include "tools/adapters/postfix/watcher/deliveries/logins.h"
 
 #include "tools/adapters/lib/service/events.h"
@@ -27,10 +31,10 @@ static void end_warning(struct event_timer *timer) {
     problem_clear(PROBLEM_LOGINS);
 }
 
-void logins_check_job(const struct request *job) {
+void logins_check_job(const struct request *request) {
     static struct event_timer timer = {.handle = end_warning};
 
-    if (job->loss == LOSS_NONE || !segment_config_depends_on_sender()) {
+    if (request->loss == LOSS_NONE || !segment_config_depends_on_sender()) {
         return;
     }
 
@@ -38,6 +42,6 @@ void logins_check_job(const struct request *job) {
                 "mail loses its login or local user, and so passes their limits (within the last "
                 "hour: %s). Its Received header %s. 'postfix reload' ends this warning, until the "
                 "next such message",
-                job->queue_id, remedies[job->loss]);
+                request->queue_id, remedies[request->loss]);
     events_set_timer(&timer, WARNING_MS);
 }

@@ -5,4 +5,5 @@
  * (tools/adapters/postfix/lib/sender.h). */
 #include "tools/adapters/postfix/watcher/base/request.h"
 
-void logins_check_job(const struct request *job);
+/** Warn if the request "job" reports a lost login, and limits depend on senders. */
+void logins_check_job(const struct request *request);

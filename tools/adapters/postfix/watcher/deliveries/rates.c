@@ -2,9 +2,10 @@
 /* Rate limits for messages and recipients.
  *
  * A message is counted when MAIL FROM is about to leave, so it counts once however many addresses
- * Postfix tries. But a refusal at that point loses the connection. So a job first gets a
- * reservation inside the watcher, and does not connect without it. Jobs get reservations in their
- * order: one with 50 recipients holds back later ones with 1 until the limit admits it.
+ * Postfix tries. But a refusal at that point loses the connection. So a job (one delivery,
+ * job.h) first gets a reservation inside the watcher, its `booking`, and does not connect without
+ * it. Jobs get reservations in their order: one with 50 recipients holds back later ones with 1
+ * until the limit admits it.
  *
  * The first session of a delivery counts all its recipients at once. A further session has only
  * those that are left, and nobody says how many. So it reserves for all, and keeps that reservation
@@ -12,7 +13,11 @@
  *
  * Quotas count later, so that retries do not use them up: the job keeps their reservation until the
  * content is about to leave, and then counts the recipients that the receiver has accepted.
- * If it defers the content, that count is refunded. After a rejection or no reply, it stays. */
+ * If the receiver defers the content, that count is refunded. After a rejection or no reply, it
+ * stays.
+ *
+ * The bridge, which divides the limits among the hosts, learns of demand from the calls that a
+ * limit refuses. So a waiting job *shows its demand* with a call that is expected to fail. */
 #include <stdio.h>
 #include <string.h>
 
@@ -28,7 +33,7 @@
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 
 enum {
-    BLOCKED_MAX = 256,
+    BLOCKED_MAX = 256,            /* entries of `blocked`; further limits are not recorded */
     DEMAND_EVERY_MS = 200,        /* how often a waiting job shows its demand to the bridge */
     SESSION_WAIT_MS = 15000,      /* a job may wait so long in a session, even after its deadline */
     LAST_SESSION_WAIT_MS = 240000 /* in a last attempt; receivers wait 5 minutes (RFC 5321) */
@@ -66,6 +71,7 @@ static const struct bound *find_blocked_rate_limit(const struct route *route) {
     return NULL;
 }
 
+/* Return the first limit for messages or recipients that has no capacity in the snapshot. */
 static const struct bound *find_exhausted_rate_limit(const struct route *route) {
     for (unsigned i = 0; i < route->limits.count; i++) {
         if (bound_counts_messages(&route->limits.bound[i]) && !route->limits.bound[i].admits) {
@@ -90,7 +96,7 @@ const struct bound *rates_reserve_for_message(struct job *job, struct route *rou
         return find_blocked_rate_limit(route);
     }
     if (!is_booked || find_exhausted_rate_limit(route) != NULL) {
-        route_refresh_limits(route, job->recipients, 0);
+        route_refresh_limits(route, job->recipients, /* max_age_ms = */ 0);
     }
 
     const struct bound *exhausted = find_exhausted_rate_limit(route);
@@ -117,7 +123,8 @@ void rates_register_demand(struct job *job, const struct route *route, const str
 
 /* ---- counting ---- */
 
-static void send_verdict_allowing_message(struct job *job) {
+/* Answer "send" with a permission, and release what is no longer needed of the reservation. */
+static void allow_message(struct job *job) {
     if (job->request.stage == STAGE_ACCEPTED) {
         job->owes_quota = false;
         booking_cancel(&job->booking);
@@ -141,7 +148,7 @@ static void send_verdict_allowing_message(struct job *job) {
 
 bool rates_refuse_oversized_message(struct job *job, const struct route *route,
                                     unsigned recipients) {
-    char reason[768];
+    char reason[REASON_TEXT_BYTES];
     if (route_max_recipients(route, recipients) == recipients) {
         return false;
     }
@@ -149,19 +156,19 @@ bool rates_refuse_oversized_message(struct job *job, const struct route *route,
     route_explain_refusal(route, recipients, reason, sizeof reason);
     listing_warn_of_oversized_message(job->queue_id, reason);
 
-    backlog_add("", job->born_at, route, &(struct equal_hosts){0}, 1,
-                job->request.verb == VERB_SEND);
+    backlog_add(ONLY_SUSPENDED_MAIL, job->born_at, route, &(struct equal_hosts){0},
+                /* recipients = */ 1, /* is_aborted = */ job->request.verb == VERB_SEND);
     job_send_verdict(job, VERDICT_NEVER, reason);
     return true;
 }
 
 /* Return the recipients that this request has to count. */
 static unsigned uncounted_recipients(const struct job *job) {
-    const unsigned total = job->request.recipients;
+    const unsigned total_recipients = job->request.recipients;
     if (job->request.stage == STAGE_ACCEPTED) {
-        return job->owes_quota ? total : 0;
+        return job->owes_quota ? total_recipients : 0;
     }
-    return total - MIN(total, job->counted);
+    return total_recipients - MIN(total_recipients, job->counted);
 }
 
 static bool limit_holds_back_request(const struct job *job, const struct bound *bound) {
@@ -179,8 +186,9 @@ static bool limit_holds_back_request(const struct job *job, const struct bound *
     return applies && (!bound->admits || rate_limit_is_blocked(bound->id));
 }
 
-/* @return the limit that refuses; NULL: none */
-static const struct bound *find_exhausted_limit(const struct job *job, const struct route *route) {
+/* Return the first limit that holds back the job's request "send"; NULL: none. */
+static const struct bound *find_limit_holding_back(const struct job *job,
+                                                   const struct route *route) {
     for (unsigned i = 0; i < route->limits.count; i++) {
         if (limit_holds_back_request(job, &route->limits.bound[i])) {
             return &route->limits.bound[i];
@@ -189,6 +197,8 @@ static const struct bound *find_exhausted_limit(const struct job *job, const str
     return NULL;
 }
 
+/* Count the uncounted recipients of the request, in the limits that apply at its stage.
+ * @return the result of slotshare_count() */
 static int count_message(const struct job *job, const struct route *route) {
     enum slotshare_counting what =
         job->counted == 0 ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS;
@@ -202,7 +212,8 @@ static int count_message(const struct job *job, const struct route *route) {
     return slotshare_count(segment.handle, &names, uncounted_recipients(job), what, NULL);
 }
 
-/* A quota counts only the content, but an exhausted one keeps the transaction from beginning. */
+/* As count_message(), when a limit is expected to refuse. A quota counts only the content, but
+ * an exhausted one keeps the transaction from beginning, so it is asked first. */
 static int ask_exhausted_limit(const struct job *job, const struct route *route) {
     if (job->counted == 0 && job->owes_quota) {
         const struct slotshare_connection names = route_connection_names(route);
@@ -215,13 +226,16 @@ static int ask_exhausted_limit(const struct job *job, const struct route *route)
     return count_message(job, route);
 }
 
+/* A transaction is about to begin, so the receiver answers, and any detour is over. */
 static void note_transaction(struct job *job, struct connection *connection) {
     connection->in_transaction = true;
-    recent_facts_set(RECENT_DEAD, connection->host, false);
-    recent_facts_set(RECENT_DEAD, connection->path.text, false);
+    recent_facts_set(RECENT_DEAD, connection->host, /* is_true = */ false);
+    recent_facts_set(RECENT_DEAD, connection->path.text, /* is_true = */ false);
     job->is_on_detour = false;
 }
 
+/* Let the request "send" stay unanswered, or defer the message if waiting is in vain.
+ * @param exhausted  the limit that holds it back; NULL: the snapshot shows none */
 static void wait_in_session_or_refuse(struct job *job, const struct route *route,
                                       const struct bound *exhausted) {
     const int64_t min_wait_ms = job->is_last_attempt ? LAST_SESSION_WAIT_MS : SESSION_WAIT_MS;
@@ -243,14 +257,14 @@ static void wait_in_session_or_refuse(struct job *job, const struct route *route
 }
 
 /* Ask the library to count the request.
- * @param shows_demand  a limit is exhausted, so the call only serves to tell the bridge
+ * @param shows_demand  a limit is exhausted, so the call only serves to show the demand
  * @param was_rated     the route had a rate limit for messages before its last snapshot
  * @return true: the message may go on */
 static bool try_to_count(struct job *job, const struct route *route, bool shows_demand,
                          bool was_rated) {
     job->next_try = now + DEMAND_EVERY_MS;
-    int result = shows_demand ? ask_exhausted_limit(job, route) : count_message(job, route);
-    result = segment_note_result(result);
+    const int result = segment_note_result(shows_demand ? ask_exhausted_limit(job, route)
+                                                        : count_message(job, route));
 
     if (result == SLOTSHARE_OK) {
         if (job->request.stage == STAGE_ACCEPTED) {
@@ -264,7 +278,7 @@ static bool try_to_count(struct job *job, const struct route *route, bool shows_
 }
 
 void rates_try_to_admit_message(struct job *job) {
-    const unsigned total = job->request.recipients;
+    const unsigned total_recipients = job->request.recipients;
     struct connection *connection = connection_of_job(job);
     if (connection == NULL) { /* the receiver has closed it before tlsproxy had it ready */
         job_send_verdict(job, VERDICT_NEVER, "the connection has ended");
@@ -273,33 +287,33 @@ void rates_try_to_admit_message(struct job *job) {
 
     note_transaction(job, connection);
     if (uncounted_recipients(job) == 0) {
-        send_verdict_allowing_message(job);
+        allow_message(job);
         return;
     }
 
     struct route *route = &connection->route;
     const bool was_rated = route_has_message_rate_limit(route);
-    job->recipients = MAX(total, job->recipients);
+    job->recipients = MAX(total_recipients, job->recipients);
 
     /* A pace can have begun since the connection did. */
     (void)snprintf(route->sender, sizeof route->sender, "%s", job_sender(job));
     memcpy(route->domain, connection->last_domain, sizeof route->domain);
-    route_refresh_limits(route, uncounted_recipients(job), 0);
+    route_refresh_limits(route, uncounted_recipients(job), /* max_age_ms = */ 0);
 
-    if (rates_refuse_oversized_message(job, route, total)) {
+    if (rates_refuse_oversized_message(job, route, total_recipients)) {
         return;
     }
     if (job->counted == 0) {
         job->owes_quota = job->request.stage == STAGE_ATTEMPT && route->limits.has_quota;
     }
 
-    const struct bound *exhausted = find_exhausted_limit(job, route);
+    const struct bound *exhausted = find_limit_holding_back(job, route);
     /* A call that is expected to fail shows the demand to the bridge. */
     const bool shows_demand =
         exhausted != NULL && !rate_limit_is_blocked(exhausted->id) && now >= job->next_try;
     if (exhausted == NULL || shows_demand) {
         if (try_to_count(job, route, shows_demand, was_rated)) {
-            send_verdict_allowing_message(job);
+            allow_message(job);
             return;
         }
     }

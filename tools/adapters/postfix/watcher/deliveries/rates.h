@@ -13,7 +13,8 @@ void rates_begin_scheduler_pass(void);
 /** Reserve capacity for the job's message. @return NULL: it has it; else the limit that lacks it */
 const struct bound *rates_reserve_for_message(struct job *job, struct route *route);
 
-/** Note that the job waits for this limit. It can call route_provoke_refusal(). */
+/** Note that the job waits for this limit, so that later jobs do not overtake it in this pass. The
+ * first such job also shows the demand to the bridge. */
 void rates_register_demand(struct job *job, const struct route *route, const struct bound *bound);
 
 /** Refuse a message with so many recipients for good, if a limit never admits them at once.

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* Work out the one outcome of each delivery, as result.h describes, and record it for the census
- * and for the health of its receiver. */
+/* Work out the one outcome of each delivery (a *job*, job.h), by the order in result.h. The
+ * outcome goes to the census, which counts mail for `slotshare status` (queue/census.h), and to
+ * the record of the receiver's health.
+ *
+ * An acceptance is recorded at once, because nothing can replace it. A failure is recorded when
+ * the delivery ends. */
 #include "tools/adapters/postfix/watcher/deliveries/result.h"
 
 #include <stdio.h>
@@ -14,19 +18,22 @@
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
 #include "tools/adapters/postfix/watcher/queue/census.h"
 
+enum { MS_PER_S = 1000 };
+
 static void note_health(const struct job *job, enum mail_outcome outcome) {
     const struct route *route = &job->result.route;
     /* The shim of an earlier version sends neither the due time nor the sender. */
     const bool knows_sender = job->due_at != 0;
-    const struct delivery_result result = {.outcome = outcome,
-                                           .reply = job->result.reply,
-                                           .to = route_connection_names(route),
-                                           .message = job->queue_id,
-                                           .age_s = time(NULL) - job->born_at,
-                                           .is_relay = settings_name_is_relayhost(route->domain) ||
-                                                       settings_name_is_relayhost(route->host),
-                                           .is_bounce = knows_sender && job->sender[0] == '\0'};
-    receiver_health_note(segment.handle, &result, now / 1000);
+    const struct delivery_result delivery = {.outcome = outcome,
+                                             .reply = job->result.reply,
+                                             .to = route_connection_names(route),
+                                             .message = job->queue_id,
+                                             .age_s = time(NULL) - job->born_at,
+                                             .is_relay =
+                                                 settings_name_is_relayhost(route->domain) ||
+                                                 settings_name_is_relayhost(route->host),
+                                             .is_bounce = knows_sender && job->sender[0] == '\0'};
+    receiver_health_note(segment.handle, &delivery, now / MS_PER_S);
 }
 
 static void record_outcome(const struct job *job, enum mail_outcome outcome) {
@@ -46,11 +53,11 @@ static void record_outcome(const struct job *job, enum mail_outcome outcome) {
 /* The shim does not follow a session with a content filter, so only Postfix's verdict is known. */
 static void record_at_filter(const struct job *job, enum outcome outcome) {
     const enum mail_outcome at_filter = outcome == OUTCOME_SERVED ? MAIL_ACCEPTED : MAIL_DEFERRED;
-    const struct delivery_result result = {
+    const struct delivery_result delivery = {
         .outcome = at_filter, .message = job->queue_id, .is_filter = true};
 
     if (outcome == OUTCOME_SERVED || outcome == OUTCOME_FAILED) {
-        receiver_health_note(segment.handle, &result, now / 1000);
+        receiver_health_note(segment.handle, &delivery, now / MS_PER_S);
     }
 }
 
@@ -66,9 +73,10 @@ void result_note(struct job *job, const struct route *route, enum progress progr
 }
 
 void result_note_refusal(struct job *job, const struct route *route, const char *reply) {
-    const bool is_for_mail = job->counted > 0;
+    const bool is_for_mail = job->counted > 0; /* a transaction has begun in this session */
     enum progress progress = is_for_mail ? PROGRESS_MAIL_REJECTED : PROGRESS_SESSION_REJECTED;
-    if (reply[0] == '4') {
+    const bool is_temporary = reply[0] == '4';
+    if (is_temporary) {
         progress = is_for_mail ? PROGRESS_MAIL_DEFERRED : PROGRESS_SESSION_DEFERRED;
     }
 
@@ -78,6 +86,7 @@ void result_note_refusal(struct job *job, const struct route *route, const char 
     }
 }
 
+/* Was the job's last request for a port on this host that needs no slot? */
 static bool went_to_content_filter(const struct job *job) {
     const struct request *last = &job->request;
     return is_loopback(last->address) && !settings_address_needs_slot(last->address, last->port);

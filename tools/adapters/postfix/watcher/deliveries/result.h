@@ -39,5 +39,5 @@ void result_note(struct job *job, const struct route *route, enum progress progr
 /** Note a 4xx or 5xx reply. */
 void result_note_refusal(struct job *job, const struct route *route, const char *reply);
 
-/** At the end of a delivery, record its failure, if it has failed. */
+/** At the end of a delivery, record its failure, if it has failed. done: the shim's last request */
 void result_record_failure(struct job *job, const struct request *done);

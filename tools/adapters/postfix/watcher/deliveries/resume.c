@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* Remember which addresses a delivery had tried when a limit stopped it, so that the watcher's
- * retry goes on from there. resume.h explains why. */
+/* Remember which addresses a delivery (a *job*, job.h) had tried when a limit stopped it, so
+ * that the watcher's retry goes on from there, and does not use up the limits at the first
+ * address again.
+ *
+ * The records are in a cache of fixed size, by message and next hop. CACHE_PLACE() returns the
+ * entry that has a key, or else the entry to replace. Losing a record costs only an attempt. */
 #include "tools/adapters/postfix/watcher/deliveries/resume.h"
 
 #include <string.h>
@@ -10,14 +14,14 @@
 #include "tools/adapters/postfix/watcher/base/settings.h"
 #include "tools/adapters/postfix/watcher/deliveries/job.h"
 
-/* These messages are the oldest of their lines, so few of them wait at a time. */
+/* These messages are the oldest that wait for their limits, so few of them wait at a time. */
 enum { STOPPED_MAX = 8192 };
 
 /* A delivery that a limit has stopped. */
 struct stopped {
     struct cached cached; /* by job_mail_id() */
     struct visits visits;
-    unsigned recipients;
+    unsigned recipients; /* of the stopped delivery; a larger one does not resume it */
 };
 
 static struct stopped stopped_deliveries[STOPPED_MAX];
@@ -27,7 +31,7 @@ static struct stopped *find_stopped(const struct job *job) {
     return stopped->cached.key == job_mail_id(job) ? stopped : NULL;
 }
 
-static bool contains(const uint64_t *paths, unsigned count, uint64_t path) {
+static bool contains_path(const uint64_t *paths, unsigned count, uint64_t path) {
     for (unsigned i = 0; i < count; i++) {
         if (paths[i] == path) {
             return true;
@@ -61,7 +65,7 @@ void resume_note_visit(struct job *job, const struct connection *connection) {
 
     struct visits *visits = &job->visits;
     const uint64_t path = limits_hash_name(connection->path.text);
-    if (visits->count < VISITS_MAX && !contains(visits->path, visits->count, path)) {
+    if (visits->count < VISITS_MAX && !contains_path(visits->path, visits->count, path)) {
         visits->path[visits->count++] = path;
     }
     if (has_had_transaction) {
@@ -83,7 +87,7 @@ bool resume_passes_over(const struct job *job, const char *domain, const struct 
     if (strcmp(domain, job->domain) == 0 && !resume_has_session_left(job)) {
         return true;
     }
-    return contains(visits->path, visits->inherited, limits_hash_name(path->text));
+    return contains_path(visits->path, visits->inherited, limits_hash_name(path->text));
 }
 
 void resume_save(const struct job *job, const struct path *stopped_at) {

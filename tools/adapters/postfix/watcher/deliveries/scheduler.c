@@ -7,11 +7,16 @@
  * slot for one of its best MX hosts, or the promise of an idle connection. So connect() normally
  * finds its slot ready, and only waits if Postfix has chosen otherwise.
  *
- * Slots come from a slotshare_queue, which applies `first` and the round-robin of bindings together
- * with the other programs of this host, and shows the demand to the cluster.
+ * Slots come from a slotshare_queue, which applies the priorities of `first` and the round-robin of
+ * bindings together with the other programs of this host, and shows the demand to the cluster.
  *
  * waiting.c decides whether a job that gets no slot may wait for one, or is deferred.
- */
+ *
+ * Each pass looks at all open requests. For "turn" and "connect", a job has *candidates*: one
+ * route (base/route.h) for each set of limits under which it could connect. A *detour* turns a
+ * job away from a full MX host to one of equal preference. The *backlog* is the mail that
+ * slotshare has deferred (queue/backlog.h), and a *pace* is a limit that comes from a
+ * receiver's refusals. */
 #include <string.h>
 
 #include <slotshare/stat.h>
@@ -73,7 +78,8 @@ static void queue_job_for_limit(struct job *job, struct candidate *candidate,
         }
         rates_register_demand(job, &candidate->route, exhausted);
     } else if (!candidate->is_queued && candidate->route.result == SLOTSHARE_OK) {
-        const int result = slotshare_queue_add(segment.queue, &names, candidate, -1);
+        const int result =
+            slotshare_queue_add(segment.queue, &names, candidate, /* timeout_ms = */ -1);
         candidate->is_queued = segment_note_result(result) == SLOTSHARE_OK;
     }
 }
@@ -104,7 +110,7 @@ static bool waits_for_turn_at_domain(const struct job *job, const char *domain) 
 /* Choose the job that gets a granted slot. A job in connect() has had its turn already, so it goes
  * before a later job, and before one that still waits for its turn at the same domain. */
 static struct job *find_job_for_slot(const struct candidate *granted) {
-    bool is_older = true;
+    bool is_older = true; /* `job` comes before the one that has asked for the slot */
     struct job *job;
     TAILQ_FOREACH(job, &jobs, link) {
         if (waits_in_connect_for_same_slot(job, granted) &&
@@ -118,6 +124,7 @@ static struct job *find_job_for_slot(const struct candidate *granted) {
     return granted->job;
 }
 
+/* Hand the slots that segment.queue has acquired since the last pass to their jobs. */
 static void fetch_granted_slots(void) {
     struct slotshare_ready ready;
     while (slotshare_queue_next(segment.queue, &ready) == SLOTSHARE_OK) {
@@ -134,7 +141,7 @@ static void fetch_granted_slots(void) {
 /* ---- the turn ---- */
 
 /* Add the route to this host, unless an earlier candidate has the same limits. */
-static void add_candidate_host(struct job *job, const char *domain, const char *host) {
+static void add_candidate(struct job *job, const char *domain, const char *host) {
     struct candidate *candidate = &job->candidate[job->candidates];
     struct route *route = &candidate->route;
 
@@ -145,7 +152,7 @@ static void add_candidate_host(struct job *job, const char *domain, const char *
     /* Do not wait for more recipients than a limit ever admits. */
     if (route_max_recipients(route, job->recipients) < job->recipients) {
         job->recipients = route_max_recipients(route, job->recipients);
-        route_refresh_limits(route, job->recipients, 0);
+        route_refresh_limits(route, job->recipients, /* max_age_ms = */ 0);
     }
 
     for (unsigned i = 0; i < job->candidates; i++) {
@@ -157,19 +164,19 @@ static void add_candidate_host(struct job *job, const char *domain, const char *
 }
 
 /* Choose the hosts that Postfix tries first, or the next ones if all of those have just failed. */
-static void choose_candidate_hosts(struct job *job) {
+static void choose_candidates(struct job *job) {
     const struct mx_host *best = NULL;
-    for (unsigned i = 0; i < job->hosts && job->candidates < CANDIDATES_MAX; i++) {
+    for (unsigned i = 0; i < job->host_count && job->candidates < CANDIDATES_MAX; i++) {
         const struct mx_host *host = &job->host[i];
         if (!recent_facts_contain(RECENT_DEAD, host->name) &&
             (best == NULL || host->preference == best->preference)) {
             best = host;
-            add_candidate_host(job, job->domain, host->name);
+            add_candidate(job, job->domain, host->name);
         }
     }
 
     if (best == NULL) {
-        add_candidate_host(job, job->domain, job->host[0].name);
+        add_candidate(job, job->domain, job->host[0].name);
     }
 }
 
@@ -217,7 +224,7 @@ static bool must_defer_behind_backlog(const struct job *job) {
 /* Handle a new request for a turn. */
 static void prepare_turn(struct job *job) {
     job_enter_state(job, JOB_TRYING);
-    choose_candidate_hosts(job);
+    choose_candidates(job);
     for (unsigned i = 0; i < job->candidates; i++) {
         idle_on_new_delivery(&job->candidate[i].route);
     }
@@ -238,7 +245,7 @@ static bool skips_waiting_for_turn(const struct job *job) {
 
 /* Answer "turn", unless the job waits. The answer is always to go on: a job without a slot is
  * refused in connect(). */
-static void try_to_admit_job(struct job *job) {
+static void try_to_admit_turn(struct job *job) {
     /* For each candidate, the rate limit that refuses it. */
     const struct bound *exhausted[CANDIDATES_MAX] = {NULL};
 
@@ -251,6 +258,8 @@ static void try_to_admit_job(struct job *job) {
     }
 
     refresh_candidate_limits(job);
+
+    /* Three steps follow, each over all candidates. They end as soon as the job may go on. */
     bool may_go = job->has_slot || segment_is_absent();
 
     /* Prefer a candidate that needs no new slot, because it has no limits or an idle connection. */
@@ -258,7 +267,8 @@ static void try_to_admit_job(struct job *job) {
         struct route *route = &job->candidate[i].route;
         exhausted[i] = rates_reserve_for_message(job, route);
         if (route->result == SLOTSHARE_OK && exhausted[i] == NULL) {
-            may_go = route->limits.count == 0 || idle_promise_connection_to_job(job, route, false);
+            may_go = route->limits.count == 0 ||
+                     idle_promise_connection_to_job(job, route, /* by_domain = */ false);
         }
     }
 
@@ -293,16 +303,18 @@ static void try_to_admit_job(struct job *job) {
 
 /* Jobs of a connection's own domain get it before those that only share its host. */
 static void promise_idle_connection_of_same_domain(struct job *job) {
+    /* The verdict ends the request, and with it this loop. */
     for (unsigned i = 0; job->request.verb == VERB_TURN && i < job->candidates; i++) {
         if (job->candidate[i].is_queued &&
-            idle_promise_connection_to_job(job, &job->candidate[i].route, true)) {
+            idle_promise_connection_to_job(job, &job->candidate[i].route, /* by_domain = */ true)) {
             job_send_verdict(job, VERDICT_GO, "");
         }
     }
 }
 
-/* Lookups after the turn can take as long as a DNS timeout. The job then waits again in connect(),
- * and so do the others for its domain. */
+/* The DNS lookups after a turn can take as long as their timeout, so take back what the job
+ * holds meanwhile. It waits again in connect(). The other jobs for its domain get their turn
+ * now, and wait there too. */
 static void reclaim_slot_of_stalled_job(struct job *job) {
     if (job->state != JOB_HAS_TURN || now - job->turn_at < SLOT_FRESH_MS) {
         return;
@@ -314,7 +326,7 @@ static void reclaim_slot_of_stalled_job(struct job *job) {
     }
 
     job_enter_state(job, JOB_STALLED);
-    recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, true);
+    recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, /* is_true = */ true);
 
     struct job *other;
     TAILQ_FOREACH(other, &jobs, link) {
@@ -361,19 +373,20 @@ static void open_connection(struct job *job, const struct route *route) {
     /* The owner of a domain chooses the ports of SRV records, so only those of relays are noted. */
     if (!port_is_for_mail(request->port) && strcmp(route->domain, route->host) == 0 &&
         slotshare_stat_segment(segment.handle, &stat) == SLOTSHARE_OK) {
-        publish_limited_port(stat.path, request->port, true);
+        publish_limited_port(stat.path, request->port, /* is_limited = */ true);
     }
     warn_if_host_has_no_name(request, route);
 
-    for (unsigned i = 0; i < job->hosts; i++) {
+    for (unsigned i = 0; i < job->host_count; i++) {
         job->was_admitted[i] |= strcmp(job->host[i].name, route->host) == 0;
     }
     job->has_slot = false;
     job->counted = 0;
 
     /* The slot can have been acquired for another sender's message. */
-    const struct route *names = segment_limits_depend_on_sender() ? route : &job->slot_route;
-    if (connection_open(names, job->slot, job, request) == NULL) {
+    const struct route *counted_route =
+        segment_limits_depend_on_sender() ? route : &job->slot_route;
+    if (connection_open(counted_route, job->slot, job, request) == NULL) {
         job_refuse(job, route);
         return;
     }
@@ -391,9 +404,10 @@ static bool other_host_has_capacity(const struct job *job, const struct mx_host 
     bool admits =
         route.limits.key != job->candidate[0].route.limits.key && route.result == SLOTSHARE_OK;
     if (admits && job->has_slot && job->slot_route.limits.key == route.limits.key) {
-        return true;
+        return true; /* the job holds a slot for those limits already */
     }
 
+    /* Otherwise, each of its limits must have capacity. */
     for (unsigned i = 0; i < route.limits.count; i++) {
         if (admits && !route.limits.bound[i].admits) {
             admits = false;
@@ -402,8 +416,10 @@ static bool other_host_has_capacity(const struct job *job, const struct mx_host 
     return admits && !recent_facts_contain(RECENT_DEAD, host->name);
 }
 
-/* Send the job on to a host that Postfix could as well have chosen. */
-static enum verdict find_alternative_host(struct job *job) {
+/* Look for a host with capacity that Postfix could as well have chosen, and note it in
+ * `sent_to`.
+ * @return VERDICT_EQUAL_HOST; VERDICT_NONE: there is none, or the job must not risk a detour */
+static enum verdict choose_equal_host(struct job *job) {
     const struct request *request = &job->request;
     if (strcmp(request->domain, job->domain) != 0 || resume_is_active(job)) {
         return VERDICT_NONE;
@@ -413,7 +429,7 @@ static enum verdict find_alternative_host(struct job *job) {
     const bool may_risk_deferral = !waiting_deferral_could_bounce(job) ||
                                    waiting_has_slow_limit(job, &job->candidate[0].route);
 
-    for (unsigned i = 0; i < job->hosts && job->connects < settings->address_limit; i++) {
+    for (unsigned i = 0; i < job->host_count && job->connects < settings->address_limit; i++) {
         const struct mx_host *host = &job->host[i];
         if (!may_risk_deferral || job->was_tried[i] ||
             recent_facts_contain(RECENT_PUT_OFF, host->name)) {
@@ -435,14 +451,14 @@ static void prepare_connect(struct job *job) {
 
     job_enter_state(job, JOB_TRYING);
     job->connects++;
-    add_candidate_host(job, request->domain, chosen->name);
+    add_candidate(job, request->domain, chosen->name);
 
-    for (unsigned i = 0; i < job->hosts; i++) {
+    for (unsigned i = 0; i < job->host_count; i++) {
         const struct mx_host *host = &job->host[i];
 
         job->was_tried[i] |= strcmp(host->name, chosen->name) == 0;
         job->is_equal[i] = false;
-        for (unsigned k = 1; k < request->hosts; k++) {
+        for (unsigned k = 1; k < request->host_count; k++) { /* all but `chosen` */
             job->is_equal[i] |= strcmp(host->name, request->host[k].name) == 0;
         }
 
@@ -450,7 +466,7 @@ static void prepare_connect(struct job *job) {
         const bool is_left_out = !job->was_tried[i] && !job->is_equal[i];
         if (is_left_out && host->preference == chosen->preference &&
             strcmp(request->domain, job->domain) == 0) {
-            recent_facts_set(RECENT_DEAD, host->name, true);
+            recent_facts_set(RECENT_DEAD, host->name, /* is_true = */ true);
         }
     }
 }
@@ -458,7 +474,7 @@ static void prepare_connect(struct job *job) {
 /* Each attempt at an address that does not answer holds a slot until smtp_connect_timeout, and that
  * slot can be one of a whole provider. So only one attempt at a time finds out whether an address
  * answers. The other jobs would wait as long without slotshare. Once an attempt has timed out, they
- * pass the address while the next one waits.
+ * skip the address for as long as another attempt at it is under way.
  * @return true: the job must not connect now */
 static bool wait_for_address_to_answer(struct job *job, const struct route *route) {
     const struct path path = connection_path_of_job(job);
@@ -521,13 +537,13 @@ static bool try_detour(struct job *job, const struct route *route) {
         return false;
     }
 
-    const enum verdict verdict = find_alternative_host(job);
+    const enum verdict verdict = choose_equal_host(job);
     job->detour_at = now;
     if (verdict == VERDICT_NONE) {
         return false;
     }
 
-    char reason[768];
+    char reason[REASON_TEXT_BYTES];
     route_explain_refusal(route, job->recipients, reason, sizeof reason);
     job->detour = *route;
     job->is_on_detour = true;
@@ -587,7 +603,7 @@ static void try_to_admit_connect(struct job *job) {
         job_enter_state(job, JOB_TRYING);
     }
     if (is_behind_backlog) {
-        wait_or_refuse(job, candidate, NULL);
+        wait_or_refuse(job, candidate, /* exhausted = */ NULL);
         return;
     }
 
@@ -619,7 +635,7 @@ static void warn_of_mail_about_to_expire(void) {
     }
 
     if (oldest == NULL) {
-        expiry_warn_of_last_attempts(count, "", 0);
+        expiry_warn_of_last_attempts(count, /* queue_id = */ "", /* born_at = */ 0);
     } else {
         expiry_warn_of_last_attempts(count, oldest->queue_id, oldest->born_at);
     }
@@ -651,7 +667,7 @@ bool scheduler_run(void) {
     bool has_open_requests = false;
     TAILQ_FOREACH(job, &jobs, link) {
         if (job->request.verb == VERB_TURN) {
-            try_to_admit_job(job);
+            try_to_admit_turn(job);
         } else if (job->request.verb == VERB_CONNECT) {
             try_to_admit_connect(job);
         }

@@ -1,22 +1,20 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Decide whether a job may wait for a limit in its smtp process, or is deferred instead.
+/* Decide whether a job (one delivery, job.h) may wait for a limit in its smtp process, or is
+ * deferred instead. There are three reasons to defer it before its deadline.
  *
- * Each waiting job blocks an smtp process. When half of those of a service wait, further mail for
- * the same limits is deferred at once, so that the other half stays free for other mail.
+ * - Each waiting job blocks an smtp process. When half of the processes of a service wait,
+ *   further mail for the same limits is deferred at once, so that the other half stays free.
+ * - Mail also waits in the active queue, whose size is limited. When that queue is nearly full,
+ *   waiting mail is deferred, and then all further mail for its limits, even if a slot is free:
+ *   only an unbroken series of failures makes Postfix move a whole destination to its deferred
+ *   queue. The slots then go to the watcher's retries.
+ * - Where limits depend on senders, a deferral affects no other mail, and this rule replaces
+ *   the second. Postfix serves its active queue in the order of arrival, so one sender's
+ *   backlog must leave that queue before another sender's mail comes. Each deferral is a
+ *   delivery, and the new mail would wait for all of them. In the deferred queue, senders take
+ *   turns, and the priorities of `first` apply (queue/lanes.h).
  *
- * Mail also waits in the active queue, whose size is limited. So when that is nearly full, mail
- * that stands in line is deferred, and then all further mail for its limits, even if a slot is
- * free: only an unbroken series of failures makes Postfix move a whole destination to its deferred
- * queue. The slots then go to the watcher's retries.
- *
- * Where limits or a pace depend on senders, a deferral affects no other mail, and another rule
- * replaces that one. Postfix serves its active queue in the order of arrival, so a sender's backlog
- * must not stay there: see job_would_block_other_senders(). It must leave before another sender's
- * mail comes, because each deferral is a delivery, and that mail would wait for all of them. In the
- * deferred queue, senders take turns, and `first` applies (queue/lanes.h).
- *
- * None of that applies to mail that a deferral would bounce (expiry.c): see
+ * None of these applies to mail that a deferral would bounce (queue/expiry.c): see
  * must_wait_to_avoid_bounce(). */
 #include "tools/adapters/postfix/watcher/deliveries/waiting.h"
 
@@ -39,26 +37,32 @@ static bool candidate_matches_waiter_kind(const struct job *job, const struct ca
         /* A single message is no campaign, because each retry repeats all its deliveries. */
         return strcmp(job_sender(other->job), job_sender(job)) == 0 &&
                strcmp(other->job->queue_id, job->queue_id) != 0;
-    default:
+    default: /* WAITERS_OF_SENDER */
         return strcmp(job_sender(other->job), job_sender(job)) == 0;
     }
 }
 
-/* Does the other job wait for a limit of this route? It does if one of its candidates has the same
+/* Does a waiting candidate with these limits compete with the route? It does if it has the same
  * limits, or is refused by a limit that also applies to the route. */
+static bool limits_compete_with_route(const struct limits_view *limits, const struct route *route) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        const struct bound *bound = &limits->bound[i];
+        const bool may_compete = limits->key == route->limits.key || !bound->admits;
+        if (may_compete && limits_find(&route->limits, bound->id) != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Is the other job a waiter of this kind, for a limit of this route? */
 static bool competes_for_route(const struct job *job, const struct job *other,
                                const struct route *route, enum waiters kind) {
     for (unsigned i = 0; other->state == JOB_WAITING && i < other->candidates; i++) {
         const struct candidate *candidate = &other->candidate[i];
-        const struct limits_view *limits = &candidate->route.limits;
-        const bool is_of_kind = candidate_matches_waiter_kind(job, candidate, kind);
-
-        for (unsigned k = 0; is_of_kind && k < limits->count; k++) {
-            const struct bound *bound = &limits->bound[k];
-            const bool may_compete = limits->key == route->limits.key || !bound->admits;
-            if (may_compete && limits_find(&route->limits, bound->id) != NULL) {
-                return true;
-            }
+        if (candidate_matches_waiter_kind(job, candidate, kind) &&
+            limits_compete_with_route(&candidate->route.limits, route)) {
+            return true;
         }
     }
     return false;
@@ -83,7 +87,7 @@ static bool has_too_many_waiters(const struct job *job) {
     }
 
     unsigned waiting = 0;
-    unsigned busy = 0;
+    unsigned busy = 0; /* including the waiting ones */
     const struct job *other;
     TAILQ_FOREACH(other, &jobs, link) {
         if (other == job || strcmp(other->service, job->service) != 0) {
@@ -95,6 +99,8 @@ static bool has_too_many_waiters(const struct job *job) {
         busy++;
     }
 
+    /* There is room until half of the processes wait, or nearly all are busy. From then on, only a
+     * sender's first message may wait, and from three quarters on, none. */
     const unsigned half = processes / 2;
     const unsigned three_quarters = processes - processes / 4;
     const unsigned nine_tenths = processes - processes / 10;
@@ -209,8 +215,9 @@ static bool job_may_keep_waiting(const struct job *job, const struct route *rout
     return !would_clog_active_queue(job, route) && !has_too_many_waiters(job);
 }
 
-/* A job must not sit out a long pause of its pace: it would keep other senders from its
- * destination, and the backlog chooses the message that probes the receiver afterwards. */
+/* A *pace* is a limit that comes from a receiver's refusals, and can pause mail altogether. A
+ * job must not sit out a long pause: it would keep other senders from its destination, and the
+ * backlog chooses the message that probes the receiver afterwards. */
 static bool pause_is_too_long(const struct route *route) {
     enum { PAUSE_MAX_MS = 2000 };
     const struct bound *pace = route_find_pace(route);

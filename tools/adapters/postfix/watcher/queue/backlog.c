@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep the record of the mail that slotshare has deferred (backlog.h). It has two sources: the
- * watcher's own refusals, and listings of Postfix's queue. backlog_retry.c retries the mail. */
+/* Keep the record of the mail that slotshare has deferred. It has two sources: the watcher's
+ * own refusals, and *listings*, which are runs of `postqueue -j`. backlog_retry.c retries the
+ * mail.
+ *
+ * - A *message* (struct deferred) is the recipients of one queue file for one next hop.
+ * - A *destination* is a service, sender, domain and MX host. All its mail has the same limits.
+ * - A message has one *place* at the destination that has refused it, and one at each *equal*
+ *   MX host that Postfix can choose instead. lanes.h puts the places in order, in a *line* for
+ *   each limit.
+ * - A new message is *settling* until Postfix has had the time to move it to its deferred
+ *   queue.
+ * - The *route tag* in the reason of a deferral names its destination. Where a reason lacks the
+ *   tag, the destination comes from `refusals` or `aborts`. */
 #include "tools/adapters/postfix/watcher/queue/backlog.h"
 
 #include <stdio.h>
@@ -26,10 +37,14 @@ enum {
     SUSPENDED_MS = 10000
 };
 
+/* Added to the serial of a message that no receiver has deferred, so that it sorts after those that
+ * arrived in the same second and have had an attempt. */
+#define UNTRIED_SERIAL_OFFSET (UINT64_MAX / 2)
+
 /* A refusal that Postfix's reason may not name. */
 struct refusal {
     struct keyed keyed;
-    uint64_t destination; /* its key */
+    uint64_t destination_key;
     int64_t noted_at;
     unsigned recipients;
 };
@@ -82,7 +97,10 @@ struct route_names {
 };
 
 static struct route_names names_of_route(const struct route *route) {
-    return (struct route_names){route->service, route->sender, route->domain, route->host};
+    return (struct route_names){.service = route->service,
+                                .sender = route->sender,
+                                .domain = route->domain,
+                                .host = route->host};
 }
 
 static uint64_t destination_key(struct route_names names) {
@@ -90,7 +108,7 @@ static uint64_t destination_key(struct route_names names) {
     return table_key(table_key(origin, names.domain), names.host);
 }
 
-/* Find a destination, and keep it for a while. */
+/* Find a destination, and mark it as used so that it is not forgotten soon. @return NULL: none */
 static struct destination *use_destination(uint64_t key) {
     struct destination *destination = table_find(&destinations, key);
     if (destination != NULL) {
@@ -99,6 +117,7 @@ static struct destination *use_destination(uint64_t key) {
     return destination;
 }
 
+/* Copy a name to *end, and move *end behind its NUL. @return the copy */
 static const char *append_name(char **end, const char *name) {
     const char *copy = *end;
     *end = stpcpy(*end, name) + 1;
@@ -132,12 +151,12 @@ static struct destination *find_or_add_destination(struct route_names names) {
 
 static void set_equal_hosts(struct destination *destination, struct route_names names,
                             const struct equal_hosts *equal) {
-    destination->equals = 0;
+    destination->equal_count = 0;
     for (unsigned i = 0; i < equal->count; i++) {
         names.host = equal->name[i];
         const struct destination *other = find_or_add_destination(names);
         if (other != NULL) {
-            destination->equal[destination->equals++] = other->keyed.key;
+            destination->equal[destination->equal_count++] = other->keyed.key;
         }
     }
 }
@@ -184,7 +203,7 @@ void backlog_remove(struct deferred *message) {
     if (message->is_settling) {
         TAILQ_REMOVE(&settling, message, link);
     }
-    for (unsigned i = 0; i < message->places; i++) {
+    for (unsigned i = 0; i < message->place_count; i++) {
         message->place[i].destination->messages--;
         if (!message->is_settling) {
             lanes_remove(&message->place[i]);
@@ -206,6 +225,7 @@ static void forget_message(uint64_t key) {
     }
 }
 
+/* Give a message a place at a destination. NULL, for a destination that is gone, is ignored. */
 static void add_place(struct deferred *message, struct destination *destination, struct age age) {
     if (destination == NULL) {
         return;
@@ -215,10 +235,10 @@ static void add_place(struct deferred *message, struct destination *destination,
      * that greylists would get only untried messages as probes, and refuse them all. */
     const bool is_untried = !recent_facts_contain(RECENT_DEFERRED, message->queue_id);
     if (is_untried) {
-        age.serial += UINT64_MAX / 2;
+        age.serial += UNTRIED_SERIAL_OFFSET;
     }
 
-    message->place[message->places++] = (struct place){
+    message->place[message->place_count++] = (struct place){
         .node.age = age, .destination = destination, .message = message, .is_untried = is_untried};
     destination->messages++;
 }
@@ -228,7 +248,8 @@ static struct deferred *add_message(const char *queue_id, struct destination *de
                                     int64_t arrival) {
     static uint64_t serial;
     const uint64_t key = backlog_delivery_key(queue_id, destination->service, destination->domain);
-    const size_t size = sizeof(struct deferred) + (1 + destination->equals) * sizeof(struct place);
+    const size_t size =
+        sizeof(struct deferred) + (1 + destination->equal_count) * sizeof(struct place);
 
     forget_message(key);
     struct deferred *message = NULL;
@@ -245,9 +266,9 @@ static struct deferred *add_message(const char *queue_id, struct destination *de
     message->is_settling = true;
     TAILQ_INSERT_TAIL(&settling, message, link);
 
-    const struct age age = {arrival, serial++};
+    const struct age age = {.arrival = arrival, .serial = serial++};
     add_place(message, destination, age);
-    for (unsigned i = 0; i < destination->equals; i++) {
+    for (unsigned i = 0; i < destination->equal_count; i++) {
         add_place(message, use_destination(destination->equal[i]), age);
     }
     return message;
@@ -256,7 +277,7 @@ static struct deferred *add_message(const char *queue_id, struct destination *de
 static void settle_message(struct deferred *message) {
     TAILQ_REMOVE(&settling, message, link);
     message->is_settling = false;
-    for (unsigned i = 0; i < message->places; i++) {
+    for (unsigned i = 0; i < message->place_count; i++) {
         lanes_add(&message->place[i]);
     }
 }
@@ -269,11 +290,12 @@ void backlog_settle(void) {
 
 /* ---- what deliveries show ---- */
 
+/* Record a refusal in `refusals` under a queue ID, or in `aborts` under a host. */
 static void note_refusal(struct table *table, const char *name,
                          const struct destination *destination, unsigned recipients) {
     struct refusal *refusal = table_find_or_add(table, table_key(0, name), sizeof *refusal);
     if (refusal != NULL) {
-        refusal->destination = destination->keyed.key;
+        refusal->destination_key = destination->keyed.key;
         refusal->recipients = recipients;
         refusal->noted_at = now;
     }
@@ -319,7 +341,7 @@ void backlog_note_attempt(const char *queue_id, const char *service, const char 
     }
 
     /* The refusal is out of date only if this attempt is for the same next hop. */
-    const struct destination *refused = use_destination(refusal->destination);
+    const struct destination *refused = use_destination(refusal->destination_key);
     if (refused != NULL && strcmp(refused->domain, domain) == 0) {
         table_delete(&refusals, refusal);
     }
@@ -332,11 +354,12 @@ void backlog_begin_listing(void) {
     has_overflowed = false;
 }
 
+/* Find a message's last refusal, and keep it and its destination for longer. @return NULL: none */
 static const struct refusal *renew_refusal(const char *queue_id) {
     struct refusal *refusal = table_find(&refusals, table_key(0, queue_id));
     if (refusal != NULL) {
         refusal->noted_at = now;
-        (void)use_destination(refusal->destination);
+        (void)use_destination(refusal->destination_key);
     }
     return refusal;
 }
@@ -355,6 +378,7 @@ void backlog_note_message(const struct listed_message *message) {
 }
 
 bool backlog_complete_deferral(struct deferral *deferral) {
+    /* A reason without a tag names a host only if Postfix has copied it from a lost connection. */
     const bool is_suspended = deferral->host[0] != '\0';
     const struct refusal *refusal;
     if (is_suspended) {
@@ -366,7 +390,7 @@ bool backlog_complete_deferral(struct deferral *deferral) {
         return false;
     }
 
-    const struct destination *destination = use_destination(refusal->destination);
+    const struct destination *destination = use_destination(refusal->destination_key);
     if (destination == NULL) {
         return false;
     }
@@ -384,7 +408,7 @@ bool backlog_complete_deferral(struct deferral *deferral) {
 /* Does the message have the places that this destination and its equal hosts would give it? */
 static bool is_placed_at(const struct deferred *message, const struct destination *destination) {
     return message->place[0].destination == destination &&
-           message->places == 1 + destination->equals;
+           message->place_count == 1 + destination->equal_count;
 }
 
 void backlog_note_deferral(const struct deferral *deferral) {
@@ -394,8 +418,11 @@ void backlog_note_deferral(const struct deferral *deferral) {
         return;
     }
 
-    struct destination *destination = find_or_add_destination((struct route_names){
-        deferral->service, deferral->sender, deferral->domain, deferral->host});
+    struct destination *destination =
+        find_or_add_destination((struct route_names){.service = deferral->service,
+                                                     .sender = deferral->sender,
+                                                     .domain = deferral->domain,
+                                                     .host = deferral->host});
     if (destination == NULL) {
         warn_of_overflow();
         return;
@@ -426,9 +453,9 @@ static void forget_unlisted_messages(void) {
     }
 }
 
-static void forget_refusals(struct table *table, int64_t before) {
+static void forget_refusals(struct table *table, int64_t noted_before) {
     TABLE_FOREACH(struct refusal, refusal, table) {
-        if (refusal->noted_at < before) {
+        if (refusal->noted_at < noted_before) {
             table_delete(table, refusal);
         }
     }

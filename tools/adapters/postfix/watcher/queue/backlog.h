@@ -22,7 +22,7 @@ struct deferred {
     unsigned recipients;
     bool is_settling; /**< Postfix may still have it in the active queue, so it is in no lane */
     bool is_listed;   /**< a listing has shown it */
-    unsigned places;
+    unsigned place_count;
     struct place place[]; /**< for the host that has refused it, and for each equal one */
 };
 

@@ -1,7 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Retry the mail of the backlog (backlog.h) as soon as its limits admit it, in the order of its
- * lanes (lanes.h). A retry takes a while to reach smtp(8), so those on their way count as if they
- * had used their limits already. */
+/* Retry the mail that slotshare has deferred (backlog.h) as soon as its limits admit it.
+ *
+ * The mail waits in *lines*, usually one for each limit (lanes.h). Each *pass* visits the lines
+ * that are awake, and takes a snapshot of the limits of a line's next message. If nothing
+ * refuses the message, Postfix is asked to retry it. Otherwise, its *obstacle* names the line
+ * in which it has to wait, and its destination moves there.
+ *
+ * A retry takes a while to reach smtp(8), so the retries on their way count as if they had used
+ * their limits already. A *pace* is a limit that comes from a receiver's refusals. It can pause
+ * a *stream*, the mail of one sender for one domain, and then lets one message through as a
+ * *probe*. */
 #include "base/macros.h"
 #include "tools/adapters/lib/service/booking.h"
 #include "tools/adapters/lib/service/events.h"
@@ -27,16 +35,22 @@ enum {
     MESSAGES_PER_SEARCH_MS = 50
 };
 
-/* The lines for mail that waits for something else than a limit or a next hop. */
+/* The keys of the lines for mail that waits for something else than a limit or a next hop. All
+ * other keys are hashes. */
 enum { LINE_UNLISTED = 1, LINE_DEFERRED_TRANSPORT, LINE_ERRORS };
+
+/* Mail that exceeds this host's share of a limit waits under the key after that of the limit. */
+enum { OVER_SHARE_OFFSET = 1 };
+
+enum { HAS_BEGUN = 0 }; /* in place of a time: the delivery of a retry has begun */
 
 /* A message that was given back to Postfix, until it has used its limits. */
 struct retry {
     uint64_t key;                        /* backlog_delivery_key() */
     uint64_t service;                    /* the hash of its name */
     uint64_t line[SLOTSHARE_LIMITS_MAX]; /* the line for each of its limits */
-    unsigned lines, recipients;
-    int64_t expires_at; /* 0: its delivery has begun */
+    unsigned line_count, recipients;
+    int64_t expires_at; /* when it is no longer expected, or HAS_BEGUN */
 };
 
 static struct retry retries[RETRIES_MAX];
@@ -56,20 +70,23 @@ static struct retry *find_retry(uint64_t key) {
     return NULL;
 }
 
+/* Ask Postfix to retry a message, and free its record. The caller has checked that `retries`
+ * has room. */
 static void start_retry(struct deferred *message, const struct route *route) {
-    struct retry *retry = &retries[retry_count++];
+    struct retry *retry = &retries[retry_count];
+    retry_count++;
 
     *retry = (struct retry){.key = message->keyed.key,
                             .service = limits_hash_name(route->service),
-                            .lines = route->limits.count,
+                            .line_count = route->limits.count,
                             .recipients = message->recipients,
                             .expires_at = now + ARRIVAL_MS};
-    for (unsigned i = 0; i < retry->lines; i++) {
+    for (unsigned i = 0; i < retry->line_count; i++) {
         retry->line[i] = route_wait_queue_id(route, &route->limits.bound[i]);
     }
 
     flush_message(message->queue_id);
-    recent_facts_set(RECENT_RETRIED, message->queue_id, true);
+    recent_facts_set(RECENT_RETRIED, message->queue_id, /* is_true = */ true);
     backlog_remove(message);
     backlog_expect_more_deferrals(); /* Postfix ignores the retry of a message in delivery */
 }
@@ -79,22 +96,26 @@ bool backlog_on_delivery_begin(const char *queue_id, const char *service, const 
 
     backlog_note_attempt(queue_id, service, domain);
     if (retry != NULL) {
-        retry->expires_at = 0;
+        retry->expires_at = HAS_BEGUN;
     }
     return retry != NULL;
 }
 
 void backlog_on_retry_end(const char *queue_id, const char *service, const char *domain) {
     struct retry *retry = find_retry(backlog_delivery_key(queue_id, service, domain));
-    if (retry != NULL && retry->expires_at == 0) {
+    if (retry != NULL && retry->expires_at == HAS_BEGUN) {
         retry_count--;
         *retry = retries[retry_count];
     }
 }
 
+/* Forget the retries that have not reached smtp(8) in time. The last entry fills each gap, so
+ * this goes backwards. */
 static void forget_lost_retries(void) {
-    for (size_t i = retry_count; i-- > 0;) {
-        if (retries[i].expires_at != 0 && now >= retries[i].expires_at) {
+    size_t i = retry_count;
+    while (i > 0) {
+        i--;
+        if (retries[i].expires_at != HAS_BEGUN && now >= retries[i].expires_at) {
             retry_count--;
             retries[i] = retries[retry_count];
         }
@@ -108,17 +129,17 @@ struct ahead {
     int unreserved; /* the weight of those whose delivery has not begun */
 };
 
-static struct ahead count_retries_in_line(uint64_t line, const struct bound *bound) {
+static struct ahead count_retries_in_line(uint64_t line_key, const struct bound *bound) {
     struct ahead ahead = {0};
     for (const struct retry *retry = retries; retry < retries + retry_count; retry++) {
-        for (unsigned i = 0; i < retry->lines; i++) {
-            if (retry->line[i] != line) {
+        for (unsigned i = 0; i < retry->line_count; i++) {
+            if (retry->line[i] != line_key) {
                 continue;
             }
 
             const int cost = bound_cost_of_message(bound, retry->recipients);
             ahead.weight += cost;
-            if (retry->expires_at != 0) {
+            if (retry->expires_at != HAS_BEGUN) {
                 ahead.unreserved += cost;
             }
             ahead.count++;
@@ -146,6 +167,11 @@ static bool service_has_room(const char *service) {
 
 /* ---- what one limit admits ---- */
 
+/* Does this limit count open connections, and not events in a window? */
+static bool limits_slots(const struct bound *bound) {
+    return bound->window_ms == 0;
+}
+
 /* How long before a rate limit admits it may a retry begin? */
 static int64_t retry_lead_ms(const struct bound *bound) {
     enum { SHORT_LEAD_MS = 500 };
@@ -164,7 +190,7 @@ static bool retry_needs_larger_share(const struct bound *bound) {
     if (bound->admits || bound_is_futile_to_wait_for(bound, retry_lead_ms(bound))) {
         return false;
     }
-    if (bound->window_ms == 0) {
+    if (limits_slots(bound)) {
         return bound->share == 0;
     }
     return bound->retry_ms > retry_lead_ms(bound);
@@ -186,9 +212,10 @@ static bool fits_behind(struct ahead ahead, const struct bound *bound, unsigned 
     return taken + bound_cost_of_message(bound, recipients) <= bound->share - bound->in_use;
 }
 
-/* Keep three messages per slot on their way, and what a rate limit admits now. If it admits none,
- * one goes ahead shortly before it does. A pace gets the mail for its next few seconds. */
-static bool route_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
+/* May another retry be on its way to this limit? A limit for slots gets three messages per
+ * slot. A rate limit gets what it admits now, or else one message shortly before it admits
+ * that. A pace gets the mail for its next few seconds. */
+static bool limit_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
     enum { RETRIES_PER_SLOT = 3, PACED_MS = 5000 };
 
     if (bound_is_futile_to_wait_for(bound, retry_lead_ms(bound)) ||
@@ -200,7 +227,7 @@ static bool route_admits_retry(const struct bound *bound, unsigned recipients, s
         return false;
     }
 
-    if (bound->window_ms == 0) {
+    if (limits_slots(bound)) {
         return ahead.count < RETRIES_PER_SLOT * MAX(bound->share, 1);
     }
     if (bound_is_pace(bound)) {
@@ -297,8 +324,9 @@ struct obstacle {
     struct ahead ahead;
 };
 
-/* Find what holds the message apart from its limits. @return the line for that; 0: nothing */
-static uint64_t find_pause(const struct deferred *message, const struct route *route) {
+/* Return the line for a message that something else than a limit holds: defer_transports, an
+ * error of the library, or a failing next hop. 0 means that none of these does. */
+static uint64_t find_line_without_limit(const struct deferred *message, const struct route *route) {
     const uint64_t next_hop = next_hop_id(route->service, route->domain);
 
     /* A retry overrides defer_transports, for all recipients of the message. Only a listing shows
@@ -306,7 +334,7 @@ static uint64_t find_pause(const struct deferred *message, const struct route *r
     if (settings_transport_is_deferred(route->service)) {
         return table_key(LINE_DEFERRED_TRANSPORT, route->service);
     }
-    if (settings->paused[0] != '\0' && !message->is_listed) {
+    if (settings->defer_transports[0] != '\0' && !message->is_listed) {
         return LINE_UNLISTED;
     }
 
@@ -317,39 +345,43 @@ static uint64_t find_pause(const struct deferred *message, const struct route *r
     return next_hops_is_paused(next_hop) ? next_hop : 0;
 }
 
-static struct obstacle check_limit(const struct place *place, const struct route *route,
-                                   const struct bound *bound) {
+/* Return the obstacle that this limit is to a message; its line is 0 if the limit admits a
+ * retry. */
+static struct obstacle obstacle_at_limit(const struct place *place, const struct route *route,
+                                         const struct bound *bound) {
     const unsigned recipients = place->message->recipients;
-    const uint64_t line = route_wait_queue_id(route, bound);
+    const uint64_t line_key = route_wait_queue_id(route, bound);
 
     /* A message keeps its turn for a slot while it waits for another limit. Otherwise, it could go
      * back and forth between two busy lines for ever. */
-    const bool has_turn = bound->window_ms == 0 && line == place->destination->passed_line;
-    const struct ahead ahead = has_turn ? (struct ahead){0} : count_retries_in_line(line, bound);
+    const bool has_turn = limits_slots(bound) && line_key == place->destination->passed_line;
+    const struct ahead ahead =
+        has_turn ? (struct ahead){0} : count_retries_in_line(line_key, bound);
 
     const bool has_capacity =
-        route_admits_retry(bound, recipients, ahead) && pause_admits_retry(route, bound, ahead);
+        limit_admits_retry(bound, recipients, ahead) && pause_admits_retry(route, bound, ahead);
     if (has_capacity && retry_fits_process_budget(route, bound, ahead) &&
-        !must_join_line(place->destination, line, bound)) {
+        !must_join_line(place->destination, line_key, bound)) {
         return (struct obstacle){0};
     }
 
     /* The share may never grow, so mail that exceeds it has a line of its own. */
     const bool exceeds_share = bound_cost_of_message(bound, recipients) > MAX(bound->share, 1);
-    return (struct obstacle){
-        .line = exceeds_share ? line + 1 : line, .bound = bound, .ahead = ahead};
+    return (struct obstacle){.line = exceeds_share ? line_key + OVER_SHARE_OFFSET : line_key,
+                             .bound = bound,
+                             .ahead = ahead};
 }
 
 /* Find what keeps a message from its retry. Among several limits, prefer the one in whose line the
  * message stands. */
 static struct obstacle find_obstacle(const struct place *place, const struct route *route) {
-    struct obstacle found = {.line = find_pause(place->message, route)};
+    struct obstacle found = {.line = find_line_without_limit(place->message, route)};
     if (found.line != 0) {
         return found;
     }
 
     for (unsigned i = 0; i < route->limits.count; i++) {
-        const struct obstacle next = check_limit(place, route, &route->limits.bound[i]);
+        const struct obstacle next = obstacle_at_limit(place, route, &route->limits.bound[i]);
         if (next.line != 0 && (found.line == 0 || found.line != place->destination->line)) {
             found = next;
         }
@@ -359,7 +391,9 @@ static struct obstacle find_obstacle(const struct place *place, const struct rou
 
 /* ---- a pass ---- */
 
-static void read_route(const struct place *place, struct route *route) {
+/* Build the route of a message from a new snapshot. This also updates the priority of its
+ * destination, and cuts its recipients to the most that its limits ever admit. */
+static void refresh_route(const struct place *place, struct route *route) {
     struct destination *destination = place->destination;
     struct deferred *message = place->message;
 
@@ -367,7 +401,7 @@ static void read_route(const struct place *place, struct route *route) {
                                destination->domain, destination->host, message->recipients);
     if (route_max_recipients(route, message->recipients) < message->recipients) {
         message->recipients = route_max_recipients(route, message->recipients);
-        route_refresh_limits(route, message->recipients, 0);
+        route_refresh_limits(route, message->recipients, /* max_age_ms = */ 0);
     }
     destination->goes_first = route_has_flag(route, SLOTSHARE_DETAIL_GOES_FIRST);
 
@@ -385,7 +419,7 @@ static void read_route(const struct place *place, struct route *route) {
  * Postfix ignores are no reason to wait: that mail is stuck. */
 static bool is_kept_for_retries(const struct bound *bound, unsigned recipients,
                                 struct ahead ahead) {
-    return ahead.weight > ahead.unreserved && bound->window_ms != 0 &&
+    return ahead.weight > ahead.unreserved && !limits_slots(bound) &&
            !fits_behind(ahead, bound, recipients);
 }
 
@@ -393,7 +427,11 @@ static bool is_kept_for_retries(const struct bound *bound, unsigned recipients,
 static void record_hold(struct line *line, const struct bound *bound, unsigned recipients) {
     /* A quota that waits for the bridge to store more of it is not full, so it is not named. */
     const uint64_t limit = (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0 ? 0 : bound->id;
-    line->hold = (struct hold){now, limit, now + bound->retry_ms, recipients, bound->reserved};
+    line->hold = (struct hold){.at = now,
+                               .limit = limit,
+                               .until = now + bound->retry_ms,
+                               .recipients = recipients,
+                               .reserved = bound->reserved};
 }
 
 /* If a quota is too small for the line's next message, note how large one may be that passes it. */
@@ -425,7 +463,7 @@ static void update_fit_time(struct line *line, const struct bound *bound, unsign
     }
 }
 
-/* The next message of the line is still refused by what the line waits for. */
+/* Update a line whose next message is still refused by what the line waits for. */
 static enum visit keep_waiting(struct line *line, const struct route *route, unsigned recipients,
                                struct obstacle obstacle) {
     const struct bound *bound = obstacle.bound;
@@ -456,7 +494,8 @@ static enum visit keep_waiting(struct line *line, const struct route *route, uns
     return VISIT_FULL;
 }
 
-/* The operator has not chosen a pace, so it must not put a password mail behind a whole campaign.
+/* The operator has not chosen a pace, so it must not delay an urgent message, such as a password
+ * reset, behind a whole campaign.
  * The newest untried message and the oldest take turns. Only a probe that is likely to bounce is
  * always the oldest. */
 static bool lets_newest_pass(const struct place *oldest, const struct route *route) {
@@ -470,10 +509,10 @@ static bool lets_newest_pass(const struct place *oldest, const struct route *rou
  * @param route  that of the oldest; it becomes that of the result */
 static const struct place *choose_newest(const struct place *oldest, struct route *route) {
     const struct place *newest = lanes_newest_untried(oldest);
-    read_route(newest, route);
+    refresh_route(newest, route);
 
     if (newest->destination == oldest->destination && find_obstacle(newest, route).line != 0) {
-        read_route(oldest, route);
+        refresh_route(oldest, route);
         return oldest;
     }
     return newest;
@@ -485,7 +524,8 @@ static void move_to_line_of(struct destination *destination, struct obstacle obs
     lanes_update(destination);
 }
 
-/* Retry one message of the line, after moving those before it that wait for something else. */
+/* Retry one message of the line, after moving those before it that wait for something else.
+ * @param snapshots  counts the snapshots of this pass */
 static enum visit visit_line(struct line *line, unsigned *snapshots) {
     if (now - line->hold.at > ARRIVAL_MS) {
         line->hold = (struct hold){0}; /* it was kept only while retries could be on their way */
@@ -499,7 +539,7 @@ static enum visit visit_line(struct line *line, unsigned *snapshots) {
 
         const struct place *oldest = place;
         struct route route;
-        read_route(place, &route);
+        refresh_route(place, &route);
         (*snapshots)++;
 
         if (lets_newest_pass(oldest, &route)) {
@@ -582,7 +622,7 @@ static void pass_larger_message(struct deferred *message) {
     }
 
     struct route route;
-    read_route(place, &route);
+    refresh_route(place, &route);
     const struct obstacle obstacle = find_obstacle(place, &route);
 
     const bool may_pass = !backlog_saves_capacity_of(&route);

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Count the mail in Postfix's queue by class, for the watcher's report. census.h explains classes,
- * and how the class of a message without a route is guessed. */
+/* Count the mail in Postfix's queue by *class*, the mail under one set of limits, for the
+ * watcher's report. The counts come from *listings*, which are runs of `postqueue -j`.
+ *
+ * During a listing, each message becomes `current`. If slotshare has deferred it, its reason
+ * names its route, and it is counted in that class at once. Mail that Postfix has not tried yet
+ * is collected in *groups* with the same domains of sender and recipients. When the listing
+ * ends, the class of each group is guessed from `learned`, which remembers where mail with
+ * those domains was last seen. */
 #include "tools/adapters/postfix/watcher/queue/census.h"
 
 #include <ctype.h>
@@ -21,9 +27,10 @@
 
 enum {
     CLASSES_MAX = 20000,
-    NAMES_MAX = 50000,       /* entries in each of `learned`, `listed_routes` and `retries` */
-    FORGET_MS = 3600 * 1000, /* how long a class without mail is kept */
-    DOMAINS_MAX = 16,        /* further recipient domains of one message are not counted */
+    NAMES_MAX = 50000, /* entries in each of `learned`, `listed_routes` and `retries` */
+    MS_PER_S = 1000,
+    FORGET_MS = 3600 * MS_PER_S, /* how long a class without mail is kept */
+    DOMAINS_MAX = 16,            /* further recipient domains of one message are not counted */
 };
 
 #define ANY "*" /* stands for all domains */
@@ -45,7 +52,7 @@ struct group {
     struct keyed keyed;
     struct tally mail;
     uint64_t sender; /* the hash of its domain */
-    size_t domains;
+    size_t domain_count;
     struct {
         uint64_t hash;
         int64_t recipients;
@@ -65,10 +72,10 @@ static struct table retries;
 /* The message that is being listed. */
 static struct {
     char sender[NAME_BYTES], domain[DOMAINS_MAX][NAME_BYTES];
-    int64_t recipients[DOMAINS_MAX];
-    size_t domains;
+    int64_t recipients[DOMAINS_MAX]; /* how many it has at each of those domains */
+    size_t domain_count;
     const struct mail_class *counted[DOMAINS_MAX]; /* the classes that have it already */
-    size_t classes;
+    size_t class_count;
 } current;
 
 /* ---- classes ---- */
@@ -108,6 +115,8 @@ struct mail_class *census_class_of(const struct route *route) {
 
 /* ---- which class a message will be in ---- */
 
+/* Store the class of a route under a key, in `learned` or `listed_routes`. A full table is
+ * emptied. */
 static void remember_class(struct table *table, uint64_t key, const struct route *route) {
     if (table_count(table) >= NAMES_MAX) {
         table_clear(table);
@@ -123,41 +132,48 @@ static uint64_t key_of_domains(uint64_t sender, uint64_t recipient) {
     return 3 * sender + recipient; /* the factor makes the order matter */
 }
 
-static void remember_class_of_sender_domain(const char *sender, const char *domain,
-                                            const struct route *route) {
+/* Remember that mail between these domains takes this route, and make sure that its class
+ * exists. */
+static void learn_class_of_domains(const char *sender_domain, const char *recipient_domain,
+                                   const struct route *route) {
     (void)census_class_of(route);
-    remember_class(&learned, key_of_domains(limits_hash_name(sender), limits_hash_name(domain)),
-                   route);
+    remember_class(
+        &learned,
+        key_of_domains(limits_hash_name(sender_domain), limits_hash_name(recipient_domain)), route);
 }
 
-/* A next hop that is not the domain of a recipient is a relay. Postfix tries each next hop soon, so
- * mail for a domain that stays unknown waits for a relay, too. */
+/* Learn from the current message, which takes this route. A next hop that is not the domain of
+ * a recipient is a relay. Postfix tries each next hop soon, so mail for a domain that stays
+ * unknown is taken to wait for a relay, too. */
 static void learn_class_from_listed_message(const struct route *route) {
-    for (size_t i = 0; i < current.domains; i++) {
+    for (size_t i = 0; i < current.domain_count; i++) {
         if (strcmp(current.domain[i], route->domain) == 0) {
-            remember_class_of_sender_domain(current.sender, route->domain, route);
-            remember_class_of_sender_domain(ANY, route->domain, route);
+            learn_class_of_domains(current.sender, route->domain, route);
+            learn_class_of_domains(ANY, route->domain, route);
             return;
         }
     }
 
-    if (current.domains == 1) {
-        remember_class_of_sender_domain(current.sender, current.domain[0], route);
+    if (current.domain_count == 1) {
+        learn_class_of_domains(current.sender, current.domain[0], route);
     }
-    remember_class_of_sender_domain(current.sender, ANY, route);
-    remember_class_of_sender_domain(ANY, ANY, route);
+    learn_class_of_domains(current.sender, ANY, route);
+    learn_class_of_domains(ANY, ANY, route);
 }
 
 /* Look for the most specific pair of domains whose class is known. @return NULL: none */
 static const struct known_class *guess_class(uint64_t sender, uint64_t domain) {
     const uint64_t any = limits_hash_name(ANY);
     const uint64_t order[][2] = {{sender, domain}, {any, domain}, {sender, any}, {any, any}};
-    const struct known_class *known = NULL;
 
-    for (size_t i = 0; i < ARRAY_SIZE(order) && known == NULL; i++) {
-        known = table_find(&learned, key_of_domains(order[i][0], order[i][1]));
+    for (size_t i = 0; i < ARRAY_SIZE(order); i++) {
+        const struct known_class *known =
+            table_find(&learned, key_of_domains(order[i][0], order[i][1]));
+        if (known != NULL) {
+            return known;
+        }
     }
-    return known;
+    return NULL;
 }
 
 /* ---- mail that leaves ---- */
@@ -169,8 +185,8 @@ void census_note_sent(const struct route *route) {
     }
 
     /* Learn from the first message of each second. */
-    if (class->meter.sent_at == 0 || now / 1000 != class->meter.sent_at / 1000) {
-        remember_class_of_sender_domain(ANY, route->domain, route);
+    if (class->meter.sent_at == 0 || now / MS_PER_S != class->meter.sent_at / MS_PER_S) {
+        learn_class_of_domains(ANY, route->domain, route);
     }
 
     /* Until the next listing, assume that a message of average size has left the queue. */
@@ -218,7 +234,8 @@ static void count_retries(int64_t listed_at) {
 
 /* ---- mail that waits ---- */
 
-static void track_oldest_arrival_time(struct tally *sum, int64_t arrival) {
+/* Keep the earliest arrival of a tally. Call this before its messages are increased. */
+static void note_arrival(struct tally *sum, int64_t arrival) {
     if (sum->messages == 0 || arrival < sum->first_arrival) {
         sum->first_arrival = arrival;
     }
@@ -226,22 +243,22 @@ static void track_oldest_arrival_time(struct tally *sum, int64_t arrival) {
 
 /* Add a part of the current message to a class. Its recipients always count, but the message itself
  * only for the first part in each class. */
-static void count_message_once_per_class(struct mail_class *class, struct tally mail) {
+static void add_to_class(struct mail_class *class, struct tally mail) {
     struct tally *sum = &class->being_listed;
     bool is_repeated = false;
     size_t index = 0;
 
-    while (index < current.classes && current.counted[index] != class) {
+    while (index < current.class_count && current.counted[index] != class) {
         is_repeated |= current.counted[index]->holding_id == class->holding_id;
         index++;
     }
 
-    track_oldest_arrival_time(sum, mail.first_arrival);
+    note_arrival(sum, mail.first_arrival);
     sum->recipients += mail.recipients;
 
-    const bool is_new_class = index == current.classes;
+    const bool is_new_class = index == current.class_count;
     if (is_new_class && index < DOMAINS_MAX) {
-        current.counted[current.classes++] = class;
+        current.counted[current.class_count++] = class;
         sum->messages += mail.messages;
         if (is_repeated) {
             sum->repeated += mail.messages;
@@ -263,24 +280,24 @@ static void copy_domain(const char *address, char out[NAME_BYTES]) {
 /* Count a recipient of the current message under its domain. */
 static void count_recipient(const char domain[NAME_BYTES]) {
     size_t index = 0;
-    while (index < current.domains && strcmp(current.domain[index], domain) != 0) {
+    while (index < current.domain_count && strcmp(current.domain[index], domain) != 0) {
         index++;
     }
     if (index == DOMAINS_MAX) {
         return;
     }
 
-    if (index == current.domains) {
-        memcpy(current.domain[current.domains++], domain, NAME_BYTES);
+    if (index == current.domain_count) {
+        memcpy(current.domain[current.domain_count++], domain, NAME_BYTES);
         current.recipients[index] = 0;
     }
     current.recipients[index]++;
 }
 
 /* Make this line of the listing the current message. */
-static void read_sender_and_rcpt_domains(const json_t *line) {
-    current.classes = 0;
-    current.domains = 0;
+static void set_current_message(const json_t *line) {
+    current.class_count = 0;
+    current.domain_count = 0;
     copy_domain(field_text(line, "sender"), current.sender);
 
     size_t i;
@@ -294,23 +311,23 @@ static void read_sender_and_rcpt_domains(const json_t *line) {
 
 static void add_current_message_to_group(int64_t arrival) {
     uint64_t key = table_key(0, current.sender);
-    for (size_t i = 0; i < current.domains; i++) {
+    for (size_t i = 0; i < current.domain_count; i++) {
         key = table_key(key, current.domain[i]);
     }
 
-    struct group *group =
-        table_find_or_add(&groups, key, sizeof *group + current.domains * sizeof *group->domain);
+    struct group *group = table_find_or_add(
+        &groups, key, sizeof *group + current.domain_count * sizeof *group->domain);
     if (group == NULL) {
         return;
     }
     if (group->mail.messages == 0) {
         group->sender = limits_hash_name(current.sender);
-        group->domains = current.domains;
+        group->domain_count = current.domain_count;
     }
 
-    track_oldest_arrival_time(&group->mail, arrival);
+    note_arrival(&group->mail, arrival);
     group->mail.messages++;
-    for (size_t i = 0; i < group->domains; i++) {
+    for (size_t i = 0; i < group->domain_count; i++) {
         group->domain[i].hash = limits_hash_name(current.domain[i]);
         group->domain[i].recipients += current.recipients[i];
     }
@@ -340,7 +357,7 @@ void census_note_message(const struct listed_message *message) {
 
     messages_in_listing++;
     note_listed_retry(message);
-    read_sender_and_rcpt_domains(message->line);
+    set_current_message(message->line);
 
     if (message->is_active) {
         learn_class_from_running_jobs(message->queue_id);
@@ -361,7 +378,7 @@ static struct mail_class *learn_class_of_deferral(const struct deferral *deferra
 
     struct route route;
     route_init_and_read_limits(&route, deferral->service, deferral->sender, deferral->domain,
-                               deferral->host, 1);
+                               deferral->host, /* recipients = */ 1);
     remember_class(&listed_routes, key, &route);
     backlog_leave_former_limit(&route);
 
@@ -386,17 +403,18 @@ void census_note_deferral(const struct deferral *deferral) {
         return;
     }
 
-    count_message_once_per_class(class, (struct tally){.messages = 1,
-                                                       .recipients = deferral->recipients,
-                                                       .first_arrival = deferral->arrival});
+    add_to_class(class, (struct tally){.messages = 1,
+                                       .recipients = deferral->recipients,
+                                       .first_arrival = deferral->arrival});
 }
 
-static void add_group_to_mail_classes(const struct group *group) {
+/* Count a group in the guessed class of each of its domains, or else as untried mail. */
+static void add_group_to_classes(const struct group *group) {
     struct tally mail = group->mail;
     bool is_known = false;
 
-    current.classes = 0;
-    for (size_t i = 0; i < group->domains; i++) {
+    current.class_count = 0;
+    for (size_t i = 0; i < group->domain_count; i++) {
         const struct known_class *known = guess_class(group->sender, group->domain[i].hash);
         if (known == NULL) {
             continue;
@@ -406,14 +424,14 @@ static void add_group_to_mail_classes(const struct group *group) {
         if (class != NULL) {
             is_known = true;
             mail.recipients = group->domain[i].recipients;
-            count_message_once_per_class(class, mail);
+            add_to_class(class, mail);
         } else if (known->class_key == 0) { /* this mail has no limits */
             is_known = true;
         }
     }
 
     if (!is_known) {
-        track_oldest_arrival_time(&census.untried, mail.first_arrival);
+        note_arrival(&census.untried, mail.first_arrival);
         census.untried.messages += mail.messages;
     }
 }
@@ -424,7 +442,7 @@ static void learn_classes_from_next_hops(void) {
     TAILQ_FOREACH(job, &jobs, link) {
         const struct route *route = route_of_job(job);
         if (route != NULL) {
-            remember_class_of_sender_domain(ANY, route->domain, route);
+            learn_class_of_domains(ANY, route->domain, route);
         }
     }
 }
@@ -456,7 +474,7 @@ void census_end_listing(bool succeeded, int64_t began_at) {
     /* Guess the classes of the other mail. */
     learn_classes_from_next_hops();
     TABLE_FOREACH(struct group, group, &groups) {
-        add_group_to_mail_classes(group);
+        add_group_to_classes(group);
     }
     table_clear(&groups);
     table_clear(&listed_routes);

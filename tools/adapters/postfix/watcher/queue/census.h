@@ -3,7 +3,7 @@
 /**
  * The census counts the mail that waits in Postfix's queue, and the mail that leaves, for the
  * watcher's report (report.c). No mail waits because of it. As it reads the limits of each listed
- * route, it also tells the backlog of mail that has left a limit.
+ * route, it also notifies the backlog of mail that has left a limit.
  *
  * Mail is counted by *class*: all mail under the same set of limits. A message that the watcher has
  * deferred names its route. One that waits in the active or incoming queue does not, and only
@@ -23,20 +23,21 @@ struct tally {
 };
 
 struct mail_class {
-    struct keyed keyed; /**< by the limits of its route when the class was made */
-    struct route route; /**< one with this class's limits; if possible, one whose mail is held */
-    struct tally queued, being_listed;
-    struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
-    struct tally retrying;   /**< mail under a limit for senders that receivers have deferred */
-    uint64_t holding_id;     /**< limits_holding_id() at the last report */
-    int64_t listed_messages; /**< the number of its messages in the last listing */
+    struct keyed keyed;  /**< by the limits of its route when the class was made */
+    struct route route;  /**< one with this class's limits; if possible, one whose mail is held */
+    struct tally queued; /**< its mail in the last complete listing */
+    struct tally being_listed; /**< its mail in the present listing, so far */
+    struct tally deferred;     /**< the part of `queued` that names its route, and so its sender */
+    struct tally retrying;     /**< mail under a limit for senders that receivers have deferred */
+    uint64_t holding_id;       /**< limits_holding_id() at the last report */
+    int64_t listed_messages;   /**< the number of its messages in the last listing */
     /** The last listing had no more messages than the one before, so `queued` is reduced as mail
      * is sent. */
     bool is_draining;
     struct sent_meter meter;
     int64_t due_since;  /**< for mail_stuck_s(); 0: it has no mail, or that is held */
     int64_t room_since; /**< for mail_held_in_vain_s() */
-    int64_t used_at;
+    int64_t used_at;    /**< when it last had mail */
 };
 
 struct census {

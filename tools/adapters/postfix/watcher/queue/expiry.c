@@ -2,7 +2,7 @@
 /*
  * Postfix bounces a message at the first deferral after its lifetime has ended, whatever the
  * reason. That happens to mail that was on hold, or whose Postfix was down, and to all mail if the
- * lifetime is 0. This file tells whether a delivery is such a last attempt.
+ * lifetime is 0. This file decides whether a delivery is such a last attempt.
  *
  * Bounce messages have a lifetime of their own, and our library in smtp(8) reports only the age of
  * a queue file, not whether it is a bounce. So the shorter of the two lifetimes is assumed until a
@@ -31,6 +31,8 @@
  * begins up to this long before the end counts as the last one. */
 enum { MARGIN_S = 60 };
 
+enum { MINUTE_MS = 60000 };
+
 /* A listed message that is near the shorter lifetime. */
 struct old_message {
     struct keyed keyed; /* by its queue ID */
@@ -40,15 +42,19 @@ struct old_message {
 /* The old messages of the last complete listing, and those of the present one. */
 static struct table listed, being_listed;
 
-/* In the present listing: the mail to warn of, and which of it expires first. */
+/* The messages of the present listing that a limit has held for three quarters of their lifetime.
+ * The fields after `count` describe the one that expires first. */
 static struct endangered {
     unsigned count;
     int64_t expires_at, first_arrival;
     char queue_id[QUEUE_ID_BYTES];
 } endangered;
 
+enum { COMMAND_BYTES = 128 };
+
+/* A shell command for the operator, in a struct so that a function can return it. */
 struct command {
-    char text[128];
+    char text[COMMAND_BYTES];
 };
 
 /* Return the command that gives a message of this age another whole lifetime. */
@@ -96,6 +102,7 @@ void expiry_note_queued_message(const struct listed_message *message) {
     if (waits_for_limit && age_s >= lifetime_s - lifetime_s / 4) {
         note_endangered_message(message, message->arrival + lifetime_s);
     }
+    /* The lifetime of bounces is never the longer one. */
     if (age_s + MARGIN_S + AHEAD_S >= lifetimes_of_bounces_s()) {
         note_old_message(message, lifetime_s);
     }
@@ -124,8 +131,8 @@ void expiry_on_queue_listing_end(void) {
 
 /* master(8) writes its pid file when it starts. */
 bool postfix_was_running_at(int64_t time_s) {
-    struct stat lock;
-    return stat("pid/master.pid", &lock) == 0 && lock.st_mtime <= time_s;
+    struct stat pid_file;
+    return stat("pid/master.pid", &pid_file) == 0 && pid_file.st_mtime <= time_s;
 }
 
 bool expiry_is_last_attempt(const char *queue_id, int64_t born_at, bool is_original) {
@@ -153,6 +160,6 @@ void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t 
         "mail that is past its lifetime waits for a closed or slow limit in %u smtp "
         "process%s, the oldest being %s. Postfix bounces it if it has to wait for %d minutes, "
         "and more such mail at once. Raise the limit, or keep the mail for longer: %s",
-        count, count == 1 ? "" : "es", queue_id, (int)(settings->longest_wait_ms / 60000),
+        count, count == 1 ? "" : "es", queue_id, (int)(settings->longest_wait_ms / MINUTE_MS),
         command_to_extend_lifetimes(time(NULL) - born_at).text);
 }

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Make Postfix retry a message, by a request to flush(8) or else with `postqueue -i`. flush.h says
- * when each is used. */
+/* Make Postfix retry a message, by a request on the socket of flush(8), or else with the
+ * command `postqueue -i`. The socket is cheaper, but only the command checks that this user may
+ * flush. So a command that succeeds allows the socket for a few seconds, and a failure on the
+ * socket is repeated by a command.
+ *
+ * The request and the answer are pairs of a name and a value, each of which ends with a NUL:
+ *   request\0send_file\0queue_id\0ID\0\0 */
 #include "tools/adapters/postfix/watcher/queue/flush.h"
 
 #include <stdio.h>
@@ -23,6 +28,11 @@ enum {
     AVOIDED_MS = 60000  /* after a failure, the socket is not used for so long */
 };
 
+enum {
+    REQUEST_BYTES = 64, /* room for a request without its queue ID */
+    ANSWER_BYTES = 256
+};
+
 enum flush_state { FLUSH_FREE, FLUSH_BY_SOCKET, FLUSH_BY_COMMAND };
 
 /* A request that is under way. */
@@ -43,11 +53,13 @@ static int64_t allowed_until, avoided_until; /* the use of the socket */
 
 static void start_command(struct flush *flush) {
     flush->state = FLUSH_BY_COMMAND;
-    flush->command =
-        child_start((const char *const[]){"postqueue", "-i", flush->queue_id, NULL}, NULL);
+    flush->command = child_start((const char *const[]){"postqueue", "-i", flush->queue_id, NULL},
+                                 /* output = */ NULL);
     command_count++;
 }
 
+/* If the command has ended, free its entry, and renew or withdraw the permission for the
+ * socket. */
 static void collect_command(struct flush *flush) {
     bool succeeded = false;
     if (flush->command > 0 && !child_has_ended(flush->command, &succeeded)) {
@@ -83,7 +95,7 @@ static void read_answer(struct event_source *source) {
     static const char success[] = "status\0"
                                   "0\0";
     struct flush *flush = (struct flush *)source;
-    char answer[256];
+    char answer[ANSWER_BYTES];
 
     const ssize_t size = recv(flush->fd, answer, sizeof answer, 0);
     if (size <= 0 || memmem(answer, (size_t)size, success, sizeof success) == NULL) {
@@ -97,11 +109,11 @@ static void read_answer(struct event_source *source) {
 
 static void send_request(struct flush *flush) {
     static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = "public/flush"};
-    char request[64 + QUEUE_ID_BYTES];
+    char request[REQUEST_BYTES + QUEUE_ID_BYTES];
 
-    /* Each name and each value ends with a NUL, and another NUL ends the request. */
-    const int size = 1 + snprintf(request, sizeof request, "request%csend_file%cqueue_id%c%s%c", 0,
-                                  0, 0, flush->queue_id, 0);
+    /* The NUL that snprintf() adds is sent too, and ends the request. */
+    const int size = 1 + snprintf(request, sizeof request, "request%csend_file%cqueue_id%c%s%c",
+                                  '\0', '\0', '\0', flush->queue_id, '\0');
 
     flush->state = FLUSH_BY_SOCKET;
     flush->source.handle = read_answer;
@@ -117,6 +129,8 @@ static void send_request(struct flush *flush) {
 
 /* ---- the choice ---- */
 
+/* May the next request use the socket? Shortly before the permission ends, one request uses the
+ * command instead, to renew it. */
 static bool uses_socket(void) {
     const int64_t margin_ms = command_count == 0 ? RENEW_MS : 0;
     return now >= avoided_until && now + margin_ms < allowed_until;

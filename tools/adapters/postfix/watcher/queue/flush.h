@@ -18,4 +18,5 @@ void flush_tick(void);
 /** May flush_message() be called? */
 bool flush_has_room(void);
 
+/** Start the retry of a message. This does not wait for Postfix. */
 void flush_message(const char *queue_id);

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* A skew heap, in which both insertion and removal are a merge of two heaps. */
+/* A skew heap, in which both insertion and removal are a merge of two heaps.
+ *
+ * No child is older than its parent. Each node also knows the pointer that leads to it, so that
+ * any node can be removed without a search. attach() keeps the two in step. */
 #include "tools/adapters/postfix/watcher/queue/heap.h"
 
 #include <stdbool.h>

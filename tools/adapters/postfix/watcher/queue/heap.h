@@ -15,5 +15,8 @@ struct heap_node {
     struct heap_node **link; /**< the pointer that leads to this node */
 };
 
+/** Add a node whose age is set. The caller owns its memory. */
 void heap_insert(struct heap_node **heap, struct heap_node *node);
+
+/** Remove any node from the heap that has it. */
 void heap_remove(struct heap_node *node);

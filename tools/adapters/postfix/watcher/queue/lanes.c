@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep the lines, lanes and heaps that decide which deferred message is retried next. lanes.h has
- * the picture. */
+/* Keep the lines, lanes and heaps that decide which deferred message is retried next. lanes.h
+ * has the picture.
+ *
+ * Lines and lanes belong to this file, and are created when a destination needs them. A lane is
+ * deleted with its last destination, and an empty line when it has refused no mail lately. Each
+ * line is *awake*, and is then visited in each pass, or *asleep* for a short time. Within a
+ * lane, two heaps order the destinations: by their oldest message, and by their newest untried
+ * one. */
 #include "tools/adapters/postfix/watcher/queue/lanes.h"
 
 #include "tools/adapters/lib/service/events.h"
@@ -16,12 +22,11 @@ enum {
 #define OWNER_OF(pointer, type, field) ((type *)(void *)((char *)(pointer)-offsetof(type, field)))
 
 /* The mail of one sender and service in a line. */
-
 struct lane {
     struct keyed keyed;
     TAILQ_ENTRY(lane) link;
     struct line *line;
-    struct lane_list *list;         /* one of those of its line */
+    struct lane_list *list;         /* the line's `first` or `others` */
     struct heap_node *destinations; /* the one with the oldest message first */
     struct heap_node *by_newest;    /* those that have untried mail */
 };
@@ -72,8 +77,8 @@ static void wake_line(struct line *line) {
 
 /* Each sleeping line lengthens the sleep by a millisecond, which bounds the work of waking them. */
 struct line *lanes_begin_pass(void) {
-    const int64_t latest = now - SLEEP_MS - asleep_count;
-    while (!TAILQ_EMPTY(&asleep) && TAILQ_FIRST(&asleep)->slept_at <= latest) {
+    const int64_t slept_before = now - SLEEP_MS - asleep_count;
+    while (!TAILQ_EMPTY(&asleep) && TAILQ_FIRST(&asleep)->slept_at <= slept_before) {
         wake_line(TAILQ_FIRST(&asleep));
     }
     return TAILQ_FIRST(&awake);
@@ -115,6 +120,8 @@ static uint64_t line_key_of(const struct destination *destination) {
 
 static uint64_t lane_key_of(const struct destination *destination, uint64_t line_key) {
     const uint64_t key = table_key(table_key(line_key, destination->service), destination->sender);
+
+    /* Mail with priority has a lane of its own, under the next key. */
     return destination->goes_first ? key + 1 : key;
 }
 
@@ -156,6 +163,8 @@ static void delete_lane(struct lane *lane) {
     table_delete(&lanes, lane);
 }
 
+/* Reinsert a destination into its lane's heap `by_newest`, or leave it out if it has no untried
+ * mail. The link of its node is NULL while it is in no heap. */
 static void update_newest(struct destination *destination) {
     if (destination->by_newest.link != NULL) {
         heap_remove(&destination->by_newest);
@@ -201,7 +210,8 @@ const struct place *lanes_newest_untried(const struct place *place) {
 void lanes_add(struct place *place) {
     const struct age age = place->node.age;
     if (place->is_untried) {
-        place->in_untried.age = (struct age){~age.arrival, ~age.serial}; /* reverses the order */
+        /* A heap has the lowest age at its root. With all bits inverted, that is the newest. */
+        place->in_untried.age = (struct age){.arrival = ~age.arrival, .serial = ~age.serial};
         heap_insert(&place->destination->untried, &place->in_untried);
     }
 
@@ -232,6 +242,7 @@ void lanes_end_turn(const struct destination *destination) {
     TAILQ_INSERT_TAIL(lane->list, lane, link);
 }
 
+/* Return the oldest message of the first lane whose service has room; NULL: none. */
 static struct place *next_place_in(const struct lane_list *list,
                                    bool (*has_room)(const char *service)) {
     const struct lane *lane = TAILQ_FIRST(list);

@@ -24,12 +24,12 @@
 struct line {
     struct keyed keyed; /**< for a limit: by route_wait_queue_id() */
     TAILQ_ENTRY(line) link;
-    TAILQ_HEAD(lane_list, lane) first, others;
-    unsigned first_turns; /**< the turns that `first` has had in a row */
-    int64_t slept_at;     /**< 0: it is awake */
-    int64_t refused_at;   /**< when its next message was last refused */
-    uint64_t limit;       /**< the id of its limit; 0: it has none, or has refused no mail yet */
-    struct hold hold;     /**< of its next message, and so of those behind it */
+    TAILQ_HEAD(lane_list, lane) first, others; /**< its lanes with priority, and without */
+    unsigned first_turns;                      /**< the turns that `first` has had in a row */
+    int64_t slept_at;                          /**< 0: it is awake */
+    int64_t refused_at;                        /**< when its next message was last refused */
+    uint64_t limit;   /**< the id of its limit; 0: it has none, or has refused no mail yet */
+    struct hold hold; /**< of its next message, and so of those behind it */
     /** When its next message would fit into the limit if no smaller one passed it; 0: it does not
      * wait for that. */
     int64_t fits_at;
@@ -39,34 +39,36 @@ struct line {
 };
 
 struct destination {
-    struct keyed keyed; /**< by its names */
-    struct heap_node in_lane;
+    struct keyed keyed;         /**< by its names */
+    struct heap_node in_lane;   /**< its node in its lane, with the age of its oldest place */
     struct heap_node by_newest; /**< also in its lane, while it has untried places */
-    struct heap_node *places;
-    struct heap_node *untried; /**< its places that no receiver has deferred, newest first */
-    struct lane *lane;         /**< NULL: it has no places */
-    uint64_t line;             /**< where it waits; 0: nothing has refused it yet */
-    uint64_t passed_line;      /**< where its next message has had its turn already; 0: nowhere */
-    bool goes_first;
+    struct heap_node *places;   /**< a heap, with the oldest first */
+    struct heap_node *untried;  /**< its places that no receiver has deferred, newest first */
+    struct lane *lane;          /**< NULL: it has no places */
+    uint64_t line;              /**< where it waits; 0: nothing has refused it yet */
+    uint64_t passed_line;       /**< where its next message has had its turn already; 0: nowhere */
+    bool goes_first;            /**< the setting `first` gives it priority */
     bool was_passed; /**< at a pace, its last turn went to a newer message than its oldest */
 
     /* For backlog.c */
     size_t messages; /**< including those that have no place yet */
     int64_t used_at;
     uint64_t equal[CANDIDATES_MAX - 1]; /**< the destinations of its equal MX hosts */
-    unsigned equals;
+    unsigned equal_count;
     const char *service, *sender, *domain, *host; /**< point into `names` */
     char names[];
 };
 
+/** A message at one destination. */
 struct place {
-    struct heap_node node;
+    struct heap_node node; /**< in the destination's `places` */
     struct destination *destination;
     struct deferred *message;
-    bool is_untried;
-    struct heap_node in_untried;
+    bool is_untried;             /**< no receiver has deferred the message */
+    struct heap_node in_untried; /**< in the destination's `untried`, if so */
 };
 
+/** Add a place to the order of retries, or remove it. The caller owns its memory. */
 void lanes_add(struct place *place);
 void lanes_remove(struct place *place);
 

@@ -17,7 +17,7 @@
 #include "tools/adapters/postfix/watcher/queue/queue.h"
 #include "tools/lib/children.h"
 
-/* The running queue manager, and the lifetimes that it has read. */
+/* The running queue manager, and the lifetimes that it has read. A *notice* is a bounce. */
 static struct queue_manager {
     pid_t pid; /* 0: none is known, so main.cf applies */
     int64_t lifetime_s, notice_lifetime_s;
@@ -33,9 +33,9 @@ static bool is_one_of(const char *name, const char *const *names) {
 }
 
 pid_t postfix_find_daemon(pid_t master, const char *const *names) {
-    enum { CHILDREN_MAX = 32768 };
+    enum { CHILDREN_MAX = 32768, COMM_BYTES = 64 };
     static pid_t children[CHILDREN_MAX];
-    char name[64];
+    char name[COMM_BYTES];
     size_t count = 0;
 
     (void)add_children_of_process(master, children, &count, CHILDREN_MAX);
@@ -60,12 +60,14 @@ void lifetimes_detect_qmgr_restart(pid_t master) {
     due_at = now + EVERY_MS;
 
     const bool has_ended = manager.pid != 0 && kill(manager.pid, 0) != 0 && errno == ESRCH;
-    if (has_ended) { /* the reload may have brought the remedy, which the next message shows */
+    if (has_ended) {
+        /* The reload may have removed the cause of lost logins (deliveries/logins.c). If not, the
+         * next such message brings the warning back. */
         problem_clear(PROBLEM_LOGINS);
     }
 
     if (manager.pid == 0 || has_ended) {
-        /* A new one can have read a main.cf that the watcher is still to load. */
+        /* A new queue manager can have read a main.cf that the watcher is still to load. */
         const pid_t pid = settings_have_changed() ? 0 : postfix_find_daemon(master, names);
         manager = (struct queue_manager){.pid = pid,
                                          .lifetime_s = settings->lifetime_s,

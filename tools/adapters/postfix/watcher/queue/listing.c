@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Decide when to list Postfix's queue, pass each listing on to the backlog, the census and
- * expiry.c, and measure how full the active queue is. */
+/* Decide when to list Postfix's queue with `postqueue -j`, and pass each listing on to the
+ * backlog of deferred mail (backlog.h), the census for the report (census.h) and expiry.c.
+ *
+ * The backlog needs listings soon after a refusal, because Postfix can then defer more mail
+ * without asking the watcher. They also measure the *pressure*: how near the waiting mail is to
+ * filling Postfix's active queue. But a listing slows Postfix down, so each pause grows with
+ * the time that the last listing took. */
 #include "tools/adapters/postfix/watcher/queue/listing.h"
 
 #include <stdio.h>
@@ -69,6 +74,7 @@ enum pressure listing_active_queue_pressure(void) {
     return pressure;
 }
 
+/* Return the number of messages from which the active queue counts as nearly full. */
 static int64_t active_queue_high_water_mark(void) {
     return settings->active_limit - settings->active_limit / 4;
 }
@@ -148,6 +154,7 @@ static uint64_t read_queue_stamp(void) {
     return stamp;
 }
 
+/* Did the last listing find the queue empty, with no sign of new mail since? */
 static bool queue_is_still_empty(void) {
     if (listing.messages != 0 || backlog_count() != 0) {
         return false;
@@ -158,7 +165,7 @@ static bool queue_is_still_empty(void) {
     return listing.stamp != 0 && listing.stamp == read_queue_stamp();
 }
 
-/* Return the pause after which the backlog needs another listing. */
+/* Return the pause after which the backlog needs another listing; INT64_MAX: it needs none. */
 static int64_t pause_for_backlog_ms(void) {
     const int64_t quiet_ms = now - backlog_expected_more_at();
     const int64_t by_size_ms = MS_PER_MESSAGE * (int64_t)backlog_count();
@@ -168,10 +175,13 @@ static int64_t pause_for_backlog_ms(void) {
         return backlog_count() > 0 ? RARE_MS + by_size_ms : INT64_MAX;
     }
 
-    /* With senders, it suspends none, and a listing finds only a few premature retries. */
+    /* If limits depend on senders, Postfix suspends no destination,
+     * and a listing finds only a few premature retries. */
     if (segment_limits_depend_on_sender()) {
         return USUAL_MS + by_size_ms;
     }
+
+    /* The longer ago the last refusal was, the longer the pause. */
     return MIN(SOON_MS + quiet_ms / 4, USUAL_MS);
 }
 
@@ -199,7 +209,7 @@ static uint64_t count_loads(void) {
 
 static bool listing_is_due(void) {
     if (backlog_count() > 0 && listing.loads != count_loads()) {
-        return true; /* for backlog_leave_former_limit() */
+        return true; /* the limits have changed, so deferred mail may wait for one that is gone */
     }
 
     const int64_t took_ms = listing.ended_at - listing.began_at;
@@ -218,7 +228,8 @@ static bool listing_is_due(void) {
 }
 
 void listing_start_if_due(void) {
-    static const struct listing_handlers handlers = {on_message, on_deferral};
+    static const struct listing_handlers handlers = {.message = on_message,
+                                                     .deferral = on_deferral};
 
     if (listing.began_at == 0) {
         backlog_expect_more_deferrals(); /* after the refusals of an earlier watcher */
@@ -230,6 +241,6 @@ void listing_start_if_due(void) {
         .began_at = now, .stamp = read_queue_stamp(), .loads = count_loads(), .is_running = true};
     backlog_begin_listing();
     if (!queue_scan_start(&handlers, on_end)) {
-        on_end(false);
+        on_end(/* succeeded = */ false);
     }
 }

@@ -7,8 +7,8 @@
  * blocked us would get one connection for each waiting message. The watcher therefore counts the
  * same failures, as smtp(8) reports them to the queue manager, and pauses for the same time.
  *
- * A receiver that limits the connections in a minute looks the same. So a pause ends once, a minute
- * after the last session that the next hop has accepted.
+ * A receiver that limits the connections in a minute looks the same. So a pause ends early, a
+ * minute after the last session that the next hop has accepted. After another failure, it does not.
  *
  * Losing an entry costs only a few connections, so a full table drops its oldest one.
  */
@@ -32,6 +32,7 @@ struct hop {
 static struct table hops;
 
 uint64_t next_hop_id(const char *service, const char *domain) {
+    /* The factor makes the order of the two hashes matter. */
     return limits_hash_name(service) * 3 + limits_hash_name(domain);
 }
 
@@ -64,6 +65,7 @@ bool next_hops_is_paused(uint64_t id) {
         return false;
     }
 
+    /* Has the receiver's minute ended since the last failure? */
     const bool has_new_window = hop->failed_at < hop->window_ends_at && now >= hop->window_ends_at;
     return !has_new_window && now - hop->failed_at < settings->backoff_ms;
 }

@@ -13,6 +13,7 @@
 /** Identify a next hop as Postfix's queue manager does: by its service and its domain or relay. */
 uint64_t next_hop_id(const char *service, const char *domain);
 
+/** Count a failure of a next hop, or reset that count after a success. */
 void next_hops_note_outcome(uint64_t id, enum outcome outcome);
 
 /** Would Postfix have suspended it, if the watcher had retried no mail? */
@@ -20,7 +21,9 @@ bool next_hops_is_paused(uint64_t id);
 
 /* ---- the lifetimes of mail (lifetimes.c) ---- */
 
-/** names: end with NULL. @return a child with one of them; 0: none runs, or /proc hides it */
+/** Find a child of master(8) by the name of its program.
+ * @param names  ends with NULL
+ * @return its pid; 0: none runs, or /proc hides it */
 pid_t postfix_find_daemon(pid_t master, const char *const *names);
 
 /** Notice when the queue manager among the children of this process has been replaced. */
@@ -51,8 +54,9 @@ void expiry_warn_of_last_attempts(unsigned count, const char *queue_id, int64_t 
 
 enum { CANDIDATES_MAX = 5 }; /* Postfix's default for smtp_mx_address_limit */
 
-/** Start `postqueue -j`. ended: called once, unless this fails */
-bool queue_scan_start(const struct listing_handlers *found, void (*ended)(bool succeeded));
+/** Start `postqueue -j`, and pass its lines to `handlers` from the event loop.
+ * @param on_end  called once, unless this returns false */
+bool queue_scan_start(const struct listing_handlers *handlers, void (*on_end)(bool succeeded));
 
 /** Note that a delivery to a next hop begins.
  * @return true: the watcher has retried the message for it */
@@ -70,7 +74,12 @@ struct equal_hosts {
     char name[CANDIDATES_MAX - 1][NAME_BYTES];
 };
 
-/** Note that a message is deferred. queue_id: "": retry only the mail that Postfix suspends
+/** In place of a queue ID: do not retry this message, only the mail that Postfix suspends with it.
+ */
+#define ONLY_SUSPENDED_MAIL ""
+
+/** Note that a message is deferred.
+ * @param queue_id    or ONLY_SUSPENDED_MAIL
  * @param born_at     as in struct job
  * @param is_aborted  within a session, so Postfix only knows that the connection was lost */
 void backlog_add(const char *queue_id, int64_t born_at, const struct route *route,
@@ -86,10 +95,12 @@ enum pressure {
     PRESSURE_ACUTE   /**< it is nearly full */
 };
 
-/** Call this while mail waits, so that the result stays current. */
+/** Return the pressure, or PRESSURE_NONE if the limits depend on senders. Each call also notes that
+ * mail waits, so that the queue is listed often enough to keep the result current. */
 enum pressure listing_active_queue_pressure(void);
 
-/** Under pressure: does deferred mail stand in line for a limit of this route? */
+/** Return the pressure if deferred mail stands in line for a limit of this route, and otherwise
+ * PRESSURE_NONE. */
 enum pressure backlog_is_waiting_for_route(const struct route *route);
 
 /** Must new mail leave a limit of this route to a large message in the deferred queue? */

@@ -2,7 +2,8 @@
 /*
  * List Postfix's queue with `postqueue -j`, to find the mail that slotshare has deferred. A large
  * queue takes many seconds, so the output is read piece by piece from the event loop.
- */
+ *
+ * The output has one line of JSON for each message. Only one scan runs at a time. */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -24,20 +25,23 @@ static struct scan {
     char *text;    /* output that is not parsed yet */
     size_t length; /* the bytes in `text` */
     size_t size;   /* the bytes that are allocated for it */
-    const struct listing_handlers *found;
-    void (*ended)(bool succeeded);
+    const struct listing_handlers *handlers;
+    void (*on_end)(bool succeeded);
 } scan;
 
-static void finish_queue_listing(bool is_complete) {
+/* Collect postqueue, and report the end of the scan.
+ * @param is_complete  its output was read to the end */
+static void finish_scan(bool is_complete) {
     int status = -1;
 
     events_close(&scan.output); /* so postqueue ends, if it has not */
     while (waitpid(scan.pid, &status, 0) < 0 && errno == EINTR) {
+        /* wait again */
     }
 
     free(scan.text);
     scan.text = NULL;
-    scan.ended(is_complete && status == 0);
+    scan.on_end(is_complete && status == 0);
 }
 
 /* Make room for another chunk. @return false: no memory, or a line is too long */
@@ -71,7 +75,7 @@ static void parse_complete_lines(ssize_t new_bytes) {
         if (newline == NULL) {
             break;
         }
-        parse_postqueue_json_line(line, (size_t)(newline - line), scan.found);
+        parse_postqueue_json_line(line, (size_t)(newline - line), scan.handlers);
         line = newline + 1;
         unsearched = line;
     }
@@ -83,24 +87,25 @@ static void parse_complete_lines(ssize_t new_bytes) {
 static void read_postqueue_output(struct event_source *source) {
     (void)source;
     if (!grow_scan_buffer()) {
-        finish_queue_listing(false);
+        finish_scan(/* is_complete = */ false);
         return;
     }
 
     const ssize_t new_bytes = read(scan.output, scan.text + scan.length, CHUNK_BYTES);
     if (new_bytes <= 0) {
-        finish_queue_listing(new_bytes == 0);
+        finish_scan(new_bytes == 0);
         return;
     }
     parse_complete_lines(new_bytes);
 }
 
-bool queue_scan_start(const struct listing_handlers *found, void (*ended)(bool succeeded)) {
-    scan = (struct scan){.source = {read_postqueue_output}, .found = found, .ended = ended};
+bool queue_scan_start(const struct listing_handlers *handlers, void (*on_end)(bool succeeded)) {
+    scan = (struct scan){
+        .source = {.handle = read_postqueue_output}, .handlers = handlers, .on_end = on_end};
     scan.pid = child_start((const char *const[]){"postqueue", "-j", NULL}, &scan.output);
 
     if (scan.pid >= 0 && !events_add(scan.output, EPOLLIN, &scan.source)) {
-        finish_queue_listing(false);
+        finish_scan(/* is_complete = */ false);
     }
     return scan.pid >= 0;
 }

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Publish the watcher's warnings and its census for `slotshare status`, as a report
+/* Publish the watcher's warnings and its census for `slotshare status`, as a report
  * (shm/monitor/mail/report.h).
- */
+ *
+ * The census (census.h) counts mail by *class*: the mail under one set of limits. This file
+ * takes a new snapshot of each class's limits, and adds the class to the report's rows for
+ * limits and for senders. Mail is *held* while a limit or a failing next hop keeps it waiting,
+ * and *stuck* if it does not leave although nothing holds it. */
 #include <time.h>
 
 #include "base/macros.h"
@@ -24,6 +27,7 @@ enum {
     MAX_PAUSE_MS = 20000,
     PAUSE_PER_WORK = 100,
 
+    MS_PER_S = 1000,
     MINUTE_MS = 60000,
     AGENTS_MS = 10000, /* the pause between two searches for local delivery agents */
 };
@@ -47,7 +51,8 @@ static void note_deliveries(pid_t master) {
     }
 }
 
-/* rate_delay_ms: for so long, Postfix itself pauses between two deliveries */
+/* Return for how many seconds mail that has been due since then is stuck.
+ * @param rate_delay_ms  for so long, Postfix itself pauses between two deliveries */
 static int64_t stuck_s(int64_t due_since, int64_t rate_delay_ms) {
     return mail_stuck_s(due_since, census.delivery_at, census.listed_at - rate_delay_ms, now);
 }
@@ -58,7 +63,7 @@ static int64_t oldest_s(const struct tally *mail) {
     return mail->messages > 0 ? time(NULL) - mail->first_arrival : 0;
 }
 
-static struct mail_figures queue_statistics_of_class(const struct mail_class *class) {
+static struct mail_figures figures_of_class(const struct mail_class *class) {
     struct mail_figures mail = mail_figures_of_meter(&class->meter, now);
     mail.queued = class->queued.messages;
     mail.recipients = class->queued.recipients;
@@ -87,9 +92,10 @@ static bool add_hold_to_view(struct mail_class_view *view, const struct mail_cla
     return hold.at != 0 || limits_would_hold_mail(&view->limits);
 }
 
-/* Work out for how long the class's mail has been stuck. */
-static void measure_stuck_time(struct mail_class_view *view, struct mail_class *class,
-                               bool is_held) {
+/* Set the time for which the class's mail has been stuck, and update the class's `due_since`
+ * and `room_since`, from which that is measured. */
+static void update_stuck_time(struct mail_class_view *view, struct mail_class *class,
+                              bool is_held) {
     const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
     const bool is_failing =
         next_hops_is_paused(next_hop_id(class->route.service, class->route.domain));
@@ -112,19 +118,19 @@ static void measure_stuck_time(struct mail_class_view *view, struct mail_class *
     }
 }
 
-static void add_mail_class_to_rows(struct mail_rows **rows, struct mail_rows **senders,
-                                   struct mail_class *class) {
+static void add_class_to_rows(struct mail_rows **rows, struct mail_rows **senders,
+                              struct mail_class *class) {
     struct slotshare_connection names = route_connection_names(&class->route);
     struct mail_class_view view; /* too large to clear for each of thousands of classes */
 
     view.handle = segment.handle;
     view.binding = class->route.binding;
-    (void)limits_read(segment.handle, &names, 1, &view.why, &view.limits);
+    (void)limits_read(segment.handle, &names, /* recipients = */ 1, &view.why, &view.limits);
     const bool is_held = add_hold_to_view(&view, class);
     class->holding_id = limits_holding_id(&view.limits);
 
-    view.mail = queue_statistics_of_class(class);
-    measure_stuck_time(&view, class, is_held);
+    view.mail = figures_of_class(class);
+    update_stuck_time(&view, class, is_held);
 
     /* Only deferred mail is known to be of one sender. */
     struct mail_figures of_sender = view.mail;
@@ -159,9 +165,9 @@ static struct mail_report *build_report(void) {
     struct mail_rows *rows = NULL;
     struct mail_rows *senders = NULL;
     TABLE_FOREACH(struct mail_class, class, &census.classes) {
-        const struct mail_figures mail = queue_statistics_of_class(class);
+        const struct mail_figures mail = figures_of_class(class);
         if (class_is_worth_reporting(class, &mail)) {
-            add_mail_class_to_rows(&rows, &senders, class);
+            add_class_to_rows(&rows, &senders, class);
         }
     }
     mail_report_add_rows(report, rows);
@@ -174,7 +180,7 @@ static struct mail_report *build_report(void) {
     }
     report->lifetime_s = lifetimes_of_mail_s();
     problems_add_to_report(report);
-    receiver_health_report(segment.handle, report, now / 1000);
+    receiver_health_report(segment.handle, report, now / MS_PER_S);
     return report;
 }
 
@@ -195,7 +201,8 @@ static bool outcomes_need_report(const struct mail_outcomes *reported, int64_t a
 }
 
 void report_update(pid_t master) {
-    static int64_t due_at, reported_at, reported_listing;
+    static int64_t due_at, reported_at;
+    static int64_t reported_listing; /* census.listed_at at the last report */
     static struct mail_outcomes reported;
 
     const bool is_due = now >= due_at || census.listed_at != reported_listing ||

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Functions around uthash's macros, for tables that allocate and free their entries. */
+/* Functions around uthash's macros, for tables that allocate and free their entries.
+ *
+ * All entries begin with a struct keyed, so the macros are expanded once here, and not for each
+ * type of entry. Two names with the same 64-bit key count as the same entry. */
 #include "tools/adapters/postfix/watcher/queue/table.h"
 
 #include <stdlib.h>
@@ -12,7 +15,7 @@ uint64_t table_key(uint64_t before, const char *name) {
     return XXH3_64bits_withSeed(name, strlen(name), before);
 }
 
-/* A key is a hash already. Take its upper half, as the lowest bit of some is always set. */
+/* A key is a hash already. Take its upper half, because some kinds of key are always odd. */
 static unsigned bucket_hash(uint64_t key) {
     return (unsigned)(key >> 32);
 }
