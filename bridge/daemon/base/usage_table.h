@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The usage table: what each member has in use of each counter. No limit depends on it, but
- * callers do not wait for a rate limit whose sum is full, so a sum must not be too high.
- * Memory is bounded: names beyond USAGE_COUNTERS_MAX are dropped,
- * and a full table for 64 members takes 130 MB. Not thread-safe.
+ * The usage table: what each member has in use of each counter. No limit is enforced from it. But
+ * callers do not wait for a rate limit whose sum in this table is full, so a sum must not be too
+ * high. Memory is bounded: names beyond USAGE_COUNTERS_MAX are dropped, and a full table for 64
+ * members takes 130 MB. Not thread-safe.
+ *
+ * On the wire, a usage entry is a struct wire_total, and a message of entries a struct wire_totals.
  *
  * A member periodically sends its whole usage in a *sweep* of several messages, and in between only
  * what has changed. Messages are numbered, so a receiver notices a gap and requests the next sweep
@@ -36,12 +38,12 @@ struct usage_table_range {
 struct usage_table *usage_table_create(void);
 
 /** Return how many counters it has. */
-uint32_t usage_table_row_count(const struct usage_table *totals);
+uint32_t usage_table_row_count(const struct usage_table *table);
 
 /* ---- usage of the other members ---- */
 
 /** Store the usage entries of a message. member: here and below, less than CORE_MEMBERS_MAX */
-void usage_receive(struct usage_table *totals, uint32_t member, uint64_t now,
+void usage_receive(struct usage_table *table, uint32_t member, uint64_t now,
                    const struct wire_totals *message);
 
 /** What a member has reported besides the usage of each counter. */
@@ -51,13 +53,13 @@ struct usage_member_state {
     bool no_session;
     int32_t connections; /**< its connections that hold slots; -1: unknown */
 };
-struct usage_member_state usage_member_state(const struct usage_table *totals, uint32_t member);
+struct usage_member_state usage_member_state(const struct usage_table *table, uint32_t member);
 
 /** Drop the member's usage, because its number may be given to another member. */
-void usage_forget_member(struct usage_table *totals, uint32_t member);
+void usage_forget_member(struct usage_table *table, uint32_t member);
 
 /** Drop outdated usage entries and unused names. Call it for all names about once a second. */
-void usage_expire(struct usage_table *totals, struct usage_table_range part, uint64_t now);
+void usage_expire(struct usage_table *table, struct usage_table_range range, uint64_t now);
 
 /* ---- usage of this node ---- */
 
@@ -65,19 +67,20 @@ void usage_expire(struct usage_table *totals, struct usage_table_range part, uin
 typedef void (*usage_sender)(const struct wire_totals *message, void *arg);
 
 /** Start the next sweep early, because a member has lost messages. */
-void usage_schedule_full_resend(struct usage_table *totals);
+void usage_schedule_full_resend(struct usage_table *table);
 
 /**
  * Send the usage entries that are due. Call it about once a second: begin, pass every counter in
  * use, and end.
  * @param self         this node's number, always the same
- * @param connections  of this node that hold slots, + 1; 0: unknown
+ * @param connections  of this node that hold slots, as in struct wire_totals: + 1; 0: unknown
  */
-void usage_send_begin(struct usage_table *totals, uint32_t self, uint32_t connections, uint64_t now,
+void usage_send_begin(struct usage_table *table, uint32_t self, uint32_t connections, uint64_t now,
                       usage_sender send, void *arg);
-void usage_send_counter_if_due(struct usage_table *totals, const struct wire_total *total);
-/** Send zeros for the counters that are no longer in use. The last range ends the round. */
-void usage_send_end(struct usage_table *totals, struct usage_table_range part);
+void usage_send_counter_if_due(struct usage_table *table, const struct wire_total *entry);
+/** Send zeros for the counters that are no longer in use. The last range, whose `to` is
+ * USAGE_COUNTERS_MAX, ends the round. */
+void usage_send_end(struct usage_table *table, struct usage_table_range range);
 
 /* ---- reading ---- */
 
@@ -92,35 +95,35 @@ struct member_usage {
     uint64_t drain_end; /**< when the first slot above its share should end, to the second, on the
                            clock of `now`; 0: it should have ended */
     int32_t assumed;    /**< the part of in_use that may not have been sent */
-    uint32_t assumed_cause;
-    uint64_t assumed_ms;
+    uint32_t assumed_cause; /**< as in struct wire_total */
+    uint64_t assumed_ms;    /**< the time until the `assumed` part no longer counts */
 };
 
 /** @return true, and fill *out, if the member has sent its usage of this counter. */
-bool member_usage(const struct usage_table *totals, const char *name, uint32_t member, uint64_t now,
+bool member_usage(const struct usage_table *table, const char *name, uint32_t member, uint64_t now,
                   struct member_usage *out);
 
 /** Visit all usage entries of a member. */
 typedef void (*usage_member_visitor)(const char *name, const struct member_usage *usage, void *arg);
-void usage_visit_counters_of_member(const struct usage_table *totals, uint32_t member, uint64_t now,
+void usage_visit_counters_of_member(const struct usage_table *table, uint32_t member, uint64_t now,
                                     usage_member_visitor visit, void *arg);
 
 /** Add up the usage of a member, with each connection once, and without a share.
  * @return false: it has sent none */
-bool usage_sum_of_member(const struct usage_table *totals, uint32_t member, uint64_t now,
+bool usage_sum_of_member(const struct usage_table *table, uint32_t member, uint64_t now,
                          struct member_usage *out);
 
-/** Visit every name with its sum over all members; once more after the sum has become 0. memory:
- * the visitor's own value for this name, initially 0. */
-typedef void (*usage_visitor)(const char *name, int32_t in_use, uint64_t *memory, void *arg);
-void usage_visit_cluster_sums(struct usage_table *totals, struct usage_table_range part,
+/** Visit every name with its sum over all members; once more after the sum has become 0.
+ * visitor_value: the visitor's own value for this name, initially 0. */
+typedef void (*usage_visitor)(const char *name, int32_t in_use, uint64_t *visitor_value, void *arg);
+void usage_visit_cluster_sums(struct usage_table *table, struct usage_table_range range,
                               usage_visitor visit, void *arg);
 
 /**
  * Smooth a sum for display. When a slot moves between two members, usage reports from before and
  * after can add up to more than the limit for a moment, although no more is in use. So a sum above
  * the limit is shown only after 5 s.
- * @param within  when the sum was last within the limit; 0: never
+ * @param last_within_limit  when the sum was last within the limit; 0: never
  */
-int32_t usage_sum_without_brief_overshoot(int32_t in_use, int32_t limit, uint64_t *within,
-                                          uint64_t now);
+int32_t usage_sum_without_brief_overshoot(int32_t in_use, int32_t limit,
+                                          uint64_t *last_within_limit, uint64_t now);
