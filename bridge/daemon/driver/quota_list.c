@@ -1,20 +1,34 @@
 /* SPDX-License-Identifier: MIT */
-/* Rule 60: a member can have used more quotas than the core's table holds, and then sends a partial
- * list. This file decides which quotas that list has. */
+/*
+ * Rule 60: choose the quotas that a member lists in a join or a report.
+ *
+ * A quota is a rate limit with a long window, so a member can have used very many. Each one that is
+ * listed needs a *key*, an entry in the fixed table of counters that the core follows
+ * (base/counter_ids.h), here and on the coordinator. So the list may have to be partial.
+ *
+ * A member's *part* is the size of that table, divided by the number of members that hold shares.
+ * Of its part, a member may fill one half with quotas of which it has used more than its base
+ * share, and one quarter with the others. No quota gets a new key once only an eighth of the table
+ * is free. A quota that already has a key is always listed.
+ *
+ * The list also records what kind of quota it omits, because the coordinator can still bound the
+ * usage of those that are within their base shares.
+ */
 #include "bridge/daemon/driver/quota_list.h"
 
 #include "base/macros.h"
 #include "bridge/daemon/internal.h"
 
-/* Parts of the table of keys, as divisors. */
+/* The fractions that are described above, as divisors. */
 enum {
-    ABOVE_PART = 2,  /* for the listed quotas of all members that are above their base shares */
-    WITHIN_PART = 4, /* for the other listed ones */
-    OTHERS_PART = 8, /* that quotas leave to the other limits */
+    ABOVE_SHARE_DIVISOR = 2,  /* of a member's part */
+    WITHIN_SHARE_DIVISOR = 4, /* of a member's part */
+    OTHER_LIMITS_DIVISOR = 8, /* of the table: stays free for limits that are not quotas */
 };
 
-static bool id_table_has_space_for_quotas(const struct daemon *daemon) {
-    return counter_ids_count(daemon->keys) < daemon->keys_max - daemon->keys_max / OTHERS_PART;
+static bool key_table_has_room_for_quota(const struct daemon *daemon) {
+    return counter_ids_count(daemon->keys) <
+           daemon->keys_max - daemon->keys_max / OTHER_LIMITS_DIVISOR;
 }
 
 bool quota_list_refuses_new_key(const struct daemon *daemon,
@@ -22,20 +36,28 @@ bool quota_list_refuses_new_key(const struct daemon *daemon,
     if (!counter->quota || !core_may_omit_quotas(daemon->core)) {
         return false;
     }
-    return !id_table_has_space_for_quotas(daemon) && !counter_ids_has(daemon->keys, counter->name);
+    return !key_table_has_room_for_quota(daemon) && !counter_ids_has(daemon->keys, counter->name);
 }
 
-/* Count a quota against this member's part of the table. @return false: that part is full */
-static bool count_quota(struct quota_list *list, bool is_above, uint32_t member_part) {
-    if (is_above) {
-        return list->above++ < member_part / ABOVE_PART;
+/* Count one more quota of its kind, whether or not it will be listed.
+ * @return false: the quotas before it have used up the room for this kind */
+static bool count_quota(struct quota_list *list, bool is_above_share, uint32_t member_part) {
+    if (is_above_share) {
+        const uint32_t earlier = list->seen_above_share;
+        list->seen_above_share++;
+        return earlier < member_part / ABOVE_SHARE_DIVISOR;
     }
-    return list->within++ < member_part / WITHIN_PART;
+
+    const uint32_t earlier = list->seen_within_share;
+    list->seen_within_share++;
+    return earlier < member_part / WITHIN_SHARE_DIVISOR;
 }
 
+/* Record that the list omits this quota. The values of enum core_omits rise with what is
+ * omitted, so the highest one describes the whole list. */
 static void note_omission(struct quota_list *list, const struct control_counter *counter,
-                          bool is_above) {
-    const enum core_omits omits = is_above ? CORE_OMITS_ANY : CORE_OMITS_WITHIN_BASE_SHARE;
+                          bool is_above_share) {
+    const enum core_omits omits = is_above_share ? CORE_OMITS_ANY : CORE_OMITS_WITHIN_BASE_SHARE;
 
     list->omits = MAX(omits, list->omits);
     if (!list->omits_above_base_share) {
@@ -49,24 +71,25 @@ bool quota_list_admits_counter(struct quota_list *list, struct daemon *daemon,
         return true;
     }
 
-    /* Compare with the base share that this member has after all quarantines. */
+    /* counter->base_share is the present base share. A report refers to the one that this member
+     * has after all quarantines, so compute that from the holders alone. */
     const struct ruleset rules = control_rules(daemon->control);
     struct share_holders holders;
     uint64_t self;
     (void)ruleset_members(&rules, &holders, &self);
-    const bool is_above =
+    const bool is_above_share =
         counter->in_use >
         base_share_of(&holders, self, name_hash_text(counter->name), counter->limit);
 
     const uint32_t member_part = daemon->keys_max / (holders.count > 0 ? holders.count : 1);
-    const bool fits = count_quota(list, is_above, member_part);
+    const bool fits_in_part = count_quota(list, is_above_share, member_part);
     if (counter_ids_has(daemon->keys, counter->name)) {
         return true;
     }
-    if (fits && id_table_has_space_for_quotas(daemon)) {
+    if (fits_in_part && key_table_has_room_for_quota(daemon)) {
         return true;
     }
 
-    note_omission(list, counter, is_above);
+    note_omission(list, counter, is_above_share);
     return false;
 }

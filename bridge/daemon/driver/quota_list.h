@@ -8,20 +8,30 @@
 #include "bridge/core/core.h"
 #include "shm/control/control.h"
 
+/**
+ * The state of one pass over the counters. It does not hold the quotas themselves.
+ *
+ * A member has two base shares of a quota: the *present* one, and the *final* one that it gets when
+ * the quarantines of former members' parts have ended. A join refers to the first, and a report to
+ * the second.
+ */
 struct quota_list {
-    /** The quotas so far that are within their base shares after all quarantines, and above. */
-    uint32_t within, above;
-    enum core_omits omits;       /**< what a report leaves out */
-    bool omits_above_base_share; /**< by the present base share, which a join refers to */
+    /** The number of quotas so far, listed or not, whose usage is within or above the final share.
+     */
+    uint32_t seen_within_share, seen_above_share;
+    enum core_omits omits;       /**< what is left out, judged by the final share */
+    bool omits_above_base_share; /**< an omitted quota is above the present share */
 };
 
 struct daemon;
 
-/** Return whether to pass this counter to the core. Otherwise the list notes what it omits. */
+/** Count a counter in this pass, and record its omission if there is no room for it. Call this once
+ * for each counter. One that is not a quota is always taken.
+ * @return true: it is listed, so pass it to the core */
 bool quota_list_admits_counter(struct quota_list *list, struct daemon *daemon,
                                const struct control_counter *counter);
 
-/** Return what a join omits that has this list. */
+/** Return what a join with this list must declare as omitted. */
 static inline enum core_omits quota_list_omissions_for_join(const struct quota_list *list) {
     return list->omits_above_base_share ? CORE_OMITS_ANY : list->omits;
 }
