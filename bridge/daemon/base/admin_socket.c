@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* The server of the admin socket: accept clients, read one JSON request from each, and write the
- * reply, all without blocking. */
+/*
+ * The server of the admin socket: accept clients, read one JSON request from each, and write the
+ * reply, all without blocking.
+ *
+ * The listener and all clients are in one epoll set, so the main loop polls a single descriptor. A
+ * client is first *reading* (its `reply` is NULL), then *writing*, and is then disconnected. There
+ * are no time-outs: the clients are kept in a ring, in which a new one replaces the oldest.
+ */
 #include "bridge/daemon/base/admin_socket.h"
 
 #include <errno.h>
@@ -17,23 +23,27 @@
 
 #include "shm/util/text.h"
 
+enum { SOCKET_UMASK = 0117 }; /* gives mode 0660 */
+
 struct client {
     int fd;              /* its socket; -1: none */
     size_t request_size; /* bytes that were read so far */
     char request[ADMIN_REQUEST_MAX];
     char *reply; /* NULL: the request is not complete */
-    size_t reply_size, written;
+    size_t reply_size;
+    size_t written; /* bytes of the reply that were sent so far */
 };
 
 struct admin {
     int listener, epoll;
     struct sockaddr_un address;
     struct client *answering; /* the client of the last request */
-    uint32_t clients;         /* the number of clients so far */
+    uint32_t accepted;        /* the number of clients since the start */
     struct client client[ADMIN_CLIENTS_MAX];
 };
 
-/* Events are edge-triggered, so each is handled until there is nothing more to do. */
+/* Add a socket to the epoll set. `client` is NULL for the listener. Events are edge-triggered,
+ * so each must be handled until there is nothing more to do. */
 static int watch_socket(const struct admin *admin, int fd, struct client *client) {
     struct epoll_event event = {.events = EPOLLIN | EPOLLOUT | EPOLLET, .data.ptr = client};
     return epoll_ctl(admin->epoll, EPOLL_CTL_ADD, fd, &event);
@@ -50,7 +60,7 @@ static int start_listening(struct admin *admin) {
 
     /* Create the socket with its final mode. A worker may write to the directory, so before a later
      * chmod() it could replace the path by a link to our key. */
-    const mode_t old_umask = umask(0117);
+    const mode_t old_umask = umask(SOCKET_UMASK);
     const int result =
         bind(admin->listener, (struct sockaddr *)&admin->address, sizeof admin->address);
     (void)umask(old_umask);
@@ -58,7 +68,7 @@ static int start_listening(struct admin *admin) {
         return -1;
     }
 
-    return watch_socket(admin, admin->listener, NULL);
+    return watch_socket(admin, admin->listener, /* client = */ NULL);
 }
 
 int admin_open(struct admin **out, const char *segment_path, char *error, size_t error_size) {
@@ -141,7 +151,9 @@ static void accept_clients(struct admin *admin) {
     int fd;
 
     while ((fd = accept4(admin->listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)) >= 0) {
-        struct client *client = &admin->client[admin->clients++ % ADMIN_CLIENTS_MAX];
+        struct client *client = &admin->client[admin->accepted % ADMIN_CLIENTS_MAX];
+        admin->accepted++;
+
         disconnect_client(client);
         client->fd = fd;
         client->request_size = 0;
@@ -151,8 +163,9 @@ static void accept_clients(struct admin *admin) {
     }
 }
 
-/* Read what the client has sent. @return true: the line is complete, or too long, and then fills
- * `request`. */
+/* Read what the client has sent, and disconnect it after an error or the end of its input.
+ * @return true: there is a request to answer. If request_size is the size of the whole buffer,
+ * the request was too long. */
 static bool read_request(struct client *client) {
     ssize_t received;
 

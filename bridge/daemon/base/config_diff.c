@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Log and show how the files of members differ. A heartbeat only has the digest of a member's file.
- * If it differs, this node requests the file and logs the difference. */
+/*
+ * Exchange configuration files with the members, in order to say how they differ.
+ *
+ * A heartbeat has only the digest of a member's configuration. So this node requests the text with
+ * a WIRE_FILE message, and the member answers by broadcasting its file. There are three reasons for
+ * a request, each with its own state:
+ * - member->differs: the core has reported a mismatch, which is logged once, with the difference if
+ *   the file arrives in time.
+ * - member->comparison: the status output needs the difference.
+ * - daemon->files.promised: config/propose.c needs a configuration that a member has promised.
+ *
+ * In the first two, `until` is the end of the wait for the file, and 0 means that none is awaited.
+ * A configuration is *foreign* if the cluster has committed it without this node.
+ */
 #include <stdlib.h>
 #include <string.h>
 
@@ -8,10 +20,10 @@
 #include "bridge/daemon/base/members.h"
 
 enum {
-    WAIT_MS = 20000,        /* wait so long for a file; members of an earlier version send none */
-    ANSWER_MS = 2000,       /* minimum interval; each file is sent to all members */
-    TRIES_MAX = 3,          /* received texts to parse per difference */
-    TEXT_MAX = 1024 * 1024, /* a larger file is neither sent nor parsed */
+    FILE_WAIT_MS = 20000,    /* wait so long for a file; members of an earlier version send none */
+    SEND_INTERVAL_MS = 2000, /* minimum interval; each file is sent to all members */
+    TRIES_MAX = 3,           /* received texts to parse per difference */
+    FILE_SIZE_MAX = 1024 * 1024, /* a larger file is neither sent nor parsed */
 };
 
 /* Return whether the member's configuration was committed without this node, which was down then,
@@ -20,13 +32,13 @@ static bool was_committed_without_us(const struct daemon *daemon, const struct m
     return daemon->configs.epoch != 0 && member->differs.epoch > daemon->configs.epoch;
 }
 
-#define DIFFERS                                                                                    \
+#define FILES_DIFFER_TEXT                                                                          \
     "its configuration file differs from this host's: nothing is committed until all members "     \
     "have the same file"
 
 /* Return the reason and the advice for the log. difference: how the files differ; NULL: unknown */
-static const char *explain_config_mismatch(bool founded_twice, bool foreign, const char *difference,
-                                           bool same) {
+static const char *explain_config_mismatch(bool founded_twice, bool is_foreign,
+                                           const char *difference, bool files_are_same) {
     if (founded_twice) {
         return "this host and that one have committed different files as one epoch (both were "
                "started with --found, or one was declared dead while it was alive): limits can be "
@@ -34,22 +46,24 @@ static const char *explain_config_mismatch(bool founded_twice, bool foreign, con
                "the files in state, copy the other's file there, and start the bridge without "
                "--found";
     }
-    if (foreign && same) {
+    if (is_foreign && files_are_same) {
         return "the files are the same, but this host was removed meanwhile, or restored from a "
                "backup. End its workers and bridge, remove the segment and its files in state, and "
                "start the bridge: it then joins as a new host";
     }
 
-    if (foreign) {
+    if (is_foreign) {
         return "the cluster has committed that file: copy it from there and reload; until then "
                "this host keeps to its reserve";
     }
-    return difference != NULL ? DIFFERS : DIFFERS "; compare them by 'slotshare status' and diff";
+    return difference != NULL ? FILES_DIFFER_TEXT
+                              : FILES_DIFFER_TEXT "; compare them by 'slotshare status' and diff";
 }
 
-/* difference: how the files differ; NULL: unknown */
+/* Log the mismatch in member->differs, and stop waiting for the member's file.
+ * @param difference  how the files differ; NULL: the file has not arrived */
 static void log_config_mismatch(struct daemon *daemon, struct member *member,
-                                const char *difference, bool same) {
+                                const char *difference, bool files_are_same) {
     const uint64_t epoch = member->differs.epoch;
     /* Only an operator's mistake can commit two configurations under one epoch. */
     const bool founded_twice = epoch != 0 && epoch == daemon->configs.epoch &&
@@ -61,18 +75,18 @@ static void log_config_mismatch(struct daemon *daemon, struct member *member,
               text_hex(member->differs.digest).text, "epoch_there",
               epoch != 0 ? log_format_uint(epoch).text : NULL, "difference", difference, "reason",
               explain_config_mismatch(founded_twice, was_committed_without_us(daemon, member),
-                                      difference, same),
+                                      difference, files_are_same),
               NULL);
     member->differs.until = 0;
 }
 
-void daemon_on_config_mismatch(struct daemon *daemon, uint64_t member, uint64_t epoch,
+void daemon_on_config_mismatch(struct daemon *daemon, uint64_t member_hash, uint64_t epoch,
                                uint64_t digest) {
-    struct member *sender = daemon_member(daemon, member);
+    struct member *sender = daemon_member(daemon, member_hash);
 
     if (sender != NULL) {
-        sender->differs =
-            (struct difference){.until = daemon->now + WAIT_MS, .epoch = epoch, .digest = digest};
+        sender->differs = (struct difference){
+            .until = daemon->now + FILE_WAIT_MS, .epoch = epoch, .digest = digest};
     }
 }
 
@@ -80,10 +94,12 @@ bool daemon_parse_member_config(const struct daemon *daemon, const struct member
                                 const struct wire_file *file, struct config_version *out) {
     struct state_saved saved = {.digest = file->digest, .size = strlen(file->text)};
 
-    if (saved.size > TEXT_MAX) {
+    if (saved.size > FILE_SIZE_MAX) {
         return false;
     }
 
+    /* Present the text as a state file without a header. config_version_restore() takes the copy.
+     */
     saved.whole = strdup(file->text);
     saved.text = saved.whole;
     saved.whole_size = saved.size;
@@ -97,24 +113,27 @@ const char *daemon_describe_config_difference(const struct daemon *daemon, struc
                                               uint64_t digest) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
 
+    /* If either configuration has changed, begin a new comparison. */
     if (member->comparison.theirs != digest || member->comparison.ours != ours) {
         member->comparison = (struct comparison){.theirs = digest,
                                                  .ours = ours,
-                                                 .until = daemon->now + WAIT_MS,
+                                                 .until = daemon->now + FILE_WAIT_MS,
                                                  .file = member->comparison.file};
     }
     return member->comparison.text;
 }
 
+/* Return whether their file with our runtime changes has the digest of our configuration. */
 static bool differs_only_in_runtime_changes(const struct config_version *theirs,
                                             const struct config_version *ours) {
     struct config_version mixed = {0};
-    const bool same = ours->conf != NULL &&
-                      config_version_with_changes(&mixed, theirs, &ours->conf->changes) == 0 &&
-                      mixed.digest == ours->digest;
+    const bool files_are_same =
+        ours->conf != NULL &&
+        config_version_with_changes(&mixed, theirs, &ours->conf->changes) == 0 &&
+        mixed.digest == ours->digest;
 
     config_version_free(&mixed);
-    return same;
+    return files_are_same;
 }
 
 static enum member_file classify_member_file(const struct daemon *daemon,
@@ -134,10 +153,9 @@ static enum member_file classify_member_file(const struct daemon *daemon,
     return MEMBER_FILE_EDITED;
 }
 
-/* Compare the file that daemon_describe_config_difference() has requested. */
-static void describe_difference_of_received_config(const struct daemon *daemon,
-                                                   struct member *member,
-                                                   const struct wire_file *file) {
+/* If this is the file for which member->comparison waits, store how it differs from ours. */
+static void finish_comparison(const struct daemon *daemon, struct member *member,
+                              const struct wire_file *file) {
     const struct conf *ours = daemon_latest_config(daemon)->conf;
     struct comparison *comparison = &member->comparison;
     struct config_version theirs;
@@ -161,32 +179,39 @@ static bool is_requested_promise(const struct files *files, const struct wire_fi
 
 /* Return whether this file can explain a mismatch that is waiting to be logged. */
 static bool explains_mismatch(const struct daemon *daemon, const struct member *member,
-                              const struct wire_file *file, bool foreign) {
+                              const struct wire_file *file, bool is_foreign) {
     if (file->text[0] == '\0' || member->differs.until == 0) {
         return false;
     }
     if (daemon_latest_config(daemon)->conf == NULL) {
         return false;
     }
-    if (file->digest != member->differs.digest && !foreign) {
+    if (file->digest != member->differs.digest && !is_foreign) {
         return false;
     }
     return member->differs.tries != TRIES_MAX;
 }
 
-void daemon_receive_config_file(struct daemon *daemon, struct member *member,
-                                const struct wire_file *file) {
+/* If a message lists this node among those whose file is wanted, schedule the answer. */
+static void note_request_for_our_file(struct daemon *daemon, const struct wire_file *file) {
     struct files *files = &daemon->files;
-    const bool foreign = was_committed_without_us(daemon, member);
-    struct config_version theirs;
-    char difference[1000];
 
     for (uint32_t i = 0; i < file->wanted; i++) {
         if (!files->requested && file->wanted_of[i] == daemon->self) {
             files->requested = true;
         }
     }
-    describe_difference_of_received_config(daemon, member, file);
+}
+
+void daemon_receive_config_file(struct daemon *daemon, struct member *member,
+                                const struct wire_file *file) {
+    struct files *files = &daemon->files;
+    const bool is_foreign = was_committed_without_us(daemon, member);
+    struct config_version theirs;
+    char difference[1000];
+
+    note_request_for_our_file(daemon, file);
+    finish_comparison(daemon, member, file);
 
     if (is_requested_promise(files, file)) {
         files->promised = 0; /* one attempt per request */
@@ -197,7 +222,7 @@ void daemon_receive_config_file(struct daemon *daemon, struct member *member,
         }
     }
 
-    if (!explains_mismatch(daemon, member, file, foreign)) {
+    if (!explains_mismatch(daemon, member, file, is_foreign)) {
         return;
     }
     member->differs.tries++;
@@ -206,25 +231,27 @@ void daemon_receive_config_file(struct daemon *daemon, struct member *member,
     }
 
     /* Say nothing if the member has the same file as the one that was just loaded here. */
-    const bool same = conf_describe_differences(daemon_latest_config(daemon)->conf, theirs.conf,
-                                                difference, sizeof difference) == 0;
-    if (!same || daemon->configs.pending.conf == NULL) {
-        log_config_mismatch(daemon, member, difference, same);
+    const bool files_are_same =
+        conf_describe_differences(daemon_latest_config(daemon)->conf, theirs.conf, difference,
+                                  sizeof difference) == 0;
+    if (!files_are_same || daemon->configs.pending.conf == NULL) {
+        log_config_mismatch(daemon, member, difference, files_are_same);
     }
 
     /* Keep what the others have committed, because it may have lower limits. */
-    if (foreign) {
+    if (is_foreign) {
         config_version_move(&daemon->configs.foreign, &theirs);
         daemon->due.ceiling = true;
     }
     config_version_free(&theirs);
 }
 
+/* Broadcast one request that lists all members whose file this node waits for. */
 static void request_member_config_files(struct daemon *daemon) {
     struct files *files = &daemon->files;
     struct wire_message message = {.kind = WIRE_FILE};
     uint64_t wanted[CORE_MEMBERS_MAX];
-    uint32_t count = 0;
+    uint32_t wanted_count = 0;
 
     daemon_each_member(daemon, member) {
         struct core_member_state state = {0};
@@ -233,35 +260,35 @@ static void request_member_config_files(struct daemon *daemon) {
         const bool is_being_compared =
             member->differs.until != 0 || daemon->now < member->comparison.until;
         if (is_being_compared || (files->promised != 0 && state.proposed == files->promised)) {
-            wanted[count++] = member->hash;
+            wanted[wanted_count++] = member->hash;
         }
     }
-    if (count > 0) {
-        message.file = (struct wire_file){.wanted = count, .wanted_of = wanted, .text = ""};
+    if (wanted_count > 0) {
+        message.file = (struct wire_file){.wanted = wanted_count, .wanted_of = wanted, .text = ""};
         daemon_broadcast_to_members(daemon, &message);
     }
 }
 
 bool daemon_config_fits_in_message(const struct config_version *config_version) {
-    return config_version->size <= TEXT_MAX;
+    return config_version->size <= FILE_SIZE_MAX;
 }
 
 void daemon_send_config_file(struct daemon *daemon, uint64_t load) {
-    const struct config_version *config_version = daemon_latest_config(daemon);
+    const struct config_version *latest = daemon_latest_config(daemon);
     struct wire_message message = {.kind = WIRE_FILE};
 
     daemon->files.requested = false;
-    daemon->files.send_next = daemon->now + ANSWER_MS;
-    if (config_version->conf == NULL || !daemon_config_fits_in_message(config_version)) {
+    daemon->files.send_next = daemon->now + SEND_INTERVAL_MS;
+    if (latest->conf == NULL || !daemon_config_fits_in_message(latest)) {
         return;
     }
 
-    char *text = strndup(config_version->text, config_version->size); /* adds a NUL */
+    char *text = strndup(latest->text, latest->size); /* adds a NUL */
     if (text == NULL) {
         return;
     }
 
-    message.file = (struct wire_file){.digest = config_version->digest, .text = text, .load = load};
+    message.file = (struct wire_file){.digest = latest->digest, .text = text, .load = load};
     daemon_broadcast_to_members(daemon, &message);
     free(text);
 }
@@ -271,12 +298,13 @@ void daemon_config_exchange_tick(struct daemon *daemon) {
 
     daemon_each_member(daemon, member) {
         if (member->differs.until != 0 && daemon->now >= member->differs.until) {
-            log_config_mismatch(daemon, member, NULL, false);
+            log_config_mismatch(daemon, member, /* difference = */ NULL,
+                                /* files_are_same = */ false);
         }
     }
 
     request_member_config_files(daemon);
     if (files->requested && daemon->now >= files->send_next) {
-        daemon_send_config_file(daemon, 0);
+        daemon_send_config_file(daemon, /* load = */ 0);
     }
 }

@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Read, parse, copy and restore versions of the configuration, each with its text and its digest.
+/*
+ * Read, parse, copy and restore versions of the configuration, each with its text and its digest.
+ *
+ * The text is that of the file and its drop-ins. If there are runtime changes, such as overrides, a
+ * newline and the section [changes] follow. `file_size` is where the file's part ends. The text
+ * does not always end with a NUL.
+ *
+ * The digest is a hash of the settings on which all members must agree, including those that the
+ * text leaves at their defaults. Defaults can differ between releases, so each set of them has a
+ * number, the *defaults version*. The same text can thus have several digests.
  */
 #include "bridge/daemon/base/config_version.h"
 
@@ -80,11 +89,11 @@ uint64_t config_version_hash_file(const char *path) {
     return hash;
 }
 
-/* @return the size without the operators' changes, which begin with a section that no file can
- * have. */
+/* Return the size of the part of a text that came from the file. The runtime changes begin with
+ * a section that no file can have. */
 static size_t size_without_runtime_changes(const char *text, size_t size) {
-    static const char head[] = "\n[changes]\n";
-    const char *section = memmem(text, size, head, sizeof head - 1);
+    static const char changes_header[] = "\n[changes]\n";
+    const char *section = memmem(text, size, changes_header, sizeof changes_header - 1);
     return section != NULL ? (size_t)(section - text) : size;
 }
 
@@ -100,25 +109,28 @@ int config_version_parse(struct config_version *out, const char *path, const cha
     return parse_file(out, path, NULL);
 }
 
-/* Parse out->text, which was checked before, for the same node as `model`. @return 0; -1 */
-static int reparse_config_text(struct config_version *out, const struct conf *model,
-                               uint32_t defaults) {
-    const int result = conf_load_stored(model->file, out->text, out->size, model->node, defaults,
-                                        &out->conf, NULL);
+/* Parse out->text, which was checked before. The path and the settings that concern only this
+ * node are taken from own_conf. @return 0; -1 */
+static int reparse_config_text(struct config_version *out, const struct conf *own_conf,
+                               uint32_t defaults_version) {
+    const int result = conf_load_stored(own_conf->file, out->text, out->size, own_conf->node,
+                                        defaults_version, &out->conf, NULL);
 
     if (result == 0) {
-        conf_copy_node_settings(out->conf, model);
+        conf_copy_node_settings(out->conf, own_conf);
         out->digest = conf_digest(out->conf);
     }
     return result;
 }
 
-/* Parse the file of `from` with these changes after it. */
+/* Build a version from the file's part of `from`, and this text of runtime changes, which may be
+ * empty. @return 0; -1: *out is empty */
 static int parse_with_changes(struct config_version *out, const struct config_version *from,
-                              const char *changes, size_t size) {
-    const size_t separator_size = size > 0 ? 1 : 0;
-    const size_t total_size = from->file_size + separator_size + size;
+                              const char *changes, size_t changes_size) {
+    const size_t separator_size = changes_size > 0 ? 1 : 0;
+    const size_t total_size = from->file_size + separator_size + changes_size;
 
+    /* Allocate one byte more, so that the newline can be written even if no changes follow. */
     *out = (struct config_version){.size = total_size, .file_size = from->file_size};
     out->text = total_size <= STATE_TEXT_MAX ? malloc(total_size + 1) : NULL;
     if (out->text == NULL) {
@@ -128,7 +140,7 @@ static int parse_with_changes(struct config_version *out, const struct config_ve
 
     memcpy(out->text, from->text, from->file_size);
     out->text[from->file_size] = '\n';
-    memcpy(out->text + total_size - size, changes, size);
+    memcpy(out->text + total_size - changes_size, changes, changes_size);
 
     if (reparse_config_text(out, from->conf, from->conf->defaults) != 0) {
         config_version_free(out);
@@ -139,7 +151,7 @@ static int parse_with_changes(struct config_version *out, const struct config_ve
 
 int config_version_with_changes(struct config_version *out, const struct config_version *from,
                                 const struct conf_changes *changes) {
-    char *text = conf_changes_serialize(changes, true);
+    char *text = conf_changes_serialize(changes, /* all = */ true);
     int result = -1;
 
     *out = (struct config_version){0};
@@ -152,20 +164,20 @@ int config_version_with_changes(struct config_version *out, const struct config_
 
 int config_version_copy(struct config_version *out, const struct config_version *from) {
     /* If there are changes, a newline separates them from the file. */
-    const size_t tail_size = from->size - from->file_size;
-    const size_t separator_size = tail_size > 0 ? 1 : 0;
+    const size_t size_after_file = from->size - from->file_size;
+    const size_t separator_size = size_after_file > 0 ? 1 : 0;
 
     return parse_with_changes(out, from, from->text + from->file_size + 1,
-                              tail_size - separator_size);
+                              size_after_file - separator_size);
 }
 
-int config_version_use_defaults(struct config_version *config_version, uint32_t defaults) {
+int config_version_use_defaults(struct config_version *config_version, uint32_t defaults_version) {
     struct config_version reparsed = *config_version; /* with the same text */
 
-    if (config_version->conf->defaults == defaults) {
+    if (config_version->conf->defaults == defaults_version) {
         return 0;
     }
-    if (reparse_config_text(&reparsed, config_version->conf, defaults) != 0) {
+    if (reparse_config_text(&reparsed, config_version->conf, defaults_version) != 0) {
         return -1;
     }
 
@@ -174,15 +186,16 @@ int config_version_use_defaults(struct config_version *config_version, uint32_t 
     return 0;
 }
 
-/* Parse a stored text. Its digest tells with which version's defaults it was written, so try them
- * all, from the latest to the earliest. */
+/* Parse a stored text. Only its digest shows with which defaults version it was written, so try
+ * them all, from the latest to the earliest. If none gives that digest, the result is that of
+ * the earliest, and the caller must compare the digests. */
 static int parse_stored_config(struct config_version *out, const struct state_saved *saved,
                                const char *path, const char *node, struct conf_errors *errors) {
-    for (uint32_t defaults = conf_latest_defaults_version();; defaults--) {
-        int result = conf_load_stored(path, saved->whole, saved->whole_size, node, defaults,
+    for (uint32_t defaults_version = conf_latest_defaults_version();; defaults_version--) {
+        int result = conf_load_stored(path, saved->whole, saved->whole_size, node, defaults_version,
                                       &out->conf, errors);
         out->digest = result == 0 ? conf_digest(out->conf) : 0;
-        if (out->digest == saved->digest || defaults == 0) {
+        if (out->digest == saved->digest || defaults_version == 0) {
             return result;
         }
         conf_free(out->conf);
@@ -190,9 +203,12 @@ static int parse_stored_config(struct config_version *out, const struct state_sa
     }
 }
 
-/* A cluster from 0.5.0 has the numbers of named users in its digest, and a user may have been
- * deleted or renumbered since. The file's checksum vouches for the text, so its digest stays.
- * @return false: that cannot be why the digests differ */
+/* Accept a stored text whose digest differs because of a user account. A cluster from 0.5.0 has
+ * the numbers of named users in its digest, and a user may have been deleted or renumbered
+ * since. The checksum of the state file shows that the text is intact, so parse it again and
+ * keep the stored digest.
+ * @return false: the text names no users, or the version that wrote it is unknown or later than
+ * this one, or the text cannot be parsed */
 static bool keep_digest_of_former_users(struct config_version *out, const struct state_saved *saved,
                                         const char *path, const char *node) {
     if (!out->conf->names_users || *saved->version == '\0' ||
@@ -229,6 +245,8 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
 
     if (result == 0) {
         conf_copy_node_settings(out->conf, file);
+
+        /* Take over the buffer, and move the text to its start, over the header line. */
         out->text = memmove(saved->whole, saved->text, saved->size);
         out->file_size = size_without_runtime_changes(out->text, out->size);
     } else {

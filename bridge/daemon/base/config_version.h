@@ -43,9 +43,9 @@ int config_version_with_changes(struct config_version *out, const struct config_
 
 /** Use these defaults for settings that are not in the text: see struct conf. @return 0; -1: out of
  * memory. */
-int config_version_use_defaults(struct config_version *config_version, uint32_t defaults);
+int config_version_use_defaults(struct config_version *config_version, uint32_t defaults_version);
 
-/** @return 0; -1: out of memory. */
+/** Make a deep copy. @return 0; -1: out of memory. */
 int config_version_copy(struct config_version *out, const struct config_version *from);
 
 /** Free the content; it is empty afterwards. */

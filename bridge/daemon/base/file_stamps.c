@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Record the inode and the size of each configuration file, to notice later that one was shortened
- * in place. */
+/*
+ * Record the identity and the size of each configuration file, to notice later that one was
+ * shortened in place.
+ *
+ * A program that writes a new file and renames it leaves a complete file, which has a new identity.
+ * One that rewrites the old file keeps its identity, and may die halfway. The identity is the inode
+ * number together with the time of creation.
+ */
 #include "bridge/daemon/base/file_stamps.h"
 
 #include <dirent.h>
@@ -22,10 +28,10 @@ struct file_stamp {
 };
 
 /* Add the stamp of a regular file. Skip anything else. */
-static void add_file_stamp(struct file_stamps *stamps, int directory, const char *name) {
+static void add_file_stamp(struct file_stamps *stamps, int directory_fd, const char *name) {
     struct statx file;
 
-    if (statx(directory, name, 0, STATX_BASIC_STATS | STATX_BTIME, &file) != 0 ||
+    if (statx(directory_fd, name, 0, STATX_BASIC_STATS | STATX_BTIME, &file) != 0 ||
         !S_ISREG(file.stx_mode)) {
         return;
     }
@@ -49,9 +55,10 @@ void file_stamps_read(struct file_stamps *stamps, const char *path) {
     stamps->count = 0;
     stamps->known = true;
     add_file_stamp(stamps, AT_FDCWD, path);
-    if (stamps->count != 1) {
+    if (stamps->count != 1) { /* the main file has no stamp */
         stamps->known = false;
     }
+
     (void)snprintf(drop_ins, sizeof drop_ins, "%s.d", path);
     DIR *directory = opendir(drop_ins);
     if (directory == NULL) {

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The identities and sizes of slotshare.ini and its drop-ins at one moment. They tell a file that
- * was shortened in place, whose writer may have died, from one that a complete file has replaced.
+ * The identities and sizes of slotshare.ini and its drop-ins at one moment. They distinguish a file
+ * that was shortened in place, whose writer may have died, from one that a complete file has
+ * replaced.
  */
 #include <stdbool.h>
 #include <stddef.h>
@@ -10,7 +11,7 @@
 struct file_stamps {
     struct file_stamp *stamp;
     size_t count, room;
-    bool known; /**< false: never read, or out of memory */
+    bool known; /**< false: never read, the main file is missing, or out of memory */
 };
 
 /** Replace the stamps by those of the file at this path, and of all files in PATH.d. */

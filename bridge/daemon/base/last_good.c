@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* The last known good configuration. Keep the text of this node's file as it was last loaded, to
- * start with it if the file has errors later, and to notice when the file is truncated. */
+/*
+ * The last known good configuration: the text of this node's file as it was last loaded. It is kept
+ * in daemon->last_good, and a member also stores it in the state directory. It has two uses:
+ * - If the file has errors when the bridge starts, the bridge starts with the stored text. Only the
+ *   faulty file says where the state directory is, so those lines are picked out of it.
+ * - With `follow = yes`, the bridge loads the file by itself, and must not take a half-written one
+ *   for a wish to remove limits. So it compares the new text with the last good one. The *stamps*
+ *   (file_stamps.h) show whether a file was shortened in place. A refused edit is kept as
+ *   last_good.partial, whose lower limits apply nevertheless.
+ */
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -10,8 +18,8 @@
 
 /* ---- what was loaded ---- */
 
-/* Stamps of a file that was truncated after it was read would hide that. So take them first, and
- * adopt them only if the file still has the loaded text afterwards. */
+/* Stamps that were taken after a truncation would hide that truncation. So read the stamps
+ * before the text, and adopt them only if the text is still the loaded one. */
 uint64_t daemon_hash_present_config_file(struct daemon *daemon) {
     struct last_good *last_good = &daemon->last_good;
     struct file_stamps stamps = {0};
@@ -61,8 +69,8 @@ void daemon_store_last_good_config(struct daemon *daemon) {
     /* Ignore errors: an older text is only a proposal, and the committed one applies. */
     (void)state_load(daemon->state, STATE_LOADED, &saved, NULL, 0);
     if (saved.digest != last_good->hash) {
-        (void)state_store(daemon->state, STATE_LOADED, 1, last_good->hash, last_good->text,
-                          strlen(last_good->text), NULL, 0);
+        (void)state_store(daemon->state, STATE_LOADED, STATE_NUMBER_UNUSED, last_good->hash,
+                          last_good->text, strlen(last_good->text), NULL, 0);
     }
     free(saved.whole);
 }
@@ -77,9 +85,10 @@ void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *e
 
 /* ---- a start with a wrong file ---- */
 
-/* Return whether a stored text can stand in for this node's file. A committed one may be that of
- * another member. On a single host, commands load the file, so the last text in force is the one
- * that the audit has stored. */
+/* Return whether a stored text can stand in for this node's file. `node` is the name in the
+ * header of the state file. A committed text may have come from another member, and then names
+ * that one. The audited text is only for a single host: commands load the file there without the
+ * bridge, so the audit has the last text that was in force. */
 static bool fits_this_node(const struct config_version *stored, enum state_file which,
                            const char *node) {
     if (which == STATE_AUDITED_FILE) {
@@ -92,7 +101,7 @@ static bool fits_this_node(const struct config_version *stored, enum state_file 
 static bool parse_stored_text(const struct state *state, enum state_file which, const char *path,
                               struct config_version *out) {
     struct state_saved saved;
-    const bool usable = state_load(state, which, &saved, NULL, 0) == 1 &&
+    const bool usable = state_load(state, which, &saved, NULL, 0) == STATE_LOAD_OK &&
                         config_version_parse(out, path, saved.text, saved.size) == 0 &&
                         fits_this_node(out, which, saved.node);
 
@@ -117,7 +126,8 @@ static bool is_option_that_locates_state(const char *word) {
 /* Parse only the lines of [node] that say which node this is, and where its state is. Without
  * access to the file, the defaults apply. */
 static int read_node_name_and_state_dir(const char *path, struct config_version *out) {
-    char excerpt[4 * CONF_PATH_MAX] = "[node]\n";
+    enum { EXCERPT_LINES = 4 }; /* the header and three options */
+    char excerpt[EXCERPT_LINES * CONF_PATH_MAX] = "[node]\n";
     char *text = NULL;
     size_t size = 0;
     bool in_node_section = false;
@@ -125,6 +135,7 @@ static int read_node_name_and_state_dir(const char *path, struct config_version 
     (void)conf_read_with_drop_ins(path, &text, &size, NULL);
     char *copy = text != NULL ? strndup(text, size) : NULL;
 
+    /* Look at the first word of each line. The copy ends with a NUL, and strsep() may change it. */
     for (char *rest = copy, *line; (line = strsep(&rest, "\n")) != NULL;) {
         char word[16] = "";
         (void)sscanf(line, " %15[^ \t=]", word);
@@ -143,48 +154,51 @@ static int read_node_name_and_state_dir(const char *path, struct config_version 
     return config_version_parse(out, path, excerpt, strlen(excerpt));
 }
 
-/* Open the state directory that the faulty file names. The caller frees *node and *state. */
+/* Open the state directory that the faulty file names. The caller frees *node_section and *state.
+ */
 static bool open_state_of_faulty_file(const struct daemon_options *options,
-                                      struct config_version *node, struct state **state) {
+                                      struct config_version *node_section, struct state **state) {
     /* A path that does not exist is a mistake in the command. */
     if (access(options->config, F_OK) != 0) {
         return false;
     }
-    if (read_node_name_and_state_dir(options->config, node) != 0) {
+    if (read_node_name_and_state_dir(options->config, node_section) != 0) {
         return false;
     }
-    if (access(node->conf->state, F_OK) != 0) {
+    if (access(node_section->conf->state, F_OK) != 0) {
         return false;
     }
 
-    const char *segment = options->name != NULL ? options->name : node->conf->segment;
-    return state_open(state, node->conf->state, segment, "", "", NULL, 0) == 0;
+    const char *segment = options->name != NULL ? options->name : node_section->conf->segment;
+    return state_open(state, node_section->conf->state, segment, /* node = */ "",
+                      /* cluster = */ "", NULL, 0) == 0;
 }
 
 /* If the faulty file names the node, the stored text must be of the same one. */
-static bool is_of_same_node(const struct config_version *node,
+static bool is_of_same_node(const struct config_version *node_section,
                             const struct config_version *stored) {
-    return node->conf->line.name == 0 || strcmp(node->conf->node, stored->conf->node) == 0;
+    return node_section->conf->line.name == 0 ||
+           strcmp(node_section->conf->node, stored->conf->node) == 0;
 }
 
 bool daemon_restore_last_good_config(const struct daemon_options *options,
                                      struct config_version *out) {
-    struct config_version node = {0};
+    struct config_version node_section = {0};
     struct state *state = NULL;
     bool restored = false;
 
-    if (open_state_of_faulty_file(options, &node, &state)) {
+    if (open_state_of_faulty_file(options, &node_section, &state)) {
         const bool found = parse_stored_text(state, STATE_LOADED, options->config, out) ||
                            parse_stored_text(state, STATE_COMMITTED, options->config, out) ||
                            parse_stored_text(state, STATE_AUDITED_FILE, options->config, out);
-        restored = found && is_of_same_node(&node, out);
+        restored = found && is_of_same_node(&node_section, out);
     }
     if (!restored) {
         config_version_free(out);
     }
 
     state_close(state);
-    config_version_free(&node);
+    config_version_free(&node_section);
     return restored;
 }
 
@@ -201,11 +215,11 @@ static bool is_cut_short(const struct conf_limit *before, const struct conf_limi
     return after->warm_up.day == 0 && before->warm_up.day != 0;
 }
 
-/* Return whether `next` lacks a limit of `now`, or a part of one. */
-static bool lacks_trailing_limits(const struct conf *now, const struct conf *next) {
-    for (size_t i = 0; i < now->limits; i++) {
-        const struct conf_limit *before = &now->limit[i];
-        const struct conf_limit *after = section_find(next, next->limits, before);
+/* Return whether the new file lacks a limit of the last one, or a part of one. */
+static bool lacks_trailing_limits(const struct conf *last, const struct conf *file) {
+    for (size_t i = 0; i < last->limits; i++) {
+        const struct conf_limit *before = &last->limit[i];
+        const struct conf_limit *after = section_find(file, file->limits, before);
 
         if (before->limit >= 0 && is_cut_short(before, after)) {
             return true;
@@ -225,13 +239,14 @@ static size_t common_prefix_length(const struct config_version *last,
     return length;
 }
 
-static bool has_line_end(const struct config_version *file) {
+static bool ends_with_newline(const struct config_version *file) {
     return file->size > 0 && file->text[file->size - 1] == '\n';
 }
 
 /* Return whether a text is a prefix of the last one, up to its end or to the mark before its
  * drop-in files. */
-static bool is_prefix_of(const struct config_version *last, const struct config_version *file) {
+static bool is_prefix_of_last(const struct config_version *last,
+                              const struct config_version *file) {
     const size_t common = common_prefix_length(last, file);
     const char *rest = file->text + common;
     const size_t rest_size = file->size - common;
@@ -253,15 +268,15 @@ static bool is_prefix_of(const struct config_version *last, const struct config_
 static bool looks_truncated(const struct daemon *daemon, const struct config_version *last,
                             const struct config_version *file) {
     enum { BLOCK_BYTES = 4096 };
-    const bool is_prefix = is_prefix_of(last, file);
+    const bool is_prefix = is_prefix_of_last(last, file);
 
     if (file->size % BLOCK_BYTES == 0) {
         return true;
     }
-    if (has_line_end(last) && !has_line_end(file)) {
+    if (ends_with_newline(last) && !ends_with_newline(file)) {
         return true;
     }
-    if (!is_prefix && has_line_end(file)) {
+    if (!is_prefix && ends_with_newline(file)) {
         return false;
     }
     return file_stamps_show_truncation(&daemon->last_good.stamps, daemon->config_path);
@@ -281,7 +296,7 @@ void daemon_check_not_truncated(struct daemon *daemon, const struct config_versi
                                 struct conf_errors *errors) {
     struct last_good *last_good = &daemon->last_good;
     struct config_version last;
-    char changes[200];
+    char difference[200];
 
     if (!last_good->follow || last_good->text == NULL) {
         return;
@@ -294,15 +309,15 @@ void daemon_check_not_truncated(struct daemon *daemon, const struct config_versi
         return;
     }
 
-    const size_t before = errors->count;
+    const size_t earlier_errors = errors->count;
     if (lacks_trailing_limits(last.conf, file->conf) && looks_truncated(daemon, &last, file)) {
-        conf_describe_differences(last.conf, file->conf, changes, sizeof changes);
+        conf_describe_differences(last.conf, file->conf, difference, sizeof difference);
         config_error_add(
             errors, daemon->config_path,
             "takes limits away, so it may be cut off, and follow = yes does not load it: "
             "%s",
-            changes);
-    } else if (has_line_end(&last) && !has_line_end(file)) {
+            difference);
+    } else if (ends_with_newline(&last) && !ends_with_newline(file)) {
         config_error_add(
             errors, daemon->config_path,
             "its last line has no end, so it may be cut off, and follow = yes does not "
@@ -311,7 +326,7 @@ void daemon_check_not_truncated(struct daemon *daemon, const struct config_versi
 
     /* The lower limits of a refused edit apply nevertheless. That is not so for a mere prefix of
      * the former text, in which a lower limit is a number that has lost digits. */
-    if (errors->count > before && common_prefix_length(&last, file) < file->size) {
+    if (errors->count > earlier_errors && common_prefix_length(&last, file) < file->size) {
         config_version_free(&last_good->partial);
         (void)config_version_copy(&last_good->partial, file);
         daemon->due.ceiling = true;

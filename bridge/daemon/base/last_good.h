@@ -7,9 +7,10 @@
 void daemon_keep_last_good_config(struct daemon *daemon, char *text);
 /** Return the hash of the file's present text. If that is the kept one, renew the stamps. */
 uint64_t daemon_hash_present_config_file(struct daemon *daemon);
-/** Note that the file has that text now, which ends the ceiling of a partial edit. */
+/** Note that the file has the last good text. The lower limits of a refused edit then end. */
 void daemon_note_file_is_last_good_config(struct daemon *daemon);
-/** Store that text for daemon_restore_last_good_config(), if this node belongs to a cluster. */
+/** Store the last good text for daemon_restore_last_good_config(), if this node belongs to a
+ * cluster. */
 void daemon_store_last_good_config(struct daemon *daemon);
 /** Log why the file was not loaded, and report it as a problem. Without errors, clear the
  * problem. */

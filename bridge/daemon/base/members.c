@@ -2,6 +2,11 @@
 /*
  * The daemon's table of members. It keeps a connection to each member of the committed and of the
  * pending configuration, and broadcasts messages to them.
+ *
+ * A member has three numbers. Its *hash* is that of its name, and identifies it in messages and in
+ * the core. Its *place* is its index in daemon->member, and stays the same while it has an entry.
+ * Its *position* is its index in the committed configuration and in the segment, and can change
+ * with each commit.
  */
 #include <string.h>
 
@@ -57,12 +62,14 @@ bool daemon_declare_dead(struct daemon *daemon, uint64_t hash) {
 }
 
 static bool was_recently_declared_dead(const struct daemon *daemon, const struct member *member) {
-    enum { RECENT_MS = 60000 };
+    enum { REPEAT_DECLARATION_MS = 60000 };
 
-    return member->declared_dead != 0 && daemon->now <= member->declared_dead + RECENT_MS;
+    return member->declared_dead != 0 &&
+           daemon->now <= member->declared_dead + REPEAT_DECLARATION_MS;
 }
 
-/* Rule 27: if another change commits first, the node that took a declaration repeats it when the
+/* Rule 27: every commit ends the declarations that a member is dead. So if another change
+ * commits first, the node on which the operator made the declaration repeats it when the
  * member's removal is proposed, within a minute. */
 void daemon_repeat_dead_declarations(struct daemon *daemon) {
     daemon_each_member(daemon, member) {
@@ -160,7 +167,11 @@ static int add_members(struct daemon *daemon, const struct conf *conf, char *err
                        size_t error_size) {
     int result = 0;
 
-    for (uint32_t i = 0; conf != NULL && i < conf->members; i++) {
+    if (conf == NULL) {
+        return 0;
+    }
+
+    for (uint32_t i = 0; i < conf->members; i++) {
         if (add_member(daemon, &conf->member[i], error, error_size) != 0) {
             result = -1;
         }
@@ -171,6 +182,7 @@ static int add_members(struct daemon *daemon, const struct conf *conf, char *err
 int daemon_sync_member_connections(struct daemon *daemon, char *error, size_t error_size) {
     const struct conf *committed = daemon->configs.committed.conf;
 
+    /* A member with a new address is removed here, and added again below. */
     daemon_each_member(daemon, member) {
         const struct conf_member *entry = find_member_config(daemon, member->name);
         if (entry == NULL || strcmp(entry->url, member->url) != 0) {

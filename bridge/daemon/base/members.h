@@ -16,15 +16,15 @@ const char *daemon_member_name(const struct daemon *daemon, uint64_t hash);
 bool daemon_member_state(const struct daemon *daemon, const char *name,
                          struct core_member_state *out);
 /** Get the digest of a member's latest configuration.
- * @return false: it is NULL, or not in contact */
+ * @return false: `member` is NULL, or not in contact */
 bool daemon_member_config_digest(const struct daemon *daemon, const struct member *member,
                                  uint64_t *out);
 /** Return why the version of a member can explain its other configuration; "": it cannot. */
 const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member);
 /** Pass an operator's declaration to the core. @return as core_declare_dead() */
 bool daemon_declare_dead(struct daemon *daemon, uint64_t hash);
-/** Every commit ends all declarations, and a declaration lets a change that was waiting for the
- * member commit before the removal. So repeat a recent one when the removal is proposed. */
+/** Repeat a recent declaration that a member is dead, once its removal is proposed. The declaration
+ * may have let an earlier change commit, and every commit ends all declarations. */
 void daemon_repeat_dead_declarations(struct daemon *daemon);
 /** Send a message to all members. Failures are logged; the protocol tolerates lost messages. */
 void daemon_broadcast_to_members(struct daemon *daemon, const struct wire_message *message);
