@@ -1,8 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Connect the protocol core, which does no I/O, to the outside. This file performs the actions that
- * the core returns, such as setting a share in the segment or sending a message, and tells the core
- * how many slots the workers use and want.
+ * the core returns, such as setting a share in the segment or sending a message, and reports to the
+ * core how many slots the workers use and want.
+ *
+ * The core knows a counter by its *key* (base/counter_ids.h), and the segment by its *index*.
+ * Usually the core gets readings of single counters. With CORE_SCAN it requests a *scan*: a reading
+ * of every counter whose usage is above its reserve, which is the part of a limit that this host
+ * may use without a session.
  */
 #include <string.h>
 
@@ -15,7 +20,10 @@
 
 enum { FREQUENT_LOG_MS = 1000 }; /* minimum interval of log lines about frequent events */
 
-/* ---- what the core is told of a quota that an operator has stated: see statement_tick() ---- */
+/* ---- stated quotas ----
+ *
+ * An operator can state how much of a quota was really used (quota/stated_usage.h). While such a
+ * statement is carried out, a part of the usage of its counter can be hidden from the core. */
 
 static int32_t subtract_usage_hidden_from_core(const struct daemon *daemon, uint32_t key,
                                                int32_t count) {
@@ -31,10 +39,13 @@ static bool was_stated_in_this_term(const struct daemon *daemon, uint32_t key) {
            NULL;
 }
 
-/* The coordinator keeps the account of a stated quota as under a throttle, so such a quota gets a
- * throttle that lowers nothing. limit: -1: the counter is not throttled */
-static void pass_throttle_to_core(struct daemon *daemon, uint32_t key, int32_t limit) {
-    if (limit < 0 && core_is_coordinator(daemon->core, daemon->now) &&
+/* Pass a counter's throttled limit to the core; a negative one means that it is not throttled. The
+ * coordinator keeps the account of a stated quota as it does under a throttle, so such a quota gets
+ * a throttle that lowers nothing. */
+static void pass_throttle_to_core(struct daemon *daemon, uint32_t key, int32_t throttled_limit) {
+    int32_t limit = throttled_limit;
+
+    if (throttled_limit < 0 && core_is_coordinator(daemon->core, daemon->now) &&
         was_stated_in_this_term(daemon, key)) {
         limit = CONF_LIMIT_MAX;
     }
@@ -43,25 +54,29 @@ static void pass_throttle_to_core(struct daemon *daemon, uint32_t key, int32_t l
 
 /* ---- actions: the segment ---- */
 
-/* result: the error of control_share_set(); 0: the counter is not in the segment */
+enum { NOT_IN_SEGMENT = 0 };
+
+/* result: the negative error of control_share_set(), or NOT_IN_SEGMENT */
 static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t result) {
     if (log_rate_limit_allows_event(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "share_not_set", "counter",
                   counter_ids_name(daemon->keys, key), "reason",
-                  result == 0 ? "the table of counters is full, or no limit has this counter"
-                              : slotshare_strerror(result),
+                  result == NOT_IN_SEGMENT
+                      ? "the table of counters is full, or no limit has this counter"
+                      : slotshare_strerror(result),
                   "suppressed", log_format_uint(daemon->share_rate.before).text, NULL);
     }
 }
 
-/* Do not confirm a share that could not be set, so that the coordinator keeps counting the old one.
- */
+/* Perform CORE_SET_SHARE. A share that could not be set is not confirmed to the core, so that
+ * the coordinator keeps counting the old one.
+ * @param assumed  usage of a rate limit to count although it may not have been sent */
 static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t share,
                                    uint64_t grant, int32_t assumed) {
     uint32_t index;
 
     if (!counter_ids_segment_index(daemon->keys, key, &index)) {
-        log_share_failure(daemon, key, 0);
+        log_share_failure(daemon, key, NOT_IN_SEGMENT);
         return;
     }
 
@@ -112,8 +127,8 @@ bool daemon_read_counter(struct daemon *daemon, uint32_t key) {
 
 /* ---- actions: the log ---- */
 
-static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint32_t key,
-                                   int32_t limit) {
+static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member_hash, uint32_t key,
+                                   int32_t their_limit) {
     const char *name = counter_ids_name(daemon->keys, key);
     const struct ruleset rules = control_rules(daemon->control);
     struct ruleset_match match;
@@ -131,14 +146,14 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint3
     }
     (void)snprintf(option, sizeof option, "cluster_max_outbound_connections, %s", where);
     log_event(daemon->log, LOG_LEVEL_WARNING, "limits_differ", "member",
-              daemon_member_name(daemon, member), "counter", name, "option_here",
+              daemon_member_name(daemon, member_hash), "counter", name, "option_here",
               known ? option : NULL, "limit_here", known ? log_format_int(match.limit).text : NULL,
-              "limit_there", log_format_int(limit).text, "reason",
+              "limit_there", log_format_int(their_limit).text, "reason",
               "the files of the members differ; the lowest limit of all counts", "suppressed",
               log_format_uint(daemon->warn_rate.before).text, NULL);
 }
 
-static void log_refusal(struct daemon *daemon) {
+static void log_refusal_by_core(struct daemon *daemon) {
     const struct core_refusal refusal = core_take_refusal_for_log(daemon->core);
 
     if (refusal.what != NULL && daemon->log->level == LOG_LEVEL_DEBUG) {
@@ -191,7 +206,7 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
         break;
     case CORE_DROP_RECORD:
         if (counter_ids_segment_index(daemon->keys, action->share.key, &index)) {
-            daemon_update_ceiling_for_new_share(daemon, index, -1);
+            daemon_update_ceiling_for_new_share(daemon, index, BASE_SHARE_AGAIN);
             control_forget_grant(daemon->control, index);
         }
         break;
@@ -240,7 +255,7 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
     }
 }
 
-static void perform_core_actions(struct daemon *daemon) {
+static void drain_core_actions(struct daemon *daemon) {
     while (!daemon->broken) {
         const struct core_action *action = core_next_action(daemon->core);
         if (action == NULL) {
@@ -252,7 +267,10 @@ static void perform_core_actions(struct daemon *daemon) {
 
 /* ---- readings of the segment ---- */
 
-static void log_counter_table_full(struct daemon *daemon, const char *name) {
+/* The value of daemon->scan_next after the last rate limit. */
+#define SCAN_FINISHED UINT32_MAX
+
+static void report_key_table_full(struct daemon *daemon, const char *name) {
     daemon->keys_full_at = daemon->now;
     if (log_rate_limit_allows_event(&daemon->keys_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "counter_not_followed", "counter", name, "reason",
@@ -265,14 +283,15 @@ static void log_counter_table_full(struct daemon *daemon, const char *name) {
 bool daemon_pass_counter_to_core(struct daemon *daemon, const struct control_counter *counter) {
     uint32_t key;
 
-    if (counter->limit < 0 && counter->lowered < 0 && !counter->record) { /* it has no shares */
+    /* A counter without a limit, a throttle or a record has no shares. */
+    if (counter->limit < 0 && counter->lowered < 0 && !counter->record) {
         return true;
     }
 
     log_refused_slot(daemon, counter);
     if (quota_list_refuses_new_key(daemon, counter) ||
         !counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
-        log_counter_table_full(daemon, counter->name);
+        report_key_table_full(daemon, counter->name);
         return false;
     }
 
@@ -285,12 +304,13 @@ int daemon_update_counter(const struct control_counter *counter, void *arg) {
     return 0;
 }
 
+/* The visitor of a scan. A counter that gets no key makes the scan incomplete. */
 static int pass_scanned_counter(const struct control_counter *counter, void *arg) {
     struct daemon *daemon = arg;
 
     if (quota_list_admits_counter(&daemon->scan_list, daemon, counter) &&
         !daemon_pass_counter_to_core(daemon, counter)) {
-        daemon->scanned = false;
+        daemon->scan_is_complete = false;
     }
     return 0;
 }
@@ -300,15 +320,15 @@ void daemon_continue_counter_scan(struct daemon *daemon) {
         daemon->scan_next = control_each_rate_limit_over_reserve(daemon->control, daemon->scan_next,
                                                                  pass_scanned_counter, daemon);
     } else {
-        daemon->scan_next = UINT32_MAX; /* without a segment, there is nothing to scan */
+        daemon->scan_next = SCAN_FINISHED; /* without a segment, there is nothing to scan */
     }
 
-    daemon->due.scanning = daemon->scan_next != UINT32_MAX;
+    daemon->due.scanning = daemon->scan_next != SCAN_FINISHED;
     if (!daemon->due.scanning) {
-        core_scan_done(daemon->core, daemon->now, daemon->scanned,
+        core_scan_done(daemon->core, daemon->now, daemon->scan_is_complete,
                        quota_list_omissions_for_join(&daemon->scan_list));
     }
-    perform_core_actions(daemon);
+    drain_core_actions(daemon);
 }
 
 /* Pass all counters above their reserve to the core. Many rate limits take several iterations of
@@ -317,9 +337,9 @@ void daemon_continue_counter_scan(struct daemon *daemon) {
 static void scan_counters_above_reserve(struct daemon *daemon) {
     daemon->due.scan = false;
     core_scan_begin(daemon->core, daemon->now);
-    perform_core_actions(daemon);
+    drain_core_actions(daemon);
 
-    daemon->scanned = true;
+    daemon->scan_is_complete = true;
     daemon->scan_next = 0;
     daemon->scan_list = (struct quota_list){.omits = CORE_OMITS_NOTHING};
     if (daemon->serving) {
@@ -329,8 +349,8 @@ static void scan_counters_above_reserve(struct daemon *daemon) {
 }
 
 void daemon_perform_actions(struct daemon *daemon) {
-    log_refusal(daemon);
-    perform_core_actions(daemon);
+    log_refusal_by_core(daemon);
+    drain_core_actions(daemon);
 
     /* Scan once per event. The core requests an incomplete scan again at its own pace. */
     if (daemon->due.scan) {

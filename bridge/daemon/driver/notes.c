@@ -1,21 +1,23 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Store on disk what this member must remember about the others to keep quotas safe (struct
- * core_notes). A cluster without quotas writes nothing.
+ * core_notes). A cluster without quotas writes nothing. There are two files. In both, a mask has
+ * one bit for each member, and the contents hold only for the epoch in the file's header.
  *
- * NAME.notes has the line "served MASK", a bit mask of the members that have ever held shares, and
- * a line "vacant CHANGED UNCOUNTED BOUND" for each quarantined part of a quota
- * (bridge/core/quota/quarantine.c). These facts stay true for as long as the same configuration is
- * committed.
+ * STATE_NOTES has facts that stay true for as long as the same configuration is committed:
  *
- * This member's confirmation that some members are offline (bridge/core/quota/offline.c) does not,
- * because it must be withdrawn when one of them sends a message. Earlier versions would not do
- * that. So the confirmation has a file of its own, under a name that those versions remove when
- * they start. That file also has the numbers of the note:
+ *     served MASK                     the members that have ever held shares
+ *     vacant CHANGED UNCOUNTED BOUND  for each quarantined part of a quota, which a former member
+ *                                     has left (struct core_quarantine_age)
  *
- *     MEMBERS                              a mask
- *     bounds 1 AT_BASE_SHARE AGE REPORTED  the version of the rest, a mask, milliseconds, 0 or 1
- *     NUMBER NAME                          for each counter
+ * STATE_OFFLINE has the *offline note*: an upper bound on what the members that are down have sent
+ * (bridge/core/quota/offline.c). This member confirms the note by storing it, and must withdraw it
+ * when one of those members sends a message. Earlier versions would not withdraw it, so the file
+ * has a name that they remove when they start. The lines after the first are optional:
+ *
+ *     MASK                                 the members that are offline
+ *     bounds 1 AT_BASE_SHARE AGE REPORTED  the version of this format, a mask, milliseconds, 0 or 1
+ *     BOUND NAME                           for each counter, the bound on their usage
  */
 #include <inttypes.h>
 #include <stdlib.h>
@@ -27,14 +29,22 @@
 #include "bridge/daemon/driver/notes.h"
 #include "conf/cluster/windows.h"
 
-#define BOUNDS "bounds 1 "
-#define SERVED "served "
-#define VACANT "\nvacant "
+#define BOUNDS_LABEL "bounds 1 "
+#define SERVED_LABEL "served "
+#define VACANT_LABEL "\nvacant "
 
-enum { TEXT_MAX = 64 * (CORE_MEMBERS_MAX + 1) };
+#define LENGTH_OF(literal) (sizeof(literal) - 1)
 
-/* @return false: it was not stored */
-static bool store_notes_and_usage_bounds(struct daemon *daemon, const struct core_notes *notes) {
+/* The result of parse_usage_bounds() if a line cannot be used. */
+#define BOUNDS_INVALID UINT32_MAX
+
+enum {
+    NOTES_LINE_SIZE = 64,
+    NOTES_TEXT_SIZE = NOTES_LINE_SIZE * (CORE_MEMBERS_MAX + 1), /* "served", and each "vacant" */
+};
+
+/* Write STATE_OFFLINE with all its lines. @return false: it was not stored */
+static bool store_offline_note_with_bounds(struct daemon *daemon, const struct core_notes *notes) {
     const uint32_t *keys;
     const uint32_t count = core_watched_counters(daemon->core, &keys);
     char *text = NULL;
@@ -45,7 +55,7 @@ static bool store_notes_and_usage_bounds(struct daemon *daemon, const struct cor
         return false;
     }
 
-    (void)fprintf(out, "%" PRIu64 "\n" BOUNDS "%" PRIu64 " %" PRIu64 " %d\n",
+    (void)fprintf(out, "%" PRIu64 "\n" BOUNDS_LABEL "%" PRIu64 " %" PRIu64 " %d\n",
                   notes->offline_members, notes->offline_at_base_share, notes->offline_age,
                   notes->offline_reported);
     for (uint32_t i = 0; i < count; i++) {
@@ -75,15 +85,15 @@ static void store_offline_note_confirmation(struct daemon *daemon, const struct 
     const bool changed = notes->offline_id != daemon->notes.offline_id;
 
     daemon->notes.offline_id = notes->offline_id;
-    const bool has_numbers = notes->offline_id != 0 && notes->offline_complete;
-    if (has_numbers && store_notes_and_usage_bounds(daemon, notes)) {
+    const bool has_bounds = notes->offline_id != 0 && notes->offline_complete;
+    if (has_bounds && store_offline_note_with_bounds(daemon, notes)) {
         return;
     }
     if (!changed) {
         return;
     }
 
-    /* Store the confirmation without the numbers. */
+    /* Store the confirmation without the bounds. */
     if (notes->offline_id != 0 &&
         state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text,
                     (size_t)size, NULL, 0) == 0) {
@@ -105,13 +115,14 @@ static bool store_first_checkpoint(const struct daemon *daemon) {
         access(state_path(daemon->state, STATE_NOTES), F_OK) == 0) {
         return true;
     }
-    return state_store(daemon->state, STATE_CHECKPOINT, 1, 1, "", 0, NULL, 0) == 0;
+    return state_store(daemon->state, STATE_CHECKPOINT, STATE_NUMBER_UNUSED, STATE_NUMBER_UNUSED,
+                       "", 0, NULL, 0) == 0;
 }
 
 void daemon_notes_store(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     struct core_notes notes;
-    char text[TEXT_MAX];
+    char text[NOTES_TEXT_SIZE];
 
     core_notes(daemon->core, daemon->now, &notes);
     const bool has_quota = conf_has_quota(committed);
@@ -138,8 +149,9 @@ void daemon_notes_store(struct daemon *daemon) {
                          notes.quarantine_age[i].bound);
     }
 
-    /* Without this file the others tell this node again, so a failure is not reported. */
-    if (state_store(daemon->state, STATE_NOTES, notes.epoch, 1, text, (size_t)size, NULL, 0) == 0) {
+    /* A failure is not reported, because this node can learn the same from the others again. */
+    if (state_store(daemon->state, STATE_NOTES, notes.epoch, STATE_NUMBER_UNUSED, text,
+                    (size_t)size, NULL, 0) == 0) {
         daemon->notes = notes;
     }
 }
@@ -147,7 +159,7 @@ void daemon_notes_store(struct daemon *daemon) {
 uint64_t daemon_when_offline_note_is_stored(struct daemon *daemon) {
     enum { SETTLE_MS = 2000 }; /* for the note, a heartbeat that confirms it, and its numbers */
     struct core_member_state state;
-    uint64_t latest = 0;
+    uint64_t stored_by = 0;
 
     if (!daemon->serving || !conf_has_quota(daemon->configs.committed.conf)) {
         return 0;
@@ -158,21 +170,22 @@ uint64_t daemon_when_offline_note_is_stored(struct daemon *daemon) {
             continue;
         }
         if (state.committed && state.leaving) {
-            latest = MAX(state.received + SETTLE_MS, latest);
+            stored_by = MAX(state.received + SETTLE_MS, stored_by);
         }
     }
-    return latest;
+    return stored_by;
 }
 
-/* Parse the text of NAME.notes, which begins with SERVED. */
+/* Parse the text of STATE_NOTES, which begins with SERVED_LABEL. */
 static void parse_notes(const struct state_saved *saved, struct core_notes *notes) {
     char *cursor = NULL;
 
-    notes->served = strtoull(saved->text + (sizeof SERVED - 1), &cursor, 10);
-    while (strncmp(cursor, VACANT, sizeof VACANT - 1) == 0 &&
+    notes->served = strtoull(saved->text + LENGTH_OF(SERVED_LABEL), &cursor, 10);
+    while (strncmp(cursor, VACANT_LABEL, LENGTH_OF(VACANT_LABEL)) == 0 &&
            notes->quarantined < CORE_MEMBERS_MAX) {
-        struct core_quarantine_age *part = &notes->quarantine_age[notes->quarantined++];
-        part->changed = strtoull(cursor + (sizeof VACANT - 1), &cursor, 10);
+        struct core_quarantine_age *part = &notes->quarantine_age[notes->quarantined];
+        notes->quarantined++;
+        part->changed = strtoull(cursor + LENGTH_OF(VACANT_LABEL), &cursor, 10);
         part->uncounted = strtoull(cursor, &cursor, 10);
         part->bound = strtoull(cursor, &cursor, 10);
     }
@@ -181,7 +194,7 @@ static void parse_notes(const struct state_saved *saved, struct core_notes *note
 /* Load a file, and return whether it is of this epoch. Free saved->whole in any case. */
 static bool load_for_epoch(const struct daemon *daemon, enum state_file file,
                            struct state_saved *saved) {
-    return state_load(daemon->state, file, saved, NULL, 0) == 1 &&
+    return state_load(daemon->state, file, saved, NULL, 0) == STATE_LOAD_OK &&
            saved->epoch == daemon->notes.epoch;
 }
 
@@ -191,7 +204,7 @@ void daemon_notes_load(struct daemon *daemon) {
 
     *notes = (struct core_notes){.epoch = daemon->configs.epoch};
     if (load_for_epoch(daemon, STATE_NOTES, &saved) &&
-        strncmp(saved.text, SERVED, sizeof SERVED - 1) == 0) {
+        strncmp(saved.text, SERVED_LABEL, LENGTH_OF(SERVED_LABEL)) == 0) {
         parse_notes(&saved, notes);
     }
     free(saved.whole);
@@ -205,7 +218,9 @@ void daemon_notes_load(struct daemon *daemon) {
     free(saved.whole);
 }
 
-/* Read the lines "NUMBER NAME". @return how many; UINT32_MAX: one of them cannot be used */
+/* Parse the lines "BOUND NAME" into the arrays key[] and bound[], which have room for
+ * daemon->keys_max. This assigns keys, and overwrites the newlines of the text.
+ * @return the number of counters, or BOUNDS_INVALID */
 static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *key,
                                    uint32_t *bound) {
     uint32_t count = 0;
@@ -221,16 +236,18 @@ static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *
 
         const uint64_t number = strtoull(line, &name, 10);
         if (count == daemon->keys_max || number == 0 || number > UINT32_MAX) {
-            return UINT32_MAX;
+            return BOUNDS_INVALID;
         }
 
-        const char separator = *name++;
-        if (separator != ' ') {
-            return UINT32_MAX;
+        const char *separator = name;
+        name++;
+        if (*separator != ' ') {
+            return BOUNDS_INVALID;
         }
         if (ruleset_resolve_counter(&rules, name, &match) != SLOTSHARE_OK ||
-            !counter_ids_find(daemon->keys, daemon->now, name, -1, &key[count])) {
-            return UINT32_MAX;
+            !counter_ids_find(daemon->keys, daemon->now, name, /* stated_limit = */ -1,
+                              &key[count])) {
+            return BOUNDS_INVALID;
         }
         bound[count++] = (uint32_t)number;
     }
@@ -240,22 +257,25 @@ static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *
 void daemon_notes_restore_bounds(struct daemon *daemon) {
     struct state_saved saved;
 
-    if (state_load(daemon->state, STATE_OFFLINE, &saved, NULL, 0) != 1) {
+    if (state_load(daemon->state, STATE_OFFLINE, &saved, NULL, 0) != STATE_LOAD_OK) {
         return;
     }
 
-    char *cursor = strchrnul(saved.whole + (saved.text - saved.whole), '\n');
+    /* Skip the first line, which daemon_notes_load() has read. */
+    char *writable_text = saved.whole + (saved.text - saved.whole);
+    char *cursor = strchrnul(writable_text, '\n');
+
     /* One allocation holds the keys, and after them the bounds. */
     uint32_t *key = calloc(2 * (size_t)daemon->keys_max, sizeof *key);
-    if (key != NULL && strncmp(cursor, "\n" BOUNDS, sizeof BOUNDS) == 0) {
+    if (key != NULL && strncmp(cursor, "\n" BOUNDS_LABEL, LENGTH_OF("\n" BOUNDS_LABEL)) == 0) {
         struct core_notes notes = {.offline_id = saved.digest, .offline_complete = true};
         uint32_t *bound = key + daemon->keys_max;
-        notes.offline_at_base_share = strtoull(cursor + sizeof BOUNDS, &cursor, 10);
+        notes.offline_at_base_share = strtoull(cursor + LENGTH_OF("\n" BOUNDS_LABEL), &cursor, 10);
         notes.offline_age = strtoull(cursor, &cursor, 10);
         notes.offline_reported = *cursor == ' ' && strtoull(cursor, &cursor, 10) == 1;
 
         const uint32_t count = parse_usage_bounds(daemon, cursor, key, bound);
-        if (count != UINT32_MAX) {
+        if (count != BOUNDS_INVALID) {
             core_restore_offline_bounds(daemon->core, daemon->now, &notes, count, key, bound);
         }
     }

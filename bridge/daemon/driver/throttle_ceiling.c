@@ -1,13 +1,24 @@
 /* SPDX-License-Identifier: MIT */
-/* Rule 20: a commit returns each member to its base share, which can be far above its part of a
+/*
+ * Rule 20: a commit returns each member to its base share, which can be far above its part of a
  * throttled limit. So a member caps its own workers with a ceiling until the others have closed
- * their excess connections. This file decides when to set, raise and lift that ceiling. */
+ * their excess connections. This file decides when to set, raise and lift that ceiling.
+ *
+ * A *throttle* lowers the limit of one counter. A *ceiling* is a bound below the share, which this
+ * host enforces by itself. The rules are:
+ * - Before a commit, and without a session with the present coordinator, set it to the current
+ *   share.
+ * - After a long time without such a session, set it to the reserve.
+ * - With a session, raise it to what the other members leave unused, once their usage is known.
+ * - Lift it when all members have had the time to drain. If their usage is known, an idle counter
+ *   or a new grant can lift it earlier.
+ */
 #include "bridge/daemon/driver/throttle_ceiling.h"
 
 #include "base/macros.h"
 #include "shm/control/ceiling.h"
 
-enum { USAGE_MS = 3000 }; /* after this time, usage gossip has told what the others have open */
+enum { USAGE_GOSSIP_MS = 3000 }; /* time until the others have reported their usage */
 
 /* Return whether the node has a session with the present coordinator. Otherwise its next shares
  * come with an admission. */
@@ -18,7 +29,7 @@ static bool has_session_with_coordinator(const struct daemon *daemon) {
 }
 
 static uint64_t time_until_drained_ms(const struct daemon *daemon) {
-    return daemon->timers.drain + USAGE_MS;
+    return daemon->timers.drain + USAGE_GOSSIP_MS;
 }
 
 static bool usage_is_missing(const struct member *member, const struct usage_member_state *state) {
@@ -31,7 +42,7 @@ static bool usage_is_missing(const struct member *member, const struct usage_mem
 /* Return whether the usage of all members is known, or the silent ones have had the time to drain.
  * Until then, a new coordinator may be dividing the part of a member that has not joined. */
 static bool usage_of_all_members_is_known(const struct daemon *daemon) {
-    bool all_known = daemon->now >= daemon->throttles.held_at + USAGE_MS;
+    bool all_known = daemon->now >= daemon->throttles.held_at + USAGE_GOSSIP_MS;
 
     daemon_each_member(daemon, member) {
         const struct usage_member_state state = usage_member_state(daemon->totals, member->place);
@@ -89,15 +100,15 @@ static int64_t slots_held_by_other_members(const struct daemon *daemon, const ch
 /* Lift the ceiling if that is safe, or raise it to what the other members leave unused. */
 static void relax_ceiling(struct daemon *daemon, const struct throttle_entry *throttle,
                           uint32_t index, uint64_t drain_ms) {
-    struct throttles *state = &daemon->throttles;
+    struct throttles *throttles = &daemon->throttles;
     const uint64_t window_ms = control_ceiling_window_ms(daemon->control, index);
     const bool knows_usage = usage_of_all_members_is_known(daemon);
 
-    state->admitted_at = daemon->now;
+    throttles->admitted_at = daemon->now;
 
     /* After the drain time and one window, no node has more in use than its share, so the shares
      * are safe again. */
-    const bool has_drained = daemon->now >= state->held_at + drain_ms + window_ms;
+    const bool has_drained = daemon->now >= throttles->held_at + drain_ms + window_ms;
     if (has_drained || (knows_usage && control_throttled_counter_is_idle(daemon->control, index))) {
         control_ceiling_lift(daemon->control, index);
     } else if (knows_usage) {
@@ -107,21 +118,21 @@ static void relax_ceiling(struct daemon *daemon, const struct throttle_entry *th
 }
 
 void daemon_review_throttle_ceiling(struct daemon *daemon, const struct throttle_entry *throttle) {
-    struct throttles *state = &daemon->throttles;
+    struct throttles *throttles = &daemon->throttles;
     const uint32_t index = throttle->index;
     const uint64_t drain_ms = time_until_drained_ms(daemon);
 
-    if (state->admitted_at == 0) { /* an earlier bridge may have left ceilings */
-        state->held_at = daemon->now;
-        state->admitted_at = daemon->now;
+    if (throttles->admitted_at == 0) { /* an earlier bridge may have left ceilings */
+        throttles->held_at = daemon->now;
+        throttles->admitted_at = daemon->now;
     }
 
     if (has_session_with_coordinator(daemon)) {
         relax_ceiling(daemon, throttle, index, drain_ms);
-    } else if (daemon->now >= state->admitted_at + drain_ms + daemon->timers.session) {
+    } else if (daemon->now >= throttles->admitted_at + drain_ms + daemon->timers.session) {
         /* A member that is cut off computes its reserve from the throttled limit. */
         control_ceiling_set_to_reserve(daemon->control, index);
-        state->held_at = daemon->now;
+        throttles->held_at = daemon->now;
     } else {
         cap_counter_at_current_share(daemon, index);
     }

@@ -4,8 +4,10 @@
  * shm/control/ceiling.h. */
 #include "bridge/daemon/internal.h"
 
-/** Set or lift the ceiling of a throttled counter before its share is set. share -1: it returns to
- * the base share */
+enum { BASE_SHARE_AGAIN = -1 };
+
+/** Set or lift the ceiling of a throttled counter before its share is set.
+ * @param share  the new one, or BASE_SHARE_AGAIN if the counter returns to its base share */
 void daemon_update_ceiling_for_new_share(struct daemon *daemon, uint32_t index, int32_t share);
 
 /** Set ceilings on the throttled counters before the pending limits are committed in the
