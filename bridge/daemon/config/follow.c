@@ -10,16 +10,18 @@
 
 enum { POLL_MS = 5000 };
 
-/* Enforce the lower limits of an edit that was refused as possibly truncated. A member does this in
- * daemon_enforce_queued_lower_limits(). On a single host, the next load of a file ends the ceiling,
- * whichever process makes it. */
+/* Enforce the lower limits of an edit that was refused as possibly truncated, by a ceiling: a
+ * bound in the segment below the limits in force. A member does this in
+ * daemon_enforce_queued_lower_limits(). On a single host, the next load of a file ends the
+ * ceiling, whichever process loads it. */
 static void apply_single_host_ceiling(struct daemon *daemon) {
     char error[1024];
     const int result = control_set_ceiling_rules(daemon->control, daemon->last_good.partial.conf,
                                                  error, sizeof error);
 
-    daemon->due.ceiling = result != SLOTSHARE_OK; /* try again at the next poll */
-    if (daemon->due.ceiling) {
+    const bool failed = result != SLOTSHARE_OK;
+    daemon->due.ceiling = failed; /* try again at the next poll */
+    if (failed) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "limits_not_lowered", "reason", error, NULL);
     }
 }
@@ -45,13 +47,15 @@ void daemon_reload_if_file_changed(struct daemon *daemon) {
     }
     follow->seen = hash;
 
+    /* The refusal ends if the file has the last good text again (the hash 0 means unreadable), or
+     * if a command has loaded it on a single host. A new text gets one attempt. */
     const bool is_new_text = last_good->follow && settled && !follow->tried;
     if (hash == last_good->hash && hash != 0) {
         last_good->refused[0] = '\0';
         daemon_note_file_is_last_good_config(daemon);
     } else if (is_new_text || (was_refused && daemon_file_is_in_force(daemon))) {
         follow->tried = true;
-        daemon_reload_file(daemon, NULL);
+        daemon_reload_file(daemon, /* sender = */ NULL);
     }
 
     if (!daemon->conf->clustered && daemon->serving && daemon->due.ceiling) {

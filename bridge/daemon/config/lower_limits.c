@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Apply lower limits at once. A configuration that cannot be proposed yet already lowers the limits
- * of this host, by a ceiling in the segment. Its higher limits wait for the commit. */
+/*
+ * Apply lower limits at once. A configuration that cannot be proposed yet already lowers the limits
+ * of this host, by a *ceiling*: a second rule set in the segment, which can only lower what the
+ * committed one allows. Its higher limits wait for the commit.
+ *
+ * There is only one such rule set. It is made from the first of these that exists:
+ * - a configuration that waits to be proposed (find_queued_config());
+ * - the latest configuration, if its opening hours differ at the present minute;
+ * - an edit that was refused because it may be truncated.
+ */
 #include <string.h>
 
 #include "bridge/daemon/config/lower_limits.h"
@@ -26,8 +34,9 @@ static const struct config_version *find_queued_config(const struct daemon *daem
     return daemon->due.changes ? daemon_latest_config(daemon) : NULL;
 }
 
-/* Add the operators' current changes. Ignore drained members other than this node: their shares may
- * not be given away while they may still use them. */
+/* Copy a configuration with the present runtime changes, as of the minute in
+ * daemon->changes.closed_at. Ignore the drains of other members, because their shares may not be
+ * given away while they may still use them. @return 0; -1: out of memory */
 static int make_ceiling_config(const struct daemon *daemon, const struct config_version *from,
                                struct config_version *out) {
     struct conf_changes changes;

@@ -50,8 +50,7 @@ void daemon_reload_file(struct daemon *daemon, const struct conf_note *sender);
 /** @return a word for the result, e.g. "proposed". */
 const char *daemon_reload_result_name(enum reload_result result);
 /** Propose this config version. Takes ownership, except with RELOAD_LATER and RELOAD_REFUSED. */
-enum reload_result daemon_propose_config(struct daemon *daemon,
-                                         struct config_version *config_version,
+enum reload_result daemon_propose_config(struct daemon *daemon, struct config_version *file,
                                          struct conf_errors *errors);
 /** Load the file that a member has sent. After a commit, connect to its members, and load the file
  * that has waited for it. */

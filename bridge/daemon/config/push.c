@@ -1,7 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* `reload --all`: push this node's file to all members, and accept a file that another member has
+/*
+ * `reload --all`: push this node's file to all members, and accept a file that another member has
  * pushed. A pushed file replaces the local one, apart from its [node] section, until the local file
- * changes or an operator reloads it. */
+ * changes or an operator reloads it.
+ *
+ * Each push has a number, and a member accepts only one that is higher than the last. The state
+ * survives a restart in three files: STATE_COMMAND has that number, STATE_PUSHED the received file,
+ * and STATE_REPLACED the local text that it has replaced.
+ */
 #include "bridge/daemon/config/push.h"
 
 #include <stdlib.h>
@@ -17,7 +23,8 @@ enum {
     CONTACT_MS = 3000, /* a member is in contact if its last message is no older */
     COPIES = 3,        /* how often the file is sent even if all members have its digest */
     NODE_BITS = 20,    /* the low bits of a push number, which come from the sender's hash */
-    SENT_NONE = 1,     /* stored in place of the hash 0, which is not valid in a state file */
+    NUMBER_BITS = 64,
+    NOT_SENDING = 0, /* as push.sent, which otherwise is the hash of the file */
 };
 
 /* ---- sending ---- */
@@ -27,22 +34,24 @@ static uint64_t hash_of_last_loaded_file(const struct daemon *daemon) {
     return name_hash(loaded->text, loaded->file_size);
 }
 
-/* Return a number above those of earlier commands. If two operators send files at the same time,
- * all members use the one with the higher number. */
+/* Return a number above those of earlier pushes. Its high bits are the time in seconds, or one
+ * more than in the last number if that is higher. Its low bits differ between nodes: if two
+ * operators send files at the same time, all members use the one with the higher number. */
 static uint64_t next_push_number(const struct daemon *daemon) {
-    const uint64_t clock = (uint64_t)time(NULL);
-    const uint64_t next = (daemon->push.number >> NODE_BITS) + 1;
-    const uint64_t tie_breaker = daemon->self >> (64 - NODE_BITS);
+    const uint64_t wall_s = (uint64_t)time(NULL);
+    const uint64_t after_last = (daemon->push.number >> NODE_BITS) + 1;
+    const uint64_t tie_breaker = daemon->self >> (NUMBER_BITS - NODE_BITS);
 
-    return (MAX(clock, next) << NODE_BITS) | tie_breaker;
+    return (MAX(wall_s, after_last) << NODE_BITS) | tie_breaker;
 }
 
 /* Note the last command, also for after a restart.
- * @param sent  hash of the file that this node sends for it; 0: none */
+ * @param sent  hash of the file that this node sends for it, or NOT_SENDING */
 static void store_push_command(struct daemon *daemon, uint64_t number, uint64_t sent) {
     daemon->push.number = number;
     daemon->push.sent = sent;
-    (void)daemon_store_state(daemon, STATE_COMMAND, number, sent != 0 ? sent : SENT_NONE, "", 0);
+    (void)daemon_store_state(daemon, STATE_COMMAND, number,
+                             sent != NOT_SENDING ? sent : STATE_NUMBER_UNUSED, "", 0);
 }
 
 void daemon_push_begin(struct daemon *daemon) {
@@ -58,7 +67,7 @@ void daemon_push_resume(struct daemon *daemon) {
     /* A damaged file is no reason not to start. */
     (void)state_load(daemon->state, STATE_COMMAND, &saved, NULL, 0);
     daemon->push.number = saved.epoch;
-    daemon->push.sent = saved.digest != SENT_NONE ? saved.digest : 0;
+    daemon->push.sent = saved.digest != STATE_NUMBER_UNUSED ? saved.digest : NOT_SENDING;
     free(saved.whole);
 }
 
@@ -82,7 +91,7 @@ void daemon_push_tick(struct daemon *daemon) {
     const struct config_version *latest = daemon_latest_config(daemon);
     struct push *push = &daemon->push;
 
-    if (push->sent == 0 || daemon->now < push->next) {
+    if (push->sent == NOT_SENDING || daemon->now < push->next) {
         return;
     }
     push->next = daemon->now + RESEND_MS;
@@ -96,7 +105,7 @@ void daemon_push_tick(struct daemon *daemon) {
 
     const bool is_superseded = push->sent != hash_of_last_loaded_file(daemon);
     if (is_superseded || (!is_needed && daemon->configs.pending.conf == NULL)) {
-        store_push_command(daemon, push->number, 0); /* the push has ended */
+        store_push_command(daemon, push->number, NOT_SENDING); /* the push has ended */
     } else if (is_needed && daemon->configs.queued.conf == NULL) {
         if (push->copies > 0) {
             push->copies -= 1;
@@ -107,6 +116,9 @@ void daemon_push_tick(struct daemon *daemon) {
 
 /* ---- receiving ---- */
 
+/* Store a member's file without its runtime changes. The hash of this node's own file takes the
+ * place of the epoch, so that a later edit of that file is noticed. @return 0; -1: error says
+ * why */
 static int store_pushed_file(struct daemon *daemon, const struct config_version *theirs,
                              char *error, size_t size) {
     const struct conf_changes none = {0};
@@ -120,7 +132,8 @@ static int store_pushed_file(struct daemon *daemon, const struct config_version 
      * daemon_describe_reverted_changes(). */
     const char *replaced = daemon->last_good.text;
     if (replaced != NULL) {
-        (void)state_store(daemon->state, STATE_REPLACED, 1, 1, replaced, strlen(replaced), NULL, 0);
+        (void)state_store(daemon->state, STATE_REPLACED, STATE_NUMBER_UNUSED, STATE_NUMBER_UNUSED,
+                          replaced, strlen(replaced), NULL, 0);
     }
 
     const int result = state_store(
@@ -142,7 +155,7 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
     struct config_version theirs = {0};
 
     if (file->load <= daemon->push.number) {
-        return; /* it was used, or operators have changed or sent another file since */
+        return; /* this push was handled, or a later one has superseded it */
     }
 
     const bool is_valid = daemon_parse_member_config(daemon, member, file, &theirs);
@@ -155,11 +168,11 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
 
     const bool stored = is_valid && store_pushed_file(daemon, &theirs, error, sizeof error) == 0;
     if (stored) {
-        store_push_command(daemon, file->load, 0);
+        store_push_command(daemon, file->load, NOT_SENDING);
         log_event(daemon->log, LOG_LEVEL_NOTICE, "file_adopted", "member", member->name, "note",
                   "its limits replace those of this host's file, until that changes", NULL);
     } else if (!is_valid) {
-        store_push_command(daemon, file->load, 0);
+        store_push_command(daemon, file->load, NOT_SENDING);
         log_file_not_adopted(daemon, member, error);
     } else if (log_rate_limit_allows_event(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
         /* Do not note this push as used, because the disk may have room when the member repeats it.
@@ -177,21 +190,21 @@ bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_vers
     struct state_saved saved;
     struct config_version pushed;
     char error[1024];
-    const int found = state_load(daemon->state, STATE_PUSHED, &saved, error, sizeof error);
+    const int load_result = state_load(daemon->state, STATE_PUSHED, &saved, error, sizeof error);
 
     /* The stored epoch is the hash of the local file that was replaced. */
-    if (found == 1 && saved.epoch != name_hash(file->text, file->file_size)) {
+    if (load_result == STATE_LOAD_OK && saved.epoch != name_hash(file->text, file->file_size)) {
         free(saved.whole);
         return false;
     }
-    if (found == 1 &&
+    if (load_result == STATE_LOAD_OK &&
         config_version_restore(&pushed, &saved, state_path(daemon->state, STATE_PUSHED), file->conf,
                                error, sizeof error) == 0) {
         config_version_move(file, &pushed);
         return true;
     }
 
-    if (found != 0) {
+    if (load_result != STATE_LOAD_MISSING) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "file_not_adopted", "reason", error, NULL);
     }
     return false;
@@ -219,10 +232,10 @@ bool daemon_own_file_is_committed(const struct daemon *daemon) {
 static bool parse_with_member_changes(const struct daemon *daemon,
                                       const struct config_version *file,
                                       struct config_version *out) {
-    const struct conf_changes *now = &daemon->changes.now;
-    struct conf_changes members = {.version = now->version, .nodes = now->nodes};
+    const struct conf_changes *all = &daemon->changes.now;
+    struct conf_changes members = {.version = all->version, .nodes = all->nodes};
 
-    memcpy(members.node, now->node, sizeof members.node);
+    memcpy(members.node, all->node, sizeof members.node);
     return config_version_with_changes(out, file, &members) == 0;
 }
 
@@ -240,7 +253,8 @@ bool daemon_describe_reverted_changes(struct daemon *daemon, char *out, size_t s
 
     /* Compare three ways: the replaced file is the base of both the sent and the edited one. */
     const bool may_be_outdated = sent->conf != NULL && !daemon_own_file_is_committed(daemon);
-    if (may_be_outdated && state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == 1) {
+    if (may_be_outdated &&
+        state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == STATE_LOAD_OK) {
         const bool has_files = config_version_parse(&replaced, path, saved.text, saved.size) == 0 &&
                                config_version_read(&local, path, NULL) == 0;
         const bool has_versions = has_files &&

@@ -15,6 +15,7 @@
 void daemon_push_begin(struct daemon *daemon);
 /** Resume an unfinished push after a restart of the bridge. */
 void daemon_push_resume(struct daemon *daemon);
+/** Send the file again if that is due, or end the push. */
 void daemon_push_tick(struct daemon *daemon);
 /** Store the file that a member has sent. daemon_configs_reconcile() loads it later, because that
  * can remove members, and their messages are just being received. */
