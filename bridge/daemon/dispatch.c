@@ -56,7 +56,7 @@ static void dispatch_member_message(struct daemon *daemon, struct member *member
         daemon_paces_receive(daemon, member, &message->changes.pace);
         break;
     case WIRE_FILE:
-        if (message->file.load == 0) {
+        if (message->file.load == 0) { /* not from `reload --all` */
             daemon_receive_config_file(daemon, member, &message->file);
         } else {
             daemon_push_receive(daemon, member, &message->file);
@@ -76,24 +76,25 @@ static void dispatch_member_message(struct daemon *daemon, struct member *member
 }
 
 void daemon_receive(struct daemon *daemon, struct member *member) {
-    struct net_message bytes;
+    struct net_message received;
     struct wire_message message;
     const uint64_t deadline = control_now() + TURN_MS;
 
     while (daemon->now <= deadline) {
         daemon_read_clock(daemon);
-        if (!net_receive(daemon->net, member->net, daemon->now, &bytes)) {
+        if (!net_receive(daemon->net, member->net, daemon->now, &received)) {
             return;
         }
 
         const bool is_coordinator = core_is_coordinator(daemon->core, daemon->now);
-        const enum wire_result result = wire_decode(member->decoder, bytes.bytes, bytes.size,
+        const enum wire_result result = wire_decode(member->decoder, received.bytes, received.size,
                                                     &daemon->names, is_coordinator, &message);
         if (result != WIRE_OK && result != WIRE_MORE) {
-            log_refused_message(daemon, member, result, bytes.size);
+            log_refused_message(daemon, member, result, received.size);
             continue;
         }
 
+        /* WIRE_MORE is a valid piece of a longer message, so it counts as contact, too. */
         if (daemon->serving && member->position >= 0) {
             control_set_member_contact(daemon->control, (uint32_t)member->position, daemon->now);
         }

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Convert the segment of a cluster member into that of a single host, for `slotshare leave`. */
+/*
+ * Convert the segment of a cluster member into that of a single host, for `slotshare leave`.
+ *
+ * The command runs this as a process of its own, after the bridge has stopped. Errors go to
+ * standard error, and the exit status is one of sysexits(3). The only output is the word "known" or
+ * "unknown": whether the single host knows what was sent under its rate limits.
+ */
 #include "bridge/daemon/single_host.h"
 
 #include <stdio.h>

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Open the segment, and create the protocol core with the shares that the segment holds. A new node
- * starts a core without a segment, and another one after its first commit. */
+/*
+ * Open the segment, and create the protocol core with the shares that the segment holds. A new node
+ * starts a core without a segment, and another one after its first commit.
+ *
+ * The segment outlives the bridge. A bridge that is restarted finds in it the shares, the
+ * protocol's persistent state and perhaps a pending configuration of its predecessor, and continues
+ * with them. daemon->serving is true from the moment when this bridge takes charge of the segment.
+ */
 #include <errno.h>
 #include <string.h>
 #include <sys/eventfd.h>
@@ -14,7 +20,10 @@
 #include "bridge/daemon/overrides/from_single_host.h"
 #include "bridge/daemon/startup_segment.h"
 
-enum { DOORBELL_MS = 1000 }; /* the longest wait for the doorbell */
+enum {
+    DOORBELL_MS = 1000,   /* the longest wait for the doorbell */
+    FIRST_GENERATION = 1, /* persistent.generation of the first bridge of a segment */
+};
 
 /* ---- the core ---- */
 
@@ -34,12 +43,14 @@ static struct core_timers timers_from_config(const struct conf *conf) {
     return timers;
 }
 
-static int create_protocol_core(struct daemon *daemon, char *error, size_t size) {
+static int create_protocol_core(struct daemon *daemon, char *error, size_t error_size) {
     const struct configs *configs = &daemon->configs;
 
     daemon->timers = timers_from_config(daemon_effective_config(daemon)->conf);
-    const uint64_t boot =
-        daemon->serving ? control_incarnation(daemon->control) : daemon->boot; /* random */
+
+    /* The incarnation is a random number that identifies a segment. A new node has drawn its own.
+     */
+    const uint64_t boot = daemon->serving ? control_incarnation(daemon->control) : daemon->boot;
     struct core_options options = {
         .self = daemon->self,
         .boot = boot,
@@ -66,9 +77,8 @@ static int create_protocol_core(struct daemon *daemon, char *error, size_t size)
 
     daemon->core = core_create(&options, daemon->now);
     if (daemon->core == NULL) {
-
         return text_format_error(
-            error, size,
+            error, error_size,
             "cannot start the protocol: out of memory, or more than %d members in the old "
             "and the new configuration together",
             CORE_MEMBERS_MAX);
@@ -79,9 +89,10 @@ static int create_protocol_core(struct daemon *daemon, char *error, size_t size)
     return 0;
 }
 
+/* The argument of restore_counter(). */
 struct restoring {
     struct daemon *daemon;
-    const char *lost; /* a counter that could not be restored; NULL: none */
+    const char *failed_counter; /* a counter that could not be restored; NULL: none */
 };
 
 /* Give the core a share that an earlier bridge has left in the segment. @return nonzero: failed */
@@ -96,29 +107,29 @@ static int restore_counter(const struct control_counter *counter, void *arg) {
     } else if (counter->limit < 0) {
         control_forget_grant(daemon->control, counter->index); /* no rule counts it any more */
     } else {
-        restoring->lost = counter->name;
+        restoring->failed_counter = counter->name;
     }
-    return restoring->lost != NULL;
+    return restoring->failed_counter != NULL;
 }
 
 /* Create the core and its keys, and connect to the members. */
-static int start_core(struct daemon *daemon, char *error, size_t size) {
+static int start_core(struct daemon *daemon, char *error, size_t error_size) {
     struct restoring restoring = {.daemon = daemon};
 
     counter_ids_destroy(daemon->keys);
     daemon->keys = NULL;
     core_destroy(daemon->core);
     daemon_read_clock(daemon);
-    if (create_protocol_core(daemon, error, size) != 0) {
+    if (create_protocol_core(daemon, error, error_size) != 0) {
         return -1;
     }
 
     daemon->keys = counter_ids_create(daemon->keys_max, daemon->serving ? daemon->control : NULL,
                                       daemon->core);
     if (daemon->keys == NULL) {
-        return text_format_error(error, size, "out of memory");
+        return text_format_error(error, error_size, "out of memory");
     }
-    if (daemon_sync_member_connections(daemon, error, size) != 0) {
+    if (daemon_sync_member_connections(daemon, error, error_size) != 0) {
         return -1;
     }
     if (!daemon->serving) {
@@ -126,11 +137,11 @@ static int start_core(struct daemon *daemon, char *error, size_t size) {
     }
 
     control_each_granted_counter(daemon->control, restore_counter, &restoring);
-    if (restoring.lost != NULL) {
-        return text_format_error(error, size,
+    if (restoring.failed_counter != NULL) {
+        return text_format_error(error, error_size,
                                  "cannot restore the share of %s that the segment holds: more than "
                                  "%u contended counters",
-                                 restoring.lost, daemon->keys_max);
+                                 restoring.failed_counter, daemon->keys_max);
     }
 
     daemon_notes_restore_bounds(daemon);
@@ -158,18 +169,19 @@ static void *run_doorbell_thread(void *arg) {
     return NULL;
 }
 
-int daemon_start_doorbell_thread(struct daemon *daemon, char *error, size_t size) {
+int daemon_start_doorbell_thread(struct daemon *daemon, char *error, size_t error_size) {
     errno = pthread_create(&daemon->doorbell, NULL, run_doorbell_thread, daemon);
     if (errno != 0) {
-        return text_format_error(error, size, "cannot start a thread: %s", strerror(errno));
+        return text_format_error(error, error_size, "cannot start a thread: %s", strerror(errno));
     }
 
     daemon->doorbell_runs = true;
     return 0;
 }
 
-/* End the session. Members know shares that another proposal had lowered, and these may rise again
- * only in a new session. */
+/* End the session, when the segment has had another proposal than this bridge. The members know
+ * the shares that the other proposal had lowered, and these may rise again only in a new
+ * session. */
 static void end_session(struct daemon *daemon) {
     if (daemon_in_session(daemon)) {
         daemon->persistent.session_end = daemon->now;
@@ -177,36 +189,37 @@ static void end_session(struct daemon *daemon) {
     }
 }
 
-/* Make our pending configuration the segment's. */
-static int copy_pending_config_to_segment(struct daemon *daemon, char *error, size_t size) {
+/* Make the segment's pending configuration the same as this bridge's. A digest of 0 means that
+ * there is none. */
+static int copy_pending_config_to_segment(struct daemon *daemon, char *error, size_t error_size) {
     const struct config_version *pending = &daemon->configs.pending;
-    uint64_t segment_digest = control_pending_digest(daemon->control);
+    uint64_t former_digest = control_pending_digest(daemon->control);
 
-    if (segment_digest == pending->digest) {
+    if (former_digest == pending->digest) {
         return 0;
     }
 
-    if (segment_digest != 0) {
+    if (former_digest != 0) {
         end_session(daemon);
     }
 
     if (pending->conf == NULL) {
         control_withdraw_pending_config(daemon->control);
-    } else if (control_publish_pending_config(daemon->control, pending->conf, error, size) !=
+    } else if (control_publish_pending_config(daemon->control, pending->conf, error, error_size) !=
                SLOTSHARE_OK) {
         return -1;
     }
 
-    if (segment_digest != 0) {
+    if (former_digest != 0) {
         control_restore_caps(daemon->control);
     }
     return 0;
 }
 
-int daemon_open_segment(struct daemon *daemon, char *error, size_t size) {
+int daemon_open_segment(struct daemon *daemon, char *error, size_t error_size) {
     const struct configs *configs = &daemon->configs;
     const int result = control_open_member_segment(daemon->control, configs->committed.conf,
-                                                   configs->pending.conf, error, size);
+                                                   configs->pending.conf, error, error_size);
 
     if (result != SLOTSHARE_OK) {
         return result == SLOTSHARE_EBUSY ? NET_LATER : -1;
@@ -217,14 +230,14 @@ int daemon_open_segment(struct daemon *daemon, char *error, size_t size) {
 
     struct core_persistent persistent;
     control_load_protocol_state(daemon->control, &persistent);
-    const bool is_new_segment = persistent.generation == 1;
+    const bool is_new_segment = persistent.generation == FIRST_GENERATION;
     if (is_new_segment) {
         daemon_close_scheduled_limits(daemon);
     }
     return 0;
 }
 
-int daemon_start_serving_segment(struct daemon *daemon, char *error, size_t size) {
+int daemon_start_serving_segment(struct daemon *daemon, char *error, size_t error_size) {
     struct configs *configs = &daemon->configs;
 
     daemon->serving = true;
@@ -234,35 +247,36 @@ int daemon_start_serving_segment(struct daemon *daemon, char *error, size_t size
     control_load_protocol_state(daemon->control, &daemon->persistent);
 
     if (control_pending_digest(daemon->control) == 0 &&
-        control_replace_equivalent_config(daemon->control, configs->committed.conf, error, size) !=
-            SLOTSHARE_OK) {
+        control_replace_equivalent_config(daemon->control, configs->committed.conf, error,
+                                          error_size) != SLOTSHARE_OK) {
         return -1;
     }
 
-    if (copy_pending_config_to_segment(daemon, error, size) != 0) {
+    if (copy_pending_config_to_segment(daemon, error, error_size) != 0) {
         return -1;
     }
-    if (checkpoint_load(daemon, false, error, size) != 0) {
+    if (checkpoint_load(daemon, /* found = */ false, error, error_size) != 0) {
         return -1;
     }
-    if (start_core(daemon, error, size) != 0) {
+    if (start_core(daemon, error, error_size) != 0) {
         return -1;
     }
-    return daemon_start_doorbell_thread(daemon, error, size);
+    return daemon_start_doorbell_thread(daemon, error, error_size);
 }
 
-/* single_host_changes: gets the overrides and the drain, if the segment was one of a single host */
+/* Open and serve the segment. If it was that of a single host, convert it first, and keep its
+ * overrides and its drain. They pass through *single_host_changes, which the caller frees. */
 static int convert_and_serve_segment(struct daemon *daemon,
                                      struct conf_changes *single_host_changes, char *error,
-                                     size_t size) {
+                                     size_t error_size) {
     if (control_convert_to_member(daemon->control, daemon->configs.committed.conf,
-                                  single_host_changes, error, size) != SLOTSHARE_OK) {
+                                  single_host_changes, error, error_size) != SLOTSHARE_OK) {
         return -1;
     }
-    if (daemon_open_segment(daemon, error, size) != 0) {
+    if (daemon_open_segment(daemon, error, error_size) != 0) {
         return -1;
     }
-    if (daemon_start_serving_segment(daemon, error, size) != 0) {
+    if (daemon_start_serving_segment(daemon, error, error_size) != 0) {
         return -1;
     }
 
@@ -271,19 +285,19 @@ static int convert_and_serve_segment(struct daemon *daemon,
     return 0;
 }
 
-int daemon_open_segment_and_core(struct daemon *daemon, char *error, size_t size) {
+int daemon_open_segment_and_core(struct daemon *daemon, char *error, size_t error_size) {
     struct conf_changes single_host_changes;
-    const int result = convert_and_serve_segment(daemon, &single_host_changes, error, size);
+    const int result = convert_and_serve_segment(daemon, &single_host_changes, error, error_size);
 
     conf_changes_free(&single_host_changes);
     return result;
 }
 
-int daemon_start_as_new_member(struct daemon *daemon, char *error, size_t size) {
+int daemon_start_as_new_member(struct daemon *daemon, char *error, size_t error_size) {
     if (control_segment_exists(daemon->control) &&
         !control_is_single_host_segment(daemon->control)) {
         return text_format_error(
-            error, size,
+            error, error_size,
             "%s: there is a segment, but %s, with the committed configuration, is "
             "missing. Restore that file; or end the processes that use the segment "
             "(shmstat lists them) and remove it: the host then joins as a new one",
@@ -291,11 +305,12 @@ int daemon_start_as_new_member(struct daemon *daemon, char *error, size_t size) 
     }
 
     if (getrandom(&daemon->boot, sizeof daemon->boot, 0) < 0) {
-        return text_format_error(error, size, "cannot get random numbers: %s", strerror(errno));
+        return text_format_error(error, error_size, "cannot get random numbers: %s",
+                                 strerror(errno));
     }
 
-    daemon->persistent.generation = 1;
-    return start_core(daemon, error, size);
+    daemon->persistent.generation = FIRST_GENERATION;
+    return start_core(daemon, error, error_size);
 }
 
 /* ---- defaults of other versions ---- */
@@ -308,8 +323,8 @@ static bool find_defaults_matching_digest(const struct config_version *latest, u
         return false;
     }
 
-    for (uint32_t i = latest->conf->defaults; i > 0 && out->digest != digest; i--) {
-        if (config_version_use_defaults(out, i - 1) != 0) {
+    for (uint32_t version = latest->conf->defaults; version > 0; version--) {
+        if (out->digest == digest || config_version_use_defaults(out, version - 1) != 0) {
             break;
         }
     }
@@ -322,7 +337,7 @@ static bool find_defaults_matching_digest(const struct config_version *latest, u
     return false;
 }
 
-int daemon_adopt_older_defaults(struct daemon *daemon, char *error, size_t size) {
+int daemon_adopt_older_defaults(struct daemon *daemon, char *error, size_t error_size) {
     struct configs *configs = &daemon->configs;
     struct config_version matching;
 
@@ -338,13 +353,13 @@ int daemon_adopt_older_defaults(struct daemon *daemon, char *error, size_t size)
         }
 
         member->differs.until = 0;
-        if (configs->committed.conf == NULL && !configs->promised_at_start) {
+        if (configs->committed.conf == NULL && configs->promised_at_start == 0) {
             /* The timers may differ, too, so this node starts again. */
             config_version_move(&configs->pending, &matching);
-            return daemon_start_as_new_member(daemon, error, size);
+            return daemon_start_as_new_member(daemon, error, error_size);
         }
         if (conf_same_timers(latest->conf, matching.conf)) {
-            (void)daemon_propose_config(daemon, &matching, NULL);
+            (void)daemon_propose_config(daemon, &matching, /* errors = */ NULL);
         }
         config_version_free(&matching);
     }

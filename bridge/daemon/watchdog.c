@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep-alive messages for systemd, and a thread that aborts the bridge if its main loop hangs. */
+/*
+ * Two independent guards against a bridge that hangs.
+ *
+ * systemd's watchdog expects regular keep-alive messages. The main loop sends them at the interval
+ * that this file computes. While the start has to wait, there is no main loop yet, and the
+ * *keep-alive thread* sends them.
+ *
+ * The bridge's own *watchdog thread* wakes once in each tick, and checks whether the main loop has
+ * counted another iteration (`turns`). After too many ticks without one, it logs the step in which
+ * the loop hangs, and aborts the process.
+ */
 #include "bridge/daemon/watchdog.h"
 
 #include <errno.h>
@@ -8,6 +18,8 @@
 #include <stddef.h>
 #include <stdlib.h>
 #include <unistd.h>
+
+enum { MS_PER_SECOND = 1000, US_PER_MS = 1000, NS_PER_MILLISECOND = 1000000 };
 
 /* ---- the service manager ---- */
 
@@ -25,16 +37,20 @@ uint64_t watchdog_keepalive_interval_ms(void) {
     }
 
     /* Use half of the time-out, but at least one millisecond. */
-    return timeout_us < 4000 ? 1 : timeout_us / 2000;
+    enum { KEEPALIVES_PER_TIMEOUT = 2, SHORT_TIMEOUT_US = 4 * US_PER_MS };
+    if (timeout_us < SHORT_TIMEOUT_US) {
+        return 1;
+    }
+    return timeout_us / ((uint64_t)KEEPALIVES_PER_TIMEOUT * US_PER_MS);
 }
 
-sigset_t watchdog_termination_signals_with(int more) {
+sigset_t watchdog_termination_signals_with(int extra_signal) {
     sigset_t signals;
 
     sigemptyset(&signals);
     sigaddset(&signals, SIGTERM);
     sigaddset(&signals, SIGINT);
-    sigaddset(&signals, more);
+    sigaddset(&signals, extra_signal);
     return signals;
 }
 
@@ -43,9 +59,11 @@ sigset_t watchdog_termination_signals_with(int more) {
 static void *run_keepalive_thread(void *arg) {
     const sigset_t signals = watchdog_termination_signals_with(SIGRTMIN);
     const uint64_t interval_ms = watchdog_keepalive_interval_ms();
-    const struct timespec interval = {.tv_sec = interval_ms > 0 ? (time_t)(interval_ms / 1000)
-                                                                : INT32_MAX,
-                                      .tv_nsec = (long)(interval_ms % 1000) * 1000000};
+
+    /* If systemd does not watch this process, only wait for a signal. */
+    const struct timespec interval = {
+        .tv_sec = interval_ms > 0 ? (time_t)(interval_ms / MS_PER_SECOND) : INT32_MAX,
+        .tv_nsec = (long)(interval_ms % MS_PER_SECOND) * NS_PER_MILLISECOND};
     int signal;
 
     while ((signal = sigtimedwait(&signals, NULL, &interval)) < 0) {
@@ -80,7 +98,7 @@ static void log_before_abort(const struct watchdog *dog, bool to_syslog) {
 
     log_event(
         &log, LOG_LEVEL_ERROR, "main_loop_hangs", "step", step != NULL ? step : "start", "seconds",
-        log_format_uint((uint64_t)dog->ticks_max * dog->tick_ms / 1000).text, "note",
+        log_format_uint((uint64_t)dog->ticks_max * dog->tick_ms / MS_PER_SECOND).text, "note",
         "the main loop has not made a turn in this time: ending by SIGABRT, to be restarted", NULL);
 }
 
@@ -89,9 +107,9 @@ static _Noreturn void abort_hung_process(const struct watchdog *dog) {
     const struct itimerspec delay = {.it_value = {.tv_sec = ABORT_DELAY_S}};
 
     (void)timer_settime(dog->timer, 0, &delay, NULL);
-    log_before_abort(dog, false);
+    log_before_abort(dog, /* to_syslog = */ false);
     if (atomic_load_explicit(&dog->to_syslog, memory_order_relaxed)) {
-        log_before_abort(dog, true);
+        log_before_abort(dog, /* to_syslog = */ true);
     }
     abort();
 }

@@ -16,7 +16,7 @@
 #include "shm/util/sd_notify.h"
 
 /** Return SIGTERM and SIGINT, which end the bridge, and one more signal. */
-sigset_t watchdog_termination_signals_with(int more);
+sigset_t watchdog_termination_signals_with(int extra_signal);
 
 /** @return how often to send "WATCHDOG=1", in milliseconds: half of the manager's time-out, as
  * sd_watchdog_enabled(3) advises. 0: the manager does not watch this process. */
