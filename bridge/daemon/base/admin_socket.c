@@ -148,9 +148,12 @@ static void disconnect_client(struct client *client) {
 
 /* Each new client replaces the one that came ADMIN_CLIENTS_MAX before it. */
 static void accept_clients(struct admin *admin) {
-    int fd;
+    for (;;) {
+        const int fd = accept4(admin->listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        if (fd < 0) {
+            return;
+        }
 
-    while ((fd = accept4(admin->listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)) >= 0) {
         struct client *client = &admin->client[admin->accepted % ADMIN_CLIENTS_MAX];
         admin->accepted++;
 

@@ -294,6 +294,7 @@ static void remove_from_core_if_limit_gone(struct counter_ids *ids, uint64_t now
     }
 }
 
+/* Without a segment (`control` is NULL), there are no rule sets, and nothing is removed. */
 void counter_ids_remove_if_limit_gone(struct counter_ids *ids, uint64_t now) {
     for (uint32_t key = 0; ids->control != NULL && key < ids->first_unused; key++) {
         remove_from_core_if_limit_gone(ids, now, key);

@@ -65,8 +65,11 @@ void file_stamps_read(struct file_stamps *stamps, const char *path) {
         return;
     }
 
-    const struct dirent *entry;
-    while ((entry = readdir(directory)) != NULL) {
+    for (;;) {
+        const struct dirent *entry = readdir(directory);
+        if (entry == NULL) {
+            break;
+        }
         add_file_stamp(stamps, dirfd(directory), entry->d_name);
     }
     (void)closedir(directory);

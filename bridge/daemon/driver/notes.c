@@ -224,9 +224,13 @@ void daemon_notes_load(struct daemon *daemon) {
 static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *key,
                                    uint32_t *bound) {
     uint32_t count = 0;
-    char *line;
 
-    while ((line = strsep(&text, "\n")) != NULL) {
+    for (;;) {
+        char *line = strsep(&text, "\n");
+        if (line == NULL) {
+            break;
+        }
+
         char *name = NULL;
         struct ruleset_match match;
         const struct ruleset rules = control_rules(daemon->control);
