@@ -1,16 +1,28 @@
 /* SPDX-License-Identifier: MIT */
-/* From a flow's request to its slot, or to its refusal. A flow uses a slot of its program if it
- * can, and otherwise asks the library, and waits in its queue. It is refused when --wait is over,
- * or as soon as waiting is in vain. */
+/* Admission: from a flow's request to its slot, or to its refusal. These are tried in order:
+ *   1. A slot that the flow's program has acquired itself (borrowing.c).
+ *   2. No slot at all, if the receiver is a container of this host that no limit names.
+ *   3. A slot of the library. If none is free, the flow waits in the library's queue.
+ * Under a limit for messages, the request also reserves or counts the flow's first message. The
+ * flow's `payment` says which (flow.h), and booking.c explains why.
+ *
+ * Each sweep repeats the request of a flow that has neither a slot nor a place in the queue. A
+ * flow is refused when --wait is over, or as soon as it cannot get a slot before then. */
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/flows/flow.h"
 
-static const char no_slot[] = "no slot is free, try again later";
+static const char no_slot_reason[] = "no slot is free, try again later";
 
 /* ---- getting a slot ---- */
 
-static pid_t owner_without_spare_slot; /* the last one found in this sweep; 0: none */
+enum { ONE_RECIPIENT = 1, NO_WAIT = 0, NO_TIMEOUT = -1, NO_FD = -1 };
 
+/* The last program that was found to have no slot to lend in this sweep; 0: none. Its other queued
+ * flows need not search again. */
+static pid_t owner_without_spare_slot;
+
+/* Give the flow its claim. A waiting flow may then connect. Any other flow is under way already,
+ * and has only replaced a slot that it had lost. */
 static void admit_flow(struct flow *flow, enum flow_claim claim) {
     const bool is_new = flow->stage == FLOW_WAITING;
 
@@ -25,7 +37,8 @@ static void admit_flow(struct flow *flow, enum flow_claim claim) {
     settings.mode->admitted(flow, is_new);
 }
 
-static bool use_slot_held_by_program(struct flow *flow) {
+/* Admit the flow on a slot of its own program. Return false if there is none to borrow. */
+static bool try_borrow_slot(struct flow *flow) {
     const enum loan loan = borrowing_find_programs_free_slot(flow, &flow->borrowed_counter);
 
     if (loan == LOAN_POSSIBLE) {
@@ -37,7 +50,9 @@ static bool use_slot_held_by_program(struct flow *flow) {
     return loan == LOAN_POSSIBLE;
 }
 
-static void apply_acquire_result(struct flow *flow, int result) {
+/* Store the library's result of a request, which is no longer queued, and admit the flow if it
+ * has got a slot. */
+static void admit_if_acquired(struct flow *flow, int result) {
     flow->result = result;
     flow_set_claim(flow, CLAIM_MISSING);
     gate_segment_note_result(result);
@@ -57,7 +72,8 @@ static bool flow_is_exempt(const struct flow *flow, const struct slotshare_expla
     return host_network_contains_address(flow->path.route.device, &flow->path.tuple.to);
 }
 
-/* Acquire a slot for a message that another flow has counted and not sent. */
+/* If another flow has counted a message and not sent it, try to acquire a slot for that message
+ * without waiting. Return whether the flow was admitted. */
 static bool acquire_with_prepaid_message(struct flow *flow) {
     const struct slotshare_connection to = flow_connection_names(flow);
     slotshare_slot slot;
@@ -72,7 +88,7 @@ static bool acquire_with_prepaid_message(struct flow *flow) {
     flow_release_slot(flow, CLAIM_MISSING);
     flow->slot = slot;
     use_prepaid_message(flow);
-    apply_acquire_result(flow, SLOTSHARE_OK);
+    admit_if_acquired(flow, SLOTSHARE_OK);
     return true;
 }
 
@@ -85,8 +101,9 @@ static bool has_connection_rate_limit(const struct limits_view *limits) {
     return false;
 }
 
-/* Try for a slot without counting the first message yet: see booking.c.
- * @return false: the flow must ask for its slot, as its payment says */
+/* Try to get a slot without counting the first message yet: see booking.c. Return true if the
+ * flow was admitted, or must wait for the next sweep. Return false if the caller must go on to
+ * ask the library, in the way that `flow->payment` says. */
 static bool acquire_and_reserve_message(struct flow *flow, const struct limits_view *limits) {
     const struct slotshare_connection to = flow_connection_names(flow);
 
@@ -98,24 +115,26 @@ static bool acquire_and_reserve_message(struct flow *flow, const struct limits_v
     if (!limits->can_count_later) {
         return false;
     }
-    if (booking_find_exhausted_limit(NULL, limits, 1) != NULL) {
+    if (booking_find_exhausted_limit(/* own = */ NULL, limits, ONE_RECIPIENT) != NULL) {
         flow->result = SLOTSHARE_FULL; /* the next sweep tries again */
         return true;
     }
 
     if (slotshare_acquire(gate_segment.handle, &to, &flow->slot) != SLOTSHARE_OK) {
-        /* It may have to release its slot unused, and a connection rate would count that. */
+        /* With PAYMENT_AFTER_SLOT, the flow may have to release its slot unused. A limit on the
+         * rate of connections would count that slot nevertheless. */
         flow->payment = has_connection_rate_limit(limits) ? PAYMENT_WITH_SLOT : PAYMENT_AFTER_SLOT;
         return false;
     }
 
-    booking_reserve(&flow->booking, limits, 1);
+    booking_reserve(&flow->booking, limits, ONE_RECIPIENT);
     flow->payment = PAYMENT_OWED;
-    apply_acquire_result(flow, SLOTSHARE_OK);
+    admit_if_acquired(flow, SLOTSHARE_OK);
     return true;
 }
 
-/* @return false: its limits have no capacity for a message any more */
+/* Reserve the first message of a flow that has just got its slot. Return false if its limits
+ * have no capacity for a message any more. */
 static bool reserve_message_after_wait(struct flow *flow) {
     if (prepaid_message_is_available(flow)) {
         use_prepaid_message(flow);
@@ -123,17 +142,19 @@ static bool reserve_message_after_wait(struct flow *flow) {
     }
 
     const struct limits_view *limits = &flow_look_up_limits(flow)->view;
-    if (!limits->can_count_later || booking_find_exhausted_limit(NULL, limits, 1) != NULL) {
+    if (!limits->can_count_later ||
+        booking_find_exhausted_limit(/* own = */ NULL, limits, ONE_RECIPIENT) != NULL) {
         return false;
     }
 
-    booking_reserve(&flow->booking, limits, 1);
+    booking_reserve(&flow->booking, limits, ONE_RECIPIENT);
     flow->payment = PAYMENT_OWED;
     return true;
 }
 
-/* If the request has counted a message, note that before the SYN passes. */
-static void apply_slot_and_message_result(struct flow *flow, int result) {
+/* As admit_if_acquired(), but first settle the flow's payment, because that must be known before
+ * its SYN passes. */
+static void apply_request_result(struct flow *flow, int result) {
     if (result == SLOTSHARE_OK && flow->payment == PAYMENT_WITH_SLOT) {
         flow->payment = PAYMENT_PAID;
         flow->paid_at = clock_ms();
@@ -144,7 +165,7 @@ static void apply_slot_and_message_result(struct flow *flow, int result) {
         }
     }
 
-    apply_acquire_result(flow, result);
+    admit_if_acquired(flow, result);
 }
 
 static bool any_limit_has_waiters(const struct limits_view *limits) {
@@ -163,25 +184,28 @@ static void ask_library_for_slot(struct flow *flow, bool may_queue) {
     int result;
 
     if (with_message) {
-        result = slotshare_acquire_for(gate_segment.handle, &to, 1, &flow->slot, 0, -1);
+        result = slotshare_acquire_for(gate_segment.handle, &to, ONE_RECIPIENT, &flow->slot,
+                                       NO_WAIT, NO_FD);
     } else {
         result = slotshare_acquire(gate_segment.handle, &to, &flow->slot);
     }
-    apply_slot_and_message_result(flow, result);
+    apply_request_result(flow, result);
     if (flow->result != SLOTSHARE_FULL || !may_queue) {
         return;
     }
 
     if (with_message) {
-        result = slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1);
+        result = slotshare_queue_add_for(gate_segment.queue, &to, ONE_RECIPIENT, flow, NO_TIMEOUT);
     } else {
-        result = slotshare_queue_add(gate_segment.queue, &to, flow, -1);
+        result = slotshare_queue_add(gate_segment.queue, &to, flow, NO_TIMEOUT);
     }
     if (result == SLOTSHARE_OK) {
         flow_set_claim(flow, CLAIM_QUEUED);
     }
 }
 
+/* Get a slot of the gate for the flow. Afterwards the flow is admitted, queued or refused, or it
+ * still misses a slot and the next sweep tries again. */
 static void acquire_for_flow(struct flow *flow) {
     const struct flow_limits *known = flow_look_up_limits(flow);
     const struct limits_view *limits = &known->view;
@@ -194,7 +218,7 @@ static void acquire_for_flow(struct flow *flow) {
     }
     if (is_new && flow->counts == COUNTS_RECIPIENTS &&
         limits_find_exhausted_rate(limits, settings.wait_ms) != NULL) {
-        settings.mode->refuse(flow, no_slot);
+        settings.mode->refuse(flow, no_slot_reason);
         return;
     }
 
@@ -210,14 +234,17 @@ static void acquire_for_flow(struct flow *flow) {
     }
 
     /* A SYN of TCP Fast Open carries data that cannot be held back, so count its message now. */
-    const bool can_count_later = is_new && flow->counts == COUNTS_MESSAGES && !flow->has_early_data;
-    if (can_count_later && acquire_and_reserve_message(flow, limits)) {
+    const bool may_reserve_message =
+        is_new && flow->counts == COUNTS_MESSAGES && !flow->has_early_data;
+    if (may_reserve_message && acquire_and_reserve_message(flow, limits)) {
         return;
     }
-    ask_library_for_slot(flow, !is_hopeless);
+    ask_library_for_slot(flow, /* may_queue = */ !is_hopeless);
 }
 
-static bool choose_domain_and_host(struct flow *flow) {
+/* Choose the flow's domain and MX host, unless it has them. Return false if they are not known
+ * yet. */
+static bool try_name_flow(struct flow *flow) {
     if (!flow->is_named && reverse_names_choose(flow)) {
         flow->is_named = true;
         if (flow->stage == FLOW_WAITING && settings.mode->named != NULL) {
@@ -237,14 +264,14 @@ void admission_request_slot(struct flow *flow) {
         return;
     }
 
-    if (!choose_domain_and_host(flow)) {
+    if (!try_name_flow(flow)) {
         return;
     }
     if (flow_admission_readiness(flow) == STANDING_SECOND) {
         return;
     }
 
-    if (!use_slot_held_by_program(flow)) {
+    if (!try_borrow_slot(flow)) {
         acquire_for_flow(flow);
     }
 }
@@ -257,13 +284,15 @@ void admission_handle_granted_slots(struct watcher *self, uint32_t events) {
     while (slotshare_queue_next(gate_segment.queue, &ready) == SLOTSHARE_OK) {
         struct flow *flow = ready.cookie;
         flow->slot = ready.slot;
-        apply_slot_and_message_result(flow, ready.result);
+        apply_request_result(flow, ready.result);
     }
 }
 
 /* ---- waiting for a slot ---- */
 
-static bool cannot_succeed_in_time(struct flow *flow, int64_t now, int64_t left_ms) {
+/* Return true if a limit of a queued flow cannot admit it within `left_ms`. The limits are
+ * looked up only every CHECK_MS, and the answer is false in between. */
+static bool check_if_wait_is_futile(struct flow *flow, int64_t now, int64_t left_ms) {
     if (flow->claim != CLAIM_QUEUED || now < flow->look_at) {
         return false;
     }
@@ -274,7 +303,7 @@ static bool cannot_succeed_in_time(struct flow *flow, int64_t now, int64_t left_
 
 static const char *reason_for_no_slot(const struct flow *flow) {
     if (flow->result >= SLOTSHARE_OK) {
-        return no_slot;
+        return no_slot_reason;
     }
     if (flow->result == gate_segment.result) {
         return gate_segment.reason;
@@ -300,7 +329,7 @@ static void refuse_if_wait_is_over(struct flow *flow, int64_t now) {
     if (flow->stage != FLOW_WAITING) {
         return;
     }
-    if (left_ms <= 0 || cannot_succeed_in_time(flow, now, left_ms)) {
+    if (left_ms <= 0 || check_if_wait_is_futile(flow, now, left_ms)) {
         settings.mode->refuse(flow, reason_for_no_slot(flow));
     }
 }
@@ -318,7 +347,7 @@ void admission_check_flow(struct flow *flow, int64_t now) {
     } else if (flow->claim == CLAIM_HELD) {
         expire_first_message_reservation(flow, now);
     } else if (flow->claim == CLAIM_QUEUED && flow->slot_owner != owner_without_spare_slot) {
-        (void)use_slot_held_by_program(flow);
+        (void)try_borrow_slot(flow);
     } else if (flow->claim == CLAIM_BORROWED) {
         borrowing_recheck_borrowed_slot(flow, now);
     }

@@ -1,38 +1,45 @@
 /* SPDX-License-Identifier: MIT */
-/* The first message of a flow. With its slot, a flow only gets a reservation
- * (tools/adapters/lib/service/booking.h), and its message is counted at MAIL. But a flow that waits
- * for a rate limit does so in the library's queue, which counts the message with the slot. If that
- * flow then sends nothing, its count becomes a credit for the next flow under the same limits. A
- * credit expires soon, because the limit takes the message for as old as its count. */
+/* Account for the first message of a flow under a rate limit for messages.
+ *
+ * Normally, a flow only gets a reservation with its slot (tools/adapters/lib/service/booking.h),
+ * and its message is counted at MAIL. But a flow that waits for a rate limit does so in the
+ * library's queue, which counts the message together with the slot. If this flow then sends
+ * nothing, it leaves a "prepaid message", which the next flow under the same limits can use. A
+ * prepaid message expires soon, because the rate limit dates it from the time of counting, not
+ * from the time of sending. */
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/flows/flow.h"
 
 enum {
-    CREDITS = 256,
-    CREDIT_MS = 3000,
+    PREPAID_MAX = 256,
+    PREPAID_LIFE_MS = 3000,
     ANSWER_MS = 1000, /* how long an unanswered SYN keeps its reservation, or its count */
     MAIL_MS = 10000   /* how long an open connection without a MAIL keeps its reservation */
 };
 
-static struct credit {
-    uint64_t key;
+static struct prepaid_message {
+    uint64_t key;    /* the `message_key` of the flow, which identifies its limits */
     int64_t paid_at; /* when its message was counted; 0: the row is free */
-} credits[CREDITS];
-static int64_t credits_until; /* no credit is valid after this */
+} prepaid_messages[PREPAID_MAX];
+static int64_t all_expired_at; /* no prepaid message is valid after this */
 
-/* ---- credits ---- */
+/* ---- prepaid messages ---- */
 
-static bool credit_is_usable(const struct credit *credit, const struct flow *flow, int64_t now) {
-    return credit->paid_at != 0 && credit->key == flow->message_key &&
-           now < credit->paid_at + CREDIT_MS;
+static bool prepaid_message_is_usable(const struct prepaid_message *prepaid,
+                                      const struct flow *flow, int64_t now) {
+    return prepaid->paid_at != 0 && prepaid->key == flow->message_key &&
+           now < prepaid->paid_at + PREPAID_LIFE_MS;
 }
 
-static struct credit *find_prepaid_message(const struct flow *flow) {
+static struct prepaid_message *find_prepaid_message(const struct flow *flow) {
     const int64_t now = clock_ms();
 
-    for (size_t i = 0; now < credits_until && i < CREDITS; i++) {
-        if (credit_is_usable(&credits[i], flow, now)) {
-            return &credits[i];
+    if (now >= all_expired_at) {
+        return NULL;
+    }
+    for (size_t i = 0; i < PREPAID_MAX; i++) {
+        if (prepaid_message_is_usable(&prepaid_messages[i], flow, now)) {
+            return &prepaid_messages[i];
         }
     }
     return NULL;
@@ -43,15 +50,15 @@ bool prepaid_message_is_available(const struct flow *flow) {
 }
 
 void use_prepaid_message(struct flow *flow) {
-    struct credit *credit = find_prepaid_message(flow);
-    if (credit == NULL) { /* the credit has just expired */
+    struct prepaid_message *prepaid = find_prepaid_message(flow);
+    if (prepaid == NULL) { /* it has just expired */
         flow->payment = PAYMENT_OWED;
         return;
     }
 
     flow->payment = PAYMENT_PAID;
-    flow->paid_at = credit->paid_at;
-    credit->paid_at = 0;
+    flow->paid_at = prepaid->paid_at;
+    prepaid->paid_at = 0;
 }
 
 /* ---- the end of a booking ---- */
@@ -69,7 +76,7 @@ void mark_first_message_counted(struct flow *flow, enum flow_payment payment) {
 }
 
 void cancel_first_message_reservation(struct flow *flow) {
-    static size_t next; /* a ring, in which a new credit replaces the oldest */
+    static size_t next; /* a ring, in which a new message replaces the oldest */
 
     booking_cancel(&flow->booking);
     if (flow->paid_at == 0) {
@@ -77,8 +84,9 @@ void cancel_first_message_reservation(struct flow *flow) {
     }
 
     /* The message was counted but has not begun, so leave its count to another flow. */
-    credits[next++ % CREDITS] = (struct credit){.key = flow->message_key, .paid_at = flow->paid_at};
-    credits_until = clock_ms() + CREDIT_MS;
+    prepaid_messages[next++ % PREPAID_MAX] =
+        (struct prepaid_message){.key = flow->message_key, .paid_at = flow->paid_at};
+    all_expired_at = clock_ms() + PREPAID_LIFE_MS;
 
     flow->paid_at = 0;
     flow->payment = PAYMENT_OWED;

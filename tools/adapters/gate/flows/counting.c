@@ -1,14 +1,23 @@
 /* SPDX-License-Identifier: MIT */
-/* Count the messages of a flow with a slot of the gate: at MAIL, or at DATA if a limit counts
- * recipients. The mode finds these commands, and holds them back while a limit is exhausted. */
+/* Count the messages of a flow against the rate limits, if the gate holds its slot. A message is
+ * counted at MAIL, or at DATA if a limit counts recipients, because only then are they known.
+ * The mode (direct or relay) finds these commands, which smtp_tracker.h calls steps, and holds
+ * them back while a limit is exhausted.
+ *
+ * A flow's first message may have been counted or reserved with its slot: see `payment` in
+ * flow.h. After TLS or BDAT, the stream is "opaque": the gate sees no commands, counts the rest
+ * of the connection as one message, and reports the limits that it cannot enforce exactly. */
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/flows/flow.h"
 
-void counting_note_limits(struct flow *flow, const struct limits_view *limits) {
-    const bool counts_messages = (limits->units & 1U << SLOTSHARE_UNIT_MESSAGES) != 0;
+static bool has_limit_with_unit(const struct limits_view *limits, enum slotshare_unit unit) {
+    return (limits->units & (1U << unit)) != 0;
+}
 
-    flow->counts = counts_messages ? COUNTS_MESSAGES : COUNTS_CONNECTIONS;
-    if ((limits->units & 1U << SLOTSHARE_UNIT_RECIPIENTS) != 0) {
+void counting_note_limits(struct flow *flow, const struct limits_view *limits) {
+    flow->counts =
+        has_limit_with_unit(limits, SLOTSHARE_UNIT_MESSAGES) ? COUNTS_MESSAGES : COUNTS_CONNECTIONS;
+    if (has_limit_with_unit(limits, SLOTSHARE_UNIT_RECIPIENTS)) {
         flow->counts = COUNTS_RECIPIENTS;
     }
     flow->rules = segment_facts.rules;
@@ -90,6 +99,7 @@ void counting_precount_after_restart(struct flow *flow) {
     }
 }
 
+/* Note each of the flow's limits for messages or recipients in the status file. */
 static void report_uncountable_messages(const struct flow *flow, bool is_likely_over) {
     if (flow->counts == COUNTS_CONNECTIONS || flow->claim != CLAIM_HELD) {
         return;
@@ -108,14 +118,16 @@ static void report_uncountable_messages(const struct flow *flow, bool is_likely_
 
 void counting_note_stream_is_opaque(struct flow *flow) {
     counting_count_unseen_message(flow);
-    report_uncountable_messages(flow, false);
+    report_uncountable_messages(flow, /* is_likely_over = */ false);
 }
 
 void counting_note_opaque_reply(struct flow *flow) {
-    enum { TURNS_OF_ONE_MESSAGE = 20 }; /* with the handshake, AUTH and a few recipients */
+    /* One message takes fewer replies than this, even with the handshake, AUTH and a few
+     * recipients. */
+    enum { TURNS_OF_ONE_MESSAGE = 20 };
 
     flow->turns++;
     if (flow->turns == TURNS_OF_ONE_MESSAGE) {
-        report_uncountable_messages(flow, true);
+        report_uncountable_messages(flow, /* is_likely_over = */ true);
     }
 }

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Choose the connections that must give up their slots.
+/* Choose the connections that must give up their slots. There are two causes: the slot is "in
+ * excess", because this host's share has shrunk, or other connections on this host wait for it.
  *
  * Many programs do not reconnect when a pooled connection was closed, so ending an idle one can
- * lose a message, too. It is the last resort: when a waiter is about to be refused, and then only
- * one connection for each such waiter. With the default --wait of 25 s, that is after 20 s. With
- * --idle, and in the relay, every waiter counts at once.
+ * lose a message. It is therefore the last resort: one connection is ended for each "urgent"
+ * waiter, which is one that is about to be refused. With the default --wait of 25 s, a waiter is
+ * urgent after 20 s. With --idle, and in the relay, it is urgent at once.
  *
  * A busy connection is only cut at a deadline that the cluster relies on, or when it has been
  * silent for longer than SMTP allows. */
@@ -18,17 +19,20 @@
 enum {
     SEARCH_INTERVAL_MS = 250, /* between two searches for idle connections */
     CLOSE_AHEAD_MS = 5000,    /* a receiver has this time to close, before the waiter is refused */
-    EARLY_MS = 300,           /* before the deadline of a slot in excess */
+    EARLY_MS = 300,           /* a slot in excess is given up so long before its deadline */
     LOST_SEGMENT_MS = 30000,  /* in a cluster, for connections with slots of a lost segment */
-    COUNTERS = 8192
+    DEMAND_BUCKETS = 8192
 };
 
-/* Urgent waiters that no leaving connection serves yet, by the hash of their full counters. */
-static int32_t demand[COUNTERS];
-static int32_t total_demand;
+/* The demand of a full counter: its urgent waiters, minus its slots that are about to be free. The
+ * index is the hash of the counter's name, so several counters can share a bucket. */
+static int32_t demand[DEMAND_BUCKETS];
+static int32_t total_demand; /* the same difference for the gate's flows, whatever their counters */
+
+enum { ONE_WAITER = 1, ONE_FREED_SLOT = -1 }; /* changes of the demand */
 
 /* Return how long a waiter must have waited to be urgent. */
-static int64_t wait_before_eviction_ms(void) {
+static int64_t urgent_after_ms(void) {
     const int64_t wait_ms = settings.slot_wait_ms;
 
     if (settings.ends_idle_early) {
@@ -40,6 +44,7 @@ static int64_t wait_before_eviction_ms(void) {
     return wait_ms / 2;
 }
 
+/* A flow that is not open counts as busy, and so does one that has recently ignored a FIN. */
 static enum smtp_phase smtp_phase_of_flow(const struct flow *flow, int64_t now) {
     if (flow->stage != FLOW_OPEN || now < flow->spared_until) {
         return SMTP_BUSY;
@@ -80,9 +85,9 @@ static bool evict_idle_flow(struct flow *flow) {
 
 /* ---- slots that other hosts need ---- */
 
-/* Return the time until the connection must be closed, in ms, or INT64_MAX if it has no deadline.
- * This also updates `excess_at`. */
-static int64_t ms_until_forced_close(struct flow *flow, int64_t now) {
+/* Update `flow->excess_at`, and return the time until the connection must be closed, in ms, or
+ * INT64_MAX if it has no deadline. */
+static int64_t check_excess(struct flow *flow, int64_t now) {
     uint64_t deadline = UINT64_MAX;
 
     if (gate_segment.result != SLOTSHARE_OK) {
@@ -108,9 +113,8 @@ static int64_t ms_until_forced_close(struct flow *flow, int64_t now) {
 
 /* The nearer the deadline is, the less the gate waits for a good moment to close. */
 static void close_if_share_was_lost(struct flow *flow, int64_t now) {
-    const int64_t left_ms = ms_until_forced_close(flow, now);
-    const bool is_wanted =
-        flow->excess_at != 0 && now - flow->excess_at >= wait_before_eviction_ms();
+    const int64_t left_ms = check_excess(flow, now);
+    const bool is_wanted = flow->excess_at != 0 && now - flow->excess_at >= urgent_after_ms();
     const bool is_quiet =
         smtp_phase_of_flow(flow, now) != SMTP_BUSY && now - flow->active_at >= CHECK_MS;
 
@@ -131,14 +135,14 @@ static void close_if_share_was_lost(struct flow *flow, int64_t now) {
 
 /* ---- waiters on this host ---- */
 
-/* Add a waiter, or with -1 a slot that is about to be free. */
-static void adjust_waiter_counts(const struct flow *flow, int32_t count) {
+/* Change the demand of each of the flow's full counters, and the total. */
+static void add_demand(const struct flow *flow, int32_t change) {
     const struct limits_view *limits = &flow_look_up_limits(flow)->view;
 
-    total_demand += count;
+    total_demand += change;
     for (unsigned i = 0; i < limits->count; i++) {
         if (connection_limit_is_full(&limits->bound[i])) {
-            demand[limits->bound[i].id % COUNTERS] += count;
+            demand[limits->bound[i].id % DEMAND_BUCKETS] += change;
         }
     }
 }
@@ -147,7 +151,7 @@ static bool slot_is_wanted_by_waiter(const struct flow *flow) {
     const struct limits_view *limits = &flow_look_up_limits(flow)->view;
     for (unsigned i = 0; i < limits->count; i++) {
         if (connection_limit_is_full(&limits->bound[i]) &&
-            demand[limits->bound[i].id % COUNTERS] > 0) {
+            demand[limits->bound[i].id % DEMAND_BUCKETS] > 0) {
             return true;
         }
     }
@@ -156,28 +160,29 @@ static bool slot_is_wanted_by_waiter(const struct flow *flow) {
     return gate_segment.result != SLOTSHARE_OK && total_demand > 0;
 }
 
-/* The counters at which other workers have waited for long. */
+enum { OTHER_WAITERS_MAX = 256 };
+
+/* The urgent waiters of other processes that use the library. */
 struct other_waiters {
-    uint32_t counter[256];
+    uint32_t counter[OTHER_WAITERS_MAX]; /* the index of the counter that each waits for */
     size_t count;
 };
 
-static int collect_waiter_near_timeout(const struct slotshare_owner_stat *owner, void *arg) {
+static int collect_urgent_waiter(const struct slotshare_owner_stat *owner, void *arg) {
     struct other_waiters *waiters = arg;
 
-    if (owner->waiting && owner->pid != getpid() &&
-        owner->waiting_ms >= wait_before_eviction_ms()) {
+    if (owner->waiting && owner->pid != getpid() && owner->waiting_ms >= urgent_after_ms()) {
         waiters->counter[waiters->count++] = owner->waiting_on;
     }
-    return waiters->count == sizeof waiters->counter / sizeof *waiters->counter;
+    return waiters->count == OTHER_WAITERS_MAX; /* nonzero ends the listing */
 }
 
-static int add_other_programs_waiters(const struct slotshare_counter_stat *counter, void *arg) {
+static int add_demand_of_other_waiters(const struct slotshare_counter_stat *counter, void *arg) {
     const struct other_waiters *waiters = arg;
 
     for (size_t i = 0; i < waiters->count; i++) {
         const bool waits_here = waiters->counter[i] == counter->index;
-        int32_t *counter_demand = &demand[limits_hash_name(counter->name) % COUNTERS];
+        int32_t *counter_demand = &demand[limits_hash_name(counter->name) % DEMAND_BUCKETS];
         if (waits_here) {
             (*counter_demand)++;
         }
@@ -188,7 +193,7 @@ static int add_other_programs_waiters(const struct slotshare_counter_stat *count
 /* No connection ends for a waiter that has gone, for a program's second attempt, or for one that is
  * unlikely to succeed. */
 static bool waiter_justifies_eviction(const struct flow *flow, int64_t now) {
-    if (flow->stage != FLOW_WAITING || now - flow->since < wait_before_eviction_ms()) {
+    if (flow->stage != FLOW_WAITING || now - flow->since < urgent_after_ms()) {
         return false;
     }
     if (flow_admission_readiness(flow) != STANDING_READY) {
@@ -197,15 +202,16 @@ static bool waiter_justifies_eviction(const struct flow *flow, int64_t now) {
     return settings.mode->still_waits == NULL || settings.mode->still_waits(flow, now);
 }
 
-/* A connection that is slow to close may be checking a message. Then another one must go. */
+/* A closing connection counts only for CLOSE_MS. If it takes longer, its receiver may be
+ * checking a message, and another connection must give up its slot. */
 static bool slot_is_about_to_be_free(const struct flow *flow, int64_t now) {
     const bool is_closing = flow->stage == FLOW_LEAVING || flow->stage == FLOW_CUT;
 
     return flow->claim == CLAIM_HELD && now - flow->since < CLOSE_MS && is_closing;
 }
 
-/* Fill in `demand`. @return false if no waiter is urgent */
-static bool count_waiters_per_limit(int64_t now) {
+/* Compute `demand` and `total_demand` from scratch. Return false if no waiter is urgent. */
+static bool recount_demand(int64_t now) {
     enum { WAITERS_MAX = 1000 }; /* the oldest come first, and each costs time */
     struct other_waiters others = {.count = 0};
     const struct flow *flow;
@@ -214,21 +220,21 @@ static bool count_waiters_per_limit(int64_t now) {
     total_demand = 0;
     cds_list_for_each_entry(flow, &flows, place) {
         if (total_demand < WAITERS_MAX && waiter_justifies_eviction(flow, now)) {
-            adjust_waiter_counts(flow, 1);
+            add_demand(flow, ONE_WAITER);
         }
     }
 
     if (gate_segment.result == SLOTSHARE_OK) {
-        (void)slotshare_stat_owners(gate_segment.handle, collect_waiter_near_timeout, &others);
+        (void)slotshare_stat_owners(gate_segment.handle, collect_urgent_waiter, &others);
     }
     if (others.count > 0) {
-        (void)slotshare_stat_counters(gate_segment.handle, add_other_programs_waiters, &others);
+        (void)slotshare_stat_counters(gate_segment.handle, add_demand_of_other_waiters, &others);
     }
 
     const bool has_demand = total_demand > 0 || others.count > 0;
     cds_list_for_each_entry(flow, &flows, place) {
         if (has_demand && slot_is_about_to_be_free(flow, now)) {
-            adjust_waiter_counts(flow, -1);
+            add_demand(flow, ONE_FREED_SLOT);
         }
     }
     return has_demand;
@@ -248,9 +254,9 @@ static bool evict_idle_flows_for_waiters(int64_t now) {
         if (flow_is_silent_too_long(flow, now)) {
             settings.mode->cut(flow,
                                "others need this connection, which has been silent for too long");
-            adjust_waiter_counts(flow, -1);
+            add_demand(flow, ONE_FREED_SLOT);
         } else if (evict_idle_flow(flow)) {
-            adjust_waiter_counts(flow, -1);
+            add_demand(flow, ONE_FREED_SLOT);
         }
     }
     return total_demand != demand_before;
@@ -274,7 +280,7 @@ void eviction_sweep(int64_t now) {
     }
 
     bool has_evicted = false;
-    if (count_waiters_per_limit(now)) {
+    if (recount_demand(now)) {
         has_evicted = evict_idle_flows_for_waiters(now);
     }
 
@@ -299,12 +305,12 @@ bool eviction_should_yield_slot(struct flow *flow, int64_t turn_ms) {
 
     if (now >= next_count_at) {
         next_count_at = now + SEARCH_INTERVAL_MS;
-        (void)count_waiters_per_limit(now);
+        (void)recount_demand(now);
     }
     if (!slot_is_wanted_by_waiter(flow)) {
         return false;
     }
 
-    adjust_waiter_counts(flow, -1);
+    add_demand(flow, ONE_FREED_SLOT);
     return true;
 }

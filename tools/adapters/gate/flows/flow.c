@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* The list of flows, and what all decisions about them need. */
+/* The life of a flow (flow.h): its creation, the changes of its stage and claim, and the sweep
+ * that checks all flows and frees the ended ones. The helpers that both modes need for replies
+ * and limits are here, too.
+ *
+ * A flow that ends is only marked FLOW_GONE, so pointers to it stay valid until the end of the
+ * next sweep. Two counts follow the changes of stage, and `gate_segment.uses` follows those of
+ * the claim. */
 #include "tools/adapters/gate/flows/flow.h"
 
 #include <stdio.h>
@@ -12,7 +18,8 @@
 
 CDS_LIST_HEAD(flows);
 size_t flows_max = FLOWS_MAX;
-static size_t flow_count, waiting_count;
+static size_t flow_count;    /* the flows that are not FLOW_GONE */
+static size_t waiting_count; /* the flows in FLOW_WAITING */
 
 /* ---- the list ---- */
 
@@ -84,6 +91,7 @@ void flow_release_slot(struct flow *flow, enum flow_claim claim) {
 void flow_set_stage(struct flow *flow, enum flow_stage stage) {
     INVARIANT(flow->stage != FLOW_GONE);
     INVARIANT(stage != FLOW_WAITING || flow->stage == FLOW_PARKED);
+    /* To connect, a flow needs a claim of HELD, BORROWED or NEEDLESS. */
     INVARIANT(stage != FLOW_CONNECTING ||
               (flow->stage == FLOW_WAITING && flow->claim > CLAIM_QUEUED));
 
@@ -91,6 +99,8 @@ void flow_set_stage(struct flow *flow, enum flow_stage stage) {
         settings.mode->ended(flow);
         flow_count--;
     }
+
+    /* A flow has no slot in these stages: WAITING, PARKED, ENDING and GONE. */
     if (stage == FLOW_WAITING || stage >= FLOW_PARKED) {
         cancel_first_message_reservation(flow);
         flow_release_slot(flow, stage == FLOW_WAITING ? CLAIM_MISSING : CLAIM_NEEDLESS);
@@ -170,7 +180,8 @@ void flow_report_reply(struct flow *flow, const char *line) {
 /* ---- limits ---- */
 
 struct slotshare_connection flow_connection_names(const struct flow *flow) {
-    return (struct slotshare_connection){flow->binding, flow->names.domain, flow->names.host};
+    return (struct slotshare_connection){
+        .binding = flow->binding, .domain = flow->names.domain, .host = flow->names.host};
 }
 
 const struct flow_limits *flow_look_up_limits(const struct flow *flow) {

@@ -129,11 +129,11 @@ struct flow {
     enum counted counts;
     uint64_t rules;         /**< segment_facts.rules when `counts` was set */
     struct booking booking; /**< the reservation of its first message */
-    uint64_t message_key; /**< as in struct limits_view; 0: it can use no credit, and leaves none */
-    int64_t paid_at;      /**< when its first message was counted, if that has not begun; else 0 */
-    int64_t paused_at;    /**< since when a message waits for a rate limit; 0: none does */
-    uint32_t turns;       /**< how often the receiver has answered since commands cannot be seen */
-    int reports;          /**< lines of replies that were reported since the program has sent */
+    uint64_t message_key;   /**< as in struct limits_view; 0: no prepaid messages (booking.c) */
+    int64_t paid_at;   /**< when its first message was counted, if that has not begun; else 0 */
+    int64_t paused_at; /**< since when a message waits for a rate limit; 0: none does */
+    uint32_t turns;    /**< how often the receiver has answered since commands cannot be seen */
+    int reports;       /**< lines of replies that were reported since the program has sent */
 
     /* Eviction */
     int64_t excess_at;    /**< since when its slot is in excess; 0: it is not */
@@ -141,7 +141,7 @@ struct flow {
 };
 
 enum {
-    CHECK_MS = 1000,            /**< between two questions about a flow */
+    CHECK_MS = 1000,            /**< the usual time between two checks of a flow */
     REPLY_PATIENCE_MS = 660000, /**< RFC 5321 allows 10 minutes for the reply to a message */
     FLOWS_MAX = 65536
 };
@@ -215,10 +215,12 @@ void flows_check_invariants(void);
 
 #define TOO_MANY_FLOWS "too many connections wait at the gate, try again later"
 
+/** May the flow ask for a slot now? Only a waiting one can be held back by its mode. */
 static inline enum standing flow_admission_readiness(const struct flow *flow) {
-    return flow->stage == FLOW_WAITING && settings.mode->standing != NULL
-               ? settings.mode->standing(flow)
-               : STANDING_READY;
+    if (flow->stage == FLOW_WAITING && settings.mode->standing != NULL) {
+        return settings.mode->standing(flow);
+    }
+    return STANDING_READY;
 }
 
 /** Try to get a slot for a flow whose claim is missing. If that fails, the sweeps go on. */
@@ -233,7 +235,11 @@ void admission_check_flow(struct flow *flow, int64_t now);
 
 /* ---- borrowing.c ---- */
 
-enum loan { LOAN_POSSIBLE, LOAN_NO_SLOT, LOAN_OTHER_RECEIVER };
+enum loan {
+    LOAN_POSSIBLE,
+    LOAN_NO_SLOT,       /**< the program has no slot that is not borrowed already */
+    LOAN_OTHER_RECEIVER /**< it has one, but not under the limit of this flow's receiver */
+};
 
 /** Has its program a slot that no other flow uses, and that covers this one?
  * @param counter  set to the value for `borrowed_counter` */
@@ -246,6 +252,8 @@ void borrowing_recheck_borrowed_slot(struct flow *flow, int64_t now);
 
 /** Has another flow left a counted message that this one can use? */
 bool prepaid_message_is_available(const struct flow *flow);
+
+/** Use that message as the flow's first. If it has expired meanwhile, the flow owes one. */
 void use_prepaid_message(struct flow *flow);
 
 /** Its first message has begun, and is counted. Then it has this payment. */
@@ -280,8 +288,8 @@ void counting_count_unseen_message(struct flow *flow);
 /** Count an owed message after a restart, which has lost its reservation. It may still come. */
 void counting_precount_after_restart(struct flow *flow);
 
-/** Its commands cannot be seen any more, after TLS or BDAT. This and the next call tell `status`.
- */
+/** The flow's commands cannot be seen any more, after TLS or BDAT. This function and the next one
+ * report that to `slotshare status`. */
 void counting_note_stream_is_opaque(struct flow *flow);
 
 /** The receiver of such a flow has answered the program. */

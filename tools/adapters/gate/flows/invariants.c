@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* What is true of the flows after each event and each sweep, whatever programs and receivers do. */
+/* Check what must be true of the flows after each event and each sweep, whatever programs and
+ * receivers do: each flow holds only what its stage allows (flow.h), and the counts that other
+ * files maintain agree with the list. Only test builds make these checks. */
 #include "base/invariant.h"
 #include "tools/adapters/gate/flows/flow.h"
 
@@ -7,7 +9,7 @@ static void check_flow(const struct flow *flow) {
     if (flow->stage == FLOW_WAITING) {
         INVARIANT(flow->claim == CLAIM_MISSING || flow->claim == CLAIM_QUEUED);
     }
-    if (flow->stage >= FLOW_PARKED) {
+    if (flow->stage >= FLOW_PARKED) { /* PARKED, ENDING or GONE */
         INVARIANT(flow->claim == CLAIM_NEEDLESS);
         INVARIANT(flow->paid_at == 0);
     }

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Ask the kernel about the socket of a flow's program, with sock_diag. */
+/* Ask the kernel about the TCP socket of a flow's program, with sock_diag. The socket shows
+ * whether the program still waits or has gone, and what it has sent. This works only for a
+ * program in the gate's own network namespace. */
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <string.h>
@@ -7,7 +9,8 @@
 #include "shm/system/sock_diag.h"
 #include "tools/adapters/gate/flows/flow.h"
 
-static bool sees_sockets; /* without the module tcp_diag, every socket would seem to be gone */
+/* The kernel answers queries. Without its module tcp_diag, every socket would seem to be gone. */
+static bool sees_sockets;
 
 static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
     struct local_socket *out = arg;
@@ -34,7 +37,8 @@ void flows_probe_sock_diag(void) {
     const struct inet_diag_req_v2 listeners = {.sdiag_family = AF_INET,
                                                .idiag_states = 1U << TCP_LISTEN};
 
-    sees_sockets = sock_diag_query(&listeners, true, store_socket_info, &(struct local_socket){0});
+    sees_sockets =
+        sock_diag_query(&listeners, /* all = */ true, store_socket_info, &(struct local_socket){0});
 }
 
 bool flow_query_local_socket(const struct path *path, struct local_socket *out) {
@@ -43,8 +47,8 @@ bool flow_query_local_socket(const struct path *path, struct local_socket *out) 
 
     struct inet_diag_req_v2 request = {
         .sdiag_family = (uint8_t)family,
-        .idiag_ext = 1 << (INET_DIAG_INFO - 1),
-        .idiag_states = ~0U,
+        .idiag_ext = 1 << (INET_DIAG_INFO - 1), /* also return struct tcp_info */
+        .idiag_states = ~0U,                    /* in any state */
         .id = {.idiag_sport = tuple->from.v4.sin_port,
                .idiag_dport = tuple->to.v4.sin_port,
                .idiag_if = path->route.device,
@@ -56,7 +60,7 @@ bool flow_query_local_socket(const struct path *path, struct local_socket *out) 
     if (!sees_sockets || !path->is_local) {
         return false;
     }
-    if (sock_diag_query(&request, false, store_socket_info, out)) {
+    if (sock_diag_query(&request, /* all = */ false, store_socket_info, out)) {
         return true;
     }
     return errno == ENOENT; /* that is an answer, too: there is no such socket */

@@ -1,8 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Find the domain and the MX host that an IP address stands for, because limits are set by name and
- * the gate sees only addresses. The names come from the DNS answers that this host receives. But a
- * program can know an address from its configuration, from /etc/hosts or from a cache. So a thread
- * also looks up the names that the limits have. */
+/* Find the domain and the MX host that an IP address stands for, because limits are set by name
+ * and the gate sees only addresses.
+ *
+ * The names come from the DNS answers that this host receives, which the firewall copies to a
+ * log group. But a program can also know an address from its configuration, from /etc/hosts or
+ * from a cache. So a thread looks up all names that the limits mention, every minute and after
+ * each change of the limits. If an address has several names, a flow gets those with the most
+ * limits. */
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
@@ -22,11 +26,13 @@
 #include "tools/adapters/gate/flows/flow.h"
 #include "tools/adapters/gate/netfilter/packet_log.h"
 
-/* In a file, so that the next gate knows them, also while the DNS does not answer. Other answers
- * do not replace the names of the limits, nor those that a limit has applied to. Up to 0.2.0, the
- * file ended before `limited`. */
+/* The contents of the file NAME.names, which is mapped. So the next gate knows the names, also
+ * while the DNS does not answer. There are three caches, so that other answers do not displace the
+ * names that matter. Up to 0.2.0, the file ended before `limited`. */
 struct known_names {
-    struct dns_cache received, of_limits, limited;
+    struct dns_cache received;  /* from the DNS answers that this host has received */
+    struct dns_cache of_limits; /* from the thread's lookups of the names in the limits */
+    struct dns_cache limited;   /* names that were chosen for a flow, and had a limit */
 };
 static struct known_names *known;
 static int answers_fd; /* the netfilter log that has the DNS answers */
@@ -81,7 +87,8 @@ static void look_up_domain(const char *domain) {
     }
 }
 
-/* `count` is the number of names so far. The lookups for a long list are spread over time. */
+/* Look up a host or a domain, unless the name is empty or a wildcard. `count` is the number of
+ * names so far. The lookups for a long list are spread over time. */
 static void look_up_name(const char *name, bool is_host, size_t *count) {
     enum { AT_ONCE = 500, PAUSE_MS = 50 };
 
@@ -93,9 +100,12 @@ static void look_up_name(const char *name, bool is_host, size_t *count) {
     const int pause_ms = *count > AT_ONCE ? PAUSE_MS : 0;
     (void)poll(NULL, 0, pause_ms);
 
-    (is_host ? look_up_host : look_up_domain)(name);
+    void (*const look_up)(const char *) = is_host ? look_up_host : look_up_domain;
+    look_up(name);
 }
 
+/* The thread's function: read the configuration, and look up the names of its limits and
+ * selectors. */
 static void *resolve_all_configured_names(void *arg) {
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
@@ -107,10 +117,11 @@ static void *resolve_all_configured_names(void *arg) {
                     errors.count > 0 ? errors.line[0] : "out of memory");
     }
 
+    /* `conf` is NULL if the file could not be loaded. */
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         const struct slotshare_connection names = conf_limit_names(&conf->limit[i]);
-        look_up_name(names.host, true, &count);
-        look_up_name(names.domain, false, &count);
+        look_up_name(names.host, /* is_host = */ true, &count);
+        look_up_name(names.domain, /* is_host = */ false, &count);
     }
     for (size_t i = 0; conf != NULL && i < conf->selectors; i++) {
         if ((conf->selector[i].part & CONF_PART_RECEIVER) != 0) {
@@ -150,7 +161,7 @@ void reverse_names_refresh(void) {
     }
 }
 
-/* ---- the choice ---- */
+/* ---- the host's DNS answers ---- */
 
 static void cache_dns_packet(uint8_t *bytes, size_t size, const char *prefix) {
     (void)prefix;
@@ -210,7 +221,7 @@ bool reverse_names_start(void) {
     }
 
     /* One packet in a batch, so that an answer is here before the program has it. */
-    answers_fd = packet_log_open((int)settings.listen, UINT16_MAX, 1);
+    answers_fd = packet_log_open((int)settings.listen, /* bytes = */ UINT16_MAX, /* batch = */ 1);
     if (answers_fd < 0 || !gate_watch_fd(answers_fd, EPOLLIN, &watcher)) {
         service_log(
             "cannot read DNS answers from netfilter's log group %d: %s; the gate needs root or "
@@ -221,17 +232,19 @@ bool reverse_names_start(void) {
     return true;
 }
 
-enum { MX_HOST_POINTS = 1, LIMIT_POINTS = 2 };
+/* ---- the choice ---- */
 
-/* Rate names by the limits that are written for them. If these are equal, an MX host is more likely
- * than another name of its address. */
+enum { NO_SCORE = -1, MX_HOST_POINTS = 1, LIMIT_POINTS = 2 };
+
+/* Score a pair of names by the number of limits that are set for them. At an equal number, an MX
+ * host, whose name differs from its domain, is more likely than another name of the address. */
 static int score_names_by_limits(const char *binding, const struct names *names) {
     static struct slotshare_explanation why;
     const struct slotshare_connection connection = {binding, names->domain, names->host};
     int points = strcmp(names->domain, names->host) != 0 ? MX_HOST_POINTS : 0;
 
     if (slotshare_explain(gate_segment.handle, &connection, &why) != SLOTSHARE_OK) {
-        return -1;
+        return NO_SCORE;
     }
 
     for (uint32_t i = 0; i < why.count; i++) {
@@ -249,17 +262,19 @@ static bool are_same_names(const struct names *a, const struct names *b) {
 bool reverse_names_choose(struct flow *flow) {
     enum { NAMES_PER_CACHE = 16, PATIENCE_MS = 5000 };
     const struct sockaddr *to = &flow->path.tuple.to.any;
+    /* Room for the three caches, for other domains of the received_count hosts, and for the
+     * address. */
     struct names candidates[4 * NAMES_PER_CACHE + 1];
 
     /* Wait only for new limits. Otherwise a slow DNS would stall other mail each minute. */
     const bool names_may_come = atomic_load(&is_resolving) && clock_ms() < changed_at + PATIENCE_MS;
 
     read_logged_dns_answers(NULL, 0);
-    size_t received = dns_cache_find(&known->received, to, candidates, NAMES_PER_CACHE);
-    received = dns_cache_add_other_domains(&known->received, candidates, received,
-                                           received + NAMES_PER_CACHE);
-    size_t count =
-        received + dns_cache_find(&known->of_limits, to, candidates + received, NAMES_PER_CACHE);
+    size_t received_count = dns_cache_find(&known->received, to, candidates, NAMES_PER_CACHE);
+    received_count = dns_cache_add_other_domains(&known->received, candidates, received_count,
+                                                 received_count + NAMES_PER_CACHE);
+    size_t count = received_count + dns_cache_find(&known->of_limits, to,
+                                                   candidates + received_count, NAMES_PER_CACHE);
     count += dns_cache_find(&known->limited, to, candidates + count, NAMES_PER_CACHE);
     if (count == 0 && names_may_come) {
         return false;
@@ -267,7 +282,7 @@ bool reverse_names_choose(struct flow *flow) {
     candidates[count] = flow->names; /* still the address, which can have a section, too */
 
     size_t best = 0;
-    int best_points = -1;
+    int best_points = NO_SCORE;
     for (size_t i = 0; i <= count; i++) {
         /* Each cache often has the same names, and a score takes time. */
         const bool is_repeated = i > 0 && are_same_names(&candidates[i], &candidates[best]);
@@ -280,7 +295,9 @@ bool reverse_names_choose(struct flow *flow) {
     }
     flow->names = candidates[best];
 
-    if (best < received) {
+    /* Keep the chosen names in the caches. More than MX_HOST_POINTS means that they have a limit.
+     */
+    if (best < received_count) {
         dns_cache_refresh_entry(&known->received, to, &flow->names);
     }
     if (best < count && best_points > MX_HOST_POINTS) {

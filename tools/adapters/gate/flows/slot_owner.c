@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Find out whether a connection already has a slot. If the gate acquired a second one, programs
- * would wait for slots that they hold themselves.
+/* Find out whether the program of a connection has acquired a slot for it already. If the gate
+ * acquired a second one, programs would wait for slots that they hold themselves.
  *
- * Only /proc says which process has a socket. Reading it needs rights that allow much more, so a
- * child process has them. It gets a few numbers, and answers with one. It also tells which
- * sockets are in one process, for fallback.c. */
+ * Only /proc says which process has a socket. Reading it needs capabilities that allow much
+ * more, so only a child process, the helper, keeps them. The gate sends it a `struct question`,
+ * and waits for an int. There are two kinds of question:
+ *   pid != 0  Has this process, or a descendant, the socket `inode`? The answer is 1 or 0.
+ *   pid == 0  Which of the sockets `others` is a "sibling" of `inode`, that is, in the same
+ *             process? The answer is an index, or -1. fallback.c needs this. */
 #include <dirent.h>
 #include <errno.h>
 #include <linux/capability.h>
@@ -27,23 +30,25 @@
 
 enum { PATH_BYTES = 64 };
 
-/* What the gate asks the child. */
+/* What the gate asks the helper. */
 struct question {
     pid_t pid;           /* the process that holds slots; 0: the question is for a sibling */
     uint32_t is_service; /* nonzero: it is slotshare-socket, and holds them for its clients */
     uint32_t inode;      /* the inode of the socket */
     uid_t user;          /* the user of the socket */
-    uint32_t others[SIBLINGS_MAX];
+    uint32_t others[SIBLINGS_MAX]; /* the inodes of possible siblings; 0: none */
 };
 
-/* Only root can have a child of another user. This saves looking into a busy mail server. */
+/* Can a process of this user, or a descendant, have the question's socket? Only root can have a
+ * child of another user. This test saves looking into a busy mail server. */
 static bool may_own_socket(uid_t user, const struct question *question) {
     return user == 0 || user == question->user;
 }
 
-/* ---- the child ---- */
+/* ---- the helper ---- */
 
-/* Return the descriptor of the next socket in /proc/PID/fd, and set its inode. -1: there is none */
+/* Return the descriptor of the next socket in the directory /proc/PID/fd, and set its inode.
+ * Return -1 if there is none, or if `files` is NULL. */
 static int next_socket_of_process(DIR *files, uint32_t *inode) {
     for (const struct dirent *file; files != NULL && (file = readdir(files)) != NULL;) {
         *inode = read_socket_inode_link(dirfd(files), file->d_name);
@@ -81,8 +86,9 @@ static bool pid_is_not_in_list(const pid_t *pids, size_t count, pid_t pid) {
     return count == 0;
 }
 
-/* List the processes that are connected to slotshare-socket. Only a copy of its socket tells the
- * process at the other end. @return their number */
+/* List the processes that are connected to slotshare-socket, and return their number.
+ * SO_PEERCRED names the process at the other end of a socket, so this takes a copy of each of
+ * the service's sockets. */
 static size_t list_socket_service_clients(const struct question *question, pid_t *pids,
                                           size_t capacity) {
     const int service = (int)syscall(SYS_pidfd_open, question->pid, 0);
@@ -155,7 +161,9 @@ static bool search_process_for_socket(pid_t pid, const struct question *question
     return found;
 }
 
-/* The process is most likely the last one that was found, or else a young one. */
+/* Answer the question for a sibling. The socket's process is most likely the last one that was
+ * found, or else a young one, so /proc is searched from the highest pid downwards. The loop runs
+ * to its end in any case, because it frees the entries. */
 static int find_socket_of_same_process(const struct question *question) {
     enum { SOCKETS_MAX = 50000 };
     static pid_t last_pid;
@@ -176,7 +184,7 @@ static int find_socket_of_same_process(const struct question *question) {
     return found && search.first < SIBLINGS_MAX ? search.first : -1;
 }
 
-/* Fork the child, which answers questions on the socket `gate`. @return false, and errno */
+/* Fork the helper, which answers questions on the socket `gate`. @return false, and errno */
 static bool start_helper(int gate) {
     struct question question;
 
@@ -230,14 +238,14 @@ bool slot_owner_start(void) {
     (void)close(pair[1]);
     helper_fd = pair[0];
 
-    /* From here on, only the child has these rights. */
+    /* From here on, only the helper has these rights. */
     caps->effective &= ~rights;
     caps->permitted &= ~rights;
     caps->inheritable &= ~rights;
     return syscall(SYS_capset, &self, caps) == 0;
 }
 
-/* @return -1: the child has ended */
+/* Return the helper's answer, or -1 if the helper has ended. */
 static int ask_privileged_helper(const struct question *question) {
     int answer = -1;
 
@@ -254,7 +262,7 @@ static int ask_privileged_helper(const struct question *question) {
 int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
                                            const uint32_t others[SIBLINGS_MAX]) {
     enum { TIME_FACTOR = 5, BURST_MS = 2000 };
-    static int64_t empty_at;
+    static int64_t empty_at; /* when the bucket will be empty; each search postpones that */
     struct question question = {.inode = inode, .user = user};
     const int64_t now = clock_ms();
 
@@ -268,13 +276,15 @@ int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
     return answer;
 }
 
-struct search {
+struct owner_search {
     const struct path *path; /* NULL once `question` has the inode and the user of its socket */
     struct question question;
 };
 
+/* Called for each owner of slots. If that process has the connection's socket, leave its pid in
+ * `search->question.pid`, and return nonzero to end the listing. */
 static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, void *arg) {
-    struct search *search = arg;
+    struct owner_search *search = arg;
     char path[PATH_BYTES];
     struct stat process;
 
@@ -286,9 +296,10 @@ static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, v
     if (search->path != NULL) {
         struct local_socket socket;
         (void)flow_query_local_socket(search->path, &socket);
-        *search = (struct search){.question = {.inode = socket.inode, .user = socket.user}};
+        *search = (struct owner_search){.question = {.inode = socket.inode, .user = socket.user}};
     }
 
+    /* `command` has only the beginning of a long name. */
     search->question.is_service =
         strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
     (void)snprintf(path, sizeof path, "/proc/%d", (int)owner->pid);
@@ -300,12 +311,14 @@ static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, v
     }
 
     search->question.pid = owner->pid;
-    if (ask_privileged_helper(&search->question) != 1) {
+    const bool has_socket = ask_privileged_helper(&search->question) == 1;
+    if (!has_socket) {
         search->question.pid = 0;
     }
     return search->question.pid != 0;
 }
 
+/* A search for any slot of another process than the gate. */
 struct foreign_search {
     pid_t self;
     bool found;
@@ -320,7 +333,7 @@ static int check_if_slot_is_foreign(const struct slotshare_slot_stat *slot, void
 /* Listing the owners takes system calls, and usually only the gate has slots. */
 pid_t slot_owner_find(const struct path *path) {
     slotshare *handle = gate_segment.handle;
-    struct search search = {.path = path};
+    struct owner_search search = {.path = path};
     struct foreign_search foreign = {.self = getpid()};
 
     if (!path->is_local || gate_segment.result != SLOTSHARE_OK) {
@@ -334,13 +347,13 @@ pid_t slot_owner_find(const struct path *path) {
     return search.question.pid;
 }
 
-struct sum {
+struct slot_sum {
     pid_t pid;
     uint32_t held;
 };
 
 static int sum_slots_of_pid(const struct slotshare_owner_stat *owner, void *arg) {
-    struct sum *sum = arg;
+    struct slot_sum *sum = arg;
 
     if (owner->pid == sum->pid) {
         sum->held += owner->held;
@@ -349,7 +362,7 @@ static int sum_slots_of_pid(const struct slotshare_owner_stat *owner, void *arg)
 }
 
 uint32_t slot_owner_count_slots(pid_t pid) {
-    struct sum sum = {.pid = pid};
+    struct slot_sum sum = {.pid = pid};
     (void)slotshare_stat_owners(gate_segment.handle, sum_slots_of_pid, &sum);
     return sum.held;
 }
