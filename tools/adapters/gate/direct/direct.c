@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Start and stop the gate's direct mode (wire.h), and dispatch the packets that netfilter queues or
- * logs for it.
- */
+/* The entry points of the gate's direct mode (wire.h): its start and stop, and the dispatch of
+ * packets. Netfilter delivers packets in two ways:
+ *   the queue  The packet waits for the gate's verdict. These are SYNs (syn.c), and the packets of
+ *              connections that the gate inspects (inspection.c) or closes (ending.c).
+ *   the log    The gate gets a copy, and the packet goes on. These are SYNs before NAT (syn.c), and
+ *              the FINs, resets and some data of admitted connections (watch.c).
+ *
+ * Connections outlive the gate. So a new gate restores the flows of the previous one from a file
+ * (store.c), takes over their slots, and adopts any other connections that conntrack shows. Then
+ * a self-test checks that the kernel delivers packets. */
 #include <errno.h>
 #include <poll.h>
 #include <stdlib.h>
@@ -19,12 +25,12 @@ static int queue_fd = -1;
 
 /* ---- the self-test ---- */
 
-/* The gate connects to an address in 127/8 for which it has a rule, and refuses itself. That passes
+/* The gate connects to an address in 127/8 for which it has a rule, and refuses itself. That uses
  * the labels, the log, the queue, conntrack and the raw socket, and no packet leaves the host. */
 static struct {
-    bool is_logged, is_queued;
-    int error; /* the errno of the refusal */
-} probe;
+    bool is_logged, is_queued; /* where the test's SYN has arrived */
+    int error;                 /* the errno if the refusal could not be sent; else 0 */
+} self_test;
 
 static bool is_self_test_packet(const struct packet *packet) {
     return packet->tuple.to.any.sa_family == AF_INET && ip_is_loopback(&packet->tuple.to.any);
@@ -36,17 +42,18 @@ static void answer_self_test_packet(struct queued *queued) {
         flow_init_for_network_path(&(struct path){.tuple = *tuple, .outer = tuple->from});
 
     packet_drop(&queued->ticket);
-    probe.is_queued = true;
+    self_test.is_queued = true;
 
     const bool is_refused =
         refuse_syn(&flow, queued->packet.seq, "this address is for the gate's self-test");
-    probe.error = is_refused ? 0 : errno;
+    self_test.error = is_refused ? 0 : errno;
 }
 
 /* ---- packets ---- */
 
-/* Find the flow of a packet, in either direction. @return NULL if no admitted flow has it */
-static struct flow *find_flow(const struct packet *packet, bool *is_reply) {
+/* Find the flow of a packet, and set `is_reply` if the packet is the receiver's. Return NULL if
+ * there is no flow, or if it still waits for a slot. */
+static struct flow *find_admitted_flow(const struct packet *packet, bool *is_reply) {
     const struct tuple reverse = tuple_reverse(&packet->tuple);
     struct flow *flow = flow_find(&packet->tuple);
 
@@ -89,12 +96,12 @@ static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
     } else if (strncmp(prefix, LOG_ZONE, strlen(LOG_ZONE)) == 0) {
         syn_note_conntrack_zone(&packet, (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
     } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
-        if (!probe.is_logged && is_self_test_packet(&packet)) {
-            probe.is_logged = true;
+        if (!self_test.is_logged && is_self_test_packet(&packet)) {
+            self_test.is_logged = true;
         }
         syn_record_source_before_nat(&packet);
     } else {
-        struct flow *flow = find_flow(&packet, &is_reply);
+        struct flow *flow = find_admitted_flow(&packet, &is_reply);
         if (flow != NULL) {
             track_packet_of_admitted_flow(flow, &packet, is_reply);
         }
@@ -107,9 +114,10 @@ static void read_logged_packets(struct watcher *self, uint32_t events) {
     packet_log_read(log_fd, on_logged_packet);
 }
 
+/* Handle a queued packet other than a SYN. It gets its verdict, or inspection.c holds it. */
 static void inspect_packet(struct queued *queued) {
     bool is_reply;
-    struct flow *flow = find_flow(&queued->packet, &is_reply);
+    struct flow *flow = find_admitted_flow(&queued->packet, &is_reply);
     if (flow == NULL) {
         packet_accept(&queued->ticket, NULL);
         return;
@@ -148,9 +156,10 @@ static void on_queued_packet(struct queued *queued) {
     }
 }
 
-/* Waking the gate costs more than handling a connection. While SYNs come in quick succession, each
- * one reads the log anyway, so wait a moment for the next one only. That can delay the release of a
- * slot by LINGER_MS, so do not if a flow waits for one. */
+/* Waking the gate costs more than handling a connection. While SYNs come in quick succession,
+ * each of them reads the log anyway. So this function then lingers, and waits only for the next
+ * queued packet, not for the log. That can delay the release of a slot by LINGER_MS, so it does
+ * not linger while a flow waits for a slot. */
 static void read_queued_packets(struct watcher *self, uint32_t events) {
     enum { LINGER_MS = 2 };
     static int64_t read_at;
@@ -180,14 +189,15 @@ static void check_flow(struct flow *flow, int64_t now) {
 static void abort_flow(struct flow *flow, const char *reason) {
     /* A connecting flow yields the slot of a full limit by itself: see watch.c. */
     if (flow->stage != FLOW_CONNECTING) {
-        flow_reset(flow, reason, false);
+        flow_reset(flow, reason, /* with_reply = */ false);
     }
 }
 
 /* ---- the connections of the previous gate ---- */
 
-/* A flow has its slot only after take_over_previous_gate_flows(). Until then, a tag shows that it
- * had one. */
+/* Prepare a flow that was read from the store, or end it if its connection is over. Its claim is
+ * CLAIM_MISSING until take_over_previous_gate_flows() has got its slot back. Until then, a
+ * nonzero `slot.tag` shows that it had one. */
 static void restore_flow(struct flow *flow) {
     struct tracked entry;
 
@@ -246,7 +256,8 @@ static bool take_over_previous_gate_flows(int kept) {
         if (!restored_flow_had_slot(flow) || result < 0) {
             continue;
         }
-        const slotshare_slot *slot = &slots[next++];
+        const slotshare_slot *slot = &slots[next];
+        next++;
         if (slot->tag != 0) {
             flow_set_claim(flow, CLAIM_HELD);
             counting_precount_after_restart(flow);
@@ -257,7 +268,8 @@ static bool take_over_previous_gate_flows(int kept) {
     return result >= 0;
 }
 
-/* A connection that is not in the store has passed while no gate ran, with --if-ended pass. */
+/* Add a flow for an open connection that is not in the store. Such a connection has passed while no
+ * gate ran, with --if-ended pass. */
 static void adopt_unknown_connection(const struct tracked *entry) {
     struct local_socket socket;
 
@@ -282,6 +294,7 @@ static bool start_direct_mode(void) {
     static struct watcher log_watcher = {read_logged_packets};
     static struct watcher queue_watcher = {read_queued_packets};
 
+    /* The log group before that of --listen, which has the DNS answers (reverse_names.c). */
     log_fd = packet_log_open((int)settings.listen - 1, LOGGED_BYTES, LOGGED_AT_ONCE);
     queue_fd = log_fd >= 0 ? packet_queue_open((int)settings.listen) : -1;
     if (queue_fd < 0 || !gate_watch_fd(log_fd, EPOLLIN, &log_watcher) ||
@@ -298,36 +311,40 @@ static bool start_direct_mode(void) {
 
 /* @return whether the 421 has arrived */
 static bool run_self_test(void) {
-    enum { PROBE_MS = 3000, STEP_MS = 50 };
+    enum { TIMEOUT_MS = 3000, STEP_MS = 50 };
     const struct sockaddr_in to = {.sin_family = AF_INET,
                                    .sin_port = htons((uint16_t)settings.listen),
                                    .sin_addr.s_addr = inet_addr(PROBE_ADDRESS)};
     const int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    struct pollfd polled[] = {{.fd = fd, .events = POLLIN}, {.fd = queue_fd, .events = POLLIN}};
+    enum { CLIENT, QUEUE, POLLED_FDS };
+    struct pollfd polled[POLLED_FDS] = {
+        [CLIENT] = {.fd = fd, .events = POLLIN}, [QUEUE] = {.fd = queue_fd, .events = POLLIN}};
     char first_byte = '\0';
 
     if (connect(fd, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EINPROGRESS) {
-        const int64_t end = clock_ms() + PROBE_MS;
-        while (clock_ms() < end && polled[0].revents == 0) {
+        const int64_t end = clock_ms() + TIMEOUT_MS;
+        while (clock_ms() < end && polled[CLIENT].revents == 0) {
             packet_queue_read(on_queued_packet);
-            (void)poll(polled, 2, STEP_MS);
+            (void)poll(polled, POLLED_FDS, STEP_MS);
         }
         (void)recv(fd, &first_byte, 1, 0);
     }
 
     (void)close(fd);
     read_logged_packets(NULL, 0);
-    return first_byte == '4';
+    return first_byte == '4'; /* of "421" */
 }
 
 static const char *self_test_failure(void) {
-    if (probe.error != 0) {
-        return strerror(probe.error);
+    if (self_test.error != 0) {
+        return strerror(self_test.error);
     }
-    return probe.is_logged ? "a SYN does not reach the queue" : "a SYN does not reach the log";
+    return self_test.is_logged ? "a SYN does not reach the queue" : "a SYN does not reach the log";
 }
 
-static bool check_conntrack_and_packet_path(void) {
+/* Adopt the connections that the store lacks, and run the self-test. Return false, after a
+ * message, if the direct mode cannot work. */
+static bool adopt_connections_and_test(void) {
     if (!conntrack_list(adopt_unknown_connection)) {
         service_log("cannot read the conntrack table: %s; the gate needs the kernel module "
                     "nf_conntrack_netlink",
@@ -338,7 +355,8 @@ static bool check_conntrack_and_packet_path(void) {
     flows_sweep(); /* before any new SYN is read */
 
     const bool is_refused = run_self_test();
-    if (probe.is_logged != probe.is_queued || (probe.error != 0 && probe.error != EPERM)) {
+    if (self_test.is_logged != self_test.is_queued ||
+        (self_test.error != 0 && self_test.error != EPERM)) {
         service_log("the self-test has failed: %s; use --relay on this kernel",
                     self_test_failure());
         return false;
@@ -374,7 +392,7 @@ static void stop_direct_mode(bool is_off) {
     read_logged_packets(NULL, 0);
     cds_list_for_each_entry(flow, &flows, place) {
         if (is_off) {
-            flow_accept_held_packet(flow, false);
+            flow_accept_held_packet(flow, /* is_edited = */ false);
         } else if (flow->wire->row != 0 && flow->stage != FLOW_GONE) {
             flow_store_write(flow);
         }
@@ -383,7 +401,7 @@ static void stop_direct_mode(bool is_off) {
 
 const struct mode direct_mode = {.start = start_direct_mode,
                                  .take_over = take_over_previous_gate_flows,
-                                 .check_path = check_conntrack_and_packet_path,
+                                 .check_path = adopt_connections_and_test,
                                  .stop = stop_direct_mode,
                                  .part_size = sizeof(struct wire),
                                  .named = pair_happy_eyeballs_attempts,

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The three ways in which the gate ends a connection, all with forged packets.
+/* The three ways in which the gate ends a connection, all with forged packets: those that it
+ * sends in the name of the program or the receiver.
  *
  * Refusing: it answers a held SYN with a SYN-ACK, and then with a 421 and a FIN.
  *
@@ -19,7 +20,7 @@
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/direct/wire.h"
 
-static void inject_packet_to_server(const struct flow *flow, struct tcp_fields fields) {
+static void forge_packet_to_receiver(const struct flow *flow, struct tcp_fields fields) {
     if (!packet_send(&flow->path.tuple, flow->path.zone, flow->path.route, &fields)) {
         service_warn("cannot end a connection to %s: %s; the firewall must accept the output of "
                      "established connections",
@@ -29,8 +30,8 @@ static void inject_packet_to_server(const struct flow *flow, struct tcp_fields f
 
 /* The packet has the addresses that the receiver sees, so that conntrack recognises it and undoes
  * NAT. */
-static void inject_packet_to_client(const struct flow *flow, struct tcp_fields fields) {
-    const struct tuple reply = {flow->path.tuple.to, flow->path.outer};
+static void forge_packet_to_program(const struct flow *flow, struct tcp_fields fields) {
+    const struct tuple reply = {.from = flow->path.tuple.to, .to = flow->path.outer};
     struct tracked entry;
     const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
 
@@ -57,7 +58,9 @@ void flow_accept_edited_packet(const struct flow *flow, struct ticket *ticket,
                                         .data = edited->bytes + edited->data_at + offset,
                                         .size = size};
 
-        (is_reply ? inject_packet_to_client : inject_packet_to_server)(flow, part);
+        void (*const forge)(const struct flow *, struct tcp_fields) =
+            is_reply ? forge_packet_to_program : forge_packet_to_receiver;
+        forge(flow, part);
         offset += size;
     } while (offset < edited->data_size);
 }
@@ -94,9 +97,9 @@ void refuse_syn_and_log(const struct flow *flow, uint32_t isn, const char *reaso
 /* ---- leaving ---- */
 
 static void send_fin(const struct flow *flow) {
-    inject_packet_to_server(flow, (struct tcp_fields){.flags = FLAG_FIN | FLAG_ACK,
-                                                      .seq = flow->wire->acked,
-                                                      .ack = flow->wire->received});
+    forge_packet_to_receiver(flow, (struct tcp_fields){.flags = FLAG_FIN | FLAG_ACK,
+                                                       .seq = flow->wire->acked,
+                                                       .ack = flow->wire->received});
 }
 
 /* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
@@ -124,7 +127,10 @@ static void cancel_half_close(struct flow *flow) {
 }
 
 void continue_half_close(struct flow *flow, int64_t now) {
-    enum { FIN_MS = 3000, SPARED_MS = 30000 };
+    enum {
+        FIN_MS = 3000,    /* for so long, a FIN without an acknowledgement is repeated */
+        SPARED_MS = 30000 /* then the flow is open again, and is not evicted for so long */
+    };
 
     if (flow->wire->forged == FORGED_FIN_ACKED) {
         if (flow->wire->fin != FIN_OF_RECEIVER) {
@@ -153,7 +159,10 @@ static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queu
     }
 }
 
-static bool inspect_reply_after_half_close(struct flow *flow, struct queued *queued) {
+/* Handle a packet of the receiver of a leaving flow. `wire->acked` is the sequence number of the
+ * gate's FIN, so `wire->acked + 1` acknowledges that FIN. Return false if the flow is open
+ * again, and the packet has no verdict yet. */
+static bool handle_reply_after_fin(struct flow *flow, struct queued *queued) {
     enum { LAST_ACK_MS = 60000 };
     struct wire *wire = flow->wire;
     const struct packet packet = queued->packet;
@@ -168,6 +177,7 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
             return true;
         }
 
+        /* The program was faster than the gate's FIN, or the receiver has closed by itself. */
         wire->is_answered = false;
         cancel_half_close(flow);
         return false;
@@ -179,7 +189,7 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
     }
     flow->is_dirty = true;
     wire->forged = FORGED_FIN_ACKED;
-    accept_with_new_seq_ack(flow, queued, true, packet.seq, wire->acked);
+    accept_with_new_seq_ack(flow, queued, /* is_reply = */ true, packet.seq, wire->acked);
 
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
         wire->fin = FIN_OF_RECEIVER;
@@ -189,7 +199,10 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
     return true;
 }
 
-static bool inspect_request_after_half_close(struct flow *flow, struct queued *queued) {
+/* Handle a packet of the program of a leaving flow. Its data and a later FIN are dropped. Its
+ * acknowledgements pass, with the sequence number that the receiver expects. Return false if the
+ * flow is open again, and the packet has no verdict yet. */
+static bool handle_program_packet_after_fin(struct flow *flow, struct queued *queued) {
     struct wire *wire = flow->wire;
     const struct packet packet = queued->packet;
 
@@ -204,20 +217,21 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
         return false;
     }
 
-    const bool is_last = wire->fin == FIN_OF_RECEIVER && packet.ack == wire->received;
+    const bool acknowledges_receivers_fin =
+        wire->fin == FIN_OF_RECEIVER && packet.ack == wire->received;
     if (packet.data_size > 0 || (packet.flags & FLAG_FIN) != 0) {
         packet_drop(&queued->ticket);
         if (wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
-            inject_packet_to_server(
+            forge_packet_to_receiver(
                 flow,
                 (struct tcp_fields){.flags = FLAG_ACK, .seq = wire->acked + 1, .ack = packet.ack});
         }
     } else {
         const uint32_t seq = wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : packet.seq;
-        accept_with_new_seq_ack(flow, queued, false, seq, packet.ack);
+        accept_with_new_seq_ack(flow, queued, /* is_reply = */ false, seq, packet.ack);
     }
 
-    if (is_last) {
+    if (acknowledges_receivers_fin) {
         conntrack_set_labels(&flow->path.tuple, flow->path.zone, IS_CHOSEN | IS_ADMITTED);
         flow_end(flow);
     }
@@ -252,39 +266,44 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
     wire->forged = with_reply ? FORGED_421 : FORGED_RESET;
     flow_set_conntrack_labels(flow);
 
-    /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
-     * for too old, and does not apply NAT to it. */
-    inject_packet_to_server(flow, (struct tcp_fields){.flags = FLAG_RST, .seq = expected});
-    inject_packet_to_client(
-        flow, with_reply ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, wire->received,
-                                               written, text, strlen(text)}
-                         : (struct tcp_fields){FLAG_RST, wire->received, 0, NULL, 0});
+    /* The reset must come first. The 421 acknowledges the held command, and after that, conntrack
+     * of Linux 5.10 would take the reset for too old, and not apply NAT to it. */
+    forge_packet_to_receiver(flow, (struct tcp_fields){.flags = FLAG_RST, .seq = expected});
+    forge_packet_to_program(
+        flow, with_reply ? (struct tcp_fields){.flags = FLAG_FIN | FLAG_PSH | FLAG_ACK,
+                                               .seq = wire->received,
+                                               .ack = written,
+                                               .data = text,
+                                               .size = strlen(text)}
+                         : (struct tcp_fields){.flags = FLAG_RST, .seq = wire->received});
 }
 
-/* A reset needs the exact sequence number, which the gate may not know during a transfer. But each
- * packet of an end names the number that this end expects. */
-static void inspect_reset_flow(const struct flow *flow, struct queued *queued, bool is_reply) {
+/* A reset needs the exact sequence number, which the gate may not know during a transfer. But
+ * each packet acknowledges the number that its sender expects next, so answer it with another
+ * reset. */
+static void handle_packet_of_cut_flow(const struct flow *flow, struct queued *queued,
+                                      bool is_reply) {
     const struct tcp_fields reset = {.flags = FLAG_RST, .seq = queued->packet.ack};
     if (is_reply) {
         const bool is_forged = queued->packet.is_forged;
         packet_accept(&queued->ticket, NULL); /* it may be the reply to a message */
         if (!is_forged) {
-            inject_packet_to_server(flow, reset);
+            forge_packet_to_receiver(flow, reset);
         }
     } else {
         packet_drop(&queued->ticket);
         /* A reset would overtake the 421. */
         if (queued->packet.data_size > 0 && flow->wire->forged != FORGED_421) {
-            inject_packet_to_client(flow, reset);
+            forge_packet_to_program(flow, reset);
         }
     }
 }
 
 bool handle_packet_of_closing_flow(struct flow *flow, struct queued *queued, bool is_reply) {
     if (flow->stage == FLOW_CUT) {
-        inspect_reset_flow(flow, queued, is_reply);
+        handle_packet_of_cut_flow(flow, queued, is_reply);
         return true;
     }
-    return is_reply ? inspect_reply_after_half_close(flow, queued)
-                    : inspect_request_after_half_close(flow, queued);
+    return is_reply ? handle_reply_after_fin(flow, queued)
+                    : handle_program_packet_after_fin(flow, queued);
 }

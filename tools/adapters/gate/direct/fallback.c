@@ -33,18 +33,20 @@ enum {
 /* ---- silent addresses ---- */
 
 /* A cache by hash. An address that is displaced is learnt again from its next attempt. */
-static struct silence {
+static struct silent_address {
     union address address;
     int64_t noted_at; /* when the address was found silent; 0: the row is free */
-} silences[SILENT_ADDRESSES];
+} silent_addresses[SILENT_ADDRESSES];
 
-static struct silence *find_silent_address_entry(const union address *address) {
-    return &silences[XXH3_64bits(address, address_size(address)) % SILENT_ADDRESSES];
+/* Return the only row in which this address can be. The row may hold another address. */
+static struct silent_address *find_silent_address_entry(const union address *address) {
+    return &silent_addresses[XXH3_64bits(address, address_size(address)) % SILENT_ADDRESSES];
 }
 
-static bool address_ignored_syn_within(const struct flow *flow, int64_t ms) {
+/* Was the flow's receiver found to be silent within the last `ms`? */
+static bool was_silent_within(const struct flow *flow, int64_t ms) {
     const union address *to = &flow->path.tuple.to;
-    const struct silence *entry = find_silent_address_entry(to);
+    const struct silent_address *entry = find_silent_address_entry(to);
 
     if (entry->noted_at == 0 || clock_ms() - entry->noted_at >= ms) {
         return false;
@@ -52,8 +54,8 @@ static bool address_ignored_syn_within(const struct flow *flow, int64_t ms) {
     return memcmp(&entry->address.any, &to->any, address_size(to)) == 0;
 }
 
-static bool address_drops_syns(const struct flow *flow) {
-    return address_ignored_syn_within(flow, SILENT_MS);
+static bool goes_to_silent_address(const struct flow *flow) {
+    return was_silent_within(flow, SILENT_MS);
 }
 
 void note_unanswered_syn(const struct flow *flow) {
@@ -61,19 +63,20 @@ void note_unanswered_syn(const struct flow *flow) {
     const int64_t now = clock_ms();
 
     if (now - flow->since >= CLOSE_MS) {
-        *find_silent_address_entry(to) = (struct silence){*to, now};
+        *find_silent_address_entry(to) = (struct silent_address){.address = *to, .noted_at = now};
     }
 }
 
 void note_answered_syn(const struct flow *flow) {
-    if (address_ignored_syn_within(flow, SUSPECT_MS)) {
+    if (was_silent_within(flow, SUSPECT_MS)) {
         find_silent_address_entry(&flow->path.tuple.to)->noted_at = 0;
     }
 }
 
 /* ---- pairs ---- */
 
-/* When the last attempt began, indexed by is_ipv6(). This saves most searches. */
+/* When the last attempt of each family began, indexed by is_ipv6(). If the other family has had no
+ * recent attempt, find_earlier_attempts() need not walk the list. */
 static int64_t last_began_at[2];
 
 static bool is_ipv6(const struct flow *flow) {
@@ -124,6 +127,8 @@ static int find_earlier_attempts(const struct flow *flow, bool (*is_wanted)(cons
     return count;
 }
 
+/* Must a fallback still wait for this first attempt? It must until the attempt's SYN has left
+ * the host, and for HEAD_START_MS after that if the gate has held the SYN. */
 static bool first_attempt_needs_head_start(const struct flow *first) {
     const struct attempt *attempt = &first->wire->attempt;
 
@@ -140,7 +145,7 @@ static bool first_attempt_needs_head_start(const struct flow *first) {
 
 static bool can_be_paired_with_fallback(const struct flow *first) {
     return first->wire->attempt.role == ATTEMPT_ALONE && first_attempt_needs_head_start(first) &&
-           !address_drops_syns(first);
+           !goes_to_silent_address(first);
 }
 
 static uint32_t find_socket_inode(struct flow *flow) {
@@ -152,9 +157,10 @@ static uint32_t find_socket_inode(struct flow *flow) {
     return flow->wire->attempt.inode;
 }
 
-/* Two programs that use different families must not wait for each other, so a pair is of one
- * process. The gate cannot look into a guest, and takes it for one program.
- * @return an index into `firsts`; -1: none */
+/* Return the index of the flow in `firsts` that is from the same program as `flow`, or -1. Two
+ * programs that use different families must not wait for each other, so local attempts must be
+ * in one process. The gate cannot look into a guest (a container or a virtual machine), and
+ * takes it for one program. */
 static int choose_first_attempt(struct flow *flow, struct flow *const *firsts, int count) {
     uint32_t inodes[SIBLINGS_MAX] = {0};
     struct local_socket socket;
@@ -199,13 +205,15 @@ static const struct flow *find_first_attempt(const struct flow *flow) {
     }
 
     const struct flow *first = flow_find(&flow->wire->attempt.first);
-    if (first == NULL || first->wire->attempt.role != ATTEMPT_FIRST || address_drops_syns(first)) {
+    if (first == NULL || first->wire->attempt.role != ATTEMPT_FIRST ||
+        goes_to_silent_address(first)) {
         return NULL;
     }
     return first;
 }
 
-/* Mail from the other address is better than no mail. */
+/* Shortly before a first attempt is refused, its fallback may go ahead, because mail from the
+ * other address is better than no mail. */
 static bool is_about_to_be_refused(const struct flow *first) {
     const int64_t half_ms = settings.slot_wait_ms / 2;
 
@@ -225,7 +233,7 @@ enum standing classify_happy_eyeballs_attempt(const struct flow *flow) {
         !is_about_to_be_refused(first)) {
         return STANDING_SECOND;
     }
-    return address_drops_syns(flow) ? STANDING_HOPELESS : STANDING_READY;
+    return goes_to_silent_address(flow) ? STANDING_HOPELESS : STANDING_READY;
 }
 
 /* ---- refusing ---- */
@@ -235,13 +243,14 @@ static bool flow_awaits_syn_ack(const struct flow *flow) {
            (flow->passed_at == 0 || clock_ms() - flow->passed_at < CLOSE_MS);
 }
 
-/* A 421 completes connect(), so it wins against each other attempt of the program. To put it off
- * costs no mail, so any program's earlier attempt on the wire is reason enough. */
+/* A 421 completes connect(), so the program would give up its other attempts. Putting the 421
+ * off loses no mail, so an earlier attempt that awaits its SYN-ACK is reason enough, even if it
+ * may be another program's. */
 void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason) {
     struct flow *earlier[SIBLINGS_MAX];
     const struct flow *first = find_first_attempt(flow);
 
-    if (address_ignored_syn_within(flow, SUSPECT_MS)) {
+    if (was_silent_within(flow, SUSPECT_MS)) {
         flow_end(flow); /* its next SYN asks again */
         return;
     }

@@ -1,24 +1,27 @@
 /* SPDX-License-Identifier: MIT */
-/* Limits for messages and recipients. Under such a limit, each packet of a connection waits for the
- * gate until TLS begins. The gate follows the commands, and holds the packet with MAIL or DATA
- * while the limit is exhausted. If a packet has other commands before that one, they pass in a
- * shortened packet, and TCP retransmits the rest.
+/* Enforce the limits for messages and recipients in the direct mode. Under such a limit, a
+ * connection is "inspected": each of its packets waits in the queue for the gate's verdict,
+ * until TLS begins. The gate follows the commands (smtp_tracker.h), and holds the packet with
+ * MAIL or DATA while the limit is exhausted. If a packet has other commands before that one,
+ * they pass in a shortened packet, and TCP retransmits the rest.
  *
  * After a restart, a reload or data that has passed unseen, a line can be a command or part of a
- * text. The gate lets it pass. If a reply then shows that a message has begun, the program's next
- * packet waits until that message is counted. */
+ * message's text. The gate lets it pass. If a reply then shows that a message has begun, the
+ * program's next packet waits until that message is counted. */
 #include <stdlib.h>
 
 #include "shm/system/clock.h"
 #include "tools/adapters/gate/direct/wire.h"
 
+/* The program's data before `passed_seq` has gone to the receiver, and to the tracker. Its data
+ * from there up to `seen_seq` was held or dropped by the gate, so TCP will send it again. */
 struct inspection {
     struct smtp_tracker smtp;
-    bool is_synchronized; /* `followed` is known */
-    uint32_t followed;    /* the program's next sequence number that has not passed */
-    uint32_t seen;        /* the program's next sequence number that the gate has not seen */
+    bool is_synchronized; /* `passed_seq` is known */
+    uint32_t passed_seq;  /* the program's next sequence number that has not passed */
+    uint32_t seen_seq;    /* the program's next sequence number that the gate has not seen */
     /* The receiver's next sequence number that the gate has not seen, if `has_seen_reply`. */
-    uint32_t reply_seen;
+    uint32_t reply_seq;
     bool has_seen_reply;
 };
 
@@ -27,7 +30,7 @@ static void begin_inspection(struct flow *flow, bool is_new) {
 
     flow->paused_at = 0;
     inspection->is_synchronized = is_new;
-    inspection->followed = inspection->seen = flow->wire->sent;
+    inspection->passed_seq = inspection->seen_seq = flow->wire->sent;
 
     if (is_new) {
         smtp_tracker_begin(&inspection->smtp);
@@ -48,7 +51,7 @@ void start_or_stop_message_counting(struct flow *flow, bool is_new) {
             begin_inspection(flow, is_new);
         }
     } else if (!is_needed && wire->inspection != NULL) {
-        flow_accept_held_packet(flow, false);
+        flow_accept_held_packet(flow, /* is_edited = */ false);
         free(wire->inspection);
         wire->inspection = NULL;
     }
@@ -58,7 +61,8 @@ void start_or_stop_message_counting(struct flow *flow, bool is_new) {
     }
 }
 
-/* Count the messages that turn out to have begun before the gate could follow the session. */
+/* Count the messages that turn out to have begun before the gate could follow the session.
+ * Return SLOTSHARE_OK, or the result of the limit that has not admitted one. */
 static int count_missed_smtp_commands(struct flow *flow) {
     struct smtp_tracker *smtp = &flow->wire->inspection->smtp;
 
@@ -96,7 +100,7 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
     const uint32_t messages_before = smtp->messages;
 
     /* Commands that have passed before come again if they were lost on their way. */
-    const size_t repeated = inspection->followed - packet->seq;
+    const size_t repeated = inspection->passed_seq - packet->seq;
     size_t admitted = repeated;
     int result = count_missed_smtp_commands(flow);
     while (admitted < size && result == SLOTSHARE_OK) {
@@ -108,20 +112,22 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
         }
     }
 
+    /* Nothing may pass, so the packet stays held, unless the flow must be refused. */
     if (admitted == 0 && result != SLOTSHARE_OK) {
         const char *reason = counting_delay_smtp_command(flow, smtp, result);
         if (reason != NULL) {
-            flow_reset(flow, reason, true);
+            flow_reset(flow, reason, /* with_reply = */ true);
         }
         return;
     }
 
+    /* A limit has stopped a later command, so cut the packet before it. */
     const bool is_shortened = result != SLOTSHARE_OK && packet_is_editable(packet);
     if (is_shortened) {
         packet_truncate_payload(packet, (uint32_t)admitted);
     }
 
-    inspection->followed = wire->sent = packet->seq + packet->data_size;
+    inspection->passed_seq = wire->sent = packet->seq + packet->data_size;
     if (admitted > repeated) {
         note_new_commands(flow, wire, smtp);
     }
@@ -133,31 +139,33 @@ static void forward_admitted_smtp_commands(struct flow *flow) {
     }
 
     if (is_shortened) {
-        flow_accept_edited_packet(flow, &wire->held.ticket, packet, false);
+        flow_accept_edited_packet(flow, &wire->held.ticket, packet, /* is_reply = */ false);
     }
-    flow_accept_held_packet(flow, false);
+    flow_accept_held_packet(flow, /* is_edited = */ false);
 }
 
 static void track_reply_packet(struct inspection *inspection, const struct packet *packet) {
     const size_t size = packet->size - packet->data_at;
 
-    if (!inspection->has_seen_reply || seq_after(packet->seq, inspection->reply_seen)) {
+    if (!inspection->has_seen_reply || seq_after(packet->seq, inspection->reply_seq)) {
         inspection->has_seen_reply = true;
-        inspection->reply_seen = packet->seq;
+        inspection->reply_seq = packet->seq;
     }
 
     /* The tracker must not get retransmitted data a second time. */
-    const size_t repeated = inspection->reply_seen - packet->seq;
+    const size_t repeated = inspection->reply_seq - packet->seq;
     if (repeated >= size) {
         return;
     }
 
-    inspection->reply_seen = packet->seq + packet->data_size;
+    inspection->reply_seq = packet->seq + packet->data_size;
     const char *data = (const char *)packet->bytes + packet->data_at;
-    smtp_tracker_on_reply(&inspection->smtp, data + repeated, size - repeated, NULL, NULL);
+    smtp_tracker_on_reply(&inspection->smtp, data + repeated, size - repeated, /* report = */ NULL,
+                          NULL);
 }
 
-static void stop_inspecting_if_encrypted(struct flow *flow) {
+/* End the inspection if the commands cannot be followed any more, as after TLS or BDAT. */
+static void stop_inspecting_if_opaque(struct flow *flow) {
     struct wire *wire = flow->wire;
     const bool is_opaque = wire->inspection->smtp.is_lost || wire->talk == SMTP_UNKNOWN;
 
@@ -167,42 +175,45 @@ static void stop_inspecting_if_encrypted(struct flow *flow) {
 
     wire->talk = SMTP_UNKNOWN;
     flow->is_dirty = true;
-    start_or_stop_message_counting(flow, false);
+    start_or_stop_message_counting(flow, /* is_new = */ false);
     flow_set_conntrack_labels(flow);
     counting_note_stream_is_opaque(flow);
 }
 
-/* Data passes unseen in a SYN, in a flowtable, or while conntrack has lost the labels. */
+/* Continue at the sequence number `next`, after data of the program that the gate has not seen.
+ * Data passes unseen in a SYN, in a flowtable, or while conntrack has lost the labels. */
 static void skip_unseen_data(struct flow *flow, uint32_t next) {
     struct inspection *inspection = flow->wire->inspection;
 
-    if (next - inspection->followed > 1) { /* more than the program's FIN */
+    if (next - inspection->passed_seq > 1) { /* more than the program's FIN */
         counting_count_unseen_message(flow);
         smtp_tracker_begin_mid_session(&inspection->smtp);
     }
-    inspection->followed = next;
+    inspection->passed_seq = next;
     flow_drop_held_packet(flow);
 }
 
-static void track_client_tcp_sequence(struct flow *flow, const struct packet *packet) {
+static void track_program_sequence(struct flow *flow, const struct packet *packet) {
     struct inspection *inspection = flow->wire->inspection;
     const uint32_t next = packet->seq + packet->data_size;
 
     if (!inspection->is_synchronized) {
-        if (flow->payment == PAYMENT_PAID && packet->seq != inspection->followed) {
+        /* Data has passed unseen, and may have been the message that was paid for. */
+        if (flow->payment == PAYMENT_PAID && packet->seq != inspection->passed_seq) {
             flow->payment = PAYMENT_NONE;
         }
         inspection->is_synchronized = true;
-        inspection->followed = inspection->seen = packet->seq;
+        inspection->passed_seq = inspection->seen_seq = packet->seq;
     }
 
-    /* Unless the gate has kept data back, TCP may never repeat what is missing. */
-    if (packet->data_size > 0 && seq_after(packet->seq, inspection->followed) &&
-        !seq_after(inspection->seen, inspection->followed)) {
+    /* There is a gap before this packet. Unless the gate itself has kept that data back, it may
+     * have passed unseen, and TCP would never repeat it. */
+    if (packet->data_size > 0 && seq_after(packet->seq, inspection->passed_seq) &&
+        !seq_after(inspection->seen_seq, inspection->passed_seq)) {
         skip_unseen_data(flow, packet->seq);
     }
-    if (packet->data_size > 0 && seq_after(next, inspection->seen)) {
-        inspection->seen = next;
+    if (packet->data_size > 0 && seq_after(next, inspection->seen_seq)) {
+        inspection->seen_seq = next;
     }
 }
 
@@ -210,7 +221,7 @@ static void inspect_reply_packet(struct flow *flow, struct queued *queued) {
     struct inspection *inspection = flow->wire->inspection;
     const struct packet *packet = &queued->packet;
 
-    if (inspection->is_synchronized && seq_after(packet->ack, inspection->followed)) {
+    if (inspection->is_synchronized && seq_after(packet->ack, inspection->passed_seq)) {
         skip_unseen_data(flow, packet->ack);
     }
     track_reply_packet(inspection, packet);
@@ -221,15 +232,15 @@ static void inspect_program_packet(struct flow *flow, struct queued *queued) {
     const struct inspection *inspection = flow->wire->inspection;
     const struct packet *packet = &queued->packet;
 
-    track_client_tcp_sequence(flow, packet);
+    track_program_sequence(flow, packet);
 
-    const bool has_new_data =
-        packet->data_size != 0 && seq_after(packet->seq + packet->data_size, inspection->followed);
+    const bool has_new_data = packet->data_size != 0 &&
+                              seq_after(packet->seq + packet->data_size, inspection->passed_seq);
     if (!has_new_data) {
         packet_accept(&queued->ticket, NULL);
         return;
     }
-    if (seq_after(packet->seq, inspection->followed)) {
+    if (seq_after(packet->seq, inspection->passed_seq)) {
         packet_drop(&queued->ticket); /* it is behind a held or lost packet, and TCP repeats it */
         return;
     }
@@ -246,17 +257,17 @@ void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool 
     } else {
         inspect_program_packet(flow, queued);
     }
-    stop_inspecting_if_encrypted(flow);
+    stop_inspecting_if_opaque(flow);
 }
 
 void continue_inspection(struct flow *flow) {
     if (counting_refresh_limits(flow)) {
-        start_or_stop_message_counting(flow, false);
+        start_or_stop_message_counting(flow, /* is_new = */ false);
         flow_set_conntrack_labels(flow);
     }
 
     if (flow->wire->inspection != NULL && flow->wire->held.packet.bytes != NULL) {
         forward_admitted_smtp_commands(flow);
-        stop_inspecting_if_encrypted(flow);
+        stop_inspecting_if_opaque(flow);
     }
 }

@@ -37,15 +37,27 @@ struct stored_flow {
 static const struct header {
     char magic[8];
     uint32_t version, row_size;
-} header = {{'s', 'l', 'o', 't', 'f', 'l', 'o', 'w'}, 2, sizeof(struct stored_flow)};
+} header = {.magic = {'s', 'l', 'o', 't', 'f', 'l', 'o', 'w'},
+            .version = 2,
+            .row_size = sizeof(struct stored_flow)};
 
-static int file = -1;
+static int store_fd = -1;
 static bool is_used[FLOWS_MAX];
-static uint32_t first_free; /* no row before it is free */
+static uint32_t first_free; /* an index into `is_used`; no row before it is free */
 
-/* Rows are numbered from 1, because 0 means that a flow has no row. */
+/* Rows are numbered from 1, so that 0 can mean none. `is_used` is indexed from 0. */
+enum { NO_ROW = 0 };
+
+static uint32_t index_of_row(uint32_t row) {
+    return row - 1;
+}
+
+static uint32_t row_of_index(uint32_t index) {
+    return index + 1;
+}
+
 static off_t file_offset_of_row(uint32_t row) {
-    return (off_t)(sizeof header + (row - 1) * sizeof(struct stored_flow));
+    return (off_t)(sizeof header + index_of_row(row) * sizeof(struct stored_flow));
 }
 
 static bool stored_flow_is_valid(const struct stored_flow *stored) {
@@ -98,8 +110,11 @@ static struct stored_flow flow_to_stored_row(const struct flow *flow) {
 }
 
 static struct path network_path_of_stored_flow(const struct stored_flow *stored) {
-    return (struct path){stored->tuple, stored->outer, stored->route, stored->zone,
-                         stored->is_local != 0};
+    return (struct path){.tuple = stored->tuple,
+                         .outer = stored->outer,
+                         .route = stored->route,
+                         .zone = stored->zone,
+                         .is_local = stored->is_local != 0};
 }
 
 static enum flow_payment payment_of_stored_flow(const struct stored_flow *stored) {
@@ -153,15 +168,15 @@ static bool has_current_header(int fd) {
            memcmp(&found, &header, sizeof header) == 0;
 }
 
-/* Read the next valid row after this one. @return its number; 0: there is none */
+/* Read the next valid row after this one. @return its number, or NO_ROW */
 static uint32_t read_next_row(int fd, uint32_t row, struct stored_flow *out) {
     for (;;) {
         row++;
         if (row > FLOWS_MAX) {
-            return 0;
+            return NO_ROW;
         }
         if (pread(fd, out, sizeof *out, file_offset_of_row(row)) != sizeof *out) {
-            return 0;
+            return NO_ROW;
         }
         if (stored_flow_is_valid(out)) {
             return row;
@@ -171,42 +186,56 @@ static uint32_t read_next_row(int fd, uint32_t row, struct stored_flow *out) {
 
 /* Leave only a header in the file. @return false, and errno */
 static bool reset_file(void) {
-    return ftruncate(file, 0) == 0 && pwrite(file, &header, sizeof header, 0) == sizeof header;
+    return ftruncate(store_fd, 0) == 0 &&
+           pwrite(store_fd, &header, sizeof header, 0) == sizeof header;
 }
 
 bool flow_store_open(void (*take)(struct flow *flow)) {
     struct stored_flow stored;
 
-    file = gate_open_file("flows");
-    if (file >= 0 && !has_current_header(file) && !reset_file()) {
+    store_fd = gate_open_file("flows");
+    if (store_fd >= 0 && !has_current_header(store_fd) && !reset_file()) {
         service_warn("cannot store the list of connections next to the segment: %s",
                      strerror(errno));
         return false;
     }
 
-    uint32_t row = 0;
-    while ((row = read_next_row(file, row, &stored)) != 0) {
+    uint32_t row = NO_ROW;
+    for (;;) {
+        row = read_next_row(store_fd, row, &stored);
+        if (row == NO_ROW) {
+            break;
+        }
+
         struct flow *flow = restore_flow_from_row(&stored, row);
-        is_used[row - 1] = true;
+        is_used[index_of_row(row)] = true;
         if (flow != NULL) {
             take(flow);
         } else {
             flow_store_erase(row);
         }
     }
-    return file >= 0;
+    return store_fd >= 0;
 }
 
 void flow_store_each_flow_with_slot(void (*take)(const struct path *path)) {
-    char name[PATH_MAX];
+    char file_name[PATH_MAX];
     struct stored_flow stored;
 
-    gate_file_path("flows", name);
-    const int fd = open(name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
-    const bool is_current = has_current_header(fd);
+    gate_file_path("flows", file_name);
+    const int fd = open(file_name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    if (!has_current_header(fd)) {
+        (void)close(fd);
+        return;
+    }
 
-    uint32_t row = 0;
-    while (is_current && (row = read_next_row(fd, row, &stored)) != 0) {
+    uint32_t row = NO_ROW;
+    for (;;) {
+        row = read_next_row(fd, row, &stored);
+        if (row == NO_ROW) {
+            break;
+        }
+
         const struct path path = network_path_of_stored_flow(&stored);
         if (stored.claim == CLAIM_HELD) {
             take(&path);
@@ -221,19 +250,19 @@ static uint32_t allocate_row(void) {
         first_free++;
     }
     is_used[first_free] = true;
-    return first_free + 1;
+    return row_of_index(first_free);
 }
 
 void flow_store_write(struct flow *flow) {
     static bool has_failed;
     const struct stored_flow stored = flow_to_stored_row(flow);
 
-    if (flow->wire->row == 0) {
+    if (flow->wire->row == NO_ROW) {
         flow->wire->row = allocate_row();
     }
 
-    const bool write_failed =
-        pwrite(file, &stored, sizeof stored, file_offset_of_row(flow->wire->row)) != sizeof stored;
+    const bool write_failed = pwrite(store_fd, &stored, sizeof stored,
+                                     file_offset_of_row(flow->wire->row)) != sizeof stored;
     if (write_failed && !has_failed) {
         service_warn("cannot store a connection next to the segment, so a restart of the gate can "
                      "exceed a limit; free some space in that directory");
@@ -246,11 +275,12 @@ void flow_store_erase(uint32_t row) {
     /* A row begins with an address family, so this value makes it invalid. */
     const sa_family_t none = AF_UNSPEC;
 
-    if (row == 0) {
+    if (row == NO_ROW) {
         return;
     }
 
-    (void)!pwrite(file, &none, sizeof none, file_offset_of_row(row));
-    is_used[row - 1] = false;
-    first_free = MIN(row - 1, first_free);
+    (void)!pwrite(store_fd, &none, sizeof none, file_offset_of_row(row));
+    is_used[index_of_row(row)] = false;
+    const uint32_t index = index_of_row(row);
+    first_free = MIN(index, first_free);
 }

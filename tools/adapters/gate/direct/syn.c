@@ -10,7 +10,10 @@
  * gate adds the time of holding to that. But Linux does not retransmit a SYN that is still in a
  * queue of its own host. So the gate drops a local program's first SYN just before that timer
  * expires, and holds the second one. It asks the socket for the timer instead of guessing it,
- * because a SYN that is dropped too late comes again only after the next, doubled timeout. */
+ * because a SYN that is dropped too late comes again only after the next, doubled timeout.
+ *
+ * The socket of a guest (a container or a virtual machine) cannot be asked, so only its repeated
+ * SYNs show that it still waits. */
 #include <netinet/tcp.h>
 #include <string.h>
 
@@ -24,6 +27,7 @@
  * the next one will pass. */
 static void let_held_syn_pass(struct flow *flow) {
     enum { MARGIN_MS = 20 }; /* a timestamp from the future would make the program reset */
+    enum { NOTE_INSPECTED = 1 };
     struct wire *wire = flow->wire;
     struct packet *syn = &wire->held.packet;
     const int64_t held_ms = clock_ms() - wire->held.since;
@@ -42,6 +46,7 @@ static void let_held_syn_pass(struct flow *flow) {
     const bool may_adjust = held_ms > MARGIN_MS && wire->has_fast_clock && is_editable;
     const bool adjusts_timestamp = may_adjust && packet_timestamp(syn, &timestamp);
     if (adjusts_timestamp) {
+        /* Advance by slightly less than the time of holding. */
         const int64_t advance_ms = held_ms - held_ms / 256 - MARGIN_MS;
         packet_set_timestamp(syn, timestamp + (uint32_t)advance_ms);
     }
@@ -50,10 +55,10 @@ static void let_held_syn_pass(struct flow *flow) {
     const bool needs_inspection = wire->inspection != NULL;
     const bool has_note = needs_inspection && is_editable;
     if (has_note) {
-        packet_set_note_in_urgent_pointer(syn, 1);
+        packet_set_note_in_urgent_pointer(syn, NOTE_INSPECTED);
     }
 
-    flow_accept_held_packet(flow, adjusts_timestamp || has_note);
+    flow_accept_held_packet(flow, /* is_edited = */ adjusts_timestamp || has_note);
     if (flow->passed_at == 0) {
         flow->passed_at = clock_ms();
     }
@@ -75,7 +80,7 @@ void syn_pass_admitted_flow(struct flow *flow, bool is_new) {
     flow_store_write(flow);
 
     if (is_new) {
-        flow->wire->check_at = flow->since + CHECK_MS / 4;
+        flow->wire->check_at = flow->since + CONNECTING_CHECK_MS;
         let_held_syn_pass(flow);
     } else {
         flow_set_conntrack_labels(flow);
@@ -85,12 +90,14 @@ void syn_pass_admitted_flow(struct flow *flow, bool is_new) {
 /* ---- SYNs ---- */
 
 enum { LOGGED_SYNS = 8192 };
+
+/* The latest SYNs from the log, which have their source before NAT. */
 static struct logged_syn {
     uint32_t seq;
     uint16_t zone;
     struct tuple tuple;
 } logged_syns[LOGGED_SYNS]; /* a ring */
-static size_t logged_count;
+static size_t logged_count; /* of all SYNs so far, also the overwritten ones */
 
 void syn_record_source_before_nat(const struct packet *packet) {
     logged_syns[logged_count++ % LOGGED_SYNS] =
@@ -149,7 +156,8 @@ static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
     admission_request_slot(flow);
 }
 
-/* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show their rate. */
+/* A guest can have another TCP, whose timestamps tick more slowly than once per ms. Compare the
+ * held SYN with a repeated one, and set `has_fast_clock` if they show at least 3/4 of that rate. */
 static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *syn) {
     enum { MIN_GAP_MS = 500 };
     struct wire *wire = flow->wire;
@@ -189,7 +197,8 @@ static bool is_duplicate_of_accepted_syn(const struct flow *flow, const struct p
     return conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
 }
 
-/* Is the flow's port in use again, or is its slot for another source address? */
+/* Does this SYN need a new flow? It does if it begins another connection from the same port, or
+ * if the flow's slot is for another source address. */
 static bool syn_replaces_flow(const struct flow *flow, const struct packet *syn) {
     if (flow->wire->isn != syn->seq) {
         return true;
@@ -197,7 +206,9 @@ static bool syn_replaces_flow(const struct flow *flow, const struct packet *syn)
     return flow->stage == FLOW_CONNECTING && syn_has_different_nat_source(flow, syn);
 }
 
-/* The slot must be for the address from which the SYN leaves. */
+/* Handle a retransmitted SYN of a waiting or connecting flow. If NAT has given it another source
+ * address, the flow asks again, because its slot must be for the address from which the SYN
+ * leaves. */
 static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
     struct wire *wire = flow->wire;
     const bool has_moved = syn_has_different_nat_source(flow, &queued->packet);
@@ -265,8 +276,9 @@ void syn_handle(struct queued *queued) {
 
 /* ---- waiting ---- */
 
-/* A guest says nothing when it gives up. But until then, TCP at most doubles the time between SYNs.
- * A waiter that has gone must not cost another program its idle connection. */
+/* A guest sends nothing when it gives up. But until then, TCP at most doubles the time between
+ * its SYNs. This matters because another program must not lose its idle connection to a waiter
+ * that has gone. */
 static bool syn_retries_have_stopped(const struct flow *flow, int64_t now) {
     enum { MIN_GAP_MS = 500, MARGIN_MS = 2000 };
 
@@ -298,6 +310,8 @@ void syn_check_waiting_flow_if_due(struct flow *flow, int64_t now) {
         return;
     }
 
+    /* Drop a first SYN within DROP_AHEAD_MS before the socket's timer expires: see the head
+     * comment. */
     if (wire->syn != SYN_FIRST || socket.retransmissions > 1) {
         wire->syn = SYN_LATER;
     } else if (socket.timer_ms > DROP_AHEAD_MS) {

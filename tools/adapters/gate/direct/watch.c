@@ -9,7 +9,11 @@
  *   no answer to the SYN, and the limit is full           after CLOSE_MS; its next SYN asks again
  *
  * By the last rule, an address that does not answer yields its slot, so that the program can try
- * its next address even under a limit of 1. */
+ * its next address even under a limit of 1.
+ *
+ * Logged packets are only hints. Each flow is also checked at intervals against its conntrack entry
+ * and, if its program is local, against its socket. The second half of this file guesses from the
+ * packets whether a connection is idle, and keeps the sequence numbers that ending.c needs. */
 #include <ctype.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
@@ -21,7 +25,7 @@
 #include "tools/adapters/gate/direct/wire.h"
 
 enum {
-    /* How long a container's connection keeps its slot if conntrack cannot tell its end. */
+    /* How long a container's connection keeps its slot if conntrack cannot show its end. */
     UNSEEN_END_MS = 60000,
     REPLY_CODE_LENGTH = 3
 };
@@ -39,7 +43,8 @@ static void schedule_flow_end(struct flow *flow, int64_t now) {
     }
 }
 
-static bool is_limit_full(const struct flow *flow) {
+/* Is any of the flow's connection limits full? Without a usable segment, the answer is yes. */
+static bool has_full_connection_limit(const struct flow *flow) {
     const struct limits_view *limits = &flow_look_up_limits(flow)->view;
 
     for (unsigned i = 0; i < limits->count; i++) {
@@ -50,7 +55,8 @@ static bool is_limit_full(const struct flow *flow) {
     return gate_segment.result != SLOTSHARE_OK;
 }
 
-/* Without LABEL_ADMITTED, the firewall drops a late SYN-ACK. One may have come just before. */
+/* End a flow whose SYN has had no answer. Without LABEL_ADMITTED, the firewall drops a late
+ * SYN-ACK. If one has come just before the label was removed, the flow is open after all. */
 static void revoke_admission(struct flow *flow) {
     struct tracked entry;
 
@@ -82,12 +88,12 @@ static bool unanswered_syn_must_yield(const struct flow *flow, int64_t waited_ms
     if (waited_ms < CLOSE_MS || flow->wire->syn == SYN_AWAITED) {
         return false;
     }
-    return flow->claim != CLAIM_NEEDLESS && is_limit_full(flow);
+    return flow->claim != CLAIM_NEEDLESS && has_full_connection_limit(flow);
 }
 
 /* `entry` is NULL if conntrack has none: the SYN was lost, is still to come, or was refused. */
 static void check_connecting_flow(struct flow *flow, const struct tracked *entry, int64_t now,
-                                  bool is_reset) {
+                                  bool receiver_has_reset) {
     struct local_socket socket;
     const bool has_socket = flow_query_local_socket(&flow->path, &socket);
     const int64_t waited_ms = now - flow->since;
@@ -98,16 +104,16 @@ static void check_connecting_flow(struct flow *flow, const struct tracked *entry
         return;
     }
 
-    if (is_reset || connect_has_failed(entry, &socket, has_socket, waited_ms) ||
+    if (receiver_has_reset || connect_has_failed(entry, &socket, has_socket, waited_ms) ||
         unanswered_syn_must_yield(flow, waited_ms)) {
-        if (!is_reset && entry != NULL && entry->state == TCP_CONNTRACK_SYN_SENT) {
+        if (!receiver_has_reset && entry != NULL && entry->state == TCP_CONNTRACK_SYN_SENT) {
             note_unanswered_syn(flow);
         }
         revoke_admission(flow);
         return;
     }
 
-    const int64_t interval_ms = waited_ms < CLOSE_MS ? CHECK_MS / 4 : CHECK_MS;
+    const int64_t interval_ms = waited_ms < CLOSE_MS ? CONNECTING_CHECK_MS : CHECK_MS;
     flow->wire->check_at = now + interval_ms;
 }
 
@@ -116,9 +122,9 @@ static bool is_closed_by_receiver(const struct local_socket *socket) {
            socket->state != TCP_FIN_WAIT2 && socket->state != TCP_SYN_SENT;
 }
 
-/* A socket can end without a packet, after a timeout. It also knows what has passed while no gate
- * ran. The counters have the resolution of a kernel tick, so a tie says nothing. */
-static void check_socket_still_exists(struct flow *flow, int64_t now) {
+/* Learn from a local program's socket what packets have not shown: a socket can end without a
+ * packet, after a timeout, and it knows what has passed while no gate ran. */
+static void update_from_local_socket(struct flow *flow, int64_t now) {
     struct local_socket socket;
 
     if (!flow_query_local_socket(&flow->path, &socket)) {
@@ -128,6 +134,8 @@ static void check_socket_still_exists(struct flow *flow, int64_t now) {
         schedule_flow_end(flow, now);
         return;
     }
+    /* These times have the resolution of a kernel tick, so a tie does not show who has sent last.
+     */
     if (socket.sent_ms == socket.heard_ms) {
         return;
     }
@@ -147,13 +155,14 @@ static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
     }
 
     if (flow_query_local_socket(&flow->path, &socket)) {
-        check_socket_still_exists(flow, now);
+        update_from_local_socket(flow, now);
     } else if (is_half_closed(flow) || now - wire->untracked_at >= UNSEEN_END_MS) {
         flow_end(flow);
     }
 }
 
-/* Conntrack also takes a retransmitted FIN of the program for that of the receiver. */
+/* Conntrack has seen two FINs. But it also takes a retransmitted FIN of the program for the
+ * receiver's, so the flow ends only with further evidence, or after UNSEEN_END_MS. */
 static void check_whether_receiver_sent_fin(struct flow *flow, const struct tracked *entry,
                                             int64_t now) {
     struct local_socket socket;
@@ -170,7 +179,7 @@ static void check_whether_receiver_sent_fin(struct flow *flow, const struct trac
 }
 
 static void check_open_flow(struct flow *flow, const struct tracked *entry, int64_t now,
-                            bool is_reset) {
+                            bool receiver_has_reset) {
     enum { SOCKET_CHECK_MS = 5000 };
     struct wire *wire = flow->wire;
 
@@ -187,7 +196,8 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
 
     /* A guest that has given up while it waited resets before the receiver has accepted it. */
     const bool is_unaccepted = !entry->is_assured && wire->sent == wire->isn + 1;
-    const bool receiver_is_done = is_reset || wire->fin == FIN_OF_RECEIVER || is_unaccepted;
+    const bool receiver_is_done =
+        receiver_has_reset || wire->fin == FIN_OF_RECEIVER || is_unaccepted;
     if (entry->state == TCP_CONNTRACK_CLOSE && receiver_is_done) {
         flow_end(flow);
         return;
@@ -199,7 +209,7 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
         schedule_flow_end(flow, now);
     } else if (now >= wire->socket_at && now - flow->active_at >= CHECK_MS) {
         wire->socket_at = now + SOCKET_CHECK_MS;
-        check_socket_still_exists(flow, now);
+        update_from_local_socket(flow, now);
     }
 
     if (entry->labels != flow_conntrack_labels(flow)) {
@@ -207,20 +217,21 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
     }
 }
 
-/* is_reset: the receiver has just sent a reset, which conntrack may have found invalid */
-static void check_flow(struct flow *flow, int64_t now, bool is_reset) {
+/* Compare an admitted flow with its conntrack entry. `receiver_has_reset` says that the receiver
+ * has just sent a reset, which conntrack may have found invalid. */
+static void check_flow(struct flow *flow, int64_t now, bool receiver_has_reset) {
     struct tracked entry;
     const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
 
     flow->wire->check_at = now + CHECK_MS;
     if (flow->stage == FLOW_CONNECTING) {
-        check_connecting_flow(flow, is_tracked ? &entry : NULL, now, is_reset);
+        check_connecting_flow(flow, is_tracked ? &entry : NULL, now, receiver_has_reset);
     } else if (flow->stage == FLOW_CUT) {
         schedule_flow_end(flow, now);
     } else if (!is_tracked) {
         check_flow_without_conntrack(flow, now);
     } else if (flow->stage == FLOW_OPEN || entry.state == TCP_CONNTRACK_CLOSE) {
-        check_open_flow(flow, &entry, now, is_reset);
+        check_open_flow(flow, &entry, now, receiver_has_reset);
     } else {
         continue_half_close(flow, now);
     }
@@ -230,7 +241,7 @@ void check_admitted_flow_if_due(struct flow *flow, int64_t now) {
     if (flow->ends_at != 0 && now >= flow->ends_at) {
         flow_end(flow);
     } else if (now >= flow->wire->check_at) {
-        check_flow(flow, now, false);
+        check_flow(flow, now, /* receiver_has_reset = */ false);
         if (flow->is_dirty && flow->stage != FLOW_GONE) {
             flow_store_write(flow);
         }
@@ -307,8 +318,9 @@ static bool is_transaction_command(const char *text, size_t size) {
            starts_with(text, size, "BDAT");
 }
 
-/* The log has only the beginning of each last packet of a write. That is enough to guess how soon
- * an idle connection may be ended. It is never the reason to believe that no reply is owed. */
+/* Guess the SMTP phase from a packet's data, and report the receiver's refusals. The log has
+ * only the beginning of the last packet of each write. That is enough to guess how soon an idle
+ * connection may be ended, but the gate never concludes from it that no reply is owed. */
 static void track_smtp_text(struct flow *flow, const struct packet *packet, bool is_reply) {
     const char *text = (const char *)packet->bytes + packet->data_at;
     const size_t size = packet->size - packet->data_at;
@@ -322,8 +334,9 @@ static void track_smtp_text(struct flow *flow, const struct packet *packet, bool
         return;
     }
 
+    /* A reply of class 3 asks the program for more, as after DATA or AUTH. */
     if (starts_with(text, size, "3") || reply_is_unfinished(text, size)) {
-        wire_set_smtp_busy_guess(flow->wire, true);
+        wire_set_smtp_busy_guess(flow->wire, /* in_message = */ true);
     }
     report_reply_lines(flow, text, size);
 }
@@ -361,9 +374,9 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
         }
     }
 
-    uint32_t *known = is_reply ? &wire->received : &wire->sent;
-    if (seq_after(next, *known)) {
-        *known = next;
+    uint32_t *senders_next = is_reply ? &wire->received : &wire->sent;
+    if (seq_after(next, *senders_next)) {
+        *senders_next = next;
         if (packet->data_size > 0) {
             track_payload_packet(flow, packet, is_reply);
         }
@@ -377,7 +390,8 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
     }
 }
 
-/* The gate sees only packets that conntrack has found valid, so after both FINs it need not ask. */
+/* Note whose FIN has passed, and end the flow at the second one. The gate sees only packets that
+ * conntrack has found valid, so it need not ask conntrack then. */
 static void note_fin(struct flow *flow, const struct packet *packet, bool is_reply) {
     struct wire *wire = flow->wire;
     const enum fin_seen fin = is_reply ? FIN_OF_RECEIVER : FIN_OF_PROGRAM;
@@ -411,7 +425,7 @@ void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packe
     }
 
     if (is_reset) {
-        check_flow(flow, clock_ms(), is_reply);
+        check_flow(flow, clock_ms(), /* receiver_has_reset = */ is_reply);
     } else if ((packet->flags & FLAG_FIN) != 0 && flow->stage == FLOW_OPEN) {
         note_fin(flow, packet, is_reply);
     }

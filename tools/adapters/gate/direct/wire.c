@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Find a flow by its addresses, hold a packet for it, and keep its conntrack labels current. */
+/* What all files of the direct mode (wire.h) do with a flow:
+ *   - Find it by its addresses, in a hash table whose chains are linked by `wire->next`.
+ *   - Hold one of its packets. The packet stays in the kernel's queue, and the gate keeps a copy.
+ *   - Set its conntrack labels, by which the firewall rules know what to do with its packets.
+ *   - Ask the kernel whether its connection still exists. */
 #include "tools/adapters/gate/direct/wire.h"
 
 #include <netinet/tcp.h>

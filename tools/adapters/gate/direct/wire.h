@@ -5,9 +5,16 @@
  * in a netfilter queue until it has a slot, and afterwards only watches. Logged packets are hints
  * that make the gate ask sooner. The truth is conntrack's entry, and for a local program its
  * socket.
+ *
+ * A "guest" is a container or a virtual machine, whose sockets the gate cannot see. A "verdict"
+ * lets a queued packet pass, or drops it. A "reply" is any packet of the receiver. To "forge" a
+ * packet is to send it in the name of the program or the receiver.
  */
 #include "tools/adapters/gate/flows/flow.h"
 #include "tools/adapters/gate/netfilter/conntrack.h"
+
+/** The time between two checks of a flow whose SYN has just passed. */
+enum { CONNECTING_CHECK_MS = CHECK_MS / 4 };
 
 /** A packet that waits in the kernel, and the gate's copy of it. */
 struct held_packet {
@@ -43,7 +50,7 @@ enum forged { FORGED_FIN, FORGED_FIN_ACKED, FORGED_RESET, FORGED_421 };
 /** What the direct mode knows about the packets of a flow. Times are those of clock_ms(). */
 struct wire {
     struct flow *next;             /**< the next flow in its hash bucket */
-    uint32_t row;                  /**< its row in the store, + 1; 0: none */
+    uint32_t row;                  /**< its row in the store, counted from 1; 0: none */
     struct held_packet held;       /**< its SYN, or a command that waits for a rate limit */
     struct inspection *inspection; /**< NULL unless the gate counts its messages */
 
@@ -61,7 +68,8 @@ struct wire {
     uint32_t received; /**< the receiver's next sequence number */
     bool has_numbers;  /**< `acked` and `received` are known */
     bool is_answered;  /**< the last data came from the receiver, not from the program */
-    /** The SMTP phase that the connection seems to be in while `is_answered` is set. */
+    /** The SMTP phase that the connection seems to be in while `is_answered` is set. SMTP_UNKNOWN
+     * is final: the stream is opaque, as with TLS. */
     enum smtp_phase talk;
 
     /* The end */
@@ -88,14 +96,15 @@ bool flow_store_open(void (*take)(struct flow *flow));
 /** Only read it, and call take() for each flow with a slot. Another gate may have it open. */
 void flow_store_each_flow_with_slot(void (*take)(const struct path *path));
 
+/** Write the flow to its row, and allocate that if it has none. A failure leaves the flow dirty. */
 void flow_store_write(struct flow *flow);
 
-/** row: as in struct wire */
+/** Free a row of the store. Row 0 stands for none, and is ignored. */
 void flow_store_erase(uint32_t row);
 
 /* ---- wire.c ---- */
 
-/** @return NULL: there is none */
+/** Find a flow by its ends as the program sees them. @return NULL: there is none */
 struct flow *flow_find(const struct tuple *tuple);
 
 /** As flow_add(), for a flow that flow_find() does not know yet. */
