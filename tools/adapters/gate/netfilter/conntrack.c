@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Requests to the kernel's connection tracking table, and the parser for its entries. */
+/* Requests to the kernel's connection tracking table, and the parser for its entries. A request
+ * names an entry by a tuple (both addresses and ports) and a zone. In ctnetlink's nested
+ * attributes, a tuple is:
+ *   CTA_TUPLE_ORIG or CTA_TUPLE_REPLY
+ *     CTA_TUPLE_IP     the source and destination addresses
+ *     CTA_TUPLE_PROTO  the protocol, and the source and destination ports
+ * Requests are synchronous, and share one socket, which is opened at the first one. */
 #include "tools/adapters/gate/netfilter/conntrack.h"
 
 #include <errno.h>
@@ -14,6 +20,13 @@
 enum { WORD_BITS = sizeof(unsigned long) * CHAR_BIT };
 _Static_assert(LABEL_CHOSEN / WORD_BITS == LABEL_REFUSED / WORD_BITS, "the labels share a word");
 
+/* A set of labels is the kernel's bits from LABEL_CHOSEN upwards, shifted down to bit 0. */
+enum { LABELS_WORD = LABEL_CHOSEN / WORD_BITS, LABELS_SHIFT = LABEL_CHOSEN % WORD_BITS };
+_Static_assert(IS_INSPECTED == 1 << (LABEL_INSPECTED - LABEL_CHOSEN) &&
+                   IS_ADMITTED == 1 << (LABEL_ADMITTED - LABEL_CHOSEN) &&
+                   IS_REFUSED == 1 << (LABEL_REFUSED - LABEL_CHOSEN),
+               "each flag is the bit of its label");
+
 static int netlink_fd = -1;
 
 void conntrack_reset_after_fork(void) {
@@ -22,7 +35,7 @@ void conntrack_reset_after_fork(void) {
 
 struct label_bits conntrack_label_bits(unsigned labels) {
     struct label_bits bits = {{0}};
-    bits.word[LABEL_CHOSEN / WORD_BITS] = (unsigned long)labels << LABEL_CHOSEN % WORD_BITS;
+    bits.word[LABELS_WORD] = (unsigned long)labels << LABELS_SHIFT;
     return bits;
 }
 
@@ -56,6 +69,7 @@ static void put_labels(struct nlmsghdr *request, unsigned labels) {
     mnl_attr_put(request, CTA_LABELS_MASK, sizeof mask, &mask);
 }
 
+/* Add the TCP state ESTABLISHED, and these flags for both directions. */
 static void put_established_state(struct nlmsghdr *request, struct nf_ct_tcp_flags flags) {
     struct nlattr *info = mnl_attr_nest_start(request, CTA_PROTOINFO);
     struct nlattr *tcp = mnl_attr_nest_start(request, CTA_PROTOINFO_TCP);
@@ -71,7 +85,7 @@ static struct nlmsghdr *begin_request(union netlink_request *buffer, int type, i
                                       const struct tuple *tuple, uint16_t zone) {
     memset(buffer, 0, sizeof *buffer);
     struct nlmsghdr *request = netlink_begin_request(buffer, NFNL_SUBSYS_CTNETLINK, type, flags,
-                                                     tuple->to.any.sa_family, 0);
+                                                     tuple->to.any.sa_family, /* id = */ 0);
 
     put_tuple(request, CTA_TUPLE_ORIG, tuple);
     if (zone != 0) {
@@ -93,8 +107,8 @@ bool conntrack_has_zones(void) {
     const union address nobody = {.v4.sin_family = AF_INET};
     union netlink_request buffer;
 
-    const struct nlmsghdr *request =
-        begin_request(&buffer, IPCTNL_MSG_CT_GET, 0, &(struct tuple){nobody, nobody}, 1);
+    const struct nlmsghdr *request = begin_request(&buffer, IPCTNL_MSG_CT_GET, /* flags = */ 0,
+                                                   &(struct tuple){nobody, nobody}, /* zone = */ 1);
     return send_request(request, NULL) == ENOENT;
 }
 
@@ -117,6 +131,8 @@ void conntrack_set_established(const struct tuple *tuple, uint16_t zone) {
     (void)send_request(request, NULL);
 }
 
+/* Create the entry of a connection that the gate answers itself. `status` has further IPS_
+ * flags. Return 0, or an errno. */
 static int create_refused_flow_entry(const struct tuple *tuple, uint16_t zone, uint32_t status) {
     enum { LIFE_S = 10, LIBERAL = IP_CT_TCP_FLAG_BE_LIBERAL };
     const struct tuple reply = tuple_reverse(tuple);
@@ -143,7 +159,7 @@ bool conntrack_add_entry_for_refusal(const struct tuple *tuple, uint16_t zone) {
     /* Kernels differ in whether a new entry already counts as confirmed. */
     int error = create_refused_flow_entry(tuple, zone, IPS_CONFIRMED);
     if (error == EBUSY) {
-        error = create_refused_flow_entry(tuple, zone, 0);
+        error = create_refused_flow_entry(tuple, zone, /* status = */ 0);
     }
 
     errno = error;
@@ -180,7 +196,8 @@ static bool read_tuple(const struct nlattr *tuple, struct tuple *out) {
     return true;
 }
 
-/* direction: CTA_TUPLE_ORIG or CTA_TUPLE_REPLY */
+/* Return the zone of a direction, CTA_TUPLE_ORIG or CTA_TUPLE_REPLY. A zone inside that tuple
+ * takes precedence over the zone of the whole entry. */
 static uint16_t read_zone(const struct nlmsghdr *answer, uint16_t direction) {
     uint16_t zone = 0;
 
@@ -197,7 +214,8 @@ static bool parse_conntrack_entry(const struct nlmsghdr *answer, struct tracked 
     struct tuple reply;
     const uint32_t status = netlink_get32(netlink_find_attribute(answer, CTA_STATUS));
 
-    /* The kernel omits the state of an entry in a flowtable, which it leaves at its first FIN. */
+    /* The kernel omits the state of an entry that is in a flowtable. A connection leaves the
+     * flowtable at its first FIN, so such an entry is established. */
     uint8_t state = TCP_CONNTRACK_ESTABLISHED;
     uint8_t flags = 0;
     const bool has_state = copy_nested(&state, tcp, CTA_PROTOINFO_TCP_STATE, sizeof state);
@@ -216,7 +234,7 @@ static bool parse_conntrack_entry(const struct nlmsghdr *answer, struct tracked 
     out->zone = read_zone(answer, CTA_TUPLE_ORIG);
     out->reply_zone = read_zone(answer, CTA_TUPLE_REPLY);
     out->state = (enum tcp_conntrack)state;
-    out->labels = bits.word[LABEL_CHOSEN / WORD_BITS] >> LABEL_CHOSEN % WORD_BITS & ALL_LABELS;
+    out->labels = (bits.word[LABELS_WORD] >> LABELS_SHIFT) & ALL_LABELS;
     out->server_closed_first = (flags & IP_CT_TCP_FLAG_CLOSE_INIT) != 0;
     out->is_offloaded = (status & IPS_OFFLOAD) != 0;
     out->is_assured = (status & IPS_ASSURED) != 0;
@@ -227,7 +245,8 @@ bool conntrack_find(const struct tuple *tuple, uint16_t zone, struct tracked *ou
     union netlink_request buffer;
     const struct nlmsghdr *answer = NULL;
 
-    const struct nlmsghdr *request = begin_request(&buffer, IPCTNL_MSG_CT_GET, 0, tuple, zone);
+    const struct nlmsghdr *request =
+        begin_request(&buffer, IPCTNL_MSG_CT_GET, /* flags = */ 0, tuple, zone);
     if (send_request(request, &answer) != 0 || answer == NULL) {
         return false;
     }
@@ -252,6 +271,6 @@ bool conntrack_list(void (*take)(const struct tracked *entry)) {
     struct lister lister = {take};
 
     const struct nlmsghdr *request = netlink_begin_request(
-        &buffer, NFNL_SUBSYS_CTNETLINK, IPCTNL_MSG_CT_GET, NLM_F_DUMP, AF_UNSPEC, 0);
+        &buffer, NFNL_SUBSYS_CTNETLINK, IPCTNL_MSG_CT_GET, NLM_F_DUMP, AF_UNSPEC, /* id = */ 0);
     return netlink_dump(request, on_dumped_entry, &lister);
 }

@@ -17,7 +17,8 @@ static pthread_t thread;
 static int stop_fd = -1;
 static atomic_bool has_failed;
 
-/* The last turn comes after the request to stop, so a restart finds the rules that hold mail. */
+/* The thread's function. It checks for removed rules once more after the request to stop, so
+ * that the rules which hold mail are in place during a restart. */
 static void *keep_rules_current(void *arg) {
     enum { UPDATE_INTERVAL_MS = 2000 };
     int64_t update_at = clock_ms() + UPDATE_INTERVAL_MS;

@@ -1,8 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Classify this host's network interfaces: which lead to other hosts, and which to its own
+/* Classify this host's network interfaces: which lead to other hosts, and which to its own
  * containers and virtual machines, whose connections the gate must limit too.
- */
+ *
+ * An "uplink" is an interface with a default route. A "container network" is a network without a
+ * gateway on a `bridge` or `veth` interface that is no uplink. The routes come from /proc/net.
+ *
+ * The thread of firewall_upkeep.c reads all this again every few seconds, and only it uses
+ * `host_networks` then. The main thread also reads `container_networks`, so those have a lock. */
 #include <linux/ethtool.h>
 #include <linux/sockios.h>
 #include <net/if.h>
@@ -20,7 +24,7 @@ struct host_network {
     uint32_t device;
     int family;
     uint8_t address[sizeof(struct in6_addr)];
-    unsigned bits;
+    unsigned bits; /* the length of the prefix */
 };
 
 struct network_list {
@@ -66,7 +70,7 @@ static bool hex_is_all_zero(const char *hex) {
 enum { HEX_ADDRESS_BYTES = 33, HEX_LENGTH_BYTES = 9 };
 
 /* Read a row of /proc/net/route, which has numbers in host order, or of /proc/net/ipv6_route.
- * @return false if the row is no route */
+ * The caller sets `out->family` to say which. Return false if the row is no route. */
 static bool read_route(const char *row, char name[IFNAMSIZ], struct host_network *out,
                        bool *has_gateway) {
     char to[HEX_ADDRESS_BYTES];
@@ -74,6 +78,7 @@ static bool read_route(const char *row, char name[IFNAMSIZ], struct host_network
     char gateway[HEX_ADDRESS_BYTES];
 
     if (out->family == AF_INET) {
+        /* The columns: interface, destination, gateway, four others, and netmask. */
         const int fields = sscanf(row, "%15s %8[0-9A-F] %8[0-9A-F] %*s %*s %*s %*s %8s", name, to,
                                   gateway, length);
         if (fields != 4) {
@@ -84,6 +89,7 @@ static bool read_route(const char *row, char name[IFNAMSIZ], struct host_network
         memcpy(out->address, &address, sizeof address);
         out->bits = (unsigned)__builtin_popcountl(strtoul(length, NULL, 16));
     } else {
+        /* The columns: destination, its length, two others, gateway, four others, and interface. */
         const int fields =
             sscanf(row, "%32s %2s %*s %*s %32s %*s %*s %*s %*s %15s", to, length, gateway, name);
         if (fields != 4 || strlen(to) != 2 * sizeof out->address) {
@@ -107,11 +113,15 @@ static bool is_container_interface(int fd, const char *name) {
 /* Note the devices with a default route as uplinks, and add the on-link networks of container
  * interfaces to `found`. */
 static void read_routes(int fd, int family, const char *path, struct network_list *found) {
-    enum { LINK_LOCAL_OR_MULTICAST = 0xfe };
+    enum { LINK_LOCAL_OR_MULTICAST = 0xfe }; /* the lowest first byte of such IPv6 addresses */
     FILE *routes = fopen(path, "re");
     char row[256];
 
-    while (routes != NULL && fgets(row, sizeof row, routes) != NULL) {
+    if (routes == NULL) {
+        return;
+    }
+
+    while (fgets(row, sizeof row, routes) != NULL) {
         struct host_network network = {.family = family};
         char name[IFNAMSIZ];
         bool has_gateway;
@@ -119,7 +129,7 @@ static void read_routes(int fd, int family, const char *path, struct network_lis
             continue;
         }
 
-        if (network.bits == 0) {
+        if (network.bits == 0) { /* a default route */
             network.device = if_nametoindex(name);
             if (network.device != 0) {
                 add_device(&host_networks.uplinks, network.device);
@@ -135,9 +145,7 @@ static void read_routes(int fd, int family, const char *path, struct network_lis
         }
     }
 
-    if (routes != NULL) {
-        (void)fclose(routes);
-    }
+    (void)fclose(routes);
 }
 
 /* Keep only the networks whose device is known, and is no uplink. */
@@ -153,18 +161,26 @@ static void remove_uplink_networks(struct network_list *list) {
     list->count = kept;
 }
 
+/* `interfaces` can be NULL. */
+static void note_bridges(int fd, const struct if_nameindex *interfaces) {
+    const struct if_nameindex *interface = interfaces;
+
+    while (interface != NULL && interface->if_index != 0) {
+        if (interface_has_driver(fd, interface->if_name, "bridge")) {
+            add_device(&host_networks.bridges, interface->if_index);
+        }
+        interface++;
+    }
+}
+
 void host_networks_read(void) {
     const int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     struct if_nameindex *interfaces = if_nameindex();
     struct network_list found = {0};
 
-    host_networks.uplinks.count = host_networks.bridges.count = 0;
-    for (const struct if_nameindex *interface = interfaces;
-         interface != NULL && interface->if_index != 0; interface++) {
-        if (interface_has_driver(fd, interface->if_name, "bridge")) {
-            add_device(&host_networks.bridges, interface->if_index);
-        }
-    }
+    host_networks.bridges.count = 0;
+    host_networks.uplinks.count = 0;
+    note_bridges(fd, interfaces);
 
     read_routes(fd, AF_INET, "/proc/net/route", &found);
     read_routes(fd, AF_INET6, "/proc/net/ipv6_route", &found);

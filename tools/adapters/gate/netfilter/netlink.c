@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Netlink requests, dumps and attributes for netfilter's subsystems. */
+/* Netlink requests, dumps and attributes for netfilter's subsystems: conntrack, nftables, the
+ * queue and the log. Each message is a `struct nlmsghdr`, a `struct nfgenmsg`, and then
+ * attributes, whose numbers are in network order. Message types below NLMSG_MIN_TYPE are
+ * netlink's own, such as NLMSG_ERROR, which with the code 0 is an acknowledgement.
+ *
+ * Requests and dumps each have one static buffer for the answer, so only one thread at a time
+ * may make requests, and only one may dump. */
 #include "tools/adapters/gate/netfilter/netlink.h"
 
 #include <arpa/inet.h>
@@ -42,7 +48,7 @@ void netlink_put32(struct nlmsghdr *message, uint16_t type, uint32_t value) {
     mnl_attr_put_u32(message, type, htonl(value));
 }
 
-/* The kernel answers before send() returns. */
+/* The kernel has queued its answer before send() returns, so this need not wait. */
 int netlink_send_and_receive(int fd, const void *requests, size_t size,
                              const struct nlmsghdr **answer) {
     static union netlink_datagram datagram;
@@ -66,7 +72,7 @@ int netlink_send_and_receive(int fd, const void *requests, size_t size,
     if (answer != NULL) {
         *answer = &datagram.head;
     }
-    return -error;
+    return -error; /* the kernel sends a negated errno */
 }
 
 int netlink_request_with_retry(int fd, const void *requests, size_t size) {
@@ -92,13 +98,14 @@ bool netlink_dump(const struct nlmsghdr *request,
     const int fd = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC, NETLINK_NETFILTER);
     const bool is_sent = fd >= 0 && send(fd, request, request->nlmsg_len, 0) > 0;
 
-    /* The type of the control message that has ended the dump, or 0 while that goes on. */
-    int end_type = is_sent ? 0 : NLMSG_ERROR;
-    while (end_type == 0) {
+    /* The type of the control message that has ended the dump. */
+    enum { NOT_ENDED = 0 };
+    int end_type = is_sent ? NOT_ENDED : NLMSG_ERROR;
+    while (end_type == NOT_ENDED) {
         int size = (int)recv(fd, &datagram, sizeof datagram, 0);
-        end_type = size > 0 ? 0 : NLMSG_ERROR;
+        end_type = size > 0 ? NOT_ENDED : NLMSG_ERROR;
         for (const struct nlmsghdr *message = &datagram.head;
-             end_type == 0 && mnl_nlmsg_ok(message, size);
+             end_type == NOT_ENDED && mnl_nlmsg_ok(message, size);
              message = mnl_nlmsg_next(message, &size)) {
             if (message->nlmsg_type < NLMSG_MIN_TYPE) {
                 end_type = message->nlmsg_type;
@@ -121,7 +128,7 @@ bool netlink_read(int fd, union netlink_datagram room[NETLINK_BATCH],
     struct mmsghdr batch[NETLINK_BATCH];
 
     for (int i = 0; i < NETLINK_BATCH; i++) {
-        parts[i] = (struct iovec){&room[i], sizeof *room};
+        parts[i] = (struct iovec){.iov_base = &room[i], .iov_len = sizeof *room};
         batch[i] = (struct mmsghdr){.msg_hdr = {.msg_iov = &parts[i], .msg_iovlen = 1}};
     }
 

@@ -5,7 +5,7 @@
  * belongs to a child process, `nft -i`, which ends with its input. So the kernel removes that table
  * when the gate ends in any way, and nobody else can change it, not even `nft flush ruleset`. The
  * direct mode has further such tables: see packet_queue.c. They must have no sets, not even
- * anonymous ones. Some kernels, as that of RHEL 9.0, tell the elements only to the table's owner,
+ * anonymous ones. Some kernels, as that of RHEL 9.0, show the elements only to the table's owner,
  * and then `nft list ruleset` crashes.
  *
  * slotshare_hold stays when the gate is killed. It keeps connection tracking and NAT working. If
@@ -41,9 +41,17 @@
 #include "tools/adapters/gate/netfilter/conntrack.h"
 #include "tools/adapters/gate/netfilter/netlink.h"
 
-#define GATE "inet slotshare_gate"
-#define HOLD "inet slotshare_hold"
-#define SYN "tcp flags & (syn | ack) == syn "
+/* A connection is "chosen" if it needs a slot. Both tables find those with the same chains:
+ *
+ *   host, and forwarded or containers   the hooks that see the SYNs of local programs and of guests
+ *   ports                               goes on if the destination is a port for mail
+ *   mail                                accepts the exempt users and addresses
+ *   lead                                gets the chosen SYNs, and differs by table and mode
+ *
+ * nft gets all commands as one line, so each statement below ends with a semicolon. */
+#define GATE_TABLE "inet slotshare_gate"
+#define HOLD_TABLE "inet slotshare_hold"
+#define MATCH_SYN "tcp flags & (syn | ack) == syn "
 #define DIGITS "0123456789"
 
 /* ---- nft ---- */
@@ -79,33 +87,35 @@ static bool start_nft(void) {
     return error == 0;
 }
 
-/* Run a line of commands, all or none. nft prints only errors, so a further command marks their
- * end. @return false, with the first error in `error`, which is empty if nft did not answer */
+/* Run a line of commands, all or none. nft prints nothing on success, so a harmless command
+ * follows, whose output marks the end of the answer. Return false, with nft's first error in
+ * `error`, which is empty if nft did not answer. */
 static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
     enum { ANSWER_MS = 60000 };
-    static const char mark[] = "\ndescribe meta mark\n";
-    char text[ERROR_BYTES];
+    static const char end_command[] = "\ndescribe meta mark\n";
+    char line[ERROR_BYTES];
     size_t length = 0;
 
     error[0] = '\0';
     (void)send(nft_fd, commands, strlen(commands), MSG_NOSIGNAL);
-    (void)send(nft_fd, mark, strlen(mark), MSG_NOSIGNAL);
+    (void)send(nft_fd, end_command, strlen(end_command), MSG_NOSIGNAL);
 
-    for (char byte; poll(&(struct pollfd){.fd = nft_fd, .events = POLLIN}, 1, ANSWER_MS) > 0 &&
-                    read(nft_fd, &byte, 1) == 1;) {
-        text[length] = '\0';
+    char byte;
+    while (poll(&(struct pollfd){.fd = nft_fd, .events = POLLIN}, 1, ANSWER_MS) > 0 &&
+           read(nft_fd, &byte, 1) == 1) {
+        line[length] = '\0';
         if (byte != '\n') {
-            text[length] = byte;
-            if (length + 1 < sizeof text) { /* a longer line is cut */
+            line[length] = byte;
+            if (length + 1 < sizeof line) { /* a longer line is cut */
                 length++;
             }
             continue;
         }
 
         length = 0;
-        if (error[0] == '\0' && strstr(text, "Error: ") != NULL) {
-            memcpy(error, text, sizeof text);
-        } else if (strstr(text, "meta expression") != NULL) { /* the answer to `mark` */
+        if (error[0] == '\0' && strstr(line, "Error: ") != NULL) {
+            memcpy(error, line, sizeof line);
+        } else if (strstr(line, "meta expression") != NULL) { /* the output of `end_command` */
             if (error[0] == '\0') {
                 return true;
             }
@@ -187,19 +197,22 @@ static bool write_source_match(void *out, const char *word) {
 
 /* ---- this host, as rules ---- */
 
-/* Programs of these users ask slotshare. Root may be a member, too, but it also runs all kinds of
- * other programs: see slot_owner.c. */
+/* Write rules that accept a group and its members, whose programs ask slotshare for slots
+ * themselves. Root is left out even if it is a member, because it also runs all kinds of other
+ * programs: see slot_owner.c. */
 static void write_exempt_users(FILE *out, const char *group_name) {
     const struct group *group = getgrnam(group_name);
-    for (size_t i = 0; group != NULL && group->gr_mem[i] != NULL; i++) {
+    if (group == NULL) {
+        return;
+    }
+
+    for (size_t i = 0; group->gr_mem[i] != NULL; i++) {
         const struct passwd *user = getpwnam(group->gr_mem[i]);
         if (user != NULL && user->pw_uid != 0) {
             (void)fprintf(out, "meta skuid %u accept; ", user->pw_uid);
         }
     }
-    if (group != NULL) {
-        (void)fprintf(out, "meta skgid %u accept; ", group->gr_gid);
-    }
+    (void)fprintf(out, "meta skgid %u accept; ", group->gr_gid);
 }
 
 /* Mail to this host itself needs no slot, because its mail server acquires one for the delivery. */
@@ -249,7 +262,8 @@ static void write_accept_from_uplinks(FILE *out) {
 
 /* ---- the tables ---- */
 
-/* The chains that choose connections run after other NAT, which thus has precedence. */
+/* The priorities of the chains that choose connections. Those of slotshare_gate run after other
+ * NAT, which thus has precedence, and those of slotshare_hold follow. */
 enum { AFTER_NAT = -90, AFTER_GATE = -80 };
 
 /* Write a rule for each kind of interface that containers have. side: "iif" or "oif" */
@@ -285,21 +299,25 @@ static bool write_match_chains(FILE *out) {
 static bool write_relay_match_rules(FILE *out, const char *type, int priority) {
     const bool ok = write_match_chains(out);
     (void)fprintf(out,
-                  "chain host { type %s hook output priority %d; " SYN
+                  "chain host { type %s hook output priority %d; " MATCH_SYN
                   "meta mark != %d goto ports; }; "
                   "chain containers { type %s hook prerouting priority %d; ",
-                  type, priority, GATE_MARK, type, priority);
+                  /* host: */ type, priority, GATE_MARK,
+                  /* containers: */ type, priority);
     write_accept_from_uplinks(out);
 
     /* The last test leaves out connections between containers of one network. */
-    write_container_rules(out, "iif",
-                          SYN "fib daddr type unicast fib daddr . iif oif missing goto ports");
+    write_container_rules(
+        out, "iif", MATCH_SYN "fib daddr type unicast fib daddr . iif oif missing goto ports");
     (void)fputs("}; ", out);
     return ok;
 }
 
-/* The bucket has room for any SYN without data, and an empty datagram is smaller than any SYN. */
-enum { UNCLAIMED_BYTES = 120, DATAGRAM_BYTES = 28, BEFORE_ALL = -500 };
+enum {
+    UNCLAIMED_BYTES = 120, /* the size of the bucket `unclaimed`: room for any SYN without data */
+    DATAGRAM_BYTES = 28,   /* an empty UDP datagram, which is smaller than any SYN */
+    BEFORE_ALL = -500      /* the priority of the chain that empties the bucket */
+};
 
 /* Write what a copy of slotshare_hold needs to notice that it is one. Its chain `lead` must begin
  * with ACCEPT_IF_COPY. */
@@ -316,7 +334,8 @@ static void write_copy_detection_rules(FILE *out) {
 #define ACCEPT_IF_COPY                                                                             \
     "limit name \"unclaimed\" add @copied { meta l4proto }; meta l4proto @copied accept; "
 
-/* Empty the bucket. A reload of the rules keeps it, and while the gate runs no SYN reaches it. */
+/* Empty the bucket `unclaimed` (see the head comment), by sending datagrams through it. A reload
+ * of the rules keeps the bucket as it is, and while the gate runs no SYN reaches it. */
 static void mark_hold_table_as_original(void) {
     static bool has_failed;
     if (!settings.holds) {
@@ -376,10 +395,11 @@ static bool write_direct_match_rules(FILE *out, int priority) {
     }
 
     write_container_rules(out, "iif", "fib daddr type unicast goto ports");
-    (void)fprintf(out,
-                  "}; chain host { type filter hook output priority %d; " SYN "goto ports; }; "
-                  "chain forwarded { type filter hook forward priority %d; " SYN "goto guests; }; ",
-                  priority, priority);
+    (void)fprintf(
+        out,
+        "}; chain host { type filter hook output priority %d; " MATCH_SYN "goto ports; }; "
+        "chain forwarded { type filter hook forward priority %d; " MATCH_SYN "goto guests; }; ",
+        priority, priority);
     return ok;
 }
 
@@ -395,8 +415,15 @@ static void write_conntrack_zone_log_rules(FILE *out, int group) {
     (void)fputs("}; ", out);
 }
 
-/* The log gets each SYN before source NAT, and FINs and resets at once. Of the data it gets the
- * last packet of each write, in batches. */
+/* Write the chains that copy packets of chosen connections to the log. It gets each SYN before
+ * source NAT, and FINs and resets at once. Of the data it gets the last packet of each write, in
+ * batches.
+ *   watch_in, watch_out  the hooks; watch_out also drops the program's packets after a refusal
+ *   chosen               separates SYNs, FINs and resets from the data of admitted connections
+ *   control              logs a SYN, and drops a SYN-ACK unless its connection is admitted
+ *   watch                logs the resets, SYN-ACKs and FINs of an admitted connection
+ *   written              logs its data
+ * The FINs and data of an inspected connection are not logged, because they go to the queue. */
 static void write_log_rules(FILE *out, int group) {
     (void)fprintf(out,
                   "chain watch { tcp flags & rst != 0 log group %d queue-threshold 1 accept; "
@@ -404,20 +431,22 @@ static void write_log_rules(FILE *out, int group) {
                   "tcp flags & fin != 0 log group %d queue-threshold 1 accept; }; "
                   "chain written { ct label %d accept; ct direction reply log group %d accept; "
                   "log group %d snaplen 128; }; ",
-                  group, group, LABEL_INSPECTED, group, LABEL_INSPECTED, group, group);
+                  /* watch: */ group, group, LABEL_INSPECTED, group,
+                  /* written: */ LABEL_INSPECTED, group, group);
     (void)fprintf(out,
                   "chain chosen { tcp flags & (syn | rst | fin) != 0 goto control; "
                   "tcp flags & psh != 0 ct label %d goto written; }; ",
                   LABEL_ADMITTED);
     (void)fprintf(out,
-                  "chain control { " SYN "log group %d queue-threshold 1 %s; "
+                  "chain control { " MATCH_SYN "log group %d queue-threshold 1 %s; "
                   "ct label %d goto watch; tcp flags & syn != 0 drop; }; "
                   "chain watch_in { type filter hook input priority 1999999999; "
                   "ct label %d goto chosen; }; "
                   "chain watch_out { type filter hook postrouting priority -401; "
                   "ct label %d ct direction original drop; ct label %d goto chosen; }; ",
-                  group, settings.has_zones ? "goto zone" : "accept", LABEL_ADMITTED, LABEL_CHOSEN,
-                  LABEL_REFUSED, LABEL_CHOSEN);
+                  /* control: */ group, settings.has_zones ? "goto zone" : "accept", LABEL_ADMITTED,
+                  /* watch_in: */ LABEL_CHOSEN,
+                  /* watch_out: */ LABEL_REFUSED, LABEL_CHOSEN);
 }
 
 static bool write_direct_mode_table(FILE *out) {
@@ -426,8 +455,9 @@ static bool write_direct_mode_table(FILE *out) {
                   "chain lead { ct state invalid,untracked log prefix \"" LOG_UNTRACKED
                   "\" group %d drop; ct label set %d; }; "
                   "chain probe { type filter hook output priority %d; ip daddr " PROBE_ADDRESS
-                  " tcp dport %d " SYN "ct label set %d; }; ",
-                  group, LABEL_CHOSEN, AFTER_NAT, (int)settings.listen, LABEL_CHOSEN);
+                  " tcp dport %d " MATCH_SYN "ct label set %d; }; ",
+                  /* lead: */ group, LABEL_CHOSEN,
+                  /* probe: */ AFTER_NAT, (int)settings.listen, LABEL_CHOSEN);
     if (settings.has_zones) {
         write_conntrack_zone_log_rules(out, group);
     }
@@ -446,8 +476,9 @@ static bool write_direct_hold_table(FILE *out) {
                       "chain lead { ct label %d accept; " ACCEPT_IF_COPY
                       "ct state invalid,untracked drop; ct label set %d; }; "
                       "chain unseen { type filter hook postrouting priority 2000000002; "
-                      "ct label %d accept; ct label %d " SYN "drop; }; ",
-                      LABEL_CHOSEN, LABEL_CHOSEN, LABEL_ADMITTED, LABEL_CHOSEN);
+                      "ct label %d accept; ct label %d " MATCH_SYN "drop; }; ",
+                      /* lead: */ LABEL_CHOSEN, LABEL_CHOSEN,
+                      /* unseen: */ LABEL_ADMITTED, LABEL_CHOSEN);
     }
     return write_direct_match_rules(out, AFTER_GATE);
 }
@@ -477,17 +508,18 @@ static char *write_nftables_tables(void) {
     }
 
     host_networks_read();
-    (void)fputs("table " GATE " { flags owner; }; flush table " GATE "; table " GATE
-                " { flags owner; ",
+    (void)fputs("table " GATE_TABLE " { flags owner; }; flush table " GATE_TABLE
+                "; table " GATE_TABLE " { flags owner; ",
                 out);
     bool ok = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
     write_dns_log_rules(out, (int)settings.listen);
 
-    (void)fputs("}; table " HOLD "; flush table " HOLD "; table " HOLD " { ", out);
+    (void)fputs("}; table " HOLD_TABLE "; flush table " HOLD_TABLE "; table " HOLD_TABLE " { ",
+                out);
     if (ok) {
         ok = settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out);
     }
-    (void)fputs(settings.holds ? "}; flush set " HOLD " copied" : "}", out);
+    (void)fputs(settings.holds ? "}; flush set " HOLD_TABLE " copied" : "}", out);
 
     if (fclose(out) != 0 || !ok) {
         free(text);
@@ -516,11 +548,14 @@ static void add_rule_to_hash(const struct nlmsghdr *rule, void *arg) {
                                  mnl_nlmsg_get_payload_len(rule) - head, *hash);
 }
 
-/* Hash the rules of slotshare_hold, which others can change. chain: NULL: all
- * @return 0: there are none; UINT64_MAX: they cannot be read */
+#define HASH_OF_NO_RULES 0
+#define HASH_UNREADABLE UINT64_MAX
+
+/* Return a hash of the rules of slotshare_hold, which others can change, or one of the two values
+ * above. It covers one chain, or all if `chain` is NULL. */
 static uint64_t hash_hold_rules(const char *chain) {
     union netlink_request buffer = {.bytes = {0}};
-    uint64_t hash = 0;
+    uint64_t hash = HASH_OF_NO_RULES;
 
     struct nlmsghdr *request = netlink_begin_request(&buffer, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE,
                                                      NLM_F_DUMP, NFPROTO_INET, 0);
@@ -528,7 +563,7 @@ static uint64_t hash_hold_rules(const char *chain) {
     if (chain != NULL) {
         mnl_attr_put_strz(request, NFTA_RULE_CHAIN, chain);
     }
-    return netlink_dump(request, add_rule_to_hash, &hash) ? hash : UINT64_MAX;
+    return netlink_dump(request, add_rule_to_hash, &hash) ? hash : HASH_UNREADABLE;
 }
 
 static bool load_tables(int tries) {
@@ -536,7 +571,7 @@ static bool load_tables(int tries) {
         return false;
     }
     mark_hold_table_as_original();
-    loaded_hash = hash_hold_rules(NULL);
+    loaded_hash = hash_hold_rules(/* chain = */ NULL);
     return true;
 }
 
@@ -552,7 +587,8 @@ static bool rules_are_current(const char *commands) {
     if (nft_fd < 0 || loaded_commands == NULL) {
         return false;
     }
-    return strcmp(commands, loaded_commands) == 0 && hash_hold_rules(NULL) == loaded_hash;
+    return strcmp(commands, loaded_commands) == 0 &&
+           hash_hold_rules(/* chain = */ NULL) == loaded_hash;
 }
 
 /* nft keeps each command in its history for ever, so load the rules only if they have changed. */
@@ -586,19 +622,20 @@ bool firewall_reload_if_removed(void) {
     /* In each mode, this chain of slotshare_hold always has a rule. */
     const char *chain = settings.relay ? "ends" : "host";
 
-    if (hash_hold_rules(chain) != 0 || nft_fd < 0) {
+    if (hash_hold_rules(chain) != HASH_OF_NO_RULES || nft_fd < 0) {
         return true;
     }
-    if (load_tables(1)) {
+    if (load_tables(/* tries = */ 1)) {
         return true;
     }
     return firewall_update();
 }
 
 void firewall_hold_new_connections(void) {
-    (void)run_nft("insert rule " GATE " lead drop", 1);
+    (void)run_nft("insert rule " GATE_TABLE " lead drop", /* tries = */ 1);
 }
 
+/* End nft, so that the kernel removes the table that it owns. */
 void firewall_keep_only_hold_table(void) {
     (void)close(nft_fd);
     if (nft_pid > 0) {
@@ -607,7 +644,7 @@ void firewall_keep_only_hold_table(void) {
 }
 
 bool firewall_remove(void) {
-    const bool ok = run_nft("table " HOLD "; delete table " HOLD, 1);
+    const bool ok = run_nft("table " HOLD_TABLE "; delete table " HOLD_TABLE, /* tries = */ 1);
     firewall_keep_only_hold_table();
     return ok;
 }

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Parse, edit and build the IP and TCP headers of packets. Each offset is checked against the size
- * of the packet, because the input can be any bytes. */
+/* Parse, edit and build the IP and TCP headers of packets. Each offset is checked against the
+ * size of the packet, because the input can be any bytes. Fields are read and written byte by
+ * byte, in network order, so they need no alignment. A name that ends in `_at` is an offset from
+ * the beginning of the IP header. */
 #include "tools/adapters/gate/netfilter/packet.h"
 
 #include <string.h>
@@ -8,13 +10,17 @@
 #include "base/macros.h"
 #include "shm/system/ip.h"
 
-/* Sizes of headers, and offsets in them. */
-enum { V4_SIZE = 20, V4_LENGTH = 2, V4_FRAGMENT = 6, V4_TTL = 8, V4_PROTOCOL = 9, V4_SUM = 10 };
-enum { V6_SIZE = 40, V6_LENGTH = 4, V6_PROTOCOL = 6, V6_TTL = 7 };
-enum { V4_SOURCE = 12, V6_SOURCE = 8, UDP_SIZE = 8 };
-enum { TCP_SIZE = 20, TCP_SEQ = 4, TCP_ACK = 8, TCP_OFFSET = 12, TCP_FLAGS = 13 };
+/* The sizes of headers without options. */
+enum { V4_SIZE = 20, V6_SIZE = 40, TCP_SIZE = 20, UDP_SIZE = 8 };
+
+/* The offsets of fields in their headers. */
+enum { V4_LENGTH = 2, V4_FRAGMENT = 6, V4_TTL = 8, V4_PROTOCOL = 9, V4_SUM = 10, V4_SOURCE = 12 };
+enum { V6_LENGTH = 4, V6_PROTOCOL = 6, V6_TTL = 7, V6_SOURCE = 8 };
+enum { TCP_SEQ = 4, TCP_ACK = 8, TCP_OFFSET = 12, TCP_FLAGS = 13 };
 enum { TCP_WINDOW = 14, TCP_SUM = 16, TCP_URGENT = 18 };
-enum { TTL = 64 };
+
+enum { WORD_BYTES = 4 }; /* the unit in which IPv4 and TCP give the length of their headers */
+enum { FORGED_TTL = 64 };
 
 static uint32_t get16(const uint8_t *field) {
     return (uint32_t)field[0] << 8 | field[1];
@@ -34,6 +40,7 @@ static void put32(uint8_t *field, uint32_t value) {
     put16(field + 2, value);
 }
 
+/* The upper four bits of an IP header's first byte are its version. */
 static bool is_v4(const uint8_t *bytes) {
     return bytes[0] >> 4 == 4;
 }
@@ -52,7 +59,7 @@ union address address_make(int family, const void *ip, const void *port) {
 
 static size_t skip_ipv4_header(const uint8_t *bytes, size_t size, int *protocol) {
     enum { FRAGMENT_OFFSET = 0x1fff };
-    const size_t length = (size_t)(bytes[0] & 0xf) * 4;
+    const size_t length = (size_t)(bytes[0] & 0xf) * WORD_BYTES;
     const bool is_first_fragment = (get16(bytes + V4_FRAGMENT) & FRAGMENT_OFFSET) == 0;
 
     *protocol = bytes[V4_PROTOCOL];
@@ -96,7 +103,7 @@ static size_t skip_tcp_header(const uint8_t *bytes, size_t size, size_t tcp_at) 
         return 0;
     }
 
-    const size_t length = (size_t)(bytes[tcp_at + TCP_OFFSET] >> 4) * 4;
+    const size_t length = (size_t)(bytes[tcp_at + TCP_OFFSET] >> 4) * WORD_BYTES;
     if (length < TCP_SIZE || tcp_at + length > size) {
         return 0;
     }
@@ -161,7 +168,7 @@ static size_t find_tcp_timestamp_option(const struct packet *packet) {
 
     while (offset + TIMESTAMP_SIZE <= packet->data_at && bytes[offset] != OPTION_END) {
         if (bytes[offset] == OPTION_TIMESTAMP && bytes[offset + 1] == TIMESTAMP_SIZE) {
-            return offset + 2;
+            return offset + 2; /* behind the kind and the length */
         }
 
         const bool has_no_length = bytes[offset] == OPTION_NOP || bytes[offset + 1] == 0;
@@ -269,12 +276,13 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, ui
 
     memset(out, 0, tcp_at + TCP_SIZE);
     if (v4) {
-        out[0] = 4 << 4 | V4_SIZE / 4; /* the version, and the header's length in words */
-        out[V4_TTL] = TTL;
+        out[0] =
+            (4 << 4) | (V4_SIZE / WORD_BYTES); /* the version, and the header's length in words */
+        out[V4_TTL] = FORGED_TTL;
         out[V4_PROTOCOL] = IPPROTO_TCP;
     } else {
-        out[0] = 6 << 4;
-        out[V6_TTL] = TTL;
+        out[0] = 6 << 4; /* the version */
+        out[V6_TTL] = FORGED_TTL;
         out[V6_PROTOCOL] = IPPROTO_TCP;
     }
 
@@ -286,7 +294,8 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, ui
     put16(tcp + sizeof(in_port_t), ip_port(&tuple->to.any));
     put32(tcp + TCP_SEQ, fields->seq);
     put32(tcp + TCP_ACK, fields->ack);
-    tcp[TCP_OFFSET] = TCP_SIZE / 4 << 4;
+    tcp[TCP_OFFSET] = (TCP_SIZE / WORD_BYTES)
+                      << 4; /* the header's length, in the upper four bits */
     tcp[TCP_FLAGS] = fields->flags;
     put16(tcp + TCP_WINDOW, FORGED_WINDOW);
     memcpy(tcp + TCP_URGENT, &note, sizeof note);

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Receive the packets that firewall rules copy to a log group (NFLOG). */
+/* Receive the packets that firewall rules copy to a log group (NFLOG). The gate has two groups:
+ * one for DNS answers, and in the direct mode one for the packets of SMTP connections. Each
+ * netlink message carries one packet, beginning at its IP header, and the `log prefix` of its
+ * rule. */
 #include "tools/adapters/gate/netfilter/packet_log.h"
 
 #include <arpa/inet.h>
@@ -33,6 +36,7 @@ int packet_log_open(int group, uint32_t bytes, uint32_t batch) {
     return fd;
 }
 
+/* Wraps the callback, because a pointer to a function cannot be passed as a `void *`. */
 struct reader {
     void (*take)(uint8_t *bytes, size_t size, const char *prefix);
 };

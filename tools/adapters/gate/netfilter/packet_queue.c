@@ -7,7 +7,10 @@
  * is that some kernels have only the xtables target NFQUEUE, which `nft` cannot write, and refuse
  * it in the family inet. The tables belong to a socket of the gate, so they never outlive the
  * queues.
- */
+ *
+ * In netlink, a rule is a sequence of expressions that work on a register: one loads a field into
+ * it, the next compares it and ends the rule unless it matches, and a last one acts. A "note" is a
+ * number that the gate writes into a packet's unused urgent pointer, for these rules to read. */
 #include "tools/adapters/gate/netfilter/packet_queue.h"
 
 #include <arpa/inet.h>
@@ -24,7 +27,7 @@
 #include "tools/adapters/gate/netfilter/netlink.h"
 
 static int queue_fd = -1;
-static int syn_queue;
+static int syn_queue; /* the number of QUEUE_SYN; QUEUE_INSPECTED has the one before */
 
 static int queue_number(enum queue queue) {
     return queue == QUEUE_SYN ? syn_queue : syn_queue - 1;
@@ -117,7 +120,8 @@ static void put_immediate_value(struct nlmsghdr *rule, const void *value, uint32
     end_expression(rule, expression);
 }
 
-/* Match a connection with this label, and packets with these TCP flags. */
+/* Match TCP packets of a connection that has these labels, if their flags within `mask` are
+ * `flags`. */
 static void put_label_and_flags_match(struct nlmsghdr *rule, unsigned labels, uint8_t mask,
                                       uint8_t flags) {
     const struct label_bits label = conntrack_label_bits(labels);
@@ -168,7 +172,7 @@ static void put_queue_verdict(struct nlmsghdr *rule, enum queue queue) {
             uint16_t padding;
         } target = {{.queuenum = (uint16_t)queue_number(queue), .queues_total = 1}, 0};
         mnl_attr_put_strz(rule, NFTA_TARGET_NAME, "NFQUEUE");
-        netlink_put32(rule, NFTA_TARGET_REV, 3);
+        netlink_put32(rule, NFTA_TARGET_REV, 3); /* the revision of xt_NFQ_info_v3 */
         mnl_attr_put(rule, NFTA_TARGET_INFO, sizeof target, &target);
     }
     end_expression(rule, expression);
@@ -187,22 +191,23 @@ static void put_rule_queueing_syn(struct nlmsghdr *rule) {
     put_queue_verdict(rule, QUEUE_SYN);
 }
 
-static void put_rule_to_set_admitted_label(struct nlmsghdr *rule) {
+static void put_rule_setting_admitted_label(struct nlmsghdr *rule) {
     put_label_and_flags_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
     put_set_conntrack_labels(rule, can_edit ? IS_ADMITTED : IS_ADMITTED | IS_INSPECTED);
 }
 
 /* The gate can label a connection only after its SYN has passed, when a command may have slipped
  * by. So a note in the SYN says that it is inspected. */
-static void put_rule_to_set_inspected_label(struct nlmsghdr *rule) {
+static void put_rule_setting_inspected_label(struct nlmsghdr *rule) {
     put_label_and_flags_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK | FLAG_URG, FLAG_SYN);
     put_packet_note_match(rule);
     put_set_conntrack_labels(rule, IS_INSPECTED);
     put_packet_note_removal(rule);
 }
 
-/* The host's rules choose a conntrack zone by the interface, say, which a forged packet lacks. So
- * its note is the zone. The first zone that a rule sets counts. */
+/* The host's rules may choose a conntrack zone by the incoming interface, which a forged packet
+ * lacks. So a forged packet has its zone as a note. This rule runs early, because the first zone
+ * that any rule sets is the one that counts. */
 static void put_rule_setting_conntrack_zone(struct nlmsghdr *rule) {
     const uint16_t all = UINT16_MAX;
     const uint16_t window = htons(FORGED_WINDOW);
@@ -223,7 +228,9 @@ static void put_rule_setting_conntrack_zone(struct nlmsghdr *rule) {
 
 static const char table[] = "slotshare_queue";
 
-/* The rules of one base chain must be adjacent. */
+/* The rules of one base chain must be adjacent. The priorities interleave with those in nftables.c:
+ * `watch_in` and `watch_out` run just before `inspect_in` and `inspect_out`. A SYN is queued in
+ * `hold`, is labelled in `admit` when the gate lets it pass, and then comes to `unseen`. */
 static const struct rule {
     const char *chain;
     uint32_t hook;
@@ -231,18 +238,38 @@ static const struct rule {
     void (*put)(struct nlmsghdr *rule);
     bool (*is_possible)(void); /* NULL: always */
 } rules[] = {
-    {"inspect_in", NF_INET_LOCAL_IN, 2000000000, put_rule_queueing_inspected_packets, NULL},
-    {"inspect_out", NF_INET_POST_ROUTING, -400, put_rule_queueing_inspected_packets, NULL},
-    {"hold", NF_INET_POST_ROUTING, 2000000000, put_rule_queueing_syn, NULL},
-    {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_to_set_admitted_label, NULL},
-    {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_to_set_inspected_label,
-     packet_queue_can_edit},
-    {"forged", NF_INET_LOCAL_OUT, -401, put_rule_setting_conntrack_zone, conntrack_has_zones}};
+    {.chain = "inspect_in",
+     .hook = NF_INET_LOCAL_IN,
+     .priority = 2000000000,
+     .put = put_rule_queueing_inspected_packets},
+    {.chain = "inspect_out",
+     .hook = NF_INET_POST_ROUTING,
+     .priority = -400,
+     .put = put_rule_queueing_inspected_packets},
+    {.chain = "hold",
+     .hook = NF_INET_POST_ROUTING,
+     .priority = 2000000000,
+     .put = put_rule_queueing_syn},
+    {.chain = "admit",
+     .hook = NF_INET_POST_ROUTING,
+     .priority = 2000000001,
+     .put = put_rule_setting_admitted_label},
+    {.chain = "admit",
+     .hook = NF_INET_POST_ROUTING,
+     .priority = 2000000001,
+     .put = put_rule_setting_inspected_label,
+     .is_possible = packet_queue_can_edit},
+    {.chain = "forged",
+     .hook = NF_INET_LOCAL_OUT,
+     .priority = -401,
+     .put = put_rule_setting_conntrack_zone,
+     .is_possible = conntrack_has_zones},
+};
 
 static struct nlmsghdr *begin_next_batch_message(const struct nlmsghdr *last, int type,
                                                  int family) {
     return netlink_begin_request(mnl_nlmsg_get_payload_tail(last), NFNL_SUBSYS_NFTABLES, type,
-                                 NLM_F_CREATE, family, 0);
+                                 NLM_F_CREATE, family, /* id = */ 0);
 }
 
 static void put_chain(struct nlmsghdr *request, const struct rule *rule) {
@@ -272,7 +299,8 @@ static int load_table(int owner, int family) {
     memset(batch, 0, sizeof batch);
 
     struct nlmsghdr *message =
-        netlink_begin_request(batch, 0, NFNL_MSG_BATCH_BEGIN, 0, AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
+        netlink_begin_request(batch, NFNL_SUBSYS_NONE, NFNL_MSG_BATCH_BEGIN, /* flags = */ 0,
+                              AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
     message = begin_next_batch_message(message, NFT_MSG_NEWTABLE, family);
     mnl_attr_put_strz(message, NFTA_TABLE_NAME, table);
     netlink_put32(message, NFTA_TABLE_FLAGS, OWNED);
@@ -291,8 +319,9 @@ static int load_table(int owner, int family) {
 
     /* netlink_request_with_retry() expects one acknowledgement for the whole batch. */
     message->nlmsg_flags |= NLM_F_ACK;
-    message = netlink_begin_request(mnl_nlmsg_get_payload_tail(message), 0, NFNL_MSG_BATCH_END, 0,
-                                    AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
+    message =
+        netlink_begin_request(mnl_nlmsg_get_payload_tail(message), NFNL_SUBSYS_NONE,
+                              NFNL_MSG_BATCH_END, /* flags = */ 0, AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
 
     const size_t size = (size_t)((char *)mnl_nlmsg_get_payload_tail(message) - (char *)batch);
     return netlink_request_with_retry(owner, batch, size);
@@ -323,6 +352,8 @@ static int bind_queue(enum queue queue) {
     mnl_attr_put(request, NFQA_CFG_CMD, sizeof bind, &bind);
     mnl_attr_put(request, NFQA_CFG_PARAMS, sizeof copy, &copy);
     netlink_put32(request, NFQA_CFG_QUEUE_MAXLEN, QUEUE_LENGTH_MAX);
+
+    /* Ask for the user of each packet's socket, which shows that the packet is local. */
     netlink_put32(request, NFQA_CFG_FLAGS, NFQA_CFG_F_UID_GID);
     netlink_put32(request, NFQA_CFG_MASK, NFQA_CFG_F_UID_GID);
     return netlink_request_with_retry(queue_fd, request, request->nlmsg_len);
@@ -370,9 +401,10 @@ static void send_packet_verdict(struct ticket *ticket, uint32_t verdict,
         return;
     }
 
-    const struct nfqnl_msg_verdict_hdr head = {htonl(verdict), htonl(ticket->id)};
-    struct nlmsghdr *request = netlink_begin_request(&buffer, NFNL_SUBSYS_QUEUE, NFQNL_MSG_VERDICT,
-                                                     0, AF_UNSPEC, queue_number(ticket->queue));
+    const struct nfqnl_msg_verdict_hdr head = {.verdict = htonl(verdict), .id = htonl(ticket->id)};
+    struct nlmsghdr *request =
+        netlink_begin_request(&buffer, NFNL_SUBSYS_QUEUE, NFQNL_MSG_VERDICT, /* flags = */ 0,
+                              AF_UNSPEC, queue_number(ticket->queue));
     mnl_attr_put(request, NFQA_VERDICT_HDR, sizeof head, &head);
     if (edited != NULL) {
         mnl_attr_put(request, NFQA_PAYLOAD, edited->size, edited->bytes);
