@@ -6,6 +6,10 @@
  * the connection and opens its own. It is one event loop, and one gate per process. What can block
  * runs in threads: see reverse_names.c and firewall_upkeep.c.
  *
+ * The "program" is the SMTP client, and the "receiver" is the server that it connects to. A program
+ * is "local" if its socket is in the gate's network namespace, and otherwise a "guest": a container
+ * or a virtual machine. A "sweep" is the check of all connections, every SWEEP_MS.
+ *
  * Each folder calls only those before it: base/, netfilter/, flows/ (the decisions that both modes
  * share), direct/, and this one. flows/flow.h shows the states of a connection.
  */
@@ -31,8 +35,8 @@
 #include "tools/lib/safe_call.h"
 
 enum {
-    GATE_MARK = 25, /**< of the relay's own packets, which the firewall lets pass */
-    SWEEP_MS = 100  /**< between two checks of all connections */
+    GATE_MARK = 25, /**< the firewall mark of the relay's own packets, which may pass */
+    SWEEP_MS = 100  /**< the time between two checks of all connections */
 };
 
 /* ---- the process (main.c, process.c) ---- */
@@ -43,11 +47,13 @@ struct binding {
     char name[SLOTSHARE_BINDING_MAX + 1];
 };
 
+/** The options of the command line, and what main.c derives from them. */
 struct settings {
     struct segment_location place;
     const char *ports, *bindings, *except_from, *except_to, *if_ended;
-    int64_t wait_ms, idle_ms, listen;
-    bool holds; /**< new connections wait after the gate has ended: if_ended is "wait" */
+    int64_t wait_ms, idle_ms;
+    int64_t listen; /**< the relay's port; also the number of a queue and a log group */
+    bool holds;     /**< new connections wait after the gate has ended: if_ended is "wait" */
     bool off, relay, version;
     bool ends_idle_early;    /**< --idle was given, or it is a relay */
     bool has_zones;          /**< the kernel has conntrack zones; only known in the direct mode */
@@ -62,7 +68,7 @@ struct settings {
 extern struct settings settings;
 
 /** Call take() for each word of an option's list. It returns false if the word is invalid.
- * @param what  that the option takes
+ * @param what  describes a valid word, for the error message
  * @return false, after a message */
 bool gate_parse_option_list(const char *option, const char *list, const char *what,
                             bool (*take)(void *arg, const char *word), void *arg);
@@ -96,11 +102,11 @@ int gate_open_file(const char *ending);
 
 struct flow;
 
-/** Whether a waiting flow may ask for a slot. */
+/** Whether a waiting flow may ask for a slot. direct/fallback.c explains the exceptions. */
 enum standing {
     STANDING_READY,
     STANDING_SECOND,  /**< not yet: another attempt of its program comes first */
-    STANDING_HOPELESS /**< only for one that nobody waits for: its address does not answer */
+    STANDING_HOPELESS /**< its address does not answer, so it gets only an unwanted slot */
 };
 
 /** The operations of one mode, direct or relay. */
@@ -164,6 +170,7 @@ void status_expire_old_notes(void);
 
 /* ---- interfaces and routes (host_networks.c) ---- */
 
+/** A growing array of interface indexes. */
 struct devices {
     uint32_t *index;
     size_t count, room;
@@ -176,6 +183,7 @@ struct host_networks {
 };
 extern struct host_networks host_networks;
 
+/** Read the host's interfaces and routes again, and update `host_networks`. */
 void host_networks_read(void);
 
 /** Is this address on the link of this interface, and is that a `bridge` or `veth` and no uplink?

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* The gate's keeper: a child process that holds its slots while no gate runs, and the socket over
- * which it passes them to the next gate. */
+/* The gate's keeper: a child process that holds the gate's slots while no gate runs, because
+ * their connections go on. Slots stay taken while any process has a copy of the descriptor of
+ * slotshare_keep_fd(), which is called `kept` here.
+ *
+ * In the direct mode, the keeper hands the slots to the next gate, on the Unix socket NAME.keep:
+ *   1. The next gate connects, and the old keeper sends it one byte with the descriptor.
+ *   2. The gate takes the slots over, and starts a keeper of its own.
+ *   3. The gate answers with one byte, and the old keeper exits.
+ * Under systemd, the descriptor is also in the service's descriptor store. */
 #include "tools/adapters/gate/keeper.h"
 
 #include <limits.h>
@@ -62,6 +69,7 @@ static int open_socket(bool listens) {
 
 /* ---- the child ---- */
 
+/* The connections that had slots when the gate ended, and may still be open. */
 static struct path *open_flows;
 static size_t open_count, open_capacity;
 
@@ -72,8 +80,9 @@ static void remember_open_flow(const struct path *path) {
     }
 }
 
-/* Forget ended connections from the end of the list, until one is still open. */
-static bool has_open_connections(void) {
+/* Forget ended connections from the end of the list, until one is still open. Return false if
+ * none is left. */
+static bool find_open_connection(void) {
     while (open_count > 0 && !flow_is_alive(&open_flows[open_count - 1])) {
         open_count--;
     }
@@ -91,6 +100,7 @@ static bool pass_slots_to_next_gate(int kept, int listener) {
     return is_done;
 }
 
+/* Return when all connections have ended, or when the next gate has taken the slots. */
 static void wait_until_connections_end(int kept, int listener) {
     enum { POLL_MS = 200 };
 
@@ -105,7 +115,7 @@ static void wait_until_connections_end(int kept, int listener) {
             return;
         }
 
-        end = end == INT64_MAX && !has_open_connections() ? clock_ms() + CLOSE_MS : end;
+        end = end == INT64_MAX && !find_open_connection() ? clock_ms() + CLOSE_MS : end;
     }
 }
 
@@ -119,7 +129,7 @@ static bool fork_keeper(struct keeper *keeper, int kept, int listener, bool outl
 
     redirect_stdio_to_null();
     close_other_descriptors((const int[]){keeper->lifeline, kept, listener}, 3);
-    (void)keeper_wait_for_lifeline_close(keeper, -1);
+    (void)keeper_wait_for_lifeline_close(keeper, /* timeout_ms = */ -1);
 
     if (outlives) {
         wait_until_connections_end(kept, listener);
@@ -131,14 +141,15 @@ static bool fork_keeper(struct keeper *keeper, int kept, int listener, bool outl
 
 /* ---- the gate ---- */
 
-static struct keeper child;
-static int predecessor = -1; /* connected to the child of the previous gate */
-static int inherited = -1;
+static struct keeper child;  /* this gate's keeper */
+static int predecessor = -1; /* a socket that is connected to the previous gate's keeper */
+static int inherited = -1;   /* the descriptor that holds the previous gate's slots */
 
+/* Step 1 of the hand-over. Take the descriptor, unless systemd has passed it already. */
 static void ask_previous_keeper(void) {
     char byte;
 
-    predecessor = open_socket(false);
+    predecessor = open_socket(/* listens = */ false);
     if (inherited < 0) {
         (void)fd_passing_receive(predecessor, &byte, 1, &inherited, 0);
     }
@@ -153,6 +164,7 @@ int keeper_inherited_fd(void) {
     return inherited;
 }
 
+/* Step 3 of the hand-over. This also closes the inherited descriptor. */
 static void dismiss_previous_keeper(void) {
     (void)send(predecessor, "", 1, MSG_NOSIGNAL);
     (void)close(predecessor);
@@ -164,7 +176,7 @@ void keeper_hold_unadopted_slots(void) {
     struct keeper other = {0};
 
     if (inherited >= 0) {
-        (void)fork_keeper(&other, inherited, -1, true);
+        (void)fork_keeper(&other, inherited, /* listener = */ -1, /* outlives = */ true);
         keeper_detach(&other);
         fd_store_replace(-1);
     }
@@ -172,7 +184,7 @@ void keeper_hold_unadopted_slots(void) {
 }
 
 void keeper_start(int kept, bool outlives) {
-    const int listener = outlives ? open_socket(true) : -1;
+    const int listener = outlives ? open_socket(/* listens = */ true) : -1;
     if (!fork_keeper(&child, kept, listener, outlives)) {
         service_warn("cannot start slotshare-keep, so a restart of the gate can exceed a limit");
     }

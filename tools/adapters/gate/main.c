@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare-gate: command line, switching on and off, and the main loop. */
+/* slotshare-gate (gate.h): its command line, its start and stop, and the main loop.
+ *
+ * The process can end in three ways:
+ *   switched off  After SIGTERM or SIGINT, it removes its firewall rules and files, and mail
+ * passes. to restart    After SIGHUP, or if another version needs a new segment, it executes itself
+ * again, or exits with EX_TEMPFAIL so that it is started again. killed        It cleans nothing up.
+ * In the last two cases, some rules stay. With --if-ended wait, they hold new connections until
+ * the next gate runs. The status file shows the next gate how the previous one has ended. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -31,11 +38,12 @@ enum {
 };
 
 /* The packages set this variable to 1 when they upgrade a gate that is enabled, and so a relay. */
-static const char keep_relay[] = "SLOTSHARE_GATE_RELAY";
+static const char keep_relay_variable[] = "SLOTSHARE_GATE_RELAY";
 
 struct settings settings = {
     .wait_ms = 25000, .listen = 7925, .if_ended = "wait", .mode = &direct_mode};
 
+/* Each row: letter, kind, name, argument, field, lowest and highest value, and help. */
 #define AT(field) offsetof(struct settings, field)
 static const struct option_row option_rows[] = {
     {0, OPTION_TEXT, "if-ended", "wait|pass", AT(if_ended), 0, 0,
@@ -127,7 +135,7 @@ static int run_event_loop(void) {
     return firewall_upkeep_has_failed() ? EX_OSERR : EX_TEMPFAIL;
 }
 
-/* ---- on and off ---- */
+/* ---- switching on and off ---- */
 
 static void publish_extra_ports(bool are_limited) {
     for (uint32_t i = 0; i < settings.further.count; i++) {
@@ -185,7 +193,7 @@ static int remove_rules_and_files(void) {
         gate_file_path(endings[i], path);
         (void)unlink(path);
     }
-    publish_extra_ports(false);
+    publish_extra_ports(/* are_limited = */ false);
 
     const char *saved = gate_find_saved_firewall_file();
     if (saved != NULL) {
@@ -208,7 +216,8 @@ static int await_stop(int status) {
     const sigset_t signals = block_signals();
     if (status == EX_USAGE) { /* another start would fail in the same way */
         service_log("mail waits; correct the options and restart the gate, or stop it");
-        notify_systemd_blocking("READY=1\nSTATUS=Wrong options, so mail waits: see the log", -1);
+        notify_systemd_blocking("READY=1\nSTATUS=Wrong options, so mail waits: see the log",
+                                /* fd = */ -1);
     }
 
     int signal_number;
@@ -222,6 +231,7 @@ static int await_stop(int status) {
     return signal_number == SIGHUP ? EX_TEMPFAIL : status;
 }
 
+/* Carry out --off. @return the exit status */
 static int stop_gate_and_remove_rules(void) {
     pid_t pid = 0;
 
@@ -239,29 +249,38 @@ static int stop_gate_and_remove_rules(void) {
     return remove_rules_and_files();
 }
 
+/* ---- the settings ---- */
+
+/* Add a word of --ports to the `struct ports` in `arg`. Return false if it is invalid. */
 static bool add_port(void *arg, const char *word) {
     char *end;
     const unsigned long port = strtoul(word, &end, 10);
     return *end == '\0' && port != (unsigned long)settings.listen && smtp_ports_add(arg, port);
 }
 
+/* Add a word of --bindings, ADDRESS=NAME, to the array that `arg` points to. Return false if it
+ * is invalid. */
 static bool add_binding(void *arg, const char *word) {
     struct in6_addr bytes;
     int length = 0;
 
-    struct binding *binding_entry =
-        array_add(arg, &settings.binding_count, &settings.binding_capacity, sizeof *binding_entry);
-    if (binding_entry == NULL || sscanf(word, "%45[^=]=%128[!-~]%n", binding_entry->address,
-                                        binding_entry->name, &length) != 2) {
+    _Static_assert(INET6_ADDRSTRLEN > 45 && SLOTSHARE_BINDING_MAX >= 128, "the widths in sscanf()");
+    struct binding *entry =
+        array_add(arg, &settings.binding_count, &settings.binding_capacity, sizeof *entry);
+    if (entry == NULL ||
+        sscanf(word, "%45[^=]=%128[!-~]%n", entry->address, entry->name, &length) != 2) {
         return false;
     }
 
-    const int family = ip_family(binding_entry->address);
-    return word[length] == '\0' && inet_pton(family, binding_entry->address, &bytes) == 1 &&
-           inet_ntop(family, &bytes, binding_entry->address, sizeof binding_entry->address) != NULL;
+    /* Store the address as inet_ntop() writes it, so that it can be compared as text. */
+    const int family = ip_family(entry->address);
+    return word[length] == '\0' && inet_pton(family, entry->address, &bytes) == 1 &&
+           inet_ntop(family, &bytes, entry->address, sizeof entry->address) != NULL;
 }
 
-/* @return an exit status; -1: go on */
+enum { KEEP_RUNNING = -1 }; /* in place of an exit status, as from command_parse() */
+
+/* Fill in `settings`. Return KEEP_RUNNING, or the status with which to exit. */
 static int read_settings(int argc, char **argv) {
     enum { DEFAULT_IDLE_MS = 1000 };
 
@@ -297,7 +316,7 @@ static int read_settings(int argc, char **argv) {
     if (!settings.off && !firewall_check_settings()) {
         return EX_USAGE;
     }
-    return -1;
+    return KEEP_RUNNING;
 }
 
 /* Refuse a connection before connect() gives up, which is after 2^(retries + 1) - 1 seconds. */
@@ -334,15 +353,17 @@ static bool can_forge_packets(void) {
     return true;
 }
 
+/* Choose the mode, and complete `settings` for it. The gate is direct unless the options need a
+ * relay, it was a relay before an upgrade, or it may not open a raw socket. */
 static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *previous) {
-    const char *variable = getenv(keep_relay);
-    const bool was_kept = previous->state != GATE_OFF &&
-                          (previous->mode == GATE_UNTOLD || previous->mode == GATE_RELAY_KEPT);
-    const bool is_kept = variable != NULL ? strcmp(variable, "1") == 0 : was_kept;
+    const char *variable = getenv(keep_relay_variable);
+    const bool was_kept_relay = previous->state != GATE_OFF && (previous->mode == GATE_UNTOLD ||
+                                                                previous->mode == GATE_RELAY_KEPT);
+    const bool keeps_relay = variable != NULL ? strcmp(variable, "1") == 0 : was_kept_relay;
 
     enum gate_mode chosen = GATE_RELAY;
     if (!settings.relay && settings.wait_ms <= SYN_WAIT_MAX_MS) {
-        if (is_kept) {
+        if (keeps_relay) {
             chosen = GATE_RELAY_KEPT;
         } else if (can_forge_packets()) {
             chosen = GATE_DIRECT;
@@ -360,7 +381,10 @@ static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *prev
     return chosen;
 }
 
-/* Undo a start that has failed. @return the exit status */
+/* ---- main ---- */
+
+/* Undo a start that has failed. `was_holding`: the previous gate's rules make mail wait.
+ * @return the exit status */
 static int clean_up_failed_start(const struct gate_report *previous, bool was_holding) {
     status_withdraw();
     if (previous->state == GATE_OFF && firewall_is_loaded()) {
@@ -420,8 +444,8 @@ int main(int argc, char **argv) {
     if (!start_gate(choose_direct_or_relay_mode(&previous))) {
         return clean_up_failed_start(&previous, was_holding);
     }
-    publish_extra_ports(true);
-    notify_systemd_blocking("READY=1", -1);
+    publish_extra_ports(/* are_limited = */ true);
+    notify_systemd_blocking("READY=1", /* fd = */ -1);
     service_log("on; %sif this process is killed, mail %s", settings.relay ? "it is a relay; " : "",
                 settings.holds ? "waits" : "passes");
 

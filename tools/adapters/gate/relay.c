@@ -6,9 +6,11 @@
  * only what that has accepted, so TCP's own flow control reaches from end to end. Events are
  * edge-triggered, so each side remembers whether it has data.
  *
- * The decisions are those of flow.h. But the relay can park an idle plain connection, and later
- * reconnect without the program noticing. So it gives way as soon as anybody waits, and a program
- * that sends all the time does so between two messages. */
+ * flows/flow.h describes the stages of a connection, and makes the decisions. But the relay can
+ * also "park" an idle connection without TLS: it closes only the server's side, and releases the
+ * slot. At the program's next command, it connects again and replays the EHLO, so the program
+ * notices nothing. An idle connection is therefore parked as soon as anybody waits for its slot,
+ * and one that sends all the time is parked between two messages. */
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <string.h>
@@ -28,7 +30,7 @@ enum {
     CONNECT_MS = 20000,
     REPLY_MS = 30000,   /* for a reply to a program that has closed its side */
     PARKED_MS = 600000, /* longer than receivers wait for a command */
-    TURN_MS = 5000      /* a program that sends all the time keeps a wanted slot for so long */
+    SLOT_TURN_MS = 5000 /* a program that sends all the time keeps a wanted slot for so long */
 };
 
 /* What the program believes. Unless its session is live, it gets no data of the receiver. */
@@ -39,6 +41,7 @@ enum session {
     SESSION_REPLAYED /* the same, and a new connection has got its EHLO */
 };
 
+/* One of the two sockets of a relayed connection. */
 struct side {
     struct watcher watcher;
     struct flow *flow;
@@ -48,6 +51,7 @@ struct side {
     bool is_reset; /* the socket has an error */
 };
 
+/* The relay's part of a flow. */
 struct relayed {
     struct side client, server; /* the program, and the receiver */
     enum session session;
@@ -58,10 +62,16 @@ struct relayed {
 
 #define GATE_ENDS "the gate ends, try again later"
 
-static char chunk[128 * 1024];
-static bool is_stopping;
+/* The enhanced status codes (RFC 3463) of the relay's 421 replies. */
+#define STATUS_NOT_ACCEPTING "4.3.2"
+#define STATUS_NO_ANSWER "4.4.1"
+#define STATUS_BAD_CONNECTION "4.4.2"
 
-static bool is_parked_without_server(const struct flow *flow) {
+static char peeked[128 * 1024]; /* the data that the last peek_socket_data() has found */
+static bool is_stopping;        /* the gate is about to end, and finishes its connections */
+
+/* True in SESSION_PARKED and SESSION_REPLAYED, from the eviction until the session has resumed. */
+static bool session_is_parked(const struct flow *flow) {
     return flow->relayed->session >= SESSION_PARKED;
 }
 
@@ -87,7 +97,9 @@ static void close_server(struct flow *flow, enum flow_stage stage) {
     flow_set_stage(flow, stage);
 }
 
-/* A socket that is closed with unread data is reset, which can destroy the last reply. */
+/* Close the server's side, and release the slot. The client's side is only shut down, and stays
+ * in FLOW_ENDING, because closing a socket with unread data resets it, which can destroy the
+ * last reply. */
 static void end_connection(struct flow *flow) {
     close_server(flow, FLOW_ENDING);
     if (flow->relayed->has_ended || shutdown(flow->relayed->client.fd, SHUT_WR) != 0) {
@@ -105,8 +117,8 @@ static void send_421(int fd, const struct flow *flow, const char *code, const ch
     send_text(fd, text);
 }
 
-/* Tell the program why its connection ends. With TLS that is impossible, and it goes on hearing the
- * receiver, which may still owe it a reply. */
+/* Send the program a 421 with the reason. With TLS that is impossible, so the program goes on
+ * getting the receiver's data, which may include a reply that is still owed. */
 static void send_client_closing_reply(struct flow *flow, const char *code, const char *reason) {
     flow_log_end(flow, reason);
     if (!flow->relayed->smtp.in_tls) {
@@ -121,18 +133,18 @@ static void refuse_connection(struct flow *flow, const char *code, const char *r
 }
 
 static void refuse_waiting_connection(struct flow *flow, const char *reason) {
-    refuse_connection(flow, "4.3.2", reason);
+    refuse_connection(flow, STATUS_NOT_ACCEPTING, reason);
 }
 
 static void reset_server_on_close(const struct flow *flow) {
-    (void)setsockopt(flow->relayed->server.fd, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0},
-                     sizeof(struct linger));
+    (void)setsockopt(flow->relayed->server.fd, SOL_SOCKET, SO_LINGER,
+                     &(struct linger){.l_onoff = 1, .l_linger = 0}, sizeof(struct linger));
 }
 
 /* The slot is released at once, and only a reset ends the connection at the receiver as soon. */
 static void abort_connection_with_reset(struct flow *flow, const char *reason) {
     reset_server_on_close(flow);
-    refuse_connection(flow, "4.4.2", reason);
+    refuse_connection(flow, STATUS_BAD_CONNECTION, reason);
 }
 
 static void half_close_server(struct flow *flow) {
@@ -140,14 +152,14 @@ static void half_close_server(struct flow *flow) {
     flow_set_stage(flow, FLOW_LEAVING);
 }
 
-/* End the connection to the receiver, although the program has not.
- * @param reason  for the program; NULL: it is parked */
-static void close_server_side_early(struct flow *flow, const char *reason) {
+/* End the connection to the receiver, although the program has not ended its own. If `reason` is
+ * NULL, the session is parked. Otherwise the program gets a 421 with that reason. */
+static void park_or_refuse(struct flow *flow, const char *reason) {
     if (smtp_phase(&flow->relayed->smtp) == SMTP_IDLE) {
         send_text(flow->relayed->server.fd, "QUIT\r\n");
     }
     if (reason != NULL) {
-        send_client_closing_reply(flow, "4.4.2", reason);
+        send_client_closing_reply(flow, STATUS_BAD_CONNECTION, reason);
     } else {
         flow->relayed->session = SESSION_PARKED;
     }
@@ -157,7 +169,7 @@ static void close_server_side_early(struct flow *flow, const char *reason) {
 static bool close_idle_connection(struct flow *flow, const char *reason) {
     const bool can_park = smtp_tracker_can_reconnect(&flow->relayed->smtp);
 
-    close_server_side_early(flow, can_park ? NULL : reason);
+    park_or_refuse(flow, can_park ? NULL : reason);
     return true;
 }
 
@@ -189,9 +201,11 @@ static bool set_relay_socket_options(int fd) {
 }
 
 static void refuse_after_socket_error(struct flow *flow) {
-    refuse_connection(flow, "4.4.1", strerror(errno));
+    refuse_connection(flow, STATUS_NO_ANSWER, strerror(errno));
 }
 
+/* Begin to connect to the receiver, for a flow that has been admitted. finish_connect()
+ * continues. */
 static void connect_server(struct flow *flow, bool is_new) {
     if (!is_new) {
         return; /* it has only got another slot */
@@ -231,26 +245,33 @@ static void connect_server(struct flow *flow, bool is_new) {
 
 /* ---- data ---- */
 
-/* Look at the data of a side. @return its size; 0: there is none now; -1: the side has ended */
+enum { PEEK_NO_DATA = 0, PEEK_ENDED = -1 };
+
+/* Copy a side's data to `peeked`, without consuming it. Return its size, PEEK_NO_DATA if there is
+ * none now, or PEEK_ENDED if the peer has closed or the socket has failed. */
 static ssize_t peek_socket_data(struct side *side) {
-    const ssize_t size = side->has_data ? recv(side->fd, chunk, sizeof chunk, MSG_PEEK) : -1;
+    const ssize_t size = side->has_data ? recv(side->fd, peeked, sizeof peeked, MSG_PEEK) : -1;
     if (size < 0 && (!side->has_data || errno == EAGAIN)) {
         side->has_data = false;
-        return 0;
+        return PEEK_NO_DATA;
     }
-    return size > 0 ? size : -1;
+    return size > 0 ? size : PEEK_ENDED;
 }
 
 /* Remove `used` of the `size` bytes that peek_socket_data() has found. */
 static void consume_socket_data(struct side *side, ssize_t used, ssize_t size) {
-    (void)recv(side->fd, chunk, (size_t)used, MSG_TRUNC);
-    side->has_data = used < size || size == sizeof chunk || side->hung_up;
+    (void)recv(side->fd, peeked, (size_t)used, MSG_TRUNC);
+
+    /* No new event will announce what is left: unused data, more than `peeked` holds, or the end.
+     */
+    side->has_data = used < size || size == sizeof peeked || side->hung_up;
     side->flow->active_at = clock_ms();
 }
 
-/* @return the bytes that the side has taken, or would have; 0: it has no room */
+/* Send the first `size` bytes of `peeked` to a side. Return how many of them to consume, which
+ * is 0 if its socket has no room. */
 static ssize_t forward_data(const struct side *to, ssize_t size) {
-    const ssize_t sent = send(to->fd, chunk, (size_t)size, MSG_NOSIGNAL);
+    const ssize_t sent = send(to->fd, peeked, (size_t)size, MSG_NOSIGNAL);
     if (sent >= 0) {
         return sent;
     }
@@ -270,12 +291,14 @@ static void track_replies(struct flow *flow, size_t size) {
     if (was_lost && !smtp->is_answered) {
         counting_note_opaque_reply(flow);
     }
-    smtp_tracker_on_reply(smtp, chunk, size, report_reply, flow);
+    smtp_tracker_on_reply(smtp, peeked, size, report_reply, flow);
     if (smtp->is_lost && !was_lost) {
         counting_note_stream_is_opaque(flow);
     }
 }
 
+/* Pass the receiver's data to the program, or discard it unless the session is live. Then handle
+ * the end of the receiver's side, if that has come. */
 static void forward_from_server(struct flow *flow) {
     struct relayed *relayed = flow->relayed;
     ssize_t size;
@@ -295,7 +318,7 @@ static void forward_from_server(struct flow *flow) {
 
     if (flow->stage == FLOW_RESUMING) {
         abort_connection_with_reset(flow, "the receiver has closed a new connection");
-    } else if (is_parked_without_server(flow)) {
+    } else if (session_is_parked(flow)) {
         close_server(flow, FLOW_PARKED);
     } else {
         end_connection(flow);
@@ -307,15 +330,16 @@ static bool should_park_before_mail(struct flow *flow, const struct smtp_tracker
     if (smtp->messages == 0 || !smtp_tracker_can_reconnect(smtp)) {
         return false;
     }
-    return is_stopping || eviction_should_yield_slot(flow, TURN_MS);
+    return is_stopping || eviction_should_yield_slot(flow, SLOT_TURN_MS);
 }
 
-/* Can the program make this step now? */
+/* Count the program's next step against the limits, and return whether it may pass now. If not,
+ * it waits, or this function has parked or refused the connection. */
 static bool admit_smtp_command(struct flow *flow, enum smtp_step step) {
     const struct smtp_tracker *smtp = &flow->relayed->smtp;
 
     if (step == STEP_MAIL && should_park_before_mail(flow, smtp)) {
-        close_server_side_early(flow, NULL);
+        park_or_refuse(flow, /* reason = */ NULL);
         return false;
     }
 
@@ -327,11 +351,13 @@ static bool admit_smtp_command(struct flow *flow, enum smtp_step step) {
 
     const char *reason = counting_delay_smtp_command(flow, smtp, result);
     if (reason != NULL) {
-        close_server_side_early(flow, reason);
+        park_or_refuse(flow, reason);
     }
     return false;
 }
 
+/* Pass the program's data to the receiver, one step (smtp_tracker.h) at a time, until the limits
+ * hold a command back or the server's socket is full. */
 static void forward_from_client(struct flow *flow) {
     struct relayed *relayed = flow->relayed;
     struct smtp_tracker *smtp = &relayed->smtp;
@@ -339,13 +365,13 @@ static void forward_from_client(struct flow *flow) {
 
     while ((size = peek_socket_data(&relayed->client)) > 0) {
         if (!relayed->is_counted &&
-            !admit_smtp_command(flow, smtp_tracker_classify_command(smtp, chunk, (size_t)size))) {
+            !admit_smtp_command(flow, smtp_tracker_classify_command(smtp, peeked, (size_t)size))) {
             return;
         }
 
         /* Track on a copy, because the server's socket may take only a part of the data. */
         struct smtp_tracker after = *smtp;
-        const ssize_t part = (ssize_t)smtp_tracker_on_command(&after, chunk, (size_t)size);
+        const ssize_t part = (ssize_t)smtp_tracker_on_command(&after, peeked, (size_t)size);
         const ssize_t used = forward_data(&relayed->server, part);
         relayed->is_counted = used == 0;
         if (used == 0) {
@@ -353,7 +379,7 @@ static void forward_from_client(struct flow *flow) {
         }
         if (used < part) {
             after = *smtp;
-            (void)smtp_tracker_on_command(&after, chunk, (size_t)used);
+            (void)smtp_tracker_on_command(&after, peeked, (size_t)used);
         }
 
         if (after.is_lost && !smtp->is_lost) {
@@ -374,6 +400,8 @@ static void forward_from_client(struct flow *flow) {
 
 /* ---- stages ---- */
 
+/* If the connection to the receiver is established, enter the next stage. If it has failed,
+ * refuse the flow. */
 static void finish_connect(struct flow *flow) {
     struct relayed *relayed = flow->relayed;
     union address peer;
@@ -381,9 +409,9 @@ static void finish_connect(struct flow *flow) {
 
     /* After a refusal and a reset, getpeername() fails, but the refusal can still be read. */
     if (getpeername(relayed->server.fd, &peer.any, &size) == 0 ||
-        recv(relayed->server.fd, chunk, 1, MSG_PEEK) > 0) {
+        recv(relayed->server.fd, peeked, 1, MSG_PEEK) > 0) {
         smtp_tracker_begin(&relayed->smtp);
-        flow_set_stage(flow, is_parked_without_server(flow) ? FLOW_RESUMING : FLOW_OPEN);
+        flow_set_stage(flow, session_is_parked(flow) ? FLOW_RESUMING : FLOW_OPEN);
         flow->active_at = flow->since;
     } else if (errno != EAGAIN) {
         refuse_after_socket_error(flow);
@@ -399,9 +427,10 @@ static void resume_session(struct flow *flow) {
         return;
     }
 
-    if (smtp->code / 100 != 2 || smtp->is_lost) {
+    const bool is_accepted = smtp->code / 100 == 2;
+    if (!is_accepted || smtp->is_lost) {
         smtp->reply.text[strcspn(smtp->reply.text, "\r\n")] = '\0';
-        close_server_side_early(flow, smtp->reply.text);
+        park_or_refuse(flow, smtp->reply.text);
     } else if (relayed->session == SESSION_PARKED && smtp->hello.length > 0) {
         relayed->session = SESSION_REPLAYED;
         smtp->awaited++;
@@ -412,10 +441,14 @@ static void resume_session(struct flow *flow) {
     }
 }
 
-/* The waiter for which it was parked needs a moment to get the slot, so do not take that back. */
+/* When the program of a parked session sends a command, ask for a slot again. The relay answers
+ * QUIT itself. Other commands wait for SWEEP_MS after parking, so that the waiter for which the
+ * session was parked can get the slot first. */
 static void reconnect_on_client_command(struct flow *flow) {
+    enum { QUIT_LENGTH = sizeof "QUIT" - 1 };
     const ssize_t size = peek_socket_data(&flow->relayed->client);
-    if (size >= 4 && strncasecmp(chunk, "QUIT", 4) == 0) {
+
+    if (size >= QUIT_LENGTH && strncasecmp(peeked, "QUIT", QUIT_LENGTH) == 0) {
         send_text(flow->relayed->client.fd, "221 2.0.0 Bye\r\n");
         end_connection(flow);
     } else if (size < 0) {
@@ -437,11 +470,13 @@ static void discard_client_data(struct flow *flow) {
     }
 }
 
-static bool program_has_given_up(struct flow *flow, struct side *client) {
+/* Has the program closed its side while the flow waits or connects? If it has left data to
+ * deliver, the flow goes on, unless its session is parked. This peeks at the client's socket. */
+static bool check_if_program_gave_up(struct flow *flow, struct side *client) {
     if (flow->stage > FLOW_CONNECTING || !client->hung_up) {
         return false;
     }
-    return is_parked_without_server(flow) || peek_socket_data(client) <= 0;
+    return session_is_parked(flow) || peek_socket_data(client) <= 0;
 }
 
 /* Do all that is possible now, until the stage no longer changes. */
@@ -453,11 +488,11 @@ static void advance_connection(struct flow *flow) {
         stage = flow->stage;
 
         /* A connection that has reached the receiver keeps its slot until that has closed it. */
-        if (stage == FLOW_CONNECTING && !(client->hung_up && is_parked_without_server(flow))) {
+        if (stage == FLOW_CONNECTING && !(client->hung_up && session_is_parked(flow))) {
             finish_connect(flow);
         }
 
-        if (program_has_given_up(flow, client)) {
+        if (check_if_program_gave_up(flow, client)) {
             end_connection(flow);
         } else if (stage == FLOW_RESUMING || stage == FLOW_OPEN || stage == FLOW_LEAVING) {
             forward_from_server(flow);
@@ -519,7 +554,8 @@ static bool read_original_destination(int fd, struct path *path) {
             (void)getsockname(probe, &path->outer.any, &(socklen_t){sizeof path->outer});
         }
         (void)close(probe);
-    } else if (conntrack_find(&(struct tuple){local, tuple->from}, 0, &entry)) {
+    } else if (conntrack_find(&(struct tuple){.from = local, .to = tuple->from}, /* zone = */ 0,
+                              &entry)) {
         /* The firewall may have changed the source port. */
         tuple->from.v4.sin_port = entry.tuple.from.v4.sin_port;
     }
@@ -531,7 +567,7 @@ static void begin_connection(int fd, const struct path *path) {
     struct flow *flow = flow_add(&initial);
     if (flow == NULL) {
         flow_log_end(&initial, TOO_MANY_FLOWS);
-        send_421(fd, &initial, "4.3.2", TOO_MANY_FLOWS);
+        send_421(fd, &initial, STATUS_NOT_ACCEPTING, TOO_MANY_FLOWS);
         (void)close(fd);
         return;
     }
@@ -581,11 +617,11 @@ static void check_open_connection(struct flow *flow, int64_t now) {
 static void check_stage_timeout(struct flow *flow, int64_t age_ms, bool awaits_reply) {
     if (flow->stage == FLOW_CONNECTING || flow->stage == FLOW_RESUMING) {
         if (age_ms >= CONNECT_MS) {
-            refuse_connection(flow, "4.4.1", strerror(ETIMEDOUT));
+            refuse_connection(flow, STATUS_NO_ANSWER, strerror(ETIMEDOUT));
         }
     } else if (flow->stage == FLOW_LEAVING) {
         const int64_t timeout_ms = awaits_reply ? REPLY_MS : CLOSE_MS;
-        if (is_parked_without_server(flow) && age_ms >= CLOSE_MS) {
+        if (session_is_parked(flow) && age_ms >= CLOSE_MS) {
             close_server(flow, FLOW_PARKED);
         } else if (age_ms >= timeout_ms) {
             end_connection(flow);
@@ -627,12 +663,12 @@ static void on_listener_ready(struct watcher *self, uint32_t events) {
  * @return false, after a message */
 static bool open_relay_listener(struct listener *listener, int family) {
     const int yes = 1;
-    const int segment_bytes = GATE_SEGMENT_BYTES;
+    const int segment_bytes = GATE_SEGMENT_BYTES; /* see shm/monitor/gate_state.h */
     union address any_address = {
         .v6 = {.sin6_family = (sa_family_t)family, .sin6_port = htons((uint16_t)settings.listen)}};
 
     const int fd = socket(family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    *listener = (struct listener){{on_listener_ready}, fd};
+    *listener = (struct listener){.watcher = {on_listener_ready}, .fd = fd};
     if (fd < 0 && errno == EAFNOSUPPORT) {
         return true;
     }
@@ -669,7 +705,7 @@ static bool start_relay(void) {
 static bool any_connection_is_busy(void) {
     const struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->stage < FLOW_PARKED) {
+        if (flow->stage < FLOW_PARKED) { /* not PARKED, ENDING or GONE */
             return true;
         }
     }
@@ -691,8 +727,8 @@ static void end_all_connections(void) {
     struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->stage == FLOW_RESUMING || flow->stage == FLOW_OPEN) {
-            close_server_side_early(flow, GATE_ENDS);
-        } else if (flow->stage == FLOW_LEAVING && is_parked_without_server(flow)) {
+            park_or_refuse(flow, GATE_ENDS);
+        } else if (flow->stage == FLOW_LEAVING && session_is_parked(flow)) {
             flow->relayed->session = SESSION_REFUSED;
         } else if (flow->stage <= FLOW_CONNECTING || flow->stage == FLOW_PARKED) {
             refuse_waiting_connection(flow, GATE_ENDS);

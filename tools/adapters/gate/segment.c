@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * When the gate opens and closes its segment (tools/adapters/lib/service/supervisor.h). A segment
- * that was removed or replaced stays open until its last connection has ended, because the new
- * segment would not count those connections.
- */
+/* Open and close the gate's segment. A supervisor (tools/adapters/lib/service/supervisor.h) does
+ * that at intervals, and calls the functions of `policy` below. After opening, the gate takes
+ * over the slots of the previous gate, and starts a keeper (keeper.h) for its own.
+ *
+ * A segment that was removed or replaced stays open until its last connection has ended, because
+ * the new segment would not count those connections. */
 #include <slotshare/stat.h>
 #include <sys/epoll.h>
 #include <unistd.h>
@@ -50,7 +51,7 @@ static void hand_slots_to_keeper(struct supervisor *self) {
     }
 
     if (kept >= 0) {
-        keeper_start(kept, settings.mode->take_over != NULL);
+        keeper_start(kept, /* outlives = */ settings.mode->take_over != NULL);
     }
 }
 
@@ -102,7 +103,7 @@ bool gate_segment_maintain(void) {
     if (now >= gate_segment.due_at && supervisor_is_retiring(&gate_segment) &&
         gate_segment.uses == 0) {
         supervisor_close(&gate_segment);
-        if (gate_segment.result == SLOTSHARE_EBUSY) {
+        if (gate_segment.result == SLOTSHARE_EBUSY) { /* another version needs a new segment */
             return false;
         }
     }

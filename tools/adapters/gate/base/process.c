@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* What all parts of the gate use: its event loop, its options, and its files. */
+/* The services of the process that all parts of the gate use (gate.h): the epoll loop, which
+ * calls a `struct watcher` for each ready descriptor; the parser for options that take a list;
+ * the mapping of source addresses to bindings; and the files next to the segment. Only the main
+ * thread may use the epoll loop. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <stdio.h>

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/*
- * Write the gate's status file, NAME.gate, from which `slotshare status` learns whether the gate
+/* Write the gate's status file, NAME.gate, from which `slotshare status` learns whether the gate
  * runs and what it cannot count. shm/monitor/gate_state.h describes the format.
- */
+ *
+ * `report` is the file's contents, and is written after each change. Besides the mode and the
+ * last warning, it has two kinds of notes, which expire unless they are renewed: the limits
+ * whose messages the gate cannot count, and that SYNs were dropped because conntrack does not
+ * follow them. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -95,7 +98,9 @@ static void update_warning(void) {
     char text[SERVICE_WARNING_BYTES];
 
     service_recent_warning(text);
-    if (gate_segment.result == SLOTSHARE_ESYSTEM) { /* `status` may well be able to open it */
+
+    /* `slotshare status` may be able to open the segment, although the gate cannot. */
+    if (gate_segment.result == SLOTSHARE_ESYSTEM) {
         (void)snprintf(text, sizeof text, "mail waits: %.380s", gate_segment.reason);
     }
 
@@ -106,17 +111,19 @@ static void update_warning(void) {
 }
 
 void status_expire_old_notes(void) {
-    enum { KEPT_MS = 3600000, UNTRACKED_MS = 600000 };
+    enum { UNCOUNTED_NOTE_MS = 3600000, UNTRACKED_NOTE_MS = 600000 };
 
     update_warning();
 
-    if (report.drops_untracked && clock_ms() - untracked_at >= UNTRACKED_MS) {
+    if (report.drops_untracked && clock_ms() - untracked_at >= UNTRACKED_NOTE_MS) {
         report.drops_untracked = false;
         (void)write_gate_status_file();
     }
 
-    for (size_t index = report.uncounted_count; index-- > 0;) {
-        if (clock_ms() - noted_at[index] >= KEPT_MS) {
+    size_t index = report.uncounted_count;
+    while (index > 0) {
+        index--;
+        if (clock_ms() - noted_at[index] >= UNCOUNTED_NOTE_MS) {
             /* The last row takes the place of the expired one. */
             report.uncounted_count--;
             report.uncounted[index] = report.uncounted[report.uncounted_count];
