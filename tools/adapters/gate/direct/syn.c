@@ -100,8 +100,10 @@ static struct logged_syn {
 static size_t logged_count; /* of all SYNs so far, also the overwritten ones */
 
 void syn_record_source_before_nat(const struct packet *packet) {
-    logged_syns[logged_count++ % LOGGED_SYNS] =
-        (struct logged_syn){.seq = packet->seq, .tuple = packet->tuple};
+    struct logged_syn *entry = &logged_syns[logged_count % LOGGED_SYNS];
+
+    logged_count++;
+    *entry = (struct logged_syn){.seq = packet->seq, .tuple = packet->tuple};
 }
 
 /* Search the ring from its newest entry backwards. */
@@ -310,8 +312,7 @@ void syn_check_waiting_flow_if_due(struct flow *flow, int64_t now) {
         return;
     }
 
-    /* Drop a first SYN within DROP_AHEAD_MS before the socket's timer expires: see the head
-     * comment. */
+    /* Drop a first SYN just before the socket's timer expires: see the head comment. */
     if (wire->syn != SYN_FIRST || socket.retransmissions > 1) {
         wire->syn = SYN_LATER;
     } else if (socket.timer_ms > DROP_AHEAD_MS) {

@@ -84,7 +84,9 @@ void cancel_first_message_reservation(struct flow *flow) {
     }
 
     /* The message was counted but has not begun, so leave its count to another flow. */
-    prepaid_messages[next++ % PREPAID_MAX] =
+    const size_t row = next % PREPAID_MAX;
+    next++;
+    prepaid_messages[row] =
         (struct prepaid_message){.key = flow->message_key, .paid_at = flow->paid_at};
     all_expired_at = clock_ms() + PREPAID_LIFE_MS;
 

@@ -79,7 +79,7 @@ static bool process_has_socket(pid_t pid, uint32_t wanted) {
     return inode == wanted;
 }
 
-static bool pid_is_not_in_list(const pid_t *pids, size_t count, pid_t pid) {
+static bool is_new_pid(const pid_t *pids, size_t count, pid_t pid) {
     while (count > 0 && pids[count - 1] != pid) {
         count--;
     }
@@ -101,7 +101,7 @@ static size_t list_socket_service_clients(const struct question *question, pid_t
         struct ucred peer;
         socklen_t size = sizeof peer;
         if (getsockopt(copy, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.pid > 0 &&
-            may_own_socket(peer.uid, question) && pid_is_not_in_list(pids, count, peer.pid)) {
+            may_own_socket(peer.uid, question) && is_new_pid(pids, count, peer.pid)) {
             pids[count++] = peer.pid;
         }
         (void)close(copy);
@@ -135,8 +135,9 @@ struct sibling_search {
     int first;        /* index into `others`; SIBLINGS_MAX: none */
 };
 
-/* Return whether this process has the socket of the question. Set `search->first` to the first of
- * `question->others` that it has. */
+/* Return whether this process has the socket of the question. Set `search->first` to the lowest
+ * index in `question->others` of a socket that it has. Each socket that is read costs one of
+ * `search->sockets_left`. */
 static bool search_process_for_socket(pid_t pid, const struct question *question,
                                       struct sibling_search *search) {
     DIR *files = open_proc_fd_directory(pid);

@@ -82,8 +82,9 @@ static bool begins_with(const char *text, const char *word) {
 }
 
 static void count_recipient(struct smtp_tracker *smtp) {
-    const uint32_t count = smtp->recipients;
-    smtp->recipients = count < UINT32_MAX ? count + 1 : count;
+    if (smtp->recipients < UINT32_MAX) {
+        smtp->recipients++;
+    }
 }
 
 /* Follow a line of the program while joining. A message's text ends with a dot before the
@@ -129,7 +130,9 @@ static void track_command(struct smtp_tracker *smtp) {
     } else if (has_verb(line->text, "EHLO") || has_verb(line->text, "HELO")) {
         smtp->hello = *line;
         /* A line that was too long to store cannot be replayed. */
-        smtp->is_unique = smtp->is_unique || line->text[line->length - 1] != '\n';
+        if (!smtp->is_unique) {
+            smtp->is_unique = line->text[line->length - 1] != '\n';
+        }
         smtp->in_mail = false;
     } else if (has_verb(line->text, "MAIL")) {
         smtp->has_seen_mail = true;

@@ -336,7 +336,7 @@ static void write_copy_detection_rules(FILE *out) {
 
 /* Empty the bucket `unclaimed` (see the head comment), by sending datagrams through it. A reload
  * of the rules keeps the bucket as it is, and while the gate runs no SYN reaches it. */
-static void mark_hold_table_as_original(void) {
+static void nft_rules_mark_hold_table_as_original(void) {
     static bool has_failed;
     if (!settings.holds) {
         return;
@@ -498,7 +498,7 @@ static void write_dns_log_rules(FILE *out, int group) {
 }
 
 /* @return the commands that replace both tables; free() them. NULL, after a message */
-static char *write_nftables_tables(void) {
+static char *nft_rules_write_commands(void) {
     char *text = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&text, &size);
@@ -529,7 +529,7 @@ static char *write_nftables_tables(void) {
 }
 
 bool firewall_check_settings(void) {
-    char *text = write_nftables_tables();
+    char *text = nft_rules_write_commands();
     const bool ok = text != NULL;
     free(text);
     return ok;
@@ -570,7 +570,7 @@ static bool load_tables(int tries) {
     if (!run_nft(loaded_commands, tries)) {
         return false;
     }
-    mark_hold_table_as_original();
+    nft_rules_mark_hold_table_as_original();
     loaded_hash = hash_hold_rules(/* chain = */ NULL);
     return true;
 }
@@ -594,14 +594,14 @@ static bool rules_are_current(const char *commands) {
 /* nft keeps each command in its history for ever, so load the rules only if they have changed. */
 bool firewall_update(void) {
     enum { FIRST_TRIES = 10 };
-    char *text = write_nftables_tables();
+    char *text = nft_rules_write_commands();
     if (nft_fd >= 0 && poll(&(struct pollfd){.fd = nft_fd}, 1, 0) > 0) {
         reap_ended_nft();
     }
 
     if (text == NULL || rules_are_current(text)) {
         free(text);
-        mark_hold_table_as_original();
+        nft_rules_mark_hold_table_as_original();
         return nft_fd >= 0; /* if a user is unknown now, the rules stay */
     }
 
