@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Send a change to the bridge, poll its status until the cluster has committed the change, and tell
- * the operator how far it has got. */
+/*
+ * Send a change to the bridge, poll its status until the cluster has committed the change, and
+ * print how far it has got.
+ *
+ * A change is either a reloaded file, which the bridge identifies by its digest, or a runtime
+ * change (an override, a drain or a change of the members), which has a version number. Both go
+ * through a two-phase commit:
+ *   proposed   not all members have agreed yet
+ *   promised   they have agreed, but some still hold more than the new limits allow
+ *   committed  it is in force on all members
+ * Until the commit, the bridge describes the change in the field "pending" of its status.
+ */
 #include "tools/slotshare/bridge_change.h"
 
 #include <inttypes.h>
@@ -25,7 +35,8 @@ static int bridge_answer_timeout_ms(int64_t left_ms) {
     return left_ms < INT_MAX ? (int)left_ms : INT_MAX;
 }
 
-/* Say that all members have this configuration. Only scripts need its epoch. file: "": none */
+/* Print that all members have this configuration. Only scripts need its epoch. `file` is "" if
+ * the line is not about a file. */
 static void print_config_is_committed(const char *file, const char *state, const json_t *answer) {
     const bool is_terminal = terminal_width(stdout) > 0;
     const char *separator = *file != '\0' ? ": " : "";
@@ -40,17 +51,19 @@ static void print_config_is_committed(const char *file, const char *state, const
 
 enum { UNDECIDED = -1 }; /* in place of an exit status: the change is not committed yet */
 
-/* A change that the bridge has accepted, to be committed. */
+enum { VERSION_OF_FILE = 0 }; /* in place of a version: the change is a reloaded file */
+
+/* A change that the bridge has accepted, and that is still to be committed. */
 struct accepted_change {
     const char *digest;
-    int64_t version; /* version of the overrides and drains; 0: the change is a file */
+    int64_t version; /* the version of the runtime changes, or VERSION_OF_FILE */
     bool pushed;     /* the file was sent to all members */
 };
 
-/* @return true: the bridge loads the file later, because another one is promised. */
+/* Return whether the bridge will load the file only later, because another change is promised. */
 static bool reload_is_postponed(const json_t *status, const struct accepted_change *accepted) {
     const json_t *pending = json_object_get(status, "pending");
-    return accepted->version == 0 && field_is_true(status, "file_later") &&
+    return accepted->version == VERSION_OF_FILE && field_is_true(status, "file_later") &&
            !field_equals(pending, "digest", accepted->digest);
 }
 
@@ -96,6 +109,7 @@ static void print_stage_of_change(const json_t *pending) {
     }
 }
 
+/* Print why a change is still pending when the time to wait is over. Return the exit status. */
 static int print_uncommitted_change(const json_t *status, const struct accepted_change *accepted) {
     const json_t *pending = json_object_get(status, "pending");
     if (reload_is_postponed(status, accepted)) {
@@ -105,7 +119,7 @@ static int print_uncommitted_change(const json_t *status, const struct accepted_
     print_stage_of_change(pending);
     print_what_change_waits_for(pending);
 
-    const bool is_local_file = accepted->version == 0 && !accepted->pushed;
+    const bool is_local_file = accepted->version == VERSION_OF_FILE && !accepted->pushed;
     if (is_local_file && terminal_width(stdout) > 0) {
         const bool is_only_proposed = field_number(pending, "promised") == 0;
         if (is_only_proposed && some_member_lacks_config(status, accepted->digest)) {
@@ -115,7 +129,8 @@ static int print_uncommitted_change(const json_t *status, const struct accepted_
     return EX_TEMPFAIL;
 }
 
-/* Return whether another operator has replaced the change before its commit, and if so, say it. */
+/* If a change of another operator has replaced the one with this version before its commit,
+ * print that, and return true. */
 static bool print_if_superseded(const json_t *changes, int64_t version) {
     size_t i;
     json_t *lost;
@@ -137,7 +152,7 @@ static bool print_if_superseded(const json_t *changes, int64_t version) {
 static int print_outcome_of_change(const json_t *status, const struct accepted_change *accepted) {
     const json_t *changes = json_object_get(status, "changes");
     const char *pending_digest = field_text(json_object_get(status, "pending"), "digest");
-    const bool is_file = accepted->version == 0;
+    const bool is_file = accepted->version == VERSION_OF_FILE;
 
     if (!is_file && print_if_superseded(changes, accepted->version)) {
         return EXIT_LOST;
@@ -174,26 +189,28 @@ static int wait_until_committed(const struct bridge_client *client,
     for (;;) {
         json_t *status = NULL;
         const int timeout_ms = bridge_answer_timeout_ms(deadline - clock_ms());
-        int result = ask_bridge_with_timeout(client, timeout_ms,
-                                             json_pack("{s:s}", "command", "status"), &status);
-        if (result != EX_OK) {
-            return result;
+        int exit_status = ask_bridge_with_timeout(client, timeout_ms,
+                                                  json_pack("{s:s}", "command", "status"), &status);
+        if (exit_status != EX_OK) {
+            return exit_status;
         }
 
-        result = print_outcome_of_change(status, accepted);
-        if (result < 0 && clock_ms() >= deadline) {
-            result = print_uncommitted_change(status, accepted);
+        /* UNDECIDED is below all exit statuses. */
+        exit_status = print_outcome_of_change(status, accepted);
+        if (exit_status < EX_OK && clock_ms() >= deadline) {
+            exit_status = print_uncommitted_change(status, accepted);
         }
         json_decref(status);
-        if (result >= 0) {
-            return result;
+        if (exit_status >= EX_OK) {
+            return exit_status;
         }
 
         (void)poll(NULL, 0, POLL_MS);
     }
 }
 
-/* from: the limit before the override; NULL: unknown */
+/* Return the words for what an override does at once. `from` is the limit before the override,
+ * or NULL if that is unknown. */
 static const char *effect_of_lower_limit(const struct conf_override *override, const json_t *from) {
     if (override->limit == 0) {
         return "mail is stopped";
@@ -201,7 +218,8 @@ static const char *effect_of_lower_limit(const struct conf_override *override, c
     return from != NULL ? "the new limit applies" : "if the limit is lower, it applies";
 }
 
-/* Say what applies until an override is committed. from: the limit before it; NULL: unknown */
+/* Print which limit applies until an override is committed. `from` is the limit before the
+ * override, or NULL if that is unknown. A negative limit means unlimited. */
 static void print_limit_until_commit(const struct bridge_client *client,
                                      const struct conf_override *override, const json_t *from) {
     const int64_t old_limit = from != NULL ? json_integer_value(from) : SLOTSHARE_UNLIMITED;
@@ -237,7 +255,9 @@ static bool is_shared_rate_limit(const struct conf_limit *limit) {
 static bool node_has_part_of_quota(const struct conf *conf, const char *node) {
     bool shares_rate = false;
     for (size_t i = 0; i < conf->limits; i++) {
-        shares_rate = shares_rate || is_shared_rate_limit(&conf->limit[i]);
+        if (!shares_rate && is_shared_rate_limit(&conf->limit[i])) {
+            shares_rate = true;
+        }
     }
 
     const struct conf_member *member = conf_member_find(conf, node);
@@ -259,15 +279,20 @@ static void warn_of_member_change_cost(const struct bridge_client *client, const
     conf_free(conf);
 }
 
+/* What is between two differences in the text from conf_describe_differences(). */
+#define DIFFERENCE_SEPARATOR ", "
+
+/* Return whether a comma is part of the sentence about one difference, and so is no separator. */
 static bool comma_continues_difference(const char *comma) {
-    return strncmp(comma, ", or ", 5) == 0 || strncmp(comma, ", so ", 5) == 0;
+    return strncmp(comma, ", or ", sizeof ", or " - 1) == 0 ||
+           strncmp(comma, ", so ", sizeof ", so " - 1) == 0;
 }
 
 /* Return the comma that ends the first difference of a list; NULL: it is the last one. */
 static const char *find_end_of_difference(const char *list) {
-    const char *comma = strstr(list, ", ");
+    const char *comma = strstr(list, DIFFERENCE_SEPARATOR);
     while (comma != NULL && comma_continues_difference(comma)) {
-        comma = strstr(comma + 1, ", ");
+        comma = strstr(comma + 1, DIFFERENCE_SEPARATOR);
     }
     return comma;
 }
@@ -282,19 +307,23 @@ static void print_differences(const char *list) {
 
     while (*list != '\0') {
         const char *comma = find_end_of_difference(list);
-        const char *next = comma != NULL ? comma + 2 : strchr(list, '\0');
+        const char *next =
+            comma != NULL ? comma + (sizeof DIFFERENCE_SEPARATOR - 1) : strchr(list, '\0');
         const char *end = comma != NULL ? comma : next;
 
-        /* Print "unlimited" in place of -1. The added space lets this find a final -1, too. */
+        /* Copy the difference, and look for the limit -1. A space is appended during the search, so
+         * that a -1 at the end is found, too. */
         (void)snprintf(line, sizeof line, "%.*s ", (int)(end - list), list);
-        char *number = strstr(line, " -1 ");
+        char *minus_one = strstr(line, " -1 ");
         line[strlen(line) - 1] = '\0';
-        if (number != NULL) {
-            *number = '\0';
+
+        /* Print "unlimited" in its place. */
+        if (minus_one != NULL) {
+            *minus_one = '\0';
         }
-        const char *word = number != NULL ? " unlimited" : "";
-        const char *rest = number != NULL ? number + strlen(" -1") : "";
-        print_wrapped(4, "  %s%s%s", line, word, rest);
+        const char *word = minus_one != NULL ? " unlimited" : "";
+        const char *rest = minus_one != NULL ? minus_one + strlen(" -1") : "";
+        print_wrapped(/* indent = */ 4, "  %s%s%s", line, word, rest);
 
         list = next;
     }
@@ -310,25 +339,26 @@ int ask_bridge_to_apply_change(const struct bridge_client *client, struct conf_c
     const bool is_of_node = change->nodes > 0;
     json_t *answer = NULL;
 
+    /* These are placeholders: the bridge sets the version and the author. */
     change->version = 1;
     struct conf_stamp *stamp = is_of_node ? &change->node->last : &change->override->last;
     *stamp = (struct conf_stamp){1, "slotshare"};
     struct conf_note *note = is_of_node ? &change->node->note : &change->override->note;
     conf_set_user_and_reason(note, user_name(), client->reason);
 
-    char *text = conf_changes_serialize(change, true);
-    json_t *question =
+    char *text = conf_changes_serialize(change, /* all = */ true);
+    json_t *request =
         json_pack("{s:s, s:s, s:b}", "command", "change", "changes", text, "all", all);
     free(text);
-    if (question == NULL) {
+    if (request == NULL) {
         fprintf(stderr, "%s: a name or the reason is not plain text (UTF-8)\n", client->program);
         return EX_USAGE;
     }
 
-    int status = ask_bridge_with_timeout(client, bridge_answer_timeout_ms(client->wait_ms),
-                                         question, &answer);
-    if (status != EX_OK) {
-        return status;
+    int exit_status = ask_bridge_with_timeout(client, bridge_answer_timeout_ms(client->wait_ms),
+                                              request, &answer);
+    if (exit_status != EX_OK) {
+        return exit_status;
     }
 
     if (needs_no_commit(field_text(answer, "result"))) {
@@ -340,14 +370,15 @@ int ask_bridge_to_apply_change(const struct bridge_client *client, struct conf_c
         if (is_of_node && change->node->listed != CONF_LISTED_WITNESS) {
             warn_of_member_change_cost(client, change->node->name);
         }
-        status = wait_until_committed(client, &accepted);
+        exit_status = wait_until_committed(client, &accepted);
     }
 
-    if (status == EX_TEMPFAIL && !is_of_node && !change->override->over) {
+    /* An override that is `over` is one that the operator clears. */
+    if (exit_status == EX_TEMPFAIL && !is_of_node && !change->override->over) {
         print_limit_until_commit(client, change->override, json_object_get(answer, "from"));
     }
     json_decref(answer);
-    return status;
+    return exit_status;
 }
 
 void print_config_differences(const char *file, const char *changes, bool differs) {
@@ -378,6 +409,7 @@ static void print_warnings_of_proposal(const json_t *answer) {
     }
 }
 
+/* Return whether a reloaded file has changes to print. `changes` is their text in the answer. */
 static bool proposal_differs(const json_t *answer, const char *changes) {
     if (json_object_get(answer, "differences") == NULL) {
         return strcmp(changes, "nothing") != 0; /* a bridge before 0.3.0 sends only the text */
@@ -407,8 +439,15 @@ static json_t *reload_request(const struct bridge_client *client, bool dry_run, 
     json_t *user = text_to_json_string(user_name());
     json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
 
-    return json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command", command, "no_limits", no_limits, "all",
-                     all, "force", force, "user", user, "reason", reason);
+    /* clang-format off */
+    return json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}",
+                     "command", command,
+                     "no_limits", no_limits,
+                     "all", all,
+                     "force", force,
+                     "user", user,
+                     "reason", reason);
+    /* clang-format on */
 }
 
 int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool no_limits, bool all,
@@ -416,9 +455,9 @@ int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool 
     json_t *answer = NULL;
     const int timeout_ms = bridge_answer_timeout_ms(client->wait_ms);
     json_t *request = reload_request(client, dry_run, no_limits, all, force);
-    int status = ask_bridge_with_timeout(client, timeout_ms, request, &answer);
-    if (status != EX_OK) {
-        return status;
+    int exit_status = ask_bridge_with_timeout(client, timeout_ms, request, &answer);
+    if (exit_status != EX_OK) {
+        return exit_status;
     }
     const char *result = field_text(answer, "result");
 
@@ -446,19 +485,20 @@ int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool 
         print_config_is_committed(file, state, answer);
     } else {
         print_proposed_config(answer);
-        status = wait_until_committed(
+        exit_status = wait_until_committed(
             client,
             &(struct accepted_change){.digest = field_text(answer, "digest"), .pushed = all});
     }
 
+    /* A reload also reads the TLS certificates again. */
     if (field_equals(answer, "certificates", "new")) {
         puts("certificates: new ones, for new connections");
     } else if (field_equals(answer, "certificates", "refused")) {
         fprintf(stderr, "%s: certificates: the previous ones stay in use: %s\n", client->program,
                 field_text(answer, "certificates_error"));
-        status = EX_CONFIG;
+        exit_status = EX_CONFIG;
     }
 
     json_decref(answer);
-    return status;
+    return exit_status;
 }

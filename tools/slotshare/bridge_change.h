@@ -5,7 +5,8 @@
 #include "conf/conf.h"
 #include "tools/slotshare/bridge_client.h"
 
-/** Print what a change waits for. pending: as in the answer to "status" */
+/** Print the members and the open connections for which a change waits.
+ * @param pending  the field "pending" of the bridge's answer to "status" */
 void print_what_change_waits_for(const json_t *pending);
 
 /** Exit status if another operator's change has replaced this one. */
@@ -26,8 +27,12 @@ int ask_bridge_to_apply_change(const struct bridge_client *client, struct conf_c
 /** Print what a file changes, as conf_describe_differences() describes it. */
 void print_config_differences(const char *file, const char *changes, bool differs);
 
-/** Request a reload from the bridge, and print the result. dry_run: print only what it would
- * change; no_limits: even of a file without limits; all: all members use that file; force: even
- * if it is outdated */
+/**
+ * Ask the bridge to read its file again, and print the result.
+ * @param dry_run    only print what would change
+ * @param no_limits  accept a file that has no limits
+ * @param all        send the file to all members, which then use it instead of their own
+ * @param force      with `all`: send the file even if it is outdated
+ */
 int ask_bridge_to_reload(const struct bridge_client *client, bool dry_run, bool no_limits, bool all,
                          bool force);

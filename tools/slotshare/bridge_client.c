@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* Open the segment of a command, and exchange JSON with its bridge over the admin socket. */
+/*
+ * Open the segment of a command, and exchange JSON with its bridge.
+ *
+ * The segment is the shared memory with this host's limits and counters. The bridge is the
+ * daemon that connects it to the other members of a cluster; a single host need not have one.
+ * The bridge takes one JSON request at a time on its admin socket, a Unix socket beside the
+ * segment:
+ *   {"command": "status"}
+ * If the bridge refuses a request, its answer has an array "errors" of lines to print.
+ */
 #include "tools/slotshare/bridge_client.h"
 
 #include <string.h>
@@ -11,7 +20,7 @@
 #include "tools/slotshare/config_file.h"
 
 int open_segment(const struct bridge_client *client, bool read_only, slotshare **out) {
-    char error[4096] = "";
+    char error[ERROR_TEXT_SIZE] = "";
     const struct segment_location place = {client->name, client->directory, .read_only = read_only};
 
     const int result = open_segment_at(&place, out, error, sizeof error);
@@ -32,7 +41,7 @@ bool read_segment_stat(const char *name, const char *directory,
 /* If no segment is named and the default one does not exist, use the segment that the usual
  * configuration file names, provided that it exists. */
 static void choose_segment_of_usual_file(struct bridge_client *client) {
-    static char name[SLOTSHARE_NAME_MAX + 1];
+    static char name[SLOTSHARE_NAME_MAX + 1]; /* static, because client->name will point to it */
     struct slotshare_segment_stat stat;
     const char *path = conf_find_usual_file();
     if (client->name != NULL || path == NULL || read_segment_stat(NULL, client->directory, &stat)) {
@@ -85,13 +94,13 @@ static void print_bridge_error(const json_t *error) {
     print_line(stderr, "%s%s", text, hint);
 }
 
-int ask_bridge_with_timeout(const struct bridge_client *client, int timeout_ms, json_t *question,
+int ask_bridge_with_timeout(const struct bridge_client *client, int timeout_ms, json_t *request,
                             json_t **answer) {
     char error[1024] = "";
     size_t i;
     json_t *line;
 
-    switch (bridge_ask(client->path, question, timeout_ms, answer, error, sizeof error)) {
+    switch (bridge_ask(client->path, request, timeout_ms, answer, error, sizeof error)) {
     case BRIDGE_ANSWERED:
         return EX_OK;
     case BRIDGE_REFUSED:
@@ -107,8 +116,8 @@ int ask_bridge_with_timeout(const struct bridge_client *client, int timeout_ms, 
     }
 }
 
-int ask_bridge(const struct bridge_client *client, json_t *question, json_t **answer) {
-    return ask_bridge_with_timeout(client, BRIDGE_ANSWER_MS, question, answer);
+int ask_bridge(const struct bridge_client *client, json_t *request, json_t **answer) {
+    return ask_bridge_with_timeout(client, BRIDGE_ANSWER_MS, request, answer);
 }
 
 int ask_bridge_status(const struct bridge_client *client, json_t **answer) {

@@ -39,14 +39,14 @@ bool cluster_bridge_has_run(const struct bridge_client *client);
 /**
  * Send a request, and wait some seconds for the answer.
  *
- * @param question  "command" and its arguments; takes ownership
- * @param answer    json_decref() it; NULL after an error
+ * @param request  "command" and its arguments; takes ownership
+ * @param answer   json_decref() it; NULL after an error
  * @return EX_OK; EX_UNAVAILABLE: no bridge answered; EX_CONFIG: the bridge refused
  */
-int ask_bridge(const struct bridge_client *client, json_t *question, json_t **answer);
+int ask_bridge(const struct bridge_client *client, json_t *request, json_t **answer);
 
 /** As ask_bridge(), but wait this long for the answer. */
-int ask_bridge_with_timeout(const struct bridge_client *client, int timeout_ms, json_t *question,
+int ask_bridge_with_timeout(const struct bridge_client *client, int timeout_ms, json_t *request,
                             json_t **answer);
 
 /** Return the bridge's answer to "status", without printing errors. json_decref() it. NULL: there
@@ -56,5 +56,5 @@ json_t *ask_bridge_status_quietly(const struct bridge_client *client);
 /** Request "status", and print errors. @return as ask_bridge() */
 int ask_bridge_status(const struct bridge_client *client, json_t **answer);
 
-/** Is this a single host without a bridge? If so, print how to get one. */
+/** If this is a single host on which no bridge runs, print how to start one, and return true. */
 bool single_host_lacks_bridge(const struct bridge_client *client);

@@ -16,7 +16,7 @@ bool connection_has_any_name(const struct slotshare_connection *connection) {
 }
 
 const char *user_name(void) {
-    static char uid_text[24];
+    static char uid_text[24]; /* the user ID in decimal, for a user without a name */
 
     /* The login name stays the same after su and sudo. */
     const char *name = getlogin();

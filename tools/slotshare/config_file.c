@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Find, load and replace a configuration file for the commands, and print what is wrong with it. */
+/*
+ * Find, load and replace a configuration file for the commands, and print what is wrong with it.
+ *
+ * The "active" file is the one from which the segment has its limits. The segment records its
+ * path. Before there is a segment, only the bridge knows it. A quota is a rate limit whose
+ * window is longer than CONF_SECONDS_STORED, so that a bridge must store its usage.
+ */
 #include "tools/slotshare/config_file.h"
 
 #include <errno.h>
@@ -57,7 +63,8 @@ static bool config_implies_bridge(const struct conf *conf) {
     return conf->clustered || conf->http[0] != '\0' || conf->follow;
 }
 
-/* Only a bridge remembers across a boot what the host has sent. */
+/* Warn if the file has a quota, but no bridge runs or is implied by its settings. Only a bridge
+ * remembers across a boot what the host has sent. */
 static void warn_if_quota_needs_bridge(const struct conf *conf) {
     const struct conf_limit *longest = find_longest_quota(conf);
     if (longest == NULL || config_implies_bridge(conf)) {
@@ -115,7 +122,7 @@ void config_file_find_active(const struct bridge_client *client, char *path, siz
 
 struct conf *load_file(const char *path) {
     struct conf *conf = NULL;
-    (void)conf_load(path, &conf, NULL);
+    (void)conf_load(path, &conf, /* errors = */ NULL);
     return conf;
 }
 

@@ -8,9 +8,10 @@
 #include "conf/conf.h"
 #include "tools/slotshare/bridge_client.h"
 
-/** Replace a file in one step. Its temporary name does not end in .ini, so nobody reads that.
- * @param like  has the owner and the mode; NULL: this user's, and readable for all
- * @return false, and errno */
+/** Replace a file atomically, by renaming a temporary file. The temporary name does not end in
+ * .ini, so that no reader takes it for a drop-in.
+ * @param like  the owner and mode for the new file; NULL: owned by this user, and readable for all
+ * @return false: it has failed, and errno says why */
 bool replace_file(const char *path, const char *text, const struct stat *like);
 
 /** Print the errors of a configuration file, and free them. */
@@ -19,10 +20,11 @@ void print_conf_errors(struct conf_errors *errors);
 /** Print on standard error what is valid in a file, but probably a mistake. */
 void print_conf_warnings(const struct conf *conf);
 
-/** Find the file that has the limits of a segment. path: empty if it is not known */
+/** Write the path of the file from which a segment has its limits, or "" if that is not known. */
 void config_file_find_active(const struct bridge_client *client, char *path, size_t size);
 
 /** Load a file, without messages. @return NULL: it is not valid */
 struct conf *load_file(const char *path);
+
 /** Load the file that has the limits of a segment. @return as load_file(); NULL: it is not known */
 struct conf *config_file_load_active(const struct bridge_client *client);

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Compare the bridge's members with those of its file, and load a file with the differences as
- * runtime changes. */
+/*
+ * Load a configuration file together with the members that were added or removed by command.
+ *
+ * The bridge's answer to "status" lists the members: "member_now" is true for the present ones,
+ * and "member_then" for those after the pending change. Their differences from the bridge's own
+ * file are written as runtime changes, and appended to the text of the file to load, which is
+ * how a bridge stores them, too.
+ */
 #include "tools/slotshare/live_members.h"
 
 #include <stdlib.h>
@@ -10,6 +16,7 @@
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
 
+/* Append a change that adds or removes a member, unless the list is full. */
 static void add_member_change(struct conf_changes *changes, const char *name,
                               enum conf_listed listed, const char *url) {
     if (changes->nodes >= CONF_MEMBERS_MAX) {
@@ -23,7 +30,8 @@ static void add_member_change(struct conf_changes *changes, const char *name,
     (void)snprintf(node->url, sizeof node->url, "%s", url);
 }
 
-/* List the members that the file lacks. roles: the bridge's answer to "nodes" */
+/* Add a change to `out` for each present member that the bridge's file lacks. `roles` is the
+ * bridge's answer to "nodes", which shows who is a witness. */
 static void list_added_members(const json_t *members, const json_t *roles,
                                const struct conf *bridge_conf, struct conf_changes *out) {
     size_t i;
@@ -47,7 +55,8 @@ static void list_removed_members(const json_t *members, const struct conf *bridg
     for (uint32_t i = 0; i < bridge_conf->members; i++) {
         const json_t *member = find_entry_by_name(members, bridge_conf->member[i].name);
         if (!field_is_true(member, "member_now") && !field_is_true(member, "member_then")) {
-            add_member_change(out, bridge_conf->member[i].name, CONF_LISTED_REMOVED, "");
+            add_member_change(out, bridge_conf->member[i].name, CONF_LISTED_REMOVED,
+                              /* url = */ "");
         }
     }
 }
@@ -71,7 +80,7 @@ static struct conf *load_config_with_changes(const struct conf *conf,
     char *text = NULL;
     size_t size = 0;
 
-    char *changes_text = conf_changes_serialize(changes, true);
+    char *changes_text = conf_changes_serialize(changes, /* all = */ true);
     if (changes_text != NULL && conf_read_with_drop_ins(conf->file, &file_text, &size, NULL) == 0) {
         const int length = asprintf(&text, "%.*s\n%s", (int)size, file_text, changes_text);
         if (length >= 0) {

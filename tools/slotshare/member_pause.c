@@ -1,30 +1,36 @@
 /* SPDX-License-Identifier: MIT */
-/* Write a pause directly into the segment of a member, for when no bridge can propose it. */
+/*
+ * Write a pause directly into the segment of a member whose bridge is down.
+ *
+ * In a cluster, the bridge proposes each override and drain to all members. An operator must be
+ * able to stop mail without it, too. The library decides which changes it accepts in that case;
+ * if it refuses one, the caller goes on as if this module did not exist.
+ */
 #include "tools/slotshare/member_pause.h"
 
 #include <sysexits.h>
 
-enum { NOT_HANDLED = -1 }; /* nothing has changed, so the caller must ask the bridge */
-
-/* Open the segment for a change by this user. @return NULL: this is no member, or its bridge runs
- */
+/* Open the segment for a change in this user's name. Return NULL if this host is no member, if
+ * its bridge runs, or after an error. */
 static slotshare *open_member_without_bridge(const struct bridge_client *client) {
     struct slotshare_segment_stat stat;
     slotshare *handle = NULL;
 
     const bool is_member =
         read_segment_stat(client->name, client->directory, &stat) && stat.clustered;
-    if (is_member && !stat.bridge_alive && open_segment(client, false, &handle) == EX_OK) {
+    if (is_member && !stat.bridge_alive &&
+        open_segment(client, /* read_only = */ false, &handle) == EX_OK) {
         (void)slotshare_sign(handle, user_name(), client->reason);
     }
     return handle;
 }
 
-/* Say what the change has done. result: that of the library's call */
+/* Close the handle, print what the change has done, and return as member_pause.h says. `result`
+ * is that of the library's call that has made the change. */
 static int close_and_report(slotshare *handle, int result, bool pauses) {
     slotshare_close(handle);
     if (result != SLOTSHARE_OK) {
-        return NOT_HANDLED;
+        return MEMBER_PAUSE_NOT_HANDLED;
     }
 
     if (!pauses) {
@@ -43,25 +49,26 @@ int member_pause_override(const struct bridge_client *client,
                           const struct conf_override *override) {
     slotshare *handle = open_member_without_bridge(client);
     if (handle == NULL) {
-        return NOT_HANDLED;
+        return MEMBER_PAUSE_NOT_HANDLED;
     }
 
     if (override->over) {
-        const int result = slotshare_override_clear(handle, section, NULL, 0);
-        return close_and_report(handle, result, false);
+        const int result = slotshare_override_clear(handle, section, /* error = */ NULL, 0);
+        return close_and_report(handle, result, /* pauses = */ false);
     }
 
     const unsigned seconds = (unsigned)(override->ms / 1000);
-    const int result = slotshare_override_set(handle, section, override->limit, seconds, NULL, 0);
-    return close_and_report(handle, result, true);
+    const int result =
+        slotshare_override_set(handle, section, override->limit, seconds, /* error = */ NULL, 0);
+    return close_and_report(handle, result, /* pauses = */ true);
 }
 
 int member_pause_drain(const struct bridge_client *client, bool drain) {
     slotshare *handle = open_member_without_bridge(client);
     if (handle == NULL) {
-        return NOT_HANDLED;
+        return MEMBER_PAUSE_NOT_HANDLED;
     }
 
-    const int result = slotshare_drain(handle, drain, NULL, 0);
+    const int result = slotshare_drain(handle, drain, /* error = */ NULL, 0);
     return close_and_report(handle, result, drain);
 }

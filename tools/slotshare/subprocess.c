@@ -8,6 +8,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+/* In the child: execute the program whose argument vector is `data`. Return only if that fails. */
 static int exec_from_path_or_sbin(const void *data) {
     char *const *arguments = data;
     char path[PATH_MAX];
