@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Find limits and overrides that a relay or a tighter setting defeats, and warn of them. */
+/*
+ * Warn of limits and overrides that are in force, but do not act as their author expects.
+ *
+ * - Limits count the next hop. If Postfix or Exim sends all mail through a relay (Exim calls it
+ * a smarthost), limits of the recipients' domains or MX hosts never see that mail.
+ * - A tighter setting can hide a limit: the [global] default that comes with the providers'
+ * list, or a _rate_delay of Postfix.
+ *
+ * The providers' list is the drop-in file that `slotshare providers on` writes. A negative limit
+ * means unlimited. To section_matches_name(), a name of NULL is one that no section lists, so
+ * only a section that covers all names matches it.
+ */
 #include "tools/slotshare/ineffective.h"
 
 #include <stdlib.h>
@@ -12,19 +23,20 @@
 #include "tools/slotshare/relay.h"
 #include "tools/slotshare/subprocess.h"
 
-enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
-
-/* A segment in a private directory is not that of the host's mail server. */
+/* Return whether this host's mail server uses the segment. One in a private directory is not the
+ * mail server's, unless MAIL_CONFIG names a private Postfix, too. */
 static bool concerns_mail_server(void) {
     return getenv("SLOTSHARE_DIR") == NULL || getenv("MAIL_CONFIG") != NULL;
 }
 
 /* ---- behind a relay ---- */
 
-/* The relay is relayhost, or else the next hop of default_transport or of "*" in a table. */
+/* Find the relay of Postfix, and return false if it has none. The relay is relayhost, or else
+ * the next hop of default_transport or of "*" in a table, which is found as the route of a
+ * domain that no table lists. */
 static bool find_postfix_relay(struct relay *out) {
     if (!query_postfix_relayhost(out)) {
-        query_postfix_route("unlisted.invalid", "", out);
+        query_postfix_route("unlisted.invalid", /* sender = */ "", out);
         out->is_certain = false; /* a table can have routes for other domains */
     }
     return out->name[0] != '\0';
@@ -34,8 +46,8 @@ static bool find_postfix_relay(struct relay *out) {
  * NULL, return whether it applies to any receiver. */
 static bool covers_receiver(const struct conf *conf, const struct conf_limit *limit,
                             const char *name) {
-    return section_matches_name(conf, limit, DOMAIN, name) &&
-           section_matches_name(conf, limit, HOST, name);
+    return section_matches_name(conf, limit, PART_DOMAIN, name) &&
+           section_matches_name(conf, limit, PART_HOST, name);
 }
 
 /* Return whether a limit does not apply to the mail through a relay. A relay without brackets has
@@ -48,7 +60,7 @@ static bool misses_relay(const struct conf *conf, const struct conf_limit *limit
     if (relay->is_host || conf_line_is_in_provider_list(conf, limit->line)) {
         return !covers_receiver(conf, limit, relay->name);
     }
-    return !section_matches_name(conf, limit, DOMAIN, relay->name);
+    return !section_matches_name(conf, limit, PART_DOMAIN, relay->name);
 }
 
 static void suggest_limit_for_relay(const char *option, const char *names) {
@@ -59,6 +71,8 @@ static void suggest_limit_for_relay(const char *option, const char *names) {
     fputs("    connections = 5\n", stderr);
 }
 
+/* Return whether a limit applies to the relay because it names it, and not because it applies to
+ * all receivers. */
 static bool is_limit_for_relay(const struct conf *conf, const struct conf_limit *limit,
                                const struct relay *relay) {
     return limit->limit >= 0 && !covers_receiver(conf, limit, NULL) &&
@@ -88,11 +102,12 @@ static void warn_of_relay(const struct conf *conf, const struct relay *relay, co
     suggest_limit_for_relay(relay->is_host ? "hosts" : "domains", relay->name);
 }
 
+/* Return whether a section that names this host, or a pattern for it, sets its open connections. */
 static bool limits_connections_of_host(const struct conf *conf, const char *host) {
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
-        if (limit->option == CONF_OPEN && !section_matches_name(conf, limit, HOST, NULL) &&
-            section_matches_name(conf, limit, HOST, host)) {
+        if (limit->option == CONF_OPEN && !section_matches_name(conf, limit, PART_HOST, NULL) &&
+            section_matches_name(conf, limit, PART_HOST, host)) {
             return true;
         }
     }
@@ -109,6 +124,8 @@ static bool has_provider_limits(const struct conf *conf) {
     return found;
 }
 
+/* Warn if the file relies on the providers' list, but Exim sends through smarthosts that have no
+ * limit of their own. */
 static void warn_of_unlimited_smarthosts(const struct conf *conf) {
     enum { SMARTHOSTS_MAX = 5 }; /* Exim's hosts_max_try */
     if (!has_provider_limits(conf)) {
@@ -148,6 +165,8 @@ static void note_next_hop(const struct relay *hop, void *data) {
     }
 }
 
+/* Warn if some limit applies neither to the relay nor to any other route. The warning names one
+ * example, by preference the operator's own limit that is last in the files. */
 static void warn_of_limits_behind_relay(const struct conf *conf, const struct relay *relay) {
     struct other_routes routes = {conf, calloc(conf->limits + 1, sizeof(bool))};
     if (routes.reaches == NULL) {
@@ -157,16 +176,19 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
         visit_postfix_next_hops(note_next_hop, &routes);
     }
 
-    const struct conf_limit *newest = NULL; /* probably the last one of the operator's files */
-    bool has_providers = false;
+    const struct conf_limit *newest = NULL; /* the last in the files, so probably added last */
+    bool misses_provider_limit = false;
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
-        if (limit->limit < 0 || routes.reaches[limit - conf->limit] ||
-            !misses_relay(conf, limit, relay)) {
+        if (limit->limit < 0 || routes.reaches[limit - conf->limit]) {
             continue;
         }
+        if (!misses_relay(conf, limit, relay)) {
+            continue;
+        }
+
         if (conf_line_is_in_provider_list(conf, limit->line)) {
-            has_providers = true;
+            misses_provider_limit = true;
         } else if (newest == NULL || limit->line > newest->line) {
             newest = limit;
         }
@@ -176,7 +198,7 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
     char header[CONF_SECTION_TEXT];
     if (newest != NULL) {
         warn_of_relay(conf, relay, section_format_header(newest, header));
-    } else if (has_providers) {
+    } else if (misses_provider_limit) {
         warn_of_relay(conf, relay, "those of the providers");
     }
 }
@@ -185,8 +207,13 @@ static void warn_of_limits_behind_relay(const struct conf *conf, const struct re
 static const struct conf_limit *find_overridden_limit(const struct conf *conf,
                                                       const struct conf_limit *section,
                                                       const struct slotshare_section *names) {
+    if (names->limit == NULL) {
+        return section;
+    }
+
+    /* A [limit] has its name in the field `binding`. */
     const struct conf_limit *limit = section;
-    for (size_t i = 0; names->limit != NULL && i < conf->limits; i++) {
+    for (size_t i = 0; i < conf->limits; i++) {
         if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT &&
             strcmp(conf->limit[i].binding, section->binding) == 0) {
             limit = &conf->limit[i];
@@ -204,6 +231,7 @@ void warn_of_ineffective_override(const struct conf *conf, const struct conf_ove
 
     const struct conf_limit section = conf_override_to_limit(override);
     const struct conf_limit *limit = find_overridden_limit(conf, &section, names);
+    /* --limit with --domain selects the counter of one domain, which need not be the relay. */
     const bool is_other_counter =
         names->limit != NULL && names->domain != NULL && strcasecmp(names->domain, relay.name) != 0;
     if (!is_other_counter && !misses_relay(conf, limit, &relay)) {
@@ -243,8 +271,9 @@ static void print_how_to_lift_default(const struct conf_limit *limit,
     fputs("    connections = -1\n", stderr);
 }
 
-/* A [limit] applies in addition to [global]. That is a surprise if [global] comes from the list of
- * providers, and the operator has not written it. */
+/* Warn of the first [limit] that allows one of its hosts more connections than [global] does.
+ * Both apply, which is a surprise if [global] comes from the providers' list, and the operator
+ * has not written it. */
 static void warn_of_limit_above_default(const struct conf *conf) {
     const struct conf_limit wanted = {.scope = SLOTSHARE_SCOPE_GLOBAL, .option = CONF_OPEN};
     const struct conf_limit *global = section_find(conf, conf->limits, &wanted);
@@ -254,8 +283,11 @@ static void warn_of_limit_above_default(const struct conf *conf) {
 
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
-        const bool is_higher = limit->option == CONF_OPEN && limit->limit > global->limit;
-        for (uint32_t i = 0; is_higher && i < limit->selectors; i++) {
+        if (limit->option != CONF_OPEN || limit->limit <= global->limit) {
+            continue;
+        }
+
+        for (uint32_t i = 0; i < limit->selectors; i++) {
             const struct conf_selector *listed = &conf->selector[limit->selector + i];
             if (listed->part == CONF_PART_HOST && !has_own_scope(conf, listed->name)) {
                 print_how_to_lift_default(limit, global, listed->name);

@@ -1,15 +1,28 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare __limits FILE: list the enforced limits of a configuration as JSON. It is private to
- * the commands that are scripts, so that they need no parser of their own. */
+/*
+ * slotshare __limits FILE: list the enforced limits of a configuration as JSON. This is private
+ * to the commands that are scripts, so that they need no parser of their own.
+ *
+ * The output is an array with one object for each limit:
+ *   section     its header and option
+ *   limit       its value during its open hours
+ *   recipients  it counts recipients
+ *   senders     it depends on the sender
+ *   window_s    the window of a rate; 0 for open connections
+ *   closed_s    the longest time for which its hours close it
+ *   hosts       the MX hosts that it names without a wildcard
+ *   domains     see distinguishes_domains()
+ */
 #include <sysexits.h>
 
 #include "conf/time/hours.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
 
-enum { WEEK_MINUTES = 7 * 24 * 60 };
+enum { MINUTE_S = 60, WEEK_MINUTES = 7 * 24 * 60 };
 
-/* Return the longest time for which its hours close a limit within the next two weeks. */
+/* Return the longest time for which its hours close a limit within the next two weeks. That is 0
+ * for a limit without hours. */
 static uint32_t longest_closure_minutes(const struct conf *conf, const struct conf_limit *limit) {
     const uint32_t end = conf->changes.minute + 2 * WEEK_MINUTES;
     uint32_t minute = conf->changes.minute;
@@ -47,7 +60,7 @@ static json_t *list_exact_hosts(const struct conf *conf, const struct conf_limit
 
 /* Return whether the limit keeps Exim from sending several domains to a smarthost in one message.
  */
-static bool tells_domains_apart(const struct conf_limit *limit) {
+static bool distinguishes_domains(const struct conf_limit *limit) {
     if (limit->scope == SLOTSHARE_SCOPE_GLOBAL && !conf_counts_messages(limit->option)) {
         return false;
     }
@@ -69,13 +82,20 @@ static void append_limit_if_enforced(json_t *list, const struct conf *conf,
     const bool counts_recipients = conf_counts_recipients(limit->option);
     const bool is_by_sender = conf_is_by_sender(limit);
     const json_int_t window_s = limit->seconds;
-    const json_int_t closed_s = (json_int_t)60 * longest_closure_minutes(conf, limit);
+    const json_int_t closed_s = (json_int_t)MINUTE_S * longest_closure_minutes(conf, limit);
     json_t *hosts = list_exact_hosts(conf, limit);
 
-    json_t *entry =
-        json_pack("{s:o, s:i, s:b, s:b, s:I, s:I, s:o, s:b}", "section", section, "limit", value,
-                  "recipients", counts_recipients, "senders", is_by_sender, "window_s", window_s,
-                  "closed_s", closed_s, "hosts", hosts, "domains", tells_domains_apart(limit));
+    /* clang-format off */
+    json_t *entry = json_pack("{s:o, s:i, s:b, s:b, s:I, s:I, s:o, s:b}",
+                              "section", section,
+                              "limit", value,
+                              "recipients", counts_recipients,
+                              "senders", is_by_sender,
+                              "window_s", window_s,
+                              "closed_s", closed_s,
+                              "hosts", hosts,
+                              "domains", distinguishes_domains(limit));
+    /* clang-format on */
     (void)json_array_append_new(list, entry);
 }
 

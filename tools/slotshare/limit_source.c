@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Explain a connection or a counter by the rules of a file, or by those of a segment. */
+/*
+ * Explain a connection or a counter by the limits of a file, or by those in force in a segment.
+ *
+ * For a segment, the library does the work, and also reports the usage. A file is compiled into
+ * a rule set, the form in which a segment holds its limits, and the matches in that rule set are
+ * converted to the library's struct slotshare_explanation.
+ */
 #include "tools/slotshare/limit_source.h"
 
 #include <stdlib.h>
@@ -35,9 +41,10 @@ void limits_unload_rules(struct ruleset *rules) {
     *rules = (struct ruleset){NULL, 0};
 }
 
-static void explain_matched_limits(const struct ruleset *rules,
-                                   const struct ruleset_matches *matches,
-                                   struct slotshare_explanation *out) {
+/* Append an entry to out->counter for each match. */
+static void append_matched_limits(const struct ruleset *rules,
+                                  const struct ruleset_matches *matches,
+                                  struct slotshare_explanation *out) {
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
         struct slotshare_limit *limit = &out->counter[out->count++];
@@ -85,7 +92,7 @@ void limits_free(struct limits *limits) {
 int limits_explain(const struct limits *limits, const struct slotshare_connection *connection,
                    const char *counter, struct slotshare_explanation *out) {
     const struct ruleset *rules = &limits->rules;
-    struct ruleset_matches matches = {.count = 1};
+    struct ruleset_matches matches = {.count = 1}; /* a counter has exactly one */
 
     if (limits->source.handle != NULL) {
         if (*counter != '\0') {
@@ -99,17 +106,17 @@ int limits_explain(const struct limits *limits, const struct slotshare_connectio
     if (*counter != '\0') {
         result = ruleset_resolve_counter(rules, counter, &matches.match[0]);
     } else {
-        result = ruleset_resolve(rules, connection, false, &matches);
+        result = ruleset_resolve(rules, connection, /* message = */ false, &matches);
     }
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    explain_matched_limits(rules, &matches, out);
+    append_matched_limits(rules, &matches, out);
 
     /* A connection also has the limits of its messages. */
     if (*counter == '\0') {
-        result = ruleset_resolve(rules, connection, true, &matches);
-        explain_matched_limits(rules, &matches, out);
+        result = ruleset_resolve(rules, connection, /* message = */ true, &matches);
+        append_matched_limits(rules, &matches, out);
     }
     return result;
 }

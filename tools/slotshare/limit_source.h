@@ -25,12 +25,13 @@ int limits_open(const struct command *self, const char *config, const struct bri
 void limits_free(struct limits *limits);
 
 /** Explain a connection under these limits, as slotshare_explain() does, or a counter, as
- * slotshare_explain_counter() does. Of a file, sets only `count`, and of each counter name, option,
- * scope, limit, seconds, observed and source.
- * @param counter  its name; "": explain the connection */
+ * slotshare_explain_counter() does. A file has no usage, so then only out->count and the fields
+ * that describe each limit are set.
+ * @param counter  the name of the counter; "": explain the connection */
 int limits_explain(const struct limits *limits, const struct slotshare_connection *connection,
                    const char *counter, struct slotshare_explanation *out);
 
-/** Get the facts about the limit of a counter; all 0 if there is none. binding: of the caller */
+/** Get the facts about the limit of a counter; all 0 if there is none.
+ * @param binding  the caller's binding, as for slotshare_explain_detail() */
 void limits_get_details(const struct limits *limits, const char *counter, const char *binding,
                         struct slotshare_detail *out);

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Describe limits in English, such as '[limit "google"]: at most 5 connections at once'. */
+/*
+ * Describe limits in English, so that the author of a file sees whether they are what was meant:
+ *   [limit "google"]: at most 5 connections at once in the whole cluster, to the domains gmail.com
+ *
+ * The clauses are, in this order: the header, the value, where it is counted, what has a counter
+ * of its own, the names that the limit lists, and its warm-up, hours and enforcement.
+ */
 #include "tools/slotshare/limit_words.h"
 
 #include <stdlib.h>
@@ -10,7 +16,10 @@
 #include "conf/base/value.h"
 #include "tools/slotshare/commands.h"
 
-enum { NAMES_SHOWN = 4 };
+enum {
+    NAMES_SHOWN = 4, /* of each list; further names are only counted */
+    WRAP_INDENT = 4, /* of the continuation of a long line */
+};
 
 /* Write "at most 5 connections at once". */
 static void write_limit_value_in_words(FILE *out, const struct conf_limit *limit, int32_t value) {
@@ -35,10 +44,15 @@ static void write_limit_value_in_words(FILE *out, const struct conf_limit *limit
     }
 }
 
-/* Write what has a counter of its own, besides the names in the header. */
+/* Write what has a counter of its own, such as ", for each sender and domain". Leave out the
+ * parts that the header of the section implies. */
 static void write_count_per_in_words(FILE *out, const struct conf_limit *limit) {
-    static const char *const part_names[] = {"binding", "domain",
-                                             "MX host"}; /* as enum conf_part */
+    /* The index is the number of the part's bit in enum conf_part. */
+    static const char *const part_names[] = {
+        [PART_BINDING] = "binding", [PART_DOMAIN] = "domain", [PART_HOST] = "MX host"};
+    _Static_assert(CONF_PART_BINDING == 1 << PART_BINDING && CONF_PART_DOMAIN == 1 << PART_DOMAIN &&
+                       CONF_PART_HOST == 1 << PART_HOST,
+                   "part_names is indexed by bit");
 
     unsigned parts_in_header = section_default_count_per(limit->scope);
     if (limit->scope == SLOTSHARE_SCOPE_GLOBAL || limit->each) {
@@ -64,7 +78,8 @@ static void write_count_per_in_words(FILE *out, const struct conf_limit *limit) 
     }
 }
 
-/* Write the names of one kind that a [limit] lists. parts: enum conf_part bits */
+/* Write `prefix` and the names of one kind that a [limit] lists, or nothing if it lists none.
+ * `parts` selects the kind, as bits of enum conf_part. */
 static void write_names(FILE *out, const struct conf *conf, const struct conf_limit *limit,
                         unsigned parts, const char *prefix) {
     unsigned count = 0;
@@ -127,7 +142,7 @@ void print_limit_in_words(const char *before, const struct conf *conf,
 
     write_limit(out, conf, limit);
     (void)fclose(out);
-    print_wrapped(4, "%s%s", before, text);
+    print_wrapped(WRAP_INDENT, "%s%s", before, text);
 }
 
 static int compare_by_line(const void *left, const void *right) {
@@ -152,8 +167,8 @@ void print_limits_in_words(const struct conf *conf) {
     }
 
     if (conf_depends_on_sender(conf)) {
-        print_wrapped(4, "Senders are not known for mail of the gate and the preloaded "
-                         "library, so that mail passes their limits.");
+        print_wrapped(WRAP_INDENT, "Senders are not known for mail of the gate and the preloaded "
+                                   "library, so that mail passes their limits.");
     }
     free(sorted);
 }

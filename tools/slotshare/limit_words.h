@@ -6,6 +6,6 @@
 /** Print a line for each limit, in the order of the file. */
 void print_limits_in_words(const struct conf *conf);
 
-/** Print one of them, after a mark. */
+/** Print the line of one limit. It begins with `before`. */
 void print_limit_in_words(const char *before, const struct conf *conf,
                           const struct conf_limit *limit);

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Query MX records with the resolver of libc, and fall back to the domain's own address. */
+/*
+ * Look up the MX hosts of a domain with the resolver of libc, as a mail server would. A domain
+ * without MX records is its own host if it has an address (RFC 5321, 5.1).
+ *
+ * The functions return exit statuses. For EX_NOHOST (the domain takes no mail) and EX_TEMPFAIL
+ * (no answer), they write the reason to mx_list.error, and leave it to the caller whether to
+ * print it. They print all other errors at once.
+ */
 #include "tools/slotshare/mx_lookup.h"
 
 #include <arpa/inet.h>
@@ -20,6 +27,7 @@
 enum { TIMEOUT_S = 3, TRIES = 2 };
 enum { RCODE_BYTE = 3, RCODE_MASK = 0xf }; /* the response code in a DNS header (RFC 1035, 4.1.1) */
 
+/* The state of one call of mx_look_up(). */
 struct lookup {
     struct mx_list *out;
     const char *program;
@@ -30,7 +38,8 @@ struct lookup {
     ns_msg message; /* the answer, parsed */
 };
 
-/* Parse an IP address. v4->sin_family is 0 if it is IPv6. @return false: not an address. */
+/* Parse an IP address into *v4 or *v6. If it is IPv6, v4->sin_family is AF_UNSPEC. Return false
+ * if the text is no address. */
 static bool parse_ip_address(const char *text, int64_t port, struct sockaddr_in *v4,
                              struct sockaddr_in6 *v6) {
     *v4 = (struct sockaddr_in){.sin_family = AF_INET, .sin_port = htons((uint16_t)port)};
@@ -39,7 +48,7 @@ static bool parse_ip_address(const char *text, int64_t port, struct sockaddr_in 
     if (inet_pton(AF_INET, text, &v4->sin_addr) == 1) {
         return true;
     }
-    v4->sin_family = 0;
+    v4->sin_family = AF_UNSPEC;
     return inet_pton(AF_INET6, text, &v6->sin6_addr) == 1;
 }
 
@@ -79,18 +88,19 @@ static int use_name_server(struct lookup *lookup, const char *server) {
         free(v6[i]);
         v6[i] = NULL;
     }
-    v6[0] = v4->sin_family == 0 ? &lookup->server : NULL;
+    v6[0] = v4->sin_family == AF_UNSPEC ? &lookup->server : NULL;
     lookup->resolver.nscount = 1;
     return EX_OK;
 }
 
+/* Record why the domain takes no mail, and return the exit status for that. */
 static int fail_no_mail(const struct lookup *lookup, const char *why) {
     (void)snprintf(lookup->out->error, sizeof lookup->out->error, "%s: %s: %s\n", lookup->program,
                    lookup->domain, why);
     return EX_NOHOST;
 }
 
-/* Request the records of one type.
+/* Request the records of one type, and parse the answer into lookup->message.
  * @return EX_OK, also if there are none; otherwise the exit status, and out->error says why */
 static int query_dns(struct lookup *lookup, ns_type type) {
     static const char *const rcode_names[RCODE_MASK + 1] = {[ns_r_formerr] = "FORMERR",
@@ -188,8 +198,9 @@ static int fall_back_to_address_record(struct lookup *lookup, struct mx_list *ou
 
 static int find_mx_hosts(struct lookup *lookup, struct mx_list *out) {
     const int status = query_dns(lookup, ns_t_mx);
-    const int records = ns_msg_count(lookup->message, ns_s_an);
-    out->host = calloc((size_t)records + 1, sizeof *out->host);
+    const int record_count = ns_msg_count(lookup->message, ns_s_an);
+    /* One more entry leaves room for the domain itself, if it has no MX record. */
+    out->host = calloc((size_t)record_count + 1, sizeof *out->host);
     if (status != EX_OK) {
         return status;
     }
@@ -198,7 +209,7 @@ static int find_mx_hosts(struct lookup *lookup, struct mx_list *out) {
     }
 
     bool has_mx_record = false;
-    for (int i = 0; i < records; i++) {
+    for (int i = 0; i < record_count; i++) {
         ns_rr record;
         if (read_dns_record(lookup, i, ns_t_mx, &record)) {
             has_mx_record = true;

@@ -1,6 +1,20 @@
 /* SPDX-License-Identifier: MIT */
-/* Find the relays of Postfix and Exim by running postconf, postmap and exim4, and parsing their
- * output. */
+/*
+ * Find the relays of Postfix and Exim by running postconf, postmap and exim4, and parsing their
+ * output.
+ *
+ * Postfix chooses the route of a message from these settings, of which the first with a result
+ * counts:
+ *   transport_maps                           by the recipient: "transport:nexthop"
+ *   sender_dependent_default_transport_maps  by the sender: "transport:nexthop"
+ *   default_transport                        "transport:nexthop"
+ *   sender_dependent_relayhost_maps          by the sender: "nexthop"
+ *   relayhost                                "nexthop"
+ * A next hop is "name" or "name:port". In brackets, as "[name]", it is used without an MX
+ * look-up.
+ *
+ * For Exim, only the router "smarthost" of Debian's configuration is known.
+ */
 #include "tools/slotshare/relay.h"
 
 #include <fnmatch.h>
@@ -14,10 +28,11 @@
 
 enum { LINE_BYTES = 1024 };
 
-/* line: "name", "name:port", "[name]" or "[name]:port", or a list of these */
-static void parse_relayhost(char *line, struct relay *out) {
-    out->is_host = line[0] == '[';
-    char *name = out->is_host ? line + 1 : line;
+/* Set out->name and out->is_host from a next hop, or from the first of a list of them. The name
+ * is "" if it is invalid. This modifies `text`. */
+static void parse_next_hop(char *text, struct relay *out) {
+    out->is_host = text[0] == '[';
+    char *name = out->is_host ? text + 1 : text;
     const char *terminators = out->is_host ? "]" : ":, \n";
     name[strcspn(name, terminators)] = '\0';
 
@@ -41,7 +56,7 @@ bool query_postfix_relayhost(struct relay *out) {
     }
 
     if (fgets(line, sizeof line, values) != NULL) {
-        parse_relayhost(line, out);
+        parse_next_hop(line, out);
     }
 
     /* The other lines name the tables that can choose another route. */
@@ -54,7 +69,8 @@ bool query_postfix_relayhost(struct relay *out) {
     return out->name[0] != '\0';
 }
 
-/* Cut the first item off a list of Exim, in which "::" is the colon before a port. */
+/* Cut the first item off a list of Exim, in which ":" separates the items, and "::" is the colon
+ * before a port. After the last item, *list is NULL. */
 static char *take_item(char **list) {
     char *item = *list;
     char *colon = strchr(item, ':');
@@ -70,20 +86,25 @@ static char *take_item(char **list) {
     return item;
 }
 
-/* Parse a list of Exim, such as "name::port:name/MX options". A name with "/MX" is skipped unless
- * it is the only item, because only then do the limits know it. */
+/* Parse a list of Exim, such as "name::port:name/MX options", and return the number of relays. A
+ * name with "/MX" is skipped unless it is the only item, because only then do the limits know
+ * it. */
 static size_t parse_smarthosts(char *list, struct relay *out, size_t capacity) {
     size_t count = 0;
     list[strcspn(list, " \n")] = '\0';
 
-    for (bool is_first = true; list != NULL && count < capacity; is_first = false) {
+    bool is_first = true;
+    while (list != NULL && count < capacity) {
         char *item = take_item(&list);
-        if (is_first && list == NULL) {
+        const bool is_only_item = is_first && list == NULL;
+        is_first = false;
+
+        if (is_only_item) {
             item[strcspn(item, "/")] = '\0';
         }
         if (strchr(item, '/') == NULL) {
             out[count] = (struct relay){.is_of_exim = true};
-            parse_relayhost(item, &out[count]);
+            parse_next_hop(item, &out[count]);
             if (out[count].name[0] != '\0') {
                 count++;
             }
@@ -115,7 +136,7 @@ size_t query_exim_smarthosts(struct relay *out, size_t capacity) {
 
 bool query_exim_smarthost(struct relay *out) {
     *out = (struct relay){.is_of_exim = true};
-    return query_exim_smarthosts(out, 1) > 0;
+    return query_exim_smarthosts(out, /* capacity = */ 1) > 0;
 }
 
 /* Run a program, and read the first line of its output. @return false: it has failed, or printed
@@ -134,6 +155,7 @@ static bool read_first_line(const char *const *arguments, char line[LINE_BYTES])
     return subprocess_close(output, child) && line[0] != '\0';
 }
 
+/* Read a setting of Postfix. Return false if it is empty or cannot be read. */
 static bool read_setting(const char *name, char value[LINE_BYTES]) {
     return read_first_line((const char *const[]){"postconf", "-xh", name, NULL}, value);
 }
@@ -142,12 +164,15 @@ static bool look_up(const char *map, const char *key, char value[LINE_BYTES]) {
     return read_first_line((const char *const[]){"postmap", "-q", key, map, NULL}, value);
 }
 
-/* Look a domain up in transport_maps, with the keys of transport(5) in their order. */
+/* Look a domain up in transport_maps, with the keys of transport(5) in their order: an address,
+ * the domain, each ".parent" domain, and "*". Return false if there is no entry. */
 static bool find_transport(const char *domain, char value[LINE_BYTES]) {
     char map[2 * LINE_BYTES], address[LINE_BYTES];
     if (!read_setting("transport_maps", value)) {
         return false;
     }
+
+    /* `value` has the list of tables now. As a unionmap, one query searches all of them. */
     (void)snprintf(map, sizeof map, "unionmap:{%s}", value);
     (void)snprintf(address, sizeof address, "any@%s", domain);
 
@@ -162,11 +187,13 @@ static bool find_transport(const char *domain, char value[LINE_BYTES]) {
     return look_up(map, "*", value);
 }
 
+/* Return whether a next hop is in brackets, or has a dot before any port. */
 static bool looks_like_host(const char *next_hop) {
     return next_hop[0] == '[' || next_hop[strcspn(next_hop, ".: ")] == '.';
 }
 
-/* entry: "transport:nexthop" */
+/* Parse "transport:nexthop". The name of the result is "" if there is no next hop. This modifies
+ * `entry`. */
 static struct relay parse_transport(char *entry) {
     struct relay hop = {.name = ""};
     (void)snprintf(hop.transport, sizeof hop.transport, "%s", strsep(&entry, ":,"));
@@ -175,7 +202,7 @@ static struct relay parse_transport(char *entry) {
     const bool has_next_hop =
         entry != NULL && fnmatch("@(error|retry|discard|lmtp)", hop.transport, FNM_EXTMATCH) != 0;
     if (has_next_hop && looks_like_host(entry)) {
-        parse_relayhost(entry, &hop);
+        parse_next_hop(entry, &hop);
     }
     return hop;
 }
@@ -194,6 +221,7 @@ static bool find_entry_of_sender(const char *setting, const char *address, char 
     return is_found && strncasecmp(value, "DUNNO", strlen("DUNNO")) != 0;
 }
 
+/* Change `route` as the sender-dependent tables demand for this envelope sender. */
 static void follow_route_of_sender(const char *address, struct relay *route) {
     char entry[LINE_BYTES];
 
@@ -207,12 +235,14 @@ static void follow_route_of_sender(const char *address, struct relay *route) {
         memcpy(route->transport, of_sender.transport, sizeof route->transport);
     }
     if (find_entry_of_sender("sender_dependent_relayhost_maps", address, entry)) {
-        parse_relayhost(entry, route);
+        parse_next_hop(entry, route);
     }
 }
 
 void query_postfix_route(const char *domain, const char *sender, struct relay *out) {
     char entry[LINE_BYTES];
+
+    /* The entry ":" means that the table changes nothing. */
     if (find_transport(domain, entry) && strcmp(entry, ":") != 0) {
         *out = parse_transport(entry);
         out->is_certain = out->name[0] != '\0';
@@ -221,6 +251,8 @@ void query_postfix_route(const char *domain, const char *sender, struct relay *o
 
     (void)query_postfix_relayhost(out);
     follow_route_of_sender(sender, out);
+
+    /* default_transport is certain to apply only if no table can replace it for a sender. */
     if (read_setting("sender_dependent_default_transport_maps", entry) ||
         !read_setting("default_transport", entry)) {
         return;
@@ -242,7 +274,7 @@ static char *take_table(char **list) {
     char *end = table;
     int depth = 0;
     while (*end != '\0' && (depth > 0 || strchr(", ", *end) == NULL)) {
-        depth += (*end == '{') - (*end == '}');
+        depth += (*end == '{') - (*end == '}'); /* one more for "{", one less for "}" */
         end++;
     }
 
@@ -251,19 +283,21 @@ static char *take_table(char **list) {
     return table;
 }
 
-/* A transport without a next hop sends straight to the domain of its key. */
+/* Parse an entry of transport_maps. A transport without a next hop sends straight to the domain
+ * of its key. */
 static struct relay parse_route_of_domain(char *key, char *entry) {
     const char *colon = strchr(entry, ':');
     const bool is_direct = colon != NULL && colon != entry && colon[1] == '\0';
 
     struct relay hop = parse_transport(entry);
     if (is_direct) {
-        parse_relayhost(key, &hop);
+        parse_next_hop(key, &hop);
         hop.is_host = true; /* it may be a local transport, so assume no MX hosts */
     }
     return hop;
 }
 
+/* Parse an entry of a table, whose format depends on the setting that lists the table. */
 static struct relay parse_route(const char *setting, char *key, char *entry) {
     if (strcmp(setting, "transport_maps") == 0) {
         return parse_route_of_domain(key, entry);
@@ -274,7 +308,7 @@ static struct relay parse_route(const char *setting, char *key, char *entry) {
 
     struct relay hop = {.name = ""};
     if (strcasecmp(entry, "DUNNO") != 0) {
-        parse_relayhost(entry, &hop);
+        parse_next_hop(entry, &hop);
     }
     return hop;
 }

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare __sections FILE: list as JSON which mail each limit selects, and how it counts that.
- * It is private to limit_gaps.py, which compares this with the mail that a server can have. */
+/*
+ * slotshare __sections FILE: list as JSON which mail each limit selects, and how it counts that
+ * mail. This is private to limit_gaps.py, which compares the list with the mail that a server
+ * can have.
+ *
+ * The output is one object: "sections" has an entry for each limit (see describe_limit()),
+ * "first" has the names that have priority by [defaults], "source_names" has the names that
+ * source_address assigns to addresses, and "is_cluster" says whether the file has a [cluster].
+ */
 #include <sysexits.h>
 
 #include "base/macros.h"
@@ -8,9 +15,8 @@
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
 
-enum { BINDINGS, DOMAINS, HOSTS, SENDERS }; /* the parts of section_name() */
-
-/* Return the names and patterns of one part, without its exceptions. */
+/* Return the names and patterns that a limit has for one part, such as PART_DOMAIN, without its
+ * exceptions. */
 static json_t *list_names(const struct conf *conf, const struct conf_limit *limit, int part) {
     json_t *names = json_array();
     const char *header_name = section_name(limit, part);
@@ -41,12 +47,12 @@ static void append_words(json_t *words, const char *line) {
     }
 }
 
-/* Return the names that go first. first: the offset of their list in conf->first, plus 1; 0: none
- */
-static json_t *list_priority_names(const struct conf *conf, uint32_t first) {
+/* Return the names that an option `first` gives priority. conf->first has a line of names for
+ * each such option. `position` is the offset of that line plus 1, or 0 if the option is not set. */
+static json_t *list_priority_names(const struct conf *conf, uint32_t position) {
     json_t *names = json_array();
-    if (first != 0) {
-        append_words(names, conf->first + first - 1);
+    if (position != 0) {
+        append_words(names, conf->first + position - 1);
     }
     return names;
 }
@@ -71,10 +77,10 @@ static json_t *describe_limit(const struct conf *conf, const struct conf_limit *
         json_t *value;
     } fields[] = {
         {"header", text_to_json_string(section_format_header(limit, header))},
-        {"bindings", list_names(conf, limit, BINDINGS)},
-        {"domains", list_names(conf, limit, DOMAINS)},
-        {"hosts", list_names(conf, limit, HOSTS)},
-        {"senders", list_names(conf, limit, SENDERS)},
+        {"bindings", list_names(conf, limit, PART_BINDING)},
+        {"domains", list_names(conf, limit, PART_DOMAIN)},
+        {"hosts", list_names(conf, limit, PART_HOST)},
+        {"senders", list_names(conf, limit, PART_SENDER)},
         {"first", list_priority_names(conf, limit->first)},
         {"is_provider", json_boolean(conf_line_is_in_provider_list(conf, limit->line))},
         {"is_unlimited", json_boolean(limit->limit < 0 && limit->hours == 0)},
@@ -102,9 +108,13 @@ int list_sections(const char *path) {
     for (size_t i = 0; i < conf->limits; i++) {
         (void)json_array_append_new(sections, describe_limit(conf, &conf->limit[i]));
     }
-    json_t *all = json_pack("{s:o, s:o, s:o, s:b}", "sections", sections, "first",
-                            list_priority_names(conf, conf->first_all), "source_names",
-                            list_source_names(conf), "is_cluster", conf->clustered);
+    /* clang-format off */
+    json_t *all = json_pack("{s:o, s:o, s:o, s:b}",
+                            "sections", sections,
+                            "first", list_priority_names(conf, conf->first_all),
+                            "source_names", list_source_names(conf),
+                            "is_cluster", conf->clustered);
+    /* clang-format on */
 
     const int status = json_dumpf(all, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;
     json_decref(all);
