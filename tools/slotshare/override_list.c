@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* List and print the runtime changes: overrides, throttles, paces and drained nodes. */
+/*
+ * List the runtime changes of a segment as JSON, and print such a list as text. There are four
+ * kinds:
+ *   override  a limit that an operator has set for a time
+ *   throttle  an override of one counter that a receiver's reply has caused; it has "lowered"
+ *   pace      a rate to which back-off has slowed the mail that a receiver has refused
+ *   drain     a node that takes no new slots
+ *
+ * The list is an object with the arrays "overrides" (which include throttles) and "drained" (the
+ * names of nodes), "drained_by" (the user and reason for each of those names), and "paces" if
+ * there are any. The bridge's answer to "status" has its "changes" in the same form.
+ */
 #include "tools/slotshare/override_list.h"
 
 #include <stdlib.h>
@@ -13,6 +24,8 @@
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/format/override_json.h"
 #include "tools/slotshare/commands.h"
+
+enum { FORMAT_VERSION = 1 };
 
 static json_t *runtime_changes_to_json(const struct conf_changes *changes) {
     json_t *overrides = json_array();
@@ -29,8 +42,13 @@ static json_t *runtime_changes_to_json(const struct conf_changes *changes) {
                                   override_user_and_reason_json(&node->note));
     }
 
-    return json_pack("{s:i, s:o, s:o, s:o}", "format", 1, "overrides", overrides, "drained",
-                     drained, "drained_by", drained_by);
+    /* clang-format off */
+    return json_pack("{s:i, s:o, s:o, s:o}",
+                     "format", FORMAT_VERSION,
+                     "overrides", overrides,
+                     "drained", drained,
+                     "drained_by", drained_by);
+    /* clang-format on */
 }
 
 static bool is_same_override(const json_t *override, const json_t *other) {
@@ -108,20 +126,34 @@ static json_t *last_refused_stream(const struct slotshare_pace_stat *pace) {
     if (pace->domain[0] == '\0') {
         return NULL;
     }
-    return json_pack("{s:s, s:s, s:s, s:s}", "binding", from.binding, "address", from.address,
-                     "sender", from.sender, "domain", pace->domain);
+    /* clang-format off */
+    return json_pack("{s:s, s:s, s:s, s:s}",
+                     "binding", from.binding,
+                     "address", from.address,
+                     "sender", from.sender,
+                     "domain", pace->domain);
+    /* clang-format on */
 }
 
 static json_t *pace_to_json(const struct slotshare_pace_stat *pace) {
     const json_int_t per_minute = (json_int_t)pace->per_minute;
     json_t *paused_until = pace->paused_until != 0 ? json_integer(pace->paused_until) : NULL;
 
-    return json_pack("{s:s, s:s, s:s, s:I, s:o?, s:s, s:I, s:o?}", "name", pace->name, "counter",
-                     pace->counter, "host", pace->host, "per_minute", per_minute, "paused_until",
-                     paused_until, "reply", pace->reply, "streams", (json_int_t)pace->streams,
+    /* clang-format off */
+    return json_pack("{s:s, s:s, s:s, s:I, s:o?, s:s, s:I, s:o?}",
+                     "name", pace->name,
+                     "counter", pace->counter,
+                     "host", pace->host,
+                     "per_minute", per_minute,
+                     "paused_until", paused_until,
+                     "reply", pace->reply,
+                     "streams", (json_int_t)pace->streams,
                      "last_refused", last_refused_stream(pace));
+    /* clang-format on */
 }
 
+/* A callback of slotshare_stat_paces(): append a pace to the list, unless it delays no mail any
+ * more. Return 0 to go on. */
 static int add_pace(const struct slotshare_pace_stat *pace, void *list) {
     if (pace->has_let_go) {
         return 0;
@@ -148,9 +180,14 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
 
 /* ---- as text ---- */
 
-enum { NUMBER_WIDTH = 10, INDENT_MAX = 40, CHANGE_TEXT_MAX = 2048 };
+enum {
+    NUMBER_WIDTH = 10, /* of the column that has the limit, "drained" or "pace" */
+    INDENT_MAX = 40,   /* bytes for the spaces that begin a further line of a change */
+    CHANGE_TEXT_MAX = 2048,
+};
 
-/* Print the receiver's reply that has caused a throttle. lowered: NULL: an operator has set it */
+/* Print the receiver's reply that has caused a throttle. `lowered` is NULL for an override that
+ * an operator has set, and then nothing is printed. */
 static void print_throttle_cause(FILE *out, const char *indent, const json_t *lowered) {
     if (lowered == NULL) {
         return;
@@ -202,11 +239,13 @@ void print_override(FILE *out, const char *before, const json_t *override) {
 }
 
 void write_mail_delayed_by_pace(FILE *out, const json_t *pace) {
-    enum { FIELD, LABEL };
-    static const char *const parts[][2] = {{"domain", ", the last to"},
-                                           {"sender", ", sender"},
-                                           {"binding", ", binding"},
-                                           {"address", ", address"}};
+    enum { FIELD, LABEL }; /* a field of "last_refused", and the words before its value */
+    static const char *const parts[][2] = {
+        {[FIELD] = "domain", [LABEL] = ", the last to"},
+        {[FIELD] = "sender", [LABEL] = ", sender"},
+        {[FIELD] = "binding", [LABEL] = ", binding"},
+        {[FIELD] = "address", [LABEL] = ", address"},
+    };
 
     const long long streams = field_number(pace, "streams");
     if (streams == 0) {
@@ -233,6 +272,7 @@ static void print_pace(const char *before, const json_t *pace) {
     describe_pace((unsigned)field_number(pace, "per_minute"), until, text_day_and_time(until).text,
                   field_text(pace, "reply"), text);
 
+    /* Print the name without its last part, which follows a comma. */
     const int name_length = suffix != NULL ? (int)(suffix - name) : 0;
     print_line(stdout, "%space      %.*s: %s", before, name_length, name, text);
 

@@ -17,7 +17,7 @@ bool print_changes(const char *before, const json_t *changes);
 /** Print one of those overrides. */
 void print_override(FILE *out, const char *before, const json_t *override);
 
-/** Say whose mail a pace of changes_list() holds. */
+/** Write a clause about whose mail is delayed by one of the "paces" of changes_list(). */
 void write_mail_delayed_by_pace(FILE *out, const json_t *pace);
 
 /** Read the overrides and drained nodes of a segment. Free them with conf_changes_free(), also

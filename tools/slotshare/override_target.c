@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: MIT */
-/* Resolve the NAME of `slotshare override` to a section of the file in force, and print what the
- * operator should know about that section. */
+/*
+ * Resolve the NAME of `slotshare override` to a section of the file in force, and print what the
+ * operator should know about that section.
+ *
+ * NAME is looked for in this order, and the first step that finds something decides:
+ *   1. the header of a [limit], [binding] or [domain]
+ *   2. the sections that limit the mail to NAME as a domain, through its best MX hosts
+ *   3. if NAME looks like a domain, a [domain] section of that name, which the file need not have
+ * The operator must choose if a step finds several sections.
+ *
+ * A section has one struct conf_limit for each of its options. A [limit] has its name in the
+ * field `binding`. To section_matches_name(), a name of NULL is one that no section lists.
+ */
 #include "tools/slotshare/override_target.h"
 
 #include <stdlib.h>
@@ -16,7 +27,6 @@
 #include "tools/slotshare/config_file.h"
 #include "tools/slotshare/mx_lookup.h"
 
-enum { BINDING, DOMAIN, HOST }; /* the parts of section_matches_name() */
 enum { CANDIDATES_MAX = 10 };
 
 /* ---- the section of a name ---- */
@@ -32,6 +42,7 @@ static bool is_same_section(const struct conf_limit *limit, const struct conf_li
            strcmp(limit->name, other->name) == 0;
 }
 
+/* Add the section of a limit, unless the list has it or is full. */
 static void add_candidate(struct candidates *found, const struct conf_limit *limit) {
     for (size_t i = 0; i < found->count; i++) {
         if (is_same_section(found->limit[i], limit)) {
@@ -86,12 +97,13 @@ static bool is_overridable_limit_of_receiver(const struct conf *conf,
 static bool matches_receiver_for_any_binding(const struct conf *conf,
                                              const struct conf_limit *limit, const char *domain,
                                              const char *host) {
-    return section_matches_name(conf, limit, BINDING, NULL) &&
-           section_matches_name(conf, limit, DOMAIN, domain) &&
-           section_matches_name(conf, limit, HOST, host);
+    return section_matches_name(conf, limit, PART_BINDING, NULL) &&
+           section_matches_name(conf, limit, PART_DOMAIN, domain) &&
+           section_matches_name(conf, limit, PART_HOST, host);
 }
 
-/* Within a scope, a pattern gives way to a name or pattern that is at least as long. */
+/* Return whether `limit` takes precedence over `other`. Within a scope, a pattern gives way to a
+ * name or pattern that is at least as long. */
 static bool is_more_specific(const struct conf_limit *limit, const struct conf_limit *other) {
     return other->scope == limit->scope && name_is_pattern(other->name) &&
            strlen(limit->name) >= strlen(other->name);
@@ -124,12 +136,13 @@ static void add_sections_matching_receiver(const struct conf *conf, const char *
 }
 
 static bool has_limits_by_host(const struct conf *conf) {
-    bool found = false;
-    for (size_t i = 0; i < conf->limits && !found; i++) {
+    for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
-        found = limit->scope == SLOTSHARE_SCOPE_HOST || (limit->listed & CONF_PART_HOST) != 0;
+        if (limit->scope == SLOTSHARE_SCOPE_HOST || (limit->listed & CONF_PART_HOST) != 0) {
+            return true;
+        }
     }
-    return found;
+    return false;
 }
 
 /* Add the sections of a domain's best MX hosts. A name without any can be a host itself. */
@@ -154,7 +167,8 @@ static void add_sections_of_best_mx_hosts(const char *program, const struct conf
     free(mx.host);
 }
 
-static void print_named_limits(const char *program, const struct conf *conf, const char *name) {
+/* Print that the file has no [limit] of this name, and list those that it has. */
+static void print_no_such_limit(const char *program, const struct conf *conf, const char *name) {
     struct candidates all = {.count = 0};
     for (size_t i = 0; i < conf->limits; i++) {
         if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT) {
@@ -196,7 +210,7 @@ int override_find_section(const struct bridge_client *client, const char *name, 
         print_candidates(&found);
         status = EX_CONFIG;
     } else if (!is_receiver) {
-        print_named_limits(client->program, conf, name);
+        print_no_such_limit(client->program, conf, name);
         status = EX_CONFIG;
     }
 
@@ -204,7 +218,7 @@ int override_find_section(const struct bridge_client *client, const char *name, 
     return status;
 }
 
-/* ---- what to tell the operator ---- */
+/* ---- messages for the operator ---- */
 
 void override_print_change(const struct bridge_client *client,
                            const struct conf_override *override) {
@@ -234,7 +248,7 @@ void override_suggest_limits(const struct bridge_client *client, const char *nam
 
     add_sections_of_name(conf, name, &found);
     if (found.count == 0) {
-        print_named_limits(client->program, conf, name);
+        print_no_such_limit(client->program, conf, name);
     }
     conf_free(conf);
 }
@@ -245,6 +259,8 @@ struct binding_search {
     bool found;           /* a counter has the wanted one */
 };
 
+/* A callback of slotshare_stat_counters(), for a struct binding_search. It ends the walk at the
+ * wanted binding. */
 static int note_binding(const struct slotshare_counter_stat *counter, void *arg) {
     struct binding_search *search = arg;
     struct name_parts parts;
@@ -255,16 +271,19 @@ static int note_binding(const struct slotshare_counter_stat *counter, void *arg)
     return search->found;
 }
 
+/* Return whether a section covers this binding, other than by covering all bindings. */
 static bool file_names_binding(const struct conf *conf, const char *binding) {
-    bool found = false;
-    for (size_t i = 0; i < conf->limits && !found; i++) {
-        found = !section_matches_name(conf, &conf->limit[i], BINDING, NULL) &&
-                section_matches_name(conf, &conf->limit[i], BINDING, binding);
+    for (size_t i = 0; i < conf->limits; i++) {
+        if (!section_matches_name(conf, &conf->limit[i], PART_BINDING, NULL) &&
+            section_matches_name(conf, &conf->limit[i], PART_BINDING, binding)) {
+            return true;
+        }
     }
-    return found;
+    return false;
 }
 
 void override_warn_of_unknown_name(const struct bridge_client *client, const char *identity) {
+    /* An identity is "BINDING,SENDER". Here it has only one of the two. */
     const bool is_sender = *identity == ',';
     struct binding_search search = {.wanted = identity};
 

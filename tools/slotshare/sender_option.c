@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/* Handle the options --sender and --address, and find the limit that an override of one sender
- * should change. */
+/*
+ * Handle the options --sender and --address, and find the limit that an override of one sender
+ * should change.
+ *
+ * A sender travels in the place of a binding, as the identity "BINDING,SENDER". An override has
+ * no binding, so its identity is ",SENDER". The sender "*@DOMAIN" stands for all senders of a
+ * domain.
+ *
+ * An override needs something that counts this sender by itself, and there are two kinds:
+ * - a per-sender limit has count_per = sender or sender_domain, and the override is of one of
+ * its counters;
+ * - a dedicated limit lists only this sender, and the override is of the whole section.
+ *
+ * A [limit] has its name in the field `binding` of struct conf_limit.
+ */
 #include "tools/slotshare/sender_option.h"
 
 #include <limits.h>
@@ -21,7 +34,10 @@
 #include "tools/slotshare/override_list.h"
 #include "tools/slotshare/subprocess.h"
 
-enum { SENDER = 3 }; /* the part of section_matches_name() */
+/* Return the sender of an identity that has no binding: the text after its comma. */
+static const char *sender_of_identity(const char *identity) {
+    return identity + 1;
+}
 
 /* Return the name under which mail servers pass a sender that was typed.
  * @param should_warn  say if that is probably not what the operator means */
@@ -46,11 +62,12 @@ int sender_join_options(const struct command *self, const char *binding, const c
 
     /* With `slotshare run`, the caller is itself the mail server, so its name is no mistake. */
     const bool should_warn = strcmp(command_name(self), "run") != 0;
+    const char *resolved = NULL;
     if (sender != NULL) {
-        sender = resolve_sender(sender, should_warn, buffer);
+        resolved = resolve_sender(sender, should_warn, buffer);
     }
 
-    const int result = slotshare_with_sender(out, binding, sender);
+    const int result = slotshare_with_sender(out, binding, resolved);
     if (result != SLOTSHARE_OK) {
         return command_print_library_error(self->program, result, "");
     }
@@ -76,16 +93,17 @@ static bool is_unset_or_equal(const char *wanted, const char *name) {
 }
 
 /* Return whether the limit agrees with the options --limit and --rate. */
-static bool limit_fits_options(const struct conf_limit *limit,
-                               const struct slotshare_section *names) {
+static bool limit_has_name_and_rate(const struct conf_limit *limit,
+                                    const struct slotshare_section *names) {
     return is_unset_or_equal(names->limit, limit->binding) &&
            is_unset_or_equal(names->rate, name_option[limit->option].unit);
 }
 
-/* Does the limit count per sender, and fit the names that the operator has given? */
-static bool limit_fits_names(const struct conf_limit *limit, const char *identity,
-                             const struct slotshare_section *names) {
-    const bool is_domain = identity[1] == '*';
+/* Return whether the limit counts each sender, and has a counter for exactly the names that the
+ * operator has given. */
+static bool is_per_sender_limit_for(const struct conf_limit *limit, const char *identity,
+                                    const struct slotshare_section *names) {
+    const bool is_domain = *sender_of_identity(identity) == '*';
     const unsigned host_part = names->host != NULL ? CONF_PART_HOST : 0U;
     const unsigned domain_part = names->domain != NULL ? CONF_PART_DOMAIN : 0U;
 
@@ -98,19 +116,23 @@ static bool limit_fits_names(const struct conf_limit *limit, const char *identit
     if ((limit->parts & CONF_PART_RECEIVER) != (host_part | domain_part)) {
         return false;
     }
-    return limit_fits_options(limit, names);
+    return limit_has_name_and_rate(limit, names);
 }
 
-/* Does the limit count a sender's mail whatever its binding and receiver? */
-static bool limit_covers_all_senders_mail(const struct conf_limit *limit) {
+/* Return whether the limit counts a sender's mail whatever its binding and receiver. */
+static bool limit_lists_no_binding_or_receiver(const struct conf_limit *limit) {
     return (limit->listed & ~CONF_PART_SENDERS) == 0;
 }
 
-/* A limit can list only some senders of the pattern *@DOMAIN, or except some. Return whether it
- * names one of them in the list that `part` selects. */
+/* Return whether a limit names one of the senders of the pattern *@DOMAIN. `part` selects the
+ * list to search: CONF_PART_SENDER, or CONF_PART_NOT_SENDER for the exceptions. */
 static bool limit_names_sender_within(const struct conf *conf, const struct conf_limit *limit,
                                       uint8_t part, const char *pattern) {
-    for (uint32_t i = 0; *pattern == '*' && i < limit->selectors; i++) {
+    if (*pattern != '*') {
+        return false; /* it is a single sender */
+    }
+
+    for (uint32_t i = 0; i < limit->selectors; i++) {
         const struct conf_selector *selector = &conf->selector[limit->selector + i];
         const char *domain = strrchr(selector->name, '@');
         if (selector->part == part && domain != NULL && strcmp(domain, pattern + 1) == 0) {
@@ -120,6 +142,7 @@ static bool limit_names_sender_within(const struct conf *conf, const struct conf
     return false;
 }
 
+/* Return whether this sender is the only name that the limit lists, apart from aliases. */
 static bool limit_lists_only(const struct conf *conf, const struct conf_limit *limit,
                              const char *sender) {
     unsigned name_count = 0;
@@ -139,19 +162,21 @@ static bool limit_lists_only(const struct conf *conf, const struct conf_limit *l
 static bool limit_counts_some_mail_of(const struct conf *conf, const struct conf_limit *limit,
                                       const char *sender) {
     return strncmp(sender, "*.", 2) != 0 &&
-           (section_matches_name(conf, limit, SENDER, sender) ||
+           (section_matches_name(conf, limit, PART_SENDER, sender) ||
             limit_names_sender_within(conf, limit, CONF_PART_SENDER, sender));
 }
 
 static bool limit_counts_all_mail_of(const struct conf *conf, const struct conf_limit *limit,
                                      const char *sender) {
-    return limit_covers_all_senders_mail(limit) &&
-           section_matches_name(conf, limit, SENDER, sender) &&
+    return limit_lists_no_binding_or_receiver(limit) &&
+           section_matches_name(conf, limit, PART_SENDER, sender) &&
            !limit_names_sender_within(conf, limit, CONF_PART_NOT_SENDER, sender);
 }
 
-/* A limit that covers all mail is the best choice, then one with an override, then one of the whole
- * cluster. For `clear`, the override matters most. */
+/* Rank a per-sender limit; the highest is the best choice. Each weight is greater than the sum
+ * of the lower ones, so it matters most that the limit covers all of the sender's mail, then
+ * that it has an override, then that it is of the whole cluster. For `clear`, the override
+ * matters most. */
 static int rank_limit(const struct conf_limit *limit, bool covers_all, bool is_overridden,
                       enum sender_action action) {
     enum { OF_CLUSTER = 1, OVERRIDDEN = 2, COVERS_ALL = 4, OVERRIDDEN_FOR_CLEAR = 8 };
@@ -192,7 +217,7 @@ static void format_sender_counter_name(const struct conf_limit *limit, const cha
 static unsigned find_per_sender_limits(slotshare *handle, const struct conf *conf,
                                        const char *identity, const struct slotshare_section *names,
                                        enum sender_action action, const struct conf_limit **best) {
-    const char *sender = identity + 1;
+    const char *sender = sender_of_identity(identity);
     struct conf_changes changes = {0};
     unsigned count = 0;
     int best_rank = -1;
@@ -204,12 +229,13 @@ static unsigned find_per_sender_limits(slotshare *handle, const struct conf *con
         struct slotshare_detail detail;
 
         format_sender_counter_name(limit, identity, names, counter, sizeof counter);
-        if (!limit_fits_names(limit, identity, names)) {
+        if (!is_per_sender_limit_for(limit, identity, names)) {
             continue;
         }
         if (action != SENDER_CLEAR && !limit_counts_some_mail_of(conf, limit, sender)) {
             continue;
         }
+        /* The limits in force must have that counter, and not only the file. */
         if (slotshare_explain_detail(handle, counter, NULL, &detail, sizeof detail) !=
             SLOTSHARE_OK) {
             continue;
@@ -238,14 +264,14 @@ static const struct conf_limit *find_section_covering_sender(const struct conf *
     for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
          limit++) {
         const bool lists_sender = (limit->listed & CONF_PART_SENDER) != 0 &&
-                                  section_matches_name(conf, limit, SENDER, sender);
-        if (!lists_sender || !limit_covers_all_senders_mail(limit)) {
+                                  section_matches_name(conf, limit, PART_SENDER, sender);
+        if (!lists_sender || !limit_lists_no_binding_or_receiver(limit)) {
             continue;
         }
 
         const bool has_one_count =
             !conf_counts_per_sender(limit) && !conf_is_per_node(limit->option);
-        if (!has_one_count || !limit_fits_options(limit, names)) {
+        if (!has_one_count || !limit_has_name_and_rate(limit, names)) {
             continue;
         }
         if (!alone || limit_lists_only(conf, limit, sender)) {
@@ -280,10 +306,11 @@ static void print_limit_to_add(const struct bridge_client *client, const struct 
     fputc('\n', stderr);
 }
 
+/* Print what an operator can do if no limit counts the sender by itself. */
 static void print_how_to_stop_sender(const struct bridge_client *client, const struct conf *conf,
                                      const char *sender) {
-    const struct conf_limit *shared =
-        find_section_covering_sender(conf, sender, &(struct slotshare_section){0}, false);
+    const struct conf_limit *shared = find_section_covering_sender(
+        conf, sender, &(struct slotshare_section){0}, /* alone = */ false);
 
     print_limit_to_add(client, conf, sender);
     if (shared != NULL) {
@@ -294,6 +321,13 @@ static void print_how_to_stop_sender(const struct bridge_client *client, const s
         fprintf(stderr, " --rate %s --for 1d", name_option[shared->option].unit);
         suggested_command_write_segment(stderr, client->name, client->directory);
         fputc('\n', stderr);
+    }
+}
+
+static void copy_to_stderr(FILE *input) {
+    char line[256];
+    while (fgets(line, sizeof line, input) != NULL) {
+        fputs(line, stderr);
     }
 }
 
@@ -316,24 +350,24 @@ static void warn_of_lost_logins(const struct bridge_client *client) {
         return;
     }
 
-    for (char line[256]; fgets(line, sizeof line, output) != NULL;) {
-        fputs(line, stderr);
-    }
+    copy_to_stderr(output);
     (void)subprocess_close(output, child);
 }
 
-/* Choose between the limits that count each sender, and a section that lists only this sender. */
+/* Choose between the per-sender limits and a dedicated limit, and complete `names` for the
+ * choice. Return the exit status, after a message if there is no limit, or no single one. */
 static int choose_limit(const struct bridge_client *client, slotshare *handle,
                         const struct conf *conf, enum sender_action action,
                         struct slotshare_section *names, struct sender_counter *found) {
-    const char *sender = found->identity + 1;
+    const char *sender = sender_of_identity(found->identity);
+    /* The operator has not narrowed the choice, and so means all mail of the sender. */
     const bool is_free_choice =
         names->limit == NULL && names->domain == NULL && names->host == NULL;
 
     const struct conf_limit *best = NULL;
     const struct conf_limit *dedicated = NULL;
     if (names->domain == NULL && names->host == NULL) {
-        dedicated = find_section_covering_sender(conf, sender, names, true);
+        dedicated = find_section_covering_sender(conf, sender, names, /* alone = */ true);
     }
     const unsigned per_sender_count =
         find_per_sender_limits(handle, conf, found->identity, names, action, &best);
@@ -380,15 +414,17 @@ int sender_find_counter(const struct command *self, const struct bridge_client *
     slotshare *handle = NULL;
     char buffer[SLOTSHARE_SENDER_MAX + 1];
 
-    sender = resolve_sender(sender, action != SENDER_CLEAR, buffer);
+    const bool should_warn = action != SENDER_CLEAR;
+    const char *resolved = resolve_sender(sender, should_warn, buffer);
     found->identity[0] = ','; /* an identity without a binding */
-    if (names->binding != NULL || name_normalize_listed_sender(sender, found->identity + 1) <= 0) {
+    if (names->binding != NULL ||
+        name_normalize_listed_sender(resolved, found->identity + 1) <= 0) {
         return command_print_usage_error(self,
                                          "--sender takes a name or *@DOMAIN, and no --binding");
     }
     names->binding = found->identity;
 
-    int status = open_segment(client, true, &handle);
+    int status = open_segment(client, /* read_only = */ true, &handle);
     struct conf *conf = NULL;
     if (status == EX_OK) {
         conf = config_file_load_active(client);
@@ -398,7 +434,7 @@ int sender_find_counter(const struct command *self, const struct bridge_client *
         status = choose_limit(client, handle, conf, action, names, found);
     } else if (status == EX_OK && (names->limit == NULL || names->rate == NULL)) {
         print_line(stderr, "%s: %s: no valid file is in force: add --limit and --rate",
-                   self->program, found->identity + 1);
+                   self->program, sender_of_identity(found->identity));
         status = EX_CONFIG;
     }
 
