@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Walk the tree of descendants in /proc, and inspect the state and the sockets of each process. */
+/*
+ * Walk the tree of this process's descendants in /proc, and inspect the state and the sockets of
+ * each one. The result is the highest `enum descendants` of any of them.
+ *
+ * `slotshare run` releases its slot if they are idle, so every doubt counts as a connection: a
+ * process that cannot be inspected, or more processes than fit into the list.
+ */
 #include "tools/slotshare/descendants.h"
 
 #include <dirent.h>
@@ -33,17 +39,21 @@ static void note_activity(struct walk *walk, enum descendants activity) {
     }
 }
 
-/* A process that has just ended has no connection. After any other error, assume that it has one.
- */
+/* Note that a file in /proc could not be read, for the reason in errno. A process that has just
+ * ended has no connection. After any other error, assume that it has one. */
 static void note_failed_inspection(struct walk *walk) {
     const bool has_ended = errno == ENOENT || errno == ESRCH;
     note_activity(walk, has_ended ? DESCENDANTS_ACTIVE : DESCENDANTS_CONNECTED);
 }
 
+enum { INODE_FOUND = 0 }; /* no socket has this inode */
+
+/* A callback of sock_diag_query(). `arg` points to the inode to look for, which is replaced by
+ * INODE_FOUND if this socket has it. */
 static bool clear_inode_if_found(const struct inet_diag_msg *found, void *arg) {
     uint32_t *inode = arg;
     if (found->idiag_inode == *inode) {
-        *inode = 0;
+        *inode = INODE_FOUND;
     }
     return true;
 }
@@ -52,10 +62,12 @@ static bool is_listening_socket(uint32_t inode, uint8_t family) {
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = family, .sdiag_protocol = IPPROTO_TCP, .idiag_states = 1U << TCP_LISTEN};
 
-    (void)sock_diag_query(&wanted, true, clear_inode_if_found, &inode);
-    return inode == 0;
+    (void)sock_diag_query(&wanted, /* all = */ true, clear_inode_if_found, &inode);
+    return inode == INODE_FOUND;
 }
 
+/* Note what a socket means for the activity. `path` is its link in /proc/PID/fd. A socket other
+ * than TCP is a sign of activity, unless it is the standard input, output or error. */
 static void inspect_socket(struct walk *walk, const char *path, uint32_t inode, bool is_stdio) {
     char protocol[32] = "";
     if (getxattr(path, "system.sockprotoname", protocol, sizeof protocol - 1) < 0) {
@@ -99,6 +111,7 @@ static void inspect_descriptors(struct walk *walk, pid_t pid) {
 /* The letters of proc_pid_stat(5). */
 enum { STATE_RUNNING = 'R', STATE_DISK_SLEEP = 'D', STATE_ZOMBIE = 'Z', STATE_DEAD = 'X' };
 
+/* Return the letter of the state of a process, or STATE_DEAD if that cannot be read. */
 static int read_process_state(pid_t pid) {
     char text[128];
     if (!read_proc_pid_file(pid, "stat", text, sizeof text)) {
@@ -113,12 +126,13 @@ static int read_process_state(pid_t pid) {
     return (unsigned char)name_end[2];
 }
 
-enum descendants descendants_check_for_connections(uint32_t ignored) {
-    struct walk walk = {.activity = DESCENDANTS_IDLE, .ignored_inode = ignored};
+enum descendants descendants_check_for_connections(uint32_t ignored_inode) {
+    struct walk walk = {.activity = DESCENDANTS_IDLE, .ignored_inode = ignored_inode};
     if (!add_children_of_process(getpid(), walk.pid, &walk.count, PROCESSES_MAX)) {
         return DESCENDANTS_CONNECTED;
     }
 
+    /* Each round appends the children of its process to the list. */
     for (size_t i = 0; i < walk.count && walk.activity != DESCENDANTS_CONNECTED; i++) {
         const int state = read_process_state(walk.pid[i]);
         if (state == STATE_RUNNING || state == STATE_DISK_SLEEP) {

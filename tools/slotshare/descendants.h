@@ -13,5 +13,5 @@ enum descendants {
 };
 
 /** Inspect all descendants of this process, which must be a subreaper to have them all.
- * @param ignored  inode of a socket that does not count */
-enum descendants descendants_check_for_connections(uint32_t ignored);
+ * @param ignored_inode  the inode of a socket that does not count */
+enum descendants descendants_check_for_connections(uint32_t ignored_inode);

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Run `slotshare postfix __problems` and `slotshare exim __problems`, and merge their JSON into the
- * list of problems. */
+/*
+ * Run `slotshare postfix __problems` and `slotshare exim __problems`, and merge their findings
+ * into the list of problems.
+ *
+ * Each prints a JSON array of entries with the texts "what", "about", "cost", "advice" and
+ * "command", and the flags "is_critical" and "is_stuck". The list may have the same problem
+ * already from the holder, which is the service that holds slots for the mail server (for
+ * Postfix, the watcher). So duplicates and vaguer reports are dropped.
+ */
 #include "tools/slotshare/postfix_health.h"
 
 #include <limits.h>
@@ -12,7 +19,7 @@
 #include "shm/monitor/health/host.h"
 #include "tools/slotshare/subprocess.h"
 
-/* @return NULL: the command has failed */
+/* Run `slotshare SERVER __problems`, and return its entries, or NULL if that has failed. */
 static json_t *run_mta_problems_subcommand(const char *server) {
     char own_path[PATH_MAX] = "";
     pid_t child;
@@ -74,8 +81,8 @@ static void add_problems_of_mail_server(const char *server, bool lacks_segment,
     size_t i;
     json_t *entry;
     json_array_foreach(entries, i, entry) {
-        const struct problem_facts facts = {.kind =
-                                                field_is_true(entry, "is_stuck") ? "stuck" : server,
+        const char *kind = field_is_true(entry, "is_stuck") ? "stuck" : server;
+        const struct problem_facts facts = {.kind = kind,
                                             .level = level_of_entry(entry, lacks_segment),
                                             .about = field_text(entry, "about"),
                                             .cost = field_text(entry, "cost"),

@@ -5,5 +5,7 @@
  * missing. */
 #include "shm/monitor/health/list.h"
 
-/** Add them, if the list is about the usual directory of segments, and this host has Postfix. */
+/** Add the problems of Postfix and of Exim, if this host has them, and if the list is about the
+ * usual directory of segments.
+ * @param lacks_segment  there is no segment, which makes each problem critical */
 void postfix_health_add_problems(bool lacks_segment, struct problem_list *out);

@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Build the list of problems for `status` and `explain` from the segment, the bridge's status file
- * and checks of this host. */
+/*
+ * Build the list of problems for `status` and `explain`.
+ *
+ * Most problems are detected in a snapshot of the segment and in the status file, which the
+ * bridge writes for the whole cluster. This file adds what a command can see better than the
+ * bridge: it may run as root, and it sees a repair at once. It also stands in for the bridge on
+ * a single host that has none.
+ *
+ * A bypassing connection is an SMTP connection that has no slot. The status describes those in
+ * its field "without_slot".
+ */
 #include "tools/slotshare/problems.h"
 
 #include <poll.h>
@@ -26,9 +35,13 @@ static bool refuses_without_waiters(const struct slotshare_counter_stat *stat) {
     return stat->share >= 0 && stat->in_use >= stat->share;
 }
 
+/* Visit a counter of the snapshot. `arg` points to a flag, which is set if any counter refuses. */
 static void detect_refusing_counter(const struct slotshare_counter_stat *stat, void *arg) {
     bool *found = arg;
-    *found = *found || refuses_without_waiters(stat);
+    if (*found) {
+        return;
+    }
+    *found = refuses_without_waiters(stat);
 }
 
 /* A mail server that defers its mail leaves no waiting process, and only a growing number of
@@ -46,6 +59,7 @@ int problems_read_segment(struct segment_reader *source, struct snapshot *out) {
     return result;
 }
 
+/* Return whether a report of "without_slot" has connections, but could not find their process. */
 static bool bypassing_process_is_unknown(const json_t *found) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
     return field_number(found, "count") > 0 && field_number(first, "pid") == 0;
@@ -72,7 +86,8 @@ static void find_bypassing_connections(const struct bridge_client *client, json_
     json_decref(found);
 }
 
-/* host_check_files() warns of this, too, but cannot tell it from other errors in the file. */
+/* Warn if the file of a single host has got a [cluster]. host_check_files() warns of this, too,
+ * but cannot distinguish it from other errors in the file. */
 static void warn_if_file_has_cluster(const struct bridge_client *client, struct problem_list *out) {
     const struct problem_facts facts = {
         .kind = "file-refused",
@@ -103,7 +118,7 @@ static void repeat_host_checks(const struct bridge_client *client, const struct 
     if (client->is_single_host && snapshot->handle != NULL) {
         problem_remove(out, problem_list_find(out, "file-refused", NULL, PROBLEM_EDITED));
         warn_if_file_has_cluster(client, out);
-        host_check_files(snapshot, false, out);
+        host_check_files(snapshot, /* is_confined = */ false, out);
         host_check_clock(snapshot->handle, out);
     }
 }
@@ -111,9 +126,12 @@ static void repeat_host_checks(const struct bridge_client *client, const struct 
 /* Add the overrides whose mail has not had a counter yet, as a bridge would. */
 static void add_override_notes(slotshare *handle, struct problem_list *out) {
     struct conf_changes changes = {0};
-    const bool is_read = changes_read(handle, &changes) == SLOTSHARE_OK;
+    if (changes_read(handle, &changes) != SLOTSHARE_OK) {
+        conf_changes_free(&changes);
+        return;
+    }
 
-    for (size_t i = 0; is_read && i < changes.overrides && i < PROBLEMS_MAX; i++) {
+    for (size_t i = 0; i < changes.overrides && i < PROBLEMS_MAX; i++) {
         const struct conf_override *override = &changes.override[i];
         if (override->counter[0] == '\0' && (int64_t) override->until > time(NULL)) {
             problem_add_section_override_note(out, override);
@@ -122,9 +140,9 @@ static void add_override_notes(slotshare *handle, struct problem_list *out) {
     conf_changes_free(&changes);
 }
 
-void problems_collect(const struct bridge_client *client, struct snapshot *snapshot, int reading,
-                      json_t *status, struct problem_list *out) {
-    const bool has_segment = reading == SLOTSHARE_OK;
+void problems_collect(const struct bridge_client *client, struct snapshot *snapshot,
+                      int read_result, json_t *status, struct problem_list *out) {
+    const bool has_segment = read_result == SLOTSHARE_OK;
     if (has_segment && status != NULL) {
         find_bypassing_connections(client, status);
         snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
@@ -138,7 +156,8 @@ void problems_collect(const struct bridge_client *client, struct snapshot *snaps
     problems_detect(snapshot, PROBLEM_WAIT_MS, out);
     repeat_host_checks(client, snapshot, out);
 
-    const bool lacks_segment = reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE;
+    const bool lacks_segment =
+        read_result == SLOTSHARE_ENOSEGMENT || read_result == SLOTSHARE_EGONE;
     postfix_health_add_problems(lacks_segment, out);
     if (has_segment && client->is_single_host && snapshot->status_file == NULL) {
         add_override_notes(snapshot->handle, out);
@@ -150,7 +169,7 @@ void problems_collect_quickly(const struct bridge_client *client, const struct c
     static const struct snapshot_choice choice = {.problem = true};
     struct segment_reader source = {.name = client->name, .directory = client->directory};
     struct snapshot snapshot = {0};
-    const int reading = snapshot_read(&source, &choice, &snapshot);
+    const int read_result = snapshot_read(&source, &choice, &snapshot);
 
     /* With a status, problems_collect() takes the time to look for connections without a slot. */
     json_t *empty_status = NULL;
@@ -158,7 +177,7 @@ void problems_collect_quickly(const struct bridge_client *client, const struct c
         empty_status = json_object();
         status = empty_status;
     }
-    problems_collect(client, &snapshot, reading, status, out);
+    problems_collect(client, &snapshot, read_result, status, out);
 
     json_decref(empty_status);
     snapshot_free(&snapshot);

@@ -14,16 +14,17 @@
 int problems_read_segment(struct segment_reader *source, struct snapshot *out);
 
 /**
- * @param snapshot  from problems_read_segment(), also if that has failed
- * @param reading   the result of that call
- * @param status    the bridge's answer to "status", or an object that stands for it on a single
- *                  host. It gets the field `without_slot`. NULL: no bridge answers
+ * @param snapshot     from problems_read_segment(), also if that has failed
+ * @param read_result  the result of that call
+ * @param status       the bridge's answer to "status", or an object that stands for it on a single
+ *                     host. It gets the field `without_slot`. NULL: no bridge answers
  */
-void problems_collect(const struct bridge_client *client, struct snapshot *snapshot, int reading,
-                      json_t *status, struct problem_list *out);
+void problems_collect(const struct bridge_client *client, struct snapshot *snapshot,
+                      int read_result, json_t *status, struct problem_list *out);
 
 /**
- * Do both, but watch for a second only if a first look finds a connection or slot suspect.
+ * Read the segment once, and collect its problems. On a single host, take the time to look for
+ * connections without a slot only if a quick check suspects that there are some.
  * @param conf    the file; can be NULL
  * @param status  the answer of a cluster's bridge to "status"; NULL: there is none
  */

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Ask the bridge what the usage of a quota consists of, and put its answer into words. */
+/*
+ * Ask the bridge what the usage of a quota consists of, and put its answer into words.
+ *
+ * A breakdown is a JSON object. Its numbers are "sent" (known to be sent), "assumed" (may have
+ * been sent before a fault) and "set_aside" (kept for other members). Each of its "reasons"
+ * explains a part of the last two: "kind" says which, "why" is the text, and "until" is the
+ * latest time at which it ends.
+ */
 #include "tools/slotshare/quota_breakdown.h"
 
 #include <inttypes.h>
@@ -10,7 +17,7 @@
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
-enum { REASONS_NAMED = 3 };
+enum { REASONS_NAMED = 3 }; /* of each kind; further reasons are only counted */
 
 /* Send a request, and take one field of its answer. @return false: no bridge answers */
 static bool ask_bridge_for_field(const struct bridge_client *client, json_t *request,
@@ -145,6 +152,7 @@ static void print_quota(const json_t *quota) {
     quota_write_breakdown(out, quota);
     quota_write_command_suggestion(out, quota, ' ');
 
+    /* Print the text line by line, and indent all lines but the first. */
     char *rest = fclose(out) == 0 ? text : NULL;
     const char *line;
     while ((line = strsep(&rest, "\n")) != NULL) {

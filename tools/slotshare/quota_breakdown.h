@@ -28,11 +28,12 @@ void quota_write_breakdown(FILE *out, const json_t *quota);
 void quota_write_set_used_command(FILE *out, const struct bridge_client *client,
                                   const char *counter);
 
-/** Add that to a breakdown as "command", if it would help. The functions that fetch one do so. */
+/** Add the command `slotshare quota set-used` to a breakdown as its field "command", if it would
+ * help. The quota_fetch functions do this themselves. */
 void quota_add_suggested_command(const struct bridge_client *client, json_t *quota);
 
 /** Write a clause that offers the "command" of a breakdown, if any, after this separator. */
 void quota_write_command_suggestion(FILE *out, const json_t *quota, char separator);
 
-/** Print such a list as lines of `slotshare status`. */
+/** Print the array from quota_fetch_breakdowns() as lines of `slotshare status`. */
 void quota_print_list(const json_t *list);

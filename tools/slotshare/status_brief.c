@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: MIT */
-/* Print the short form of `slotshare status`: a verdict, the table of mail, the problems and the
- * overrides. */
+/*
+ * Print the short form of `slotshare status`, which a terminal gets. Its parts are:
+ *   1. a verdict and the state of the hosts, such as "OK. 3 of 3 hosts are up, with the same
+ * limits."
+ *   2. the table of the mail that waits for each limit
+ *   3. the problems, except notes that only repeat that table
+ *   4. a pending change, the overrides, and the breakdown of each quota for which mail waits
+ *
+ * `status` is the bridge's answer to "status". The snapshot has what was read from the segment
+ * and from the bridge's status file.
+ */
 #include "tools/slotshare/status_brief.h"
 
 #include <inttypes.h>
@@ -36,8 +45,8 @@ static void print_verdict(const struct problem_list *problems) {
     }
 
     const struct problem *worst = &problems->row[0];
-    print_wrapped(2, "%s: %s.", worst->level == PROBLEM_CRITICAL ? "CRITICAL" : "WARNING",
-                  worst->what);
+    print_wrapped(/* indent = */ 2, "%s: %s.",
+                  worst->level == PROBLEM_CRITICAL ? "CRITICAL" : "WARNING", worst->what);
 }
 
 static void print_hosts(const json_t *status, const struct snapshot *snapshot) {
@@ -64,6 +73,7 @@ static void print_hosts(const json_t *status, const struct snapshot *snapshot) {
     }
 }
 
+/* Print the mail servers that report to slotshare, and the gate if it runs. */
 static void print_mail_servers(const struct snapshot *snapshot) {
     const char *last_server = "";
     for (size_t i = 0; i < snapshot->reports.count; i++) {
@@ -95,7 +105,11 @@ static bool repeats_table(const json_t *mail, const struct problem *problem) {
 
 static void print_problems(const json_t *mail, const struct problem_list *problems) {
     struct problem_list shown = *problems;
-    for (size_t i = shown.count; i-- > 0;) {
+
+    /* Go backwards, because a removal moves the later rows. */
+    size_t i = shown.count;
+    while (i > 0) {
+        i--;
         if (repeats_table(mail, &shown.row[i])) {
             problem_remove(&shown, &shown.row[i]);
         }
@@ -131,6 +145,7 @@ static void print_quotas_with_waiting_mail(const json_t *quotas, const json_t *m
     json_decref(shown);
 }
 
+/* Print whose limits apply, if another member has replaced this host's file by 'reload --all'. */
 static void print_origin_of_limits(const json_t *status) {
     const char *member = field_text(status, "sent_by");
     if (json_object_get(status, "reverts") != NULL) {
