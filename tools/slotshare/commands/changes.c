@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare changes: show who changed what, as the bridges have recorded it. */
+/*
+ * slotshare changes: show who changed what, as the bridges have recorded it in their audit log.
+ * The help text at the end of this file describes the JSON object of a change.
+ *
+ * This file also has the other direction: a command that changes the segment directly reports
+ * its user to the bridge, which would otherwise record the change without one.
+ */
 #include <inttypes.h>
 #include <string.h>
 #include <sysexits.h>
@@ -25,14 +31,20 @@ static const struct option_row option_rows[] = {
 };
 
 void report_change_author_to_bridge(const struct bridge_client *client, const char *kind,
-                                    const struct conf_override *of) {
+                                    const struct conf_override *override) {
     char section[CONF_SECTION_TEXT];
     json_t *target =
-        text_to_json_string(of != NULL ? conf_override_format_target(of, section) : "");
+        text_to_json_string(override != NULL ? conf_override_format_target(override, section) : "");
     json_t *user = text_to_json_string(user_name());
     json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
-    json_t *request = json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
-                                target, "user", user, "reason", reason);
+    /* clang-format off */
+    json_t *request = json_pack("{s:s, s:s, s:o, s:o, s:o}",
+                                "command", "sign",
+                                "kind", kind,
+                                "of", target,
+                                "user", user,
+                                "reason", reason);
+    /* clang-format on */
 
     /* A single host need not have a bridge, so it is no error if none answers. */
     json_decref(bridge_ask_quietly(client->path, request));
@@ -40,15 +52,15 @@ void report_change_author_to_bridge(const struct bridge_client *client, const ch
 
 enum { YESTERDAY = -1, TODAY = 0, TOMORROW = 1 };
 
-/* Return when a day begins in the local time zone. days: counted from today */
-static int64_t start_of_day(int days) {
+/* Return when a day begins in the local time zone, in seconds since 1970. */
+static int64_t start_of_day(int days_from_today) {
     const time_t now = time(NULL);
     struct tm day = {0};
     (void)localtime_r(&now, &day);
 
     day = (struct tm){.tm_year = day.tm_year,
                       .tm_mon = day.tm_mon,
-                      .tm_mday = day.tm_mday + days,
+                      .tm_mday = day.tm_mday + days_from_today,
                       .tm_isdst = -1};
     return mktime(&day);
 }
@@ -87,6 +99,7 @@ static void print_author(const json_t *change) {
         print_text(*name != '\0' ? name : "this host");
     }
 
+    /* End the line, with how a file was loaded if no command did that. */
     print_line(stdout, *how != '\0' ? " (%s)" : "%s", how);
 }
 

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare check: print all errors of a configuration file. */
+/*
+ * slotshare check: print all errors of a configuration file. If it has none, print warnings
+ * about what is valid but probably a mistake, a summary, and each limit in words.
+ *
+ * A terminal gets a short summary, and a pipe gets a longer one that scripts read. With --bridge
+ * or --cluster, the exit status also says what kind of file it is.
+ */
 #include <errno.h>
 #include <stddef.h>
 #include <sysexits.h>
@@ -119,7 +125,7 @@ static void print_config_summary(const struct conf *conf) {
 
 /* Warn if /etc/hosts maps this member's name to a loopback address, which only this host can know.
  */
-static void warn_of_local_host_problems(const struct conf *conf) {
+static void warn_of_loopback_alias(const struct conf *conf) {
     char name[CONF_URL_MAX + 1];
     char address[ADDRESS_TEXT];
     if (!address_is_loopback_alias(conf, name, sizeof name, address)) {
@@ -153,7 +159,7 @@ static void warn_of_empty_or_missing_files(const struct conf *conf, const char *
 }
 
 /* Does the limit give each binding a count of its own at some receiver? */
-static bool limit_counts_per_binding_at_mx(const struct conf_limit *limit) {
+static bool limit_counts_per_binding_at_receiver(const struct conf_limit *limit) {
     const unsigned count_per = limit->parts & ~section_default_count_per(limit->scope);
     if ((count_per & CONF_PART_BINDING) == 0) {
         return false;
@@ -181,17 +187,22 @@ static bool has_bindings_for_other_purpose(const struct conf *conf) {
     const char *name = conf->first;
     while ((name = strchr(name, ' ')) != NULL) {
         name++;
-        found = found || strncmp(name, SENDER_PREFIX, strlen(SENDER_PREFIX)) != 0;
+        if (!found && strncmp(name, SENDER_PREFIX, strlen(SENDER_PREFIX)) != 0) {
+            found = true;
+        }
     }
 
     for (size_t i = 0; i < conf->limits; i++) {
-        found = found || limit_singles_out_bindings(&conf->limit[i]);
+        if (!found && limit_singles_out_bindings(&conf->limit[i])) {
+            found = true;
+        }
     }
     return found;
 }
 
-/* Only the mail server knows the addresses of its bindings. So this warning is a guess, which only
- * `check` prints, and not each reload. */
+/* Warn of count_per = binding if the bindings may send from one address, so that a receiver sees
+ * the sum of their counters. Only the mail server knows the addresses of its bindings. So this
+ * warning is a guess, which only `check` prints, and not each reload. */
 static void warn_if_bindings_share_address(const struct conf *conf) {
     if (!has_bindings_for_other_purpose(conf)) {
         return;
@@ -200,7 +211,7 @@ static void warn_if_bindings_share_address(const struct conf *conf) {
     unsigned count = 0;
     for (size_t i = 0; i < conf->limits; i++) {
         char header[CONF_SECTION_TEXT];
-        if (!limit_counts_per_binding_at_mx(&conf->limit[i])) {
+        if (!limit_counts_per_binding_at_receiver(&conf->limit[i])) {
             continue;
         }
 
@@ -246,8 +257,9 @@ static int run_check(const struct command *self, int argc, char **argv) {
     if (is_loaded && conf_lost_cluster_section(conf)) {
         print_line(stderr, "%s: %s", conf->file, CONF_LOSES_CLUSTER);
     } else if (conf != NULL) {
+        /* The file is valid. Warnings go to standard error, and do not change the exit status. */
         print_conf_warnings(conf);
-        warn_of_local_host_problems(conf);
+        warn_of_loopback_alias(conf);
         if (!settings.bridge) { /* the bridge reports these itself */
             warn_of_empty_or_missing_files(conf, path);
         }
@@ -261,10 +273,13 @@ static int run_check(const struct command *self, int argc, char **argv) {
         print_limits_in_words(conf);
         status = command_flush_stdout(self->program, EX_OK);
 
+        /* Only a plain check asks the mail server whether it defeats a limit. */
         if (!settings.bridge && !settings.cluster) {
             warn_of_ineffective_limits(conf);
             warn_of_rate_delays();
         }
+
+        /* --bridge and --cluster ask what kind of file this is. */
         if (status == EX_OK) {
             if (settings.bridge && !conf_needs_bridge(conf) && !conf_is_empty(conf, path)) {
                 status = EXIT_NO_BRIDGE;

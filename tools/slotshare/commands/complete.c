@@ -4,6 +4,10 @@
  * fish call. It prints the possible completions of the last word, each with a tab and a
  * description. They come from the same tables as the help, so the scripts need not know any option.
  * If it prints nothing, the shell completes a file name.
+ *
+ * What an operand or the value of an option can be is given as a description, a list of words such
+ * as "add remove <member>". A plain word stands for itself. A word in angle brackets is a kind of
+ * name, and stands for all commands, or for all such names in the configuration in force.
  */
 #include <string.h>
 #include <sysexits.h>
@@ -15,6 +19,9 @@
 #include "tools/slotshare/config_file.h"
 #include "tools/slotshare/subprocess.h"
 
+enum { WORD_SIZE = 64 }; /* bytes for an option, or for a word of a description */
+
+/* Print a word and the first line of its meaning, if the word begins with what was typed. */
 static void offer_completion(const char *typed, const char *word, const char *meaning) {
     if (*word != '\0' && strncmp(word, typed, strlen(typed)) == 0) {
         printf("%s\t%.*s\n", word, (int)strcspn(meaning, "\n"), meaning);
@@ -38,7 +45,8 @@ static void complete_name_of_kind(const char *typed, const char *wanted_kind, co
     }
 }
 
-/* Names appear once for each option that sets a limit; the list is sorted. */
+/* Offer the names of one kind from the headers of the sections. A section with several limits is
+ * offered once for each of them. */
 static void complete_configured_names(const struct conf *conf, const char *typed,
                                       const char *kind) {
     for (size_t i = 0; i < conf->limits; i++) {
@@ -63,7 +71,8 @@ static void complete_commands(const char *typed) {
     }
 }
 
-/* Offer a plain word, or the names of a kind in angle brackets. conf: NULL: unknown */
+/* Offer what one word of a description stands for. `conf` is NULL if the configuration is
+ * unknown. */
 static void complete_word(const struct conf *conf, const char *word, const char *typed) {
     if (strcmp(word, "<command>") == 0) {
         complete_commands(typed);
@@ -77,28 +86,28 @@ static void complete_word(const struct conf *conf, const char *word, const char 
 }
 
 /* Offer each word of a description such as "add remove <member>". */
-static void complete_from_description(const struct bridge_client *client, const char *list,
+static void complete_from_description(const struct bridge_client *client, const char *description,
                                       const char *typed) {
     struct conf *conf = NULL;
-    if (strchr(list, '<') != NULL) {
+    if (strchr(description, '<') != NULL) {
         conf = config_file_load_active(client);
     }
 
-    char word[64];
-    while (*list != '\0') {
-        const size_t length = strcspn(list, " ");
-        (void)snprintf(word, sizeof word, "%.*s", (int)length, list);
+    char word[WORD_SIZE];
+    while (*description != '\0') {
+        const size_t length = strcspn(description, " ");
+        (void)snprintf(word, sizeof word, "%.*s", (int)length, description);
         complete_word(conf, word, typed);
 
-        const size_t skipped = list[length] == ' ' ? length + 1 : length;
-        list += skipped;
+        const size_t skipped = description[length] == ' ' ? length + 1 : length;
+        description += skipped;
     }
     conf_free(conf);
 }
 
 /* What the value of an option can be; others are files. */
 static const struct {
-    const char *option, *list;
+    const char *option, *description;
 } option_values[] = {{"binding", "<binding>"},
                      {"domain", "<domain>"},
                      {"host", "<host>"},
@@ -119,23 +128,25 @@ static const struct option_row *find_option(const struct command *command, const
 }
 
 static void complete_options(const struct command *command, const char *typed) {
-    char word[64];
+    char word[WORD_SIZE];
     for (const struct option_row *row = command->options; row->name != NULL; row++) {
         (void)snprintf(word, sizeof word, "--%s", row->name);
         offer_completion(typed, word, row->help);
     }
 }
 
+/* In a child process: execute the script of the command `data` with --help. The first argument
+ * only stands in for the name of the script. */
 static int print_script_help(const void *data) {
     const struct command *command = data;
     char help[] = "--help";
-    return command->run(command, 2, (char *[]){help, help, NULL});
+    return command->run(command, /* argc = */ 2, (char *[]){help, help, NULL});
 }
 
 /* Offer the long options in the help of a script, from the lines that begin with an option. */
 static void complete_script_options(const struct command *command, const char *typed) {
     char line[1024];
-    char word[64];
+    char word[WORD_SIZE];
     pid_t child;
     FILE *help = subprocess_fork(print_script_help, command, &child);
     if (help == NULL) {
@@ -162,19 +173,20 @@ static void complete_option_value(const struct bridge_client *client, const char
                                   const char *typed) {
     for (size_t i = 0; i < ARRAY_SIZE(option_values); i++) {
         if (strcmp(option_values[i].option, option) == 0) {
-            complete_from_description(client, option_values[i].list, typed);
+            complete_from_description(client, option_values[i].description, typed);
         }
     }
 }
 
-/* Complete an option, its value or an operand of a command that is no script. */
-static void complete_argument(const struct command *command, int words, char **word,
+/* Complete an option, its value or an operand of a command that is no script. words[0] is the
+ * command's name, and the last word is `typed`. */
+static void complete_argument(const struct command *command, int word_count, char **words,
                               const char *typed) {
-    const struct option_row *previous = find_option(command, word[words - 2]);
+    const struct option_row *previous = find_option(command, words[word_count - 2]);
     struct bridge_client client = {0};
     bridge_client_init(&client, command);
 
-    const bool is_value = words > 2 && previous != NULL && previous->argument != NULL;
+    const bool is_value = word_count > 2 && previous != NULL && previous->argument != NULL;
     if (is_value) {
         complete_option_value(&client, previous->name, typed);
     } else if (*typed == '-') {
@@ -184,14 +196,14 @@ static void complete_argument(const struct command *command, int words, char **w
     }
 }
 
-int complete(int words, char **word) {
-    const char *typed = words > 0 ? word[words - 1] : "";
-    const struct command *command = words > 1 ? find_command(word[0]) : NULL;
+int complete(int word_count, char **words) {
+    const char *typed = word_count > 0 ? words[word_count - 1] : "";
+    const struct command *command = word_count > 1 ? find_command(words[0]) : NULL;
 
-    if (words <= 1) {
+    if (word_count <= 1) {
         complete_commands(typed);
-    } else if (command != NULL && command->options != NULL) {
-        complete_argument(command, words, word, typed);
+    } else if (command != NULL && command->options != NULL) { /* a script has no table */
+        complete_argument(command, word_count, words, typed);
     } else if (command != NULL && *typed == '-') {
         complete_script_options(command, typed);
     }

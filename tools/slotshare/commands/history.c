@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare history: show how much each limit was used in the last hours, and how long it was full,
- * as this host's bridge has recorded it.
+ * slotshare history: show how much each limit was used in the last hours, and how long it was
+ * full, as this host's bridge has recorded it. The help text at the end of this file describes
+ * the JSON.
+ *
+ * A terminal gets one table for each unit (connections, messages, recipients), with the unit as
+ * the heading of the first number. Scripts get a single table with fixed headings. Functions
+ * that take a `struct unit` get NULL for that table.
  */
 #include <inttypes.h>
 #include <string.h>
@@ -13,7 +18,8 @@
 #include "tools/slotshare/bridge_client.h"
 #include "tools/slotshare/commands.h"
 
-enum { DEFAULT_HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34, SENT_WIDTH = 8 };
+enum { DEFAULT_HOURS = 24, HOURS_MAX = 168 /* the bridge keeps a week */ };
+enum { NAME_WIDTH = 34, SENT_WIDTH = 8 }; /* of the columns in the table for scripts */
 
 struct settings {
     struct bridge_client client;
@@ -29,22 +35,25 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-enum { UNITS = 3 };
+enum { UNIT_CONNECTIONS, UNIT_MESSAGES, UNIT_RECIPIENTS, UNITS };
 static const struct unit {
     const char *name, *heading;
 } units[UNITS] = {
-    {"connections", "CONNECTIONS"}, {"messages", "MESSAGES"}, {"recipients", "RECIPIENTS"}};
+    [UNIT_CONNECTIONS] = {"connections", "CONNECTIONS"},
+    [UNIT_MESSAGES] = {"messages", "MESSAGES"},
+    [UNIT_RECIPIENTS] = {"recipients", "RECIPIENTS"},
+};
 
 static bool has_unit(const struct name_parts *counter, const struct unit *unit) {
     return strcmp(name_option[counter->option].unit, unit->name) == 0;
 }
 
-/* Return what a counter counts; connections if its name is invalid.
- * @return NULL: the output is for scripts, which get one table for all units */
-static const struct unit *unit_of(const json_t *counter) {
+/* Return the unit in whose table a counter belongs, or NULL if the output is for scripts. */
+static const struct unit *table_of(const json_t *counter) {
     struct name_parts parts;
     const bool is_valid = name_split_counter(field_text(counter, "name"), &parts);
 
+    /* Search backwards, so that an invalid name ends up with the connections. */
     const struct unit *unit = &units[UNITS - 1];
     while (unit > units && !(is_valid && has_unit(&parts, unit))) {
         unit--;
@@ -52,8 +61,9 @@ static const struct unit *unit_of(const json_t *counter) {
     return terminal_width(stdout) > 0 ? unit : NULL;
 }
 
+/* Return the width of the column of what was sent. On a terminal, it fits the longest heading. */
 static int sent_width(void) {
-    return terminal_width(stdout) > 0 ? (int)strlen(units[0].heading) : SENT_WIDTH;
+    return terminal_width(stdout) > 0 ? (int)strlen(units[UNIT_CONNECTIONS].heading) : SENT_WIDTH;
 }
 
 /* A terminal gets other headings than a script, because people take SENT for messages, and REFUSED
@@ -120,7 +130,7 @@ static void print_table(const json_t *counters, const struct unit *unit) {
 
     bool needs_headings = unit == NULL;
     json_array_foreach(counters, i, counter) {
-        if (unit_of(counter) == unit) {
+        if (table_of(counter) == unit) {
             needs_headings = true;
         }
     }
@@ -132,7 +142,7 @@ static void print_table(const json_t *counters, const struct unit *unit) {
     json_array_foreach(counters, i, counter) {
         const int width =
             text_truncate_to_width(name, sizeof name, field_text(counter, "name"), name_width, "~");
-        if (unit_of(counter) == unit) {
+        if (table_of(counter) == unit) {
             printf("%s%*s  %6" PRId64 "  ", name, name_width - width, "",
                    field_number(counter, "limit"));
             print_history_row(counter);
@@ -159,7 +169,7 @@ static void print_hourly_history(const json_t *counter) {
     json_t *hour;
 
     printf("%-16s  ", "HOUR FROM");
-    print_history_headings(unit_of(counter));
+    print_history_headings(table_of(counter));
 
     json_array_foreach(json_object_get(counter, "hours"), i, hour) {
         printf("%s  ", text_local_time(field_number(hour, "at"), "%Y-%m-%d %H:%M").text);
@@ -168,25 +178,27 @@ static void print_hourly_history(const json_t *counter) {
     print_legend();
 }
 
-/* Ask for a counter by its name. If there is none, take the name for a host, a domain or a [limit],
- * first for its connections, and then for its rate limits. */
+/* Ask for the history of a counter, or of all if `counter` is "". Operators may leave out the
+ * scope and the option of its name, so try each prefix with each suffix until the bridge knows
+ * the name: first all scopes for open connections, and then for each rate limit. *answer is the
+ * last answer, and must be NULL at first. */
 static int ask_bridge_for_history(const struct command *self, const struct bridge_client *client,
                                   int64_t hours, const char *counter, json_t **answer) {
     static const char *const scopes[] = {"", "host:", "domain:", "limit:"};
     enum { SCOPES = ARRAY_SIZE(scopes) };
 
-    for (size_t i = 0; i < (size_t)SCOPES * CONF_OPTIONS; i++) {
-        const char *prefix = scopes[i % SCOPES];
-        const char *suffix = name_option[i / SCOPES].suffix;
-        json_t *question = json_pack("{s:s, s:I, s:s++}", "command", "history", "hours",
-                                     (json_int_t)hours, "counter", prefix, counter, suffix);
-        if (question == NULL) {
+    for (size_t attempt = 0; attempt < (size_t)SCOPES * CONF_OPTIONS; attempt++) {
+        const char *prefix = scopes[attempt % SCOPES];
+        const char *suffix = name_option[attempt / SCOPES].suffix;
+        json_t *request = json_pack("{s:s, s:I, s:s++}", "command", "history", "hours",
+                                    (json_int_t)hours, "counter", prefix, counter, suffix);
+        if (request == NULL) {
             return command_print_usage_error(self, "COUNTER is not plain text (UTF-8)");
         }
 
         json_decref(*answer);
         *answer = NULL;
-        const int status = ask_bridge(client, question, answer);
+        const int status = ask_bridge(client, request, answer);
         const bool is_found =
             *counter == '\0' || json_array_size(json_object_get(*answer, "counters")) > 0;
         if (is_found || status != EX_OK) {

@@ -1,5 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare member: add a member to the cluster, or remove one. */
+/*
+ * slotshare member: add a member to the cluster, or remove one.
+ *
+ * The member list is in two places. The bridges commit and remember the change as a runtime
+ * change, and that is what counts. This host's configuration file is edited, too, because people
+ * read it; a member is one line there:
+ *   member mta4 = tls+tcp://mta4.example.com:7946
+ * The edit is made and validated in memory first, then the cluster is changed, and the file is
+ * written last. With --config, only the file is changed.
+ */
 #include <errno.h>
 #include <limits.h>
 #include <stddef.h>
@@ -16,7 +25,10 @@
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/config_file.h"
 
-enum { DEAD_WAIT_MS = 60000 }; /* the default of --wait with --dead, on a terminal */
+enum {
+    DEAD_WAIT_MS = 60000, /* the default of --wait with --dead, on a terminal */
+    WAIT_NOT_GIVEN = -1,  /* in client.wait_ms, until the default is known */
+};
 
 struct settings {
     struct bridge_client client;
@@ -24,7 +36,8 @@ struct settings {
     bool witness, dead;
     bool adding;            /* the action is not "remove" */
     const char *name, *url; /* the operands; url: only of a member to add */
-    /* "__move" instead of "add", private to init and join: URL replaces those in all files */
+    /* The action is "__move", which is private to init and join. It is like "add", but the URL
+     * replaces the one that any file has for this member. */
     bool moves;
 };
 
@@ -40,19 +53,22 @@ static const struct option_row option_rows[] = {
 
 /* ---- the file: edited line by line, to keep comments and order ---- */
 
-struct edit {
+/* A configuration file that is being edited in memory. */
+struct config_edit {
     char *path; /* the path of the file itself, not of a symbolic link */
     char *text;
     struct conf *conf; /* parsed text */
 };
 
+/* Print that the action `what` has failed with errno, and return the exit status. */
 static int report_file_error(const char *program, const char *path, const char *what) {
     int file_errno = errno;
     fprintf(stderr, "%s: %s: cannot %s: %s\n", program, path, what, strerror(file_errno));
     return file_errno == EACCES || file_errno == EPERM ? EX_NOPERM : EX_OSERR;
 }
 
-/* @return NULL: errno says why. */
+/* Return the text of a file, which the caller frees. Return NULL with errno if it cannot be
+ * read, is empty, or contains a NUL. */
 static char *read_config_text(const char *path) {
     FILE *file = fopen(path, "re");
     char *text = NULL;
@@ -73,8 +89,8 @@ static char *read_config_text(const char *path) {
     return text;
 }
 
-/* Parse the text, and print its errors. */
-static int validate_config_text(struct edit *edit) {
+/* Parse edit->text into edit->conf, print its errors, and return the exit status. */
+static int config_edit_parse(struct config_edit *edit) {
     struct conf_errors errors = {0};
     conf_free(edit->conf);
     edit->conf = NULL;
@@ -85,21 +101,23 @@ static int validate_config_text(struct edit *edit) {
     return result == 0 ? EX_OK : EX_CONFIG;
 }
 
-static void config_edit_close(struct edit *edit) {
+static void config_edit_close(struct config_edit *edit) {
     conf_free(edit->conf);
     free(edit->path);
     free(edit->text);
-    *edit = (struct edit){0};
+    *edit = (struct config_edit){0};
 }
 
-static int read_cluster_config(struct edit *edit, const char *program, const char *path) {
+/* Read and parse the file at edit->path, which is NULL with errno if `path` could not be
+ * resolved. Refuse the file of a single host. Return the exit status. */
+static int config_edit_read(struct config_edit *edit, const char *program, const char *path) {
     if (edit->path != NULL) {
         edit->text = read_config_text(edit->path);
     }
 
     int status;
     if (edit->text != NULL) {
-        status = validate_config_text(edit);
+        status = config_edit_parse(edit);
     } else {
         status = report_file_error(program, path, "read it");
     }
@@ -116,10 +134,10 @@ static int read_cluster_config(struct edit *edit, const char *program, const cha
 }
 
 /* Read and parse the file. After an error, there is nothing to close. */
-static int config_edit_open(struct edit *edit, const char *program, const char *path) {
-    *edit = (struct edit){.path = realpath(path, NULL)};
+static int config_edit_open(struct config_edit *edit, const char *program, const char *path) {
+    *edit = (struct config_edit){.path = realpath(path, NULL)};
 
-    const int status = read_cluster_config(edit, program, path);
+    const int status = config_edit_read(edit, program, path);
     if (status != EX_OK) {
         config_edit_close(edit);
     }
@@ -139,7 +157,7 @@ static const char *find_line(const char *text, uint32_t line) {
 
 /* Replace the lines from `from` up to, but not including, `to`, and parse the result.
  * @return the exit status */
-static int config_edit_replace_lines(struct edit *edit, uint32_t from, uint32_t to,
+static int config_edit_replace_lines(struct config_edit *edit, uint32_t from, uint32_t to,
                                      const char *replacement) {
     const char *start = find_line(edit->text, from);
     const bool lacks_final_newline = start > edit->text && start[-1] != '\n';
@@ -153,10 +171,10 @@ static int config_edit_replace_lines(struct edit *edit, uint32_t from, uint32_t 
 
     free(edit->text);
     edit->text = text;
-    return validate_config_text(edit);
+    return config_edit_parse(edit);
 }
 
-static int config_edit_save(const struct edit *edit, const char *program) {
+static int config_edit_save(const struct config_edit *edit, const char *program) {
     struct stat old;
     if (stat(edit->path, &old) != 0 || !replace_file(edit->path, edit->text, &old)) {
         return report_file_error(program, edit->path, "write it");
@@ -166,7 +184,7 @@ static int config_edit_save(const struct edit *edit, const char *program) {
 
 /* ---- the member list ---- */
 
-static uint32_t last_member_line(const struct edit *edit) {
+static uint32_t last_member_line(const struct config_edit *edit) {
     uint32_t last = 0;
     for (uint32_t i = 0; i < edit->conf->members; i++) {
         if (edit->conf->member[i].line > last) {
@@ -176,7 +194,7 @@ static uint32_t last_member_line(const struct edit *edit) {
     return last;
 }
 
-static int add_member_line(struct edit *edit, const struct command *self,
+static int add_member_line(struct config_edit *edit, const struct command *self,
                            const struct settings *settings) {
     const char *name = settings->name;
     if (conf_member_find(edit->conf, name) != NULL) {
@@ -194,7 +212,8 @@ static int add_member_line(struct edit *edit, const struct command *self,
     return config_edit_replace_lines(edit, last + 1, last + 1, line);
 }
 
-static int remove_member_line(struct edit *edit, const struct command *self, const char *name) {
+static int remove_member_line(struct config_edit *edit, const struct command *self,
+                              const char *name) {
     const struct conf_member *member = conf_member_find(edit->conf, name);
     if (member == NULL) {
         fprintf(stderr, "%s: %s: has no member %s\n", self->program, edit->path, name);
@@ -222,7 +241,7 @@ static void print_next_steps(const struct settings *settings) {
 
 /* In a cluster that 'slotshare init' has set up, say what the removal of the CA host needs. Only
  * that host knows that it is the one, by its ca.key. */
-static void print_ca_host_removal_hint(const struct edit *edit, const char *name) {
+static void print_ca_host_removal_hint(const struct config_edit *edit, const char *name) {
     char path[PATH_MAX];
     const char *slash = strrchr(edit->conf->ca, '/');
     const int directory_length = slash != NULL ? (int)(slash - edit->conf->ca) : 0;
@@ -276,12 +295,12 @@ static int change_cluster_membership(const struct settings *settings) {
         return EX_CONFIG;
     }
 
-    return ask_bridge_to_apply_change(&settings->client, &change, false);
+    return ask_bridge_to_apply_change(&settings->client, &change, /* all = */ false);
 }
 
 /* The bridges remember the change, but a person reads the file. So change the file, too, if its
  * directory is writable. */
-static void save_config_file_if_writable(const struct edit *edit, const char *program) {
+static void save_config_file_if_writable(const struct config_edit *edit, const char *program) {
     char directory[4096];
     const int length = (int)(strrchr(edit->path, '/') - edit->path + 1);
     (void)snprintf(directory, sizeof directory, "%.*s", length, edit->path);
@@ -293,9 +312,9 @@ static void save_config_file_if_writable(const struct edit *edit, const char *pr
     }
 }
 
-/* Make the change in the text. replaces: an added member may already have a line, with another URL
- */
-static int edit_member_list(struct edit *edit, const struct command *self,
+/* Add or remove the line of the member in the text. With `replaces`, a member that is added may
+ * have a line already, which is removed first. */
+static int edit_member_list(struct config_edit *edit, const struct command *self,
                             const struct settings *settings, bool replaces) {
     const bool removes_line =
         !settings->adding || (replaces && conf_member_find(edit->conf, settings->name) != NULL);
@@ -312,30 +331,35 @@ static int edit_member_list(struct edit *edit, const struct command *self,
     return add_member_line(edit, self, settings);
 }
 
+/* Carry out the command, and return the exit status. The file is edited and validated in memory
+ * before anything changes, so that an error in it leaves both the cluster and the file alone. */
 static int change_members(const struct command *self, const struct settings *settings) {
-    struct edit edit;
-    json_t *answer = NULL;
+    /* 1. Find the file, and read it. */
+    struct config_edit edit;
+    json_t *bridge_status = NULL;
     const char *path = settings->config;
     int status = EX_OK;
     if (path == NULL) { /* change the file that the bridge reads */
-        status = ask_bridge_status(&settings->client, &answer);
-        path = field_text(answer, "file");
+        status = ask_bridge_status(&settings->client, &bridge_status);
+        path = field_text(bridge_status, "file");
     }
 
-    /* An edit would let an outdated file replace the one that another member has pushed. */
-    const bool is_outdated = *field_text(answer, "adopted") != '\0';
+    /* The file is outdated if the bridge has adopted one from another member instead. It must not
+     * be edited then, because a changed file would replace the adopted one. */
+    const bool is_outdated = *field_text(bridge_status, "adopted") != '\0';
     const bool was_removed =
-        answer != NULL &&
-        find_entry_by_name(json_object_get(answer, "members"), settings->name) == NULL;
+        bridge_status != NULL &&
+        find_entry_by_name(json_object_get(bridge_status, "members"), settings->name) == NULL;
     if (status == EX_OK) {
         status = config_edit_open(&edit, self->program, path);
     }
-    json_decref(answer);
+    json_decref(bridge_status);
     if (status != EX_OK) {
         return status;
     }
 
-    /* The file may have the new list already, and may not have members that were added before. */
+    /* 2. Edit the text. The file may have the new list already, and may lack members that were
+     * added before. */
     const struct conf_member *member = conf_member_find(edit.conf, settings->name);
     const bool file_has_change = settings->adding
                                      ? member != NULL && strcmp(member->url, settings->url) == 0
@@ -348,7 +372,7 @@ static int change_members(const struct command *self, const struct settings *set
         status = declare_member_dead(&settings->client, settings->name);
     }
 
-    /* With --config, change only the file. Otherwise change the cluster before the file. */
+    /* 3. With --config, write only the file. Otherwise change the cluster, and then the file. */
     if (status == EX_OK && settings->config != NULL) {
         status = config_edit_save(&edit, self->program);
         if (status == EX_OK) {
@@ -366,6 +390,7 @@ static int change_members(const struct command *self, const struct settings *set
         }
     }
 
+    /* 4. Print what is left to do. EX_TEMPFAIL means accepted, but not committed yet. */
     if (status == EX_OK || status == EX_TEMPFAIL) {
         if (status == EX_TEMPFAIL && !settings->adding) {
             printf("%s is NOT removed yet.%s\n", settings->name,
@@ -385,20 +410,20 @@ static int change_members(const struct command *self, const struct settings *set
 }
 
 static int run_member(const struct command *self, int argc, char **argv) {
-    struct settings settings = {.client.wait_ms = -1};
+    struct settings settings = {.client.wait_ms = WAIT_NOT_GIVEN};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
-    char **operand = argv + first;
-    const int operands = argc - first;
+    char **operands = argv + first;
+    const int operand_count = argc - first;
 
-    settings.moves = operands > 0 && strcmp(operand[0], "__move") == 0;
-    settings.adding = settings.moves || (operands > 0 && strcmp(operand[0], "add") == 0);
-    if (operands == 0 || (!settings.adding && strcmp(operand[0], "remove") != 0)) {
+    settings.moves = operand_count > 0 && strcmp(operands[0], "__move") == 0;
+    settings.adding = settings.moves || (operand_count > 0 && strcmp(operands[0], "add") == 0);
+    if (operand_count == 0 || (!settings.adding && strcmp(operands[0], "remove") != 0)) {
         return command_print_usage_error(self, "say add or remove");
     }
-    if (settings.adding && operands != 3) {
+    if (settings.adding && operand_count != 3) {
         return command_print_usage_error(self, "add needs NAME and URL");
     }
-    if (!settings.adding && operands != 2) {
+    if (!settings.adding && operand_count != 2) {
         return command_print_usage_error(self, "remove needs NAME");
     }
 
@@ -410,12 +435,12 @@ static int run_member(const struct command *self, int argc, char **argv) {
         return command_print_usage_error(self, "--dead needs the bridge, so it excludes --config");
     }
 
-    if (settings.client.wait_ms < 0) {
+    if (settings.client.wait_ms < 0) { /* still WAIT_NOT_GIVEN */
         const bool waits_long = settings.dead && isatty(STDOUT_FILENO);
         settings.client.wait_ms = waits_long ? DEAD_WAIT_MS : DEFAULT_WAIT_MS;
     }
-    settings.name = operand[1];
-    settings.url = operand[2];
+    settings.name = operands[1];
+    settings.url = operands[2];
 
     bridge_client_init(&settings.client, self);
     return command_flush_stdout(self->program, change_members(self, &settings));

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare mx: list the MX hosts of a domain, and the limit that applies to each. */
+/*
+ * slotshare mx: list the MX hosts of a domain, and the limit that applies to a connection to
+ * each. The limits are those in force in a segment, or with --config, those of a file.
+ *
+ * Each host is first described as a JSON object, which the help text at the end of this file
+ * documents. The table is printed from those objects, so that both forms agree.
+ */
 #include <inttypes.h>
 #include <stddef.h>
 #include <stdlib.h>
@@ -39,7 +45,8 @@ static json_t *usage_json(bool in_force, const int *number) {
     return in_force ? json_integer(*number) : json_null();
 }
 
-/* Describe a host, and the limit of a connection to it. in_force: the limit is from a segment */
+/* Describe a host, and the limit of a connection to it. `in_force` is true if the limit is from
+ * a segment, and so has a usage. */
 static json_t *host_json(const struct mx_host *host, const struct slotshare_limit *limit,
                          bool in_force) {
     /* clang-format off */
@@ -66,7 +73,7 @@ static struct short_text format_number_field(const json_t *host, const char *key
     return text_format_limit(field_number(host, key));
 }
 
-static void print_mx_row(const json_t *host, int width) {
+static void print_mx_row(const json_t *host, int host_width) {
     struct short_text limit = format_number_field(host, "limit");
     const char *source = field_text(host, "source");
     const int64_t seconds = field_number(host, "seconds");
@@ -75,13 +82,20 @@ static void print_mx_row(const json_t *host, int width) {
                        field_number(host, "limit"), seconds);
     }
 
+    /* clang-format off */
     print_line(stdout, "%5" PRId64 "  %-*s  %7" PRId64 "  %9s  %9s  %6s  %7s  %-15s  %s  (%s%s)",
-               field_number(host, "preference"), width, field_text(host, "host"),
-               field_number(host, "ttl"), limit.text, format_number_field(host, "share").text,
+               field_number(host, "preference"),
+               host_width, field_text(host, "host"),
+               field_number(host, "ttl"),
+               limit.text,
+               format_number_field(host, "share").text,
                format_number_field(host, "in_use").text,
-               format_number_field(host, "cluster_in_use").text, field_text(host, "scope"),
-               field_text(host, "counter"), *source != '\0' ? source : "-",
+               format_number_field(host, "cluster_in_use").text,
+               field_text(host, "scope"),
+               field_text(host, "counter"),
+               *source != '\0' ? source : "-",
                field_is_true(host, "observed") ? "; only observed" : "");
+    /* clang-format on */
 }
 
 static int width_of_host_column(const struct mx_list *list) {
@@ -94,17 +108,17 @@ static int width_of_host_column(const struct mx_list *list) {
 }
 
 static void print_mx_table(const struct mx_list *list, const char *domain, const json_t *hosts) {
-    const int width = width_of_host_column(list);
+    const int host_width = width_of_host_column(list);
     const char *title = list->implicit ? "no MX record: mail goes to its own address" : "MX hosts";
 
     print_line(stdout, "%s: %s", domain, title);
-    printf("%5s  %-*s  %7s  %9s  %9s  %6s  %7s  %-15s  %s\n", "PREF", width, "HOST", "TTL", "LIMIT",
-           "SHARE", "IN USE", "CLUSTER", "SCOPE", "COUNTED AS");
+    printf("%5s  %-*s  %7s  %9s  %9s  %6s  %7s  %-15s  %s\n", "PREF", host_width, "HOST", "TTL",
+           "LIMIT", "SHARE", "IN USE", "CLUSTER", "SCOPE", "COUNTED AS");
 
     size_t i;
     json_t *host;
     json_array_foreach(hosts, i, host) {
-        print_mx_row(host, width);
+        print_mx_row(host, host_width);
     }
 }
 
@@ -115,7 +129,7 @@ static int show_mx_hosts(const char *program, const struct settings *settings, c
         const char *binding = settings->binding != NULL ? settings->binding : "";
         const struct slotshare_connection connection = {binding, domain, list->host[i].name};
         struct slotshare_explanation why;
-        const int result = limits_explain(limits, &connection, "", &why);
+        const int result = limits_explain(limits, &connection, /* counter = */ "", &why);
         if (result != SLOTSHARE_OK) {
             json_decref(hosts);
             return command_print_library_error(program, result, "");
@@ -127,9 +141,13 @@ static int show_mx_hosts(const char *program, const struct settings *settings, c
     }
 
     if (settings->json) {
-        json_t *root =
-            json_pack("{s:i, s:o, s:b, s:o}", "format", FORMAT_VERSION, "domain",
-                      text_to_json_string(domain), "implicit", (int)list->implicit, "hosts", hosts);
+        /* clang-format off */
+        json_t *root = json_pack("{s:i, s:o, s:b, s:o}",
+                                 "format", FORMAT_VERSION,
+                                 "domain", text_to_json_string(domain),
+                                 "implicit", (int)list->implicit,
+                                 "hosts", hosts);
+        /* clang-format on */
         return command_print_json(program, root);
     }
 

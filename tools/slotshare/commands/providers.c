@@ -1,6 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare providers: install, compare or remove the limits for large receivers. The new
- * configuration is checked in memory, so a failure leaves the files as they were. */
+/*
+ * slotshare providers: install, compare or remove the limits for large receivers that come with
+ * slotshare.
+ *
+ * This "list" is written to a drop-in, a file in slotshare.ini.d/ that is read after the main
+ * file. It omits the entries that would conflict with the operator's own sections. The command
+ * first makes a plan: it loads the old and the new configuration in memory, so a failure leaves
+ * the files as they were. Then it prints the differences, writes the drop-in, and becomes
+ * `slotshare reload`.
+ *
+ * A configuration with its drop-ins is one text, in which a line of FILES_MARK and a path begins
+ * each further file:
+ *   ;; file /etc/slotshare/slotshare.ini.d/providers.ini
+ */
 #include <errno.h>
 #include <libgen.h>
 #include <limits.h>
@@ -34,19 +46,19 @@ static const struct option_row option_rows[] = {
 
 /* The configuration before and after the command. */
 struct plan {
-    const char *path;       /* the main file */
-    const char *drop_in;    /* the path of the file with the providers' limits */
-    bool has_file;          /* `path` exists */
-    char *operator_text;    /* the text of all files but the drop-in */
-    char *old_list, *list;  /* the text of the drop-in, before and after; NULL: none */
-    char *omitted;          /* a line for each entry that `list` lacks */
-    struct conf *old, *new; /* the whole configuration; old: NULL if its drop-in has errors */
+    const char *path;          /* the main file */
+    const char *drop_in;       /* the path of the file with the providers' limits */
+    bool has_file;             /* `path` exists */
+    char *operator_text;       /* the text of all files but the drop-in */
+    char *old_list, *new_list; /* the text of the drop-in, before and after; NULL: none */
+    char *omitted;             /* a line for each entry that `new_list` lacks */
+    struct conf *old, *new;    /* the whole configuration; old: NULL if its drop-in has errors */
 };
 
 static void plan_free(struct plan *plan) {
     free(plan->operator_text);
     free(plan->old_list);
-    free(plan->list);
+    free(plan->new_list);
     free(plan->omitted);
     conf_free(plan->old);
     conf_free(plan->new);
@@ -92,7 +104,8 @@ static int read_files(struct plan *plan, struct conf_errors *errors) {
     return cut_out_drop_in(plan, mark);
 }
 
-/* Load the operator's files with this drop-in. list: NULL: none @return NULL: there are errors */
+/* Load the operator's files with `list` as the text of the drop-in, or without one if it is
+ * NULL. Return NULL if there are errors. */
 static struct conf *load_config_with_provider_list(const struct plan *plan, const char *list,
                                                    struct conf_errors *errors) {
     struct conf *conf = NULL;
@@ -107,11 +120,11 @@ static struct conf *load_config_with_provider_list(const struct plan *plan, cons
     return conf;
 }
 
-/* Set plan->list and plan->omitted. @return false: out of memory */
+/* Set plan->new_list and plan->omitted. @return false: out of memory */
 static bool build_provider_list(struct plan *plan, const struct conf *operator_conf) {
-    size_t size[2];
-    FILE *list = open_memstream(&plan->list, &size[0]);
-    FILE *omitted = open_memstream(&plan->omitted, &size[1]);
+    size_t sizes[2]; /* open_memstream() needs them; the texts end with a NUL */
+    FILE *list = open_memstream(&plan->new_list, &sizes[0]);
+    FILE *omitted = open_memstream(&plan->omitted, &sizes[1]);
 
     bool is_built =
         list != NULL && omitted != NULL && providers_write_list(operator_conf, list, omitted);
@@ -124,6 +137,7 @@ static bool build_provider_list(struct plan *plan, const struct conf *operator_c
     return is_built;
 }
 
+/* Fill in the plan for switching the list on or off, and return the exit status. */
 static int plan_provider_list_change(struct plan *plan, bool on, struct conf_errors *errors) {
     const int status = read_files(plan, errors);
     if (status != EX_OK) {
@@ -140,7 +154,7 @@ static int plan_provider_list_change(struct plan *plan, bool on, struct conf_err
         }
         conf_free(plan->new);
         conf_errors_free(errors);
-        plan->new = load_config_with_provider_list(plan, plan->list, errors);
+        plan->new = load_config_with_provider_list(plan, plan->new_list, errors);
     }
     return plan->new != NULL ? EX_OK : EX_CONFIG;
 }
@@ -148,8 +162,12 @@ static int plan_provider_list_change(struct plan *plan, bool on, struct conf_err
 /* Print the limits of the drop-in that `other` does not have in the same form. @return how many */
 static unsigned print_limits_missing_from_other(const char *sign, const struct conf *conf,
                                                 const struct conf *other) {
+    if (conf == NULL) {
+        return 0;
+    }
+
     unsigned count = 0;
-    for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
+    for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
         const struct conf_limit *counterpart = NULL;
         if (other != NULL) {
@@ -182,7 +200,7 @@ static void print_connections_briefly(const struct conf *conf) {
                            (int)limit->limit);
         }
     }
-    print_wrapped(4, "connections at once:%s", text);
+    print_wrapped(/* indent = */ 4, "connections at once:%s", text);
 }
 
 /* ---- changing the files ---- */
@@ -197,8 +215,9 @@ static bool write_public_file(const char *path, const char *text) {
     return replace_file(path, text, NULL);
 }
 
-/* @param backup  the path for the former drop-in
- * @return the file that could not be written, with errno; NULL: done */
+/* Carry out the plan, and keep the former drop-in at the path `backup`. Create the main file if
+ * there is none. Return NULL if all is done, or else the path that could not be written, with
+ * errno. */
 static const char *write_or_remove_drop_in(const struct plan *plan, const char *backup) {
     (void)umask(022);
     if (!plan->has_file &&
@@ -209,22 +228,24 @@ static const char *write_or_remove_drop_in(const struct plan *plan, const char *
         return backup;
     }
 
-    if (plan->list == NULL) {
+    if (plan->new_list == NULL) {
         return unlink(plan->drop_in) == 0 ? NULL : plan->drop_in;
     }
-    return write_public_file(plan->drop_in, plan->list) ? NULL : plan->drop_in;
+    return write_public_file(plan->drop_in, plan->new_list) ? NULL : plan->drop_in;
 }
 
 /* Become `slotshare reload`, if this file is in force. */
 static int exec_reload_if_config_is_active(const struct command *self, const struct plan *plan) {
     struct bridge_client client = {.name = plan->new->segment, .directory = plan->new->directory};
-    char in_force[PATH_MAX], real[2][PATH_MAX];
+    enum { IN_FORCE, PLANNED, PATHS };
+    char in_force[PATH_MAX];
+    char real[PATHS][PATH_MAX];
 
     bridge_client_init(&client, self);
     config_file_find_active(&client, in_force, sizeof in_force);
     const bool both_exist =
-        realpath(in_force, real[0]) != NULL && realpath(plan->path, real[1]) != NULL;
-    if (!both_exist || strcmp(real[0], real[1]) != 0) {
+        realpath(in_force, real[IN_FORCE]) != NULL && realpath(plan->path, real[PLANNED]) != NULL;
+    if (!both_exist || strcmp(real[IN_FORCE], real[PLANNED]) != 0) {
         print_line(stdout, "%s is not in force yet. Next: sudo slotshare postfix on (or exim on)",
                    plan->path);
         warn_of_ineffective_limits(plan->new);
@@ -237,13 +258,14 @@ static int exec_reload_if_config_is_active(const struct command *self, const str
     (void)fflush(stdout);
 
     /* Without the list, the file may have no limit left, which a plain reload refuses. */
-    const char *option = plan->list == NULL ? "--no-limits" : NULL;
+    const char *option = plan->new_list == NULL ? "--no-limits" : NULL;
     (void)execl("/proc/self/exe", "slotshare", "reload", in_force, option, (char *)NULL);
     print_line(stderr, "%s: cannot run 'slotshare reload': %s", self->program, strerror(errno));
     return EX_OSERR;
 }
 
-/* A file that was sent has the text of its drop-ins, each behind a mark with its name. */
+/* Return whether the configuration that another member has sent has the providers' list. That
+ * file has the text of all its drop-ins, each behind its mark. */
 static bool sent_file_has_list(const char *path) {
     FILE *file = fopen(path, "re");
     if (file == NULL) {
@@ -252,9 +274,12 @@ static bool sent_file_has_list(const char *path) {
 
     char line[PATH_MAX + sizeof FILES_MARK];
     bool has_list = false;
-    while (!has_list && fgets(line, sizeof line, file) != NULL) {
-        has_list = strncmp(line, FILES_MARK, strlen(FILES_MARK)) == 0 &&
-                   strstr(line, PROVIDERS_FILE "\n") != NULL;
+    while (fgets(line, sizeof line, file) != NULL) {
+        if (strncmp(line, FILES_MARK, strlen(FILES_MARK)) == 0 &&
+            strstr(line, PROVIDERS_FILE "\n") != NULL) {
+            has_list = true;
+            break;
+        }
     }
     (void)fclose(file);
     return has_list;
@@ -279,7 +304,8 @@ static bool uses_file_of_other_member(const struct command *self, const struct p
     return adopted;
 }
 
-/* @return how many limits go or come; 0 if the list is printed briefly */
+/* Print the limits that go and come, and the omitted entries. Return the number of those limits.
+ * If the list is being switched on, a terminal only gets a summary, and the result is 0. */
 static unsigned print_plan(const struct plan *plan, bool switches_on) {
     unsigned changes = 0;
     if (switches_on && terminal_width(stdout) > 0) {
@@ -289,12 +315,13 @@ static unsigned print_plan(const struct plan *plan, bool switches_on) {
         changes += print_limits_missing_from_other("+ ", plan->new, plan->old);
     }
 
-    for (char *rest = plan->omitted;;) {
+    char *rest = plan->omitted;
+    for (;;) {
         const char *line = strsep(&rest, "\n");
         if (line == NULL || *line == '\0') {
             break;
         }
-        print_wrapped(4, "%s", line);
+        print_wrapped(/* indent = */ 4, "%s", line);
     }
     return changes;
 }
@@ -303,14 +330,16 @@ static const char *on_or_off(bool is_on) {
     return is_on ? "on" : "off";
 }
 
+/* Print the plan, and if `applies` is set, carry it out and reload. Return the exit status,
+ * unless this process becomes `slotshare reload`. */
 static int print_diff_and_apply_plan(const struct command *self, const struct plan *plan,
                                      bool applies) {
     char backup[PATH_MAX + sizeof ".old"];
-    const bool on = plan->list != NULL;
+    const bool on = plan->new_list != NULL;
     const bool was_on = plan->old_list != NULL;
 
     const unsigned changes = print_plan(plan, applies && on && !was_on);
-    const bool is_same = on == was_on && (!on || strcmp(plan->list, plan->old_list) == 0);
+    const bool is_same = on == was_on && (!on || strcmp(plan->new_list, plan->old_list) == 0);
     if (!applies && !is_same) {
         const char *effect = changes > 0 ? "makes these changes" : "changes no limit";
         print_line(stdout, "the providers' limits are %s; 'slotshare providers %s' %s",
@@ -365,6 +394,7 @@ static int run_providers(const struct command *self, int argc, char **argv) {
     int status = plan_provider_list_change(&plan, on, &errors);
     print_conf_errors(&errors);
 
+    /* Without an action, the command only shows what "on" would do. */
     const bool applies = first < argc && !settings.dry_run;
     bool is_on_in_adopted = false;
     const bool is_adopted =

@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare quota set-used: tell the bridge how much of a quota is used, and wait until all members
- * count that number in place of their own.
+ * slotshare quota set-used: state how much of a quota is used, and wait until all members count
+ * that number in place of their own.
+ *
+ * The bridge answers the request "set-used" at once with a receipt, which has an "id" and the
+ * "limit". The command then polls "set-used-result" with that id while its "state" is "running".
+ * Any final state but "done" is a failure, for which "awaited" may name a member that has not
+ * answered.
  */
 #include <inttypes.h>
 #include <poll.h>
@@ -44,6 +49,7 @@ static bool is_whole_limit(const char *counter) {
     return strncmp(counter, "limit:", strlen("limit:")) == 0 && strchr(counter, ',') == NULL;
 }
 
+/* Print the final answer to "set-used-result", and return the exit status. */
 static int print_result(const struct bridge_client *client, const char *counter, int64_t used,
                         int64_t limit, const json_t *result) {
     const char *awaited = field_text(result, "awaited");
@@ -81,8 +87,14 @@ static json_t *set_used_request(const struct bridge_client *client, const char *
     json_t *user = text_to_json_string(user_name());
     json_t *reason = text_to_json_string(client->reason != NULL ? client->reason : "");
 
-    return json_pack("{s:s, s:o, s:I, s:o, s:o}", "command", "set-used", "counter", name, "used",
-                     (json_int_t)used, "user", user, "reason", reason);
+    /* clang-format off */
+    return json_pack("{s:s, s:o, s:I, s:o, s:o}",
+                     "command", "set-used",
+                     "counter", name,
+                     "used", (json_int_t)used,
+                     "user", user,
+                     "reason", reason);
+    /* clang-format on */
 }
 
 static int ask_bridge_to_set_quota_usage(const struct bridge_client *client, const char *counter,
@@ -103,7 +115,8 @@ static int ask_bridge_to_set_quota_usage(const struct bridge_client *client, con
     return status;
 }
 
-/* Counters have the number of a local user, and operators write its name.
+/* Replace "uid:NAME" in the name of a counter by "uid:NUMBER", because counters have the number
+ * of a local user, and operators write its name.
  * @return `buffer`, or `counter` if that names no user; NULL: this host has no such user */
 static const char *resolve_user_of_counter(const char *counter, char *buffer, size_t size) {
     const char *sender = strstr(counter, ",sender:uid:");

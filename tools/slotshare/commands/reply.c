@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare reply: show how slotshare classifies an SMTP reply, such as "too many connections", and
- * by which rule; or find and count the replies in logs.
+ * slotshare reply: show how slotshare classifies an SMTP reply, such as "too many connections",
+ * and by which rule; or find and count the replies in logs.
+ *
+ * A reply has a meaning, such as too_many, which decides how back-off reacts to it. A rule gives
+ * a meaning to the replies that match its text. Rules are built in, or are lines in
+ * [defaults].
+ *
+ * A log is plain text or the JSON of journalctl. A compressed log passes through two child
+ * processes: one feeds it to the other, which is the unpacker, such as gzip.
  */
 #include <ctype.h>
 #include <errno.h>
@@ -56,16 +63,18 @@ static void explain_reply(const struct ruleset *rules, const char *text) {
     }
 
     printf("          by \"%s = %.*s\"", reply_option[meaning], (int)rule.length, rule.text);
+    /* Only a built-in rule has a source. */
     printf(rule.source != NULL ? ", which is built in (%s)\n" : " of the configuration file\n",
            rule.source);
 }
 
 /* ---- logs ---- */
 
+/* What to do with the lines of a log. */
 struct reader {
     const char *program;
     const struct ruleset *rules;
-    bool every_line; /* print a line for each that is read, and no receiver */
+    bool every_line; /* print a meaning for each line, even one without a reply, and no receiver */
     json_t *counts;  /* for --summary: "MEANING RECEIVER" -> a number; NULL: print each reply */
 };
 
@@ -80,7 +89,8 @@ static void count_reply(json_t *counts, enum reply_meaning meaning, const char *
     (void)json_object_set_new_nocheck(counts, key, json_integer(count + 1));
 }
 
-static void read_line(const struct reader *reader, const char *text) {
+/* Find the reply in a line, and print or count it. */
+static void classify_log_line(const struct reader *reader, const char *text) {
     struct log_line line;
     json_t *entry = text[0] == '{' ? json_loads(text, 0, NULL) : NULL; /* journalctl -o json */
     const char *message = json_string_value(json_object_get(entry, "MESSAGE"));
@@ -100,21 +110,22 @@ static void read_line(const struct reader *reader, const char *text) {
     json_decref(entry);
 }
 
-/* Of a very long line, only the beginning is read. */
+/* Classify each line of a log. Of a very long line, only the beginning is used. */
 static void read_lines(const struct reader *reader, FILE *log) {
     static char line[64 * 1024];
     for (int c = 0; c != EOF;) {
         size_t length = 0;
         while ((c = getc_unlocked(log)) != EOF && c != '\n') {
             if (length < sizeof line - 1) {
-                line[length++] = (char)c;
+                line[length] = (char)c;
+                length++;
             }
         }
         line[length] = '\0';
 
         line[strcspn(line, "\r")] = '\0';
         if (*line != '\0') {
-            read_line(reader, line);
+            classify_log_line(reader, line);
         }
     }
 }
@@ -125,10 +136,18 @@ struct packed_log {
     const char *unpacker;
 };
 
-/* Compare the next bytes, and leave them unread. glibc can push back any number of them. */
+static int peek_byte(FILE *log) {
+    return ungetc(getc(log), log);
+}
+
+/* Return whether the next bytes of the log are `magic`, and leave them unread. glibc can push
+ * back any number of bytes. */
 static bool log_begins_with(FILE *log, const char *magic) {
     size_t count = 0;
-    while (magic[count] != '\0' && ungetc(getc(log), log) == (unsigned char)magic[count]) {
+    while (magic[count] != '\0') {
+        if (peek_byte(log) != (unsigned char)magic[count]) {
+            break;
+        }
         (void)getc(log);
         count++;
     }
@@ -139,7 +158,7 @@ static bool log_begins_with(FILE *log, const char *magic) {
     return magic[count] == '\0';
 }
 
-/* @return NULL: the log is plain text */
+/* Return the program that unpacks the log, judging by its first bytes, or NULL for plain text. */
 static const char *find_unpacker(FILE *log) {
     static const struct {
         const char *program, *magic;
@@ -153,8 +172,9 @@ static const char *find_unpacker(FILE *log) {
     return NULL;
 }
 
-/* Start the unpacker, and feed it the log. It cannot read the log itself, because the beginning is
- * in the buffer of stdio already. */
+/* In a child process: start the unpacker, and feed it the struct packed_log in `data`. The
+ * unpacker cannot read the log itself, because the beginning is in the buffer of stdio already.
+ * Return the exit status of this process. */
 static int pipe_log_into_unpacker(const void *data) {
     const struct packed_log *packed = data;
     char block[BUFSIZ];
@@ -180,7 +200,8 @@ static int pipe_log_into_unpacker(const void *data) {
     return waitpid(child, &status, 0) == child && status == 0 ? EXIT_SUCCESS : EXIT_FAILURE;
 }
 
-/* @return false: the program has failed */
+/* Classify the lines of a compressed log. Return false if the unpacker has failed. `reader` is a
+ * copy, because every_line does not apply to such a log. */
 static bool read_compressed(struct reader reader, const struct packed_log *packed) {
     pid_t child;
     FILE *plain = subprocess_fork(pipe_log_into_unpacker, packed, &child);
@@ -243,16 +264,18 @@ static int print_summary(const char *program, json_t *counts) {
         return command_print_library_error(program, SLOTSHARE_ESYSTEM, "out of memory");
     }
 
-    size_t size = 0;
+    size_t total_count = 0;
     const char *key;
     json_t *count;
     json_object_foreach(counts, key, count) {
-        totals[size++] = (struct total){key, json_integer_value(count)};
+        struct total *total = &totals[total_count];
+        total_count++;
+        *total = (struct total){key, json_integer_value(count)};
     }
-    qsort(totals, size, sizeof *totals, compare_totals);
+    qsort(totals, total_count, sizeof *totals, compare_totals);
 
     puts("REPLIES MEANING   RECEIVER");
-    for (size_t i = 0; i < size; i++) {
+    for (size_t i = 0; i < total_count; i++) {
         print_line(stdout, "%7lld %s", (long long)totals[i].count, totals[i].key);
     }
     free(totals);
@@ -280,8 +303,8 @@ static int run_reply(const struct command *self, int argc, char **argv) {
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (settings.list) {
         for (size_t i = 0; reply_get_built_in_rule(i, &rule) != REPLY_UNKNOWN; i++) {
-            printf("%s = %s ; %s\n", reply_option[reply_get_built_in_rule(i, &rule)], rule.text,
-                   rule.source);
+            const enum reply_meaning meaning = reply_get_built_in_rule(i, &rule);
+            printf("%s = %s ; %s\n", reply_option[meaning], rule.text, rule.source);
         }
         return command_flush_stdout(self->program, EX_OK);
     }
@@ -302,6 +325,7 @@ static int run_reply(const struct command *self, int argc, char **argv) {
         }
     }
     if (status == EX_OK && first == argc) {
+        /* Answer each line for a script that reads the output, or a person who types the input. */
         reader.every_line = !settings.summary && (!isatty(STDOUT_FILENO) || isatty(STDIN_FILENO));
         status = read_log(&reader, stdin, "standard input");
     }

@@ -1,9 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare run: run a command while holding a slot, like flock(1).
+/*
+ * slotshare run: run a command while holding a slot, like flock(1).
  *
  * The command can leave processes in the background, and mail servers close all descriptors that
- * they inherit. So a keeper stands between this process and the command. It adopts these processes,
- * and keeps the slot while one of them has a connection, or seems about to open one. */
+ * they inherit. So there are three processes, each the parent of the next:
+ *   run      acquires the slot, passes signals on, and exits with the status of the command
+ *   keeper   adopts the processes that the command leaves, and keeps the slot while one of them has
+ *            a connection, or seems about to open one
+ *   command  what the user has asked for
+ *
+ * Usually the keeper exits soon after the command. If it must stay, it sends SIGNAL_STAYS to
+ * `run`, which exits without releasing the slot. `slot_fd` is from slotshare_keep_fd(): the slot
+ * remains held while any process has a copy of that descriptor open.
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -36,6 +45,9 @@ enum { NOT_EXECUTABLE = 126, NOT_FOUND = 127, BY_SIGNAL = 128 }; /* exit statuse
 /* How long the bridge needs to store the usage of a quota: usually, and at most. */
 enum { CHECKPOINT_USUAL_MS = 100, CHECKPOINT_MAX_MS = 2000 };
 
+enum { ANY_SENDER = 0 };    /* in place of a process ID: see wait_for_command() */
+enum { NO_CANCEL_FD = -1 }; /* for slotshare_acquire_for() */
+
 /* Sent by the keeper if it stays. Its value is the exit status of the command. */
 #define SIGNAL_STAYS SIGRTMIN
 
@@ -61,8 +73,9 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-/* Make the set of signals to pass on to the command, and those of a child. */
-static void fill_forwarded_signal_set(sigset_t *set) {
+/* Make the set of signals that wait_for_command() waits for: those to pass on to the command,
+ * and those by which a child reports. */
+static void fill_watched_signal_set(sigset_t *set) {
     sigemptyset(set);
     sigaddset(set, SIGTERM);
     sigaddset(set, SIGINT);
@@ -109,13 +122,15 @@ static bool is_from_terminal(const siginfo_t *info) {
     return info->si_code == SI_KERNEL && (info->si_signo == SIGINT || info->si_signo == SIGQUIT);
 }
 
-/* Pass signals on to a child, until the command has ended. Also reap adopted processes.
- * @param only_from  pass on only the signals of this process and of the child; 0: of all
- * @param stays      set if the child is a keeper that stays
- * @return the exit status */
+/* Pass signals on to a child until the command has ended, and reap adopted processes. Both `run`
+ * (whose child is the keeper) and the keeper (whose child is the command) wait here.
+ * @param only_from  in the keeper, the process ID of `run`: pass on only the signals that come
+ * from it or from the child. In `run`, ANY_SENDER
+ * @param stays      set if the child was killed, or is a keeper that stays. Only `run` uses this
+ * @return the exit status of the command */
 static int wait_for_command(const char *program, pid_t child, pid_t only_from, bool *stays) {
     sigset_t watched;
-    fill_forwarded_signal_set(&watched);
+    fill_watched_signal_set(&watched);
 
     for (;;) {
         siginfo_t info;
@@ -132,15 +147,16 @@ static int wait_for_command(const char *program, pid_t child, pid_t only_from, b
             return EX_OSERR;
         }
 
+        /* Look for further ended processes after each one, and after each SIGCHLD. */
         if (ended > 0 || sigwaitinfo(&watched, &info) < 0 || info.si_signo == SIGCHLD) {
             continue;
         }
-        if (info.si_signo == SIGNAL_STAYS && info.si_pid == child && only_from == 0) {
+        if (info.si_signo == SIGNAL_STAYS && info.si_pid == child && only_from == ANY_SENDER) {
             *stays = true;
             return info.si_value.sival_int;
         }
         if (!is_from_terminal(&info) &&
-            (only_from == 0 || info.si_pid == only_from || info.si_pid == child)) {
+            (only_from == ANY_SENDER || info.si_pid == only_from || info.si_pid == child)) {
             (void)kill(child, info.si_signo);
         }
     }
@@ -154,13 +170,15 @@ struct watch {
 };
 
 enum {
-    POLL_MS = 50,
+    FIRST_POLL_MS = 10, /* between two inspections while `run` still waits */
+    POLL_MS = 50,       /* between two inspections in the background */
     IDLE_MS = 300,      /* the slot is released after so long without a connection */
     STARTING_MS = 30000 /* for so long, an active process may be about to connect */
 };
 
-/* Return whether a process is left that needs the slot. */
-static bool some_descendant_needs_slot(struct watch *watch) {
+/* Reap the descendants that have ended, inspect the others, and update watch->last_needed.
+ * Return whether they still need the slot. */
+static bool poll_descendants(struct watch *watch) {
     pid_t ended;
     do {
         ended = waitpid(-1, NULL, WNOHANG);
@@ -178,8 +196,9 @@ static bool some_descendant_needs_slot(struct watch *watch) {
     return now - watch->last_needed < IDLE_MS;
 }
 
-/* End the hold of all copies of slot_fd, which daemons may have inherited. It is a socket in whose
- * queue a lock is in flight, or rarely that lock itself: see lock_keep_in_socket(). */
+/* Make all copies of slot_fd stop holding the slot, because daemons may have inherited some.
+ * slot_fd is usually a socket whose queue has the descriptor with the lock, which receiving the
+ * message closes. Rarely, it is that descriptor itself: see lock_keep_in_socket(). */
 static void release_inherited_slot_lock(int slot_fd) {
     const struct flock all = {.l_type = F_UNLCK, .l_whence = SEEK_SET};
     char byte;
@@ -193,14 +212,15 @@ static void release_inherited_slot_lock(int slot_fd) {
 static int run_keeper(const char *program, char **command, slotshare *handle, int slot_fd,
                       const sigset_t *mask) {
     const pid_t parent = getppid();
-    bool killed;
+    bool unused_stays;
 
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     const pid_t child = fork_with_parent_death_signal(program);
     if (child == 0) {
         exec_command(program, command, slot_fd, mask);
     }
-    const int status = child < 0 ? EX_OSERR : wait_for_command(program, child, parent, &killed);
+    const int status =
+        child < 0 ? EX_OSERR : wait_for_command(program, child, parent, &unused_stays);
 
     struct stat slot_stat = {0};
     (void)fstat(slot_fd, &slot_stat);
@@ -210,28 +230,28 @@ static int run_keeper(const char *program, char **command, slotshare *handle, in
 
     /* Wait a moment, so that the slot of an idle daemon is free when `run` returns. */
     do {
-        if (!some_descendant_needs_slot(&watch)) {
+        if (!poll_descendants(&watch)) {
             release_inherited_slot_lock(slot_fd);
             return status;
         }
-        (void)poll(NULL, 0, POLL_MS / 5);
+        (void)poll(NULL, 0, FIRST_POLL_MS);
     } while (watch.last_needed - watch.command_end < IDLE_MS);
 
     /* The slot is still needed, so let `run` return, and stay in the background. Keep no pipe of
      * the caller open, and no directory busy. Only slot_fd remains, as descriptor 0. */
     (void)prctl(PR_SET_PDEATHSIG, 0);
     (void)!chdir("/");
-    (void)dup2(slot_fd, 0);
+    (void)dup2(slot_fd, STDIN_FILENO);
     (void)close(STDOUT_FILENO);
     (void)close(STDERR_FILENO);
-    (void)syscall(SYS_close_range, 1U, ~0U, 0);
+    (void)syscall(SYS_close_range, /* first = */ 1U, /* last = */ ~0U, /* flags = */ 0);
     (void)sigqueue(parent, SIGNAL_STAYS, (union sigval){.sival_int = status});
 
-    while (some_descendant_needs_slot(&watch)) {
+    while (poll_descendants(&watch)) {
         (void)poll(NULL, 0, POLL_MS);
     }
-    release_inherited_slot_lock(0);
-    (void)slotshare_reclaim(handle, 0);
+    release_inherited_slot_lock(STDIN_FILENO);
+    (void)slotshare_reclaim(handle, STDIN_FILENO);
     return status;
 }
 
@@ -243,7 +263,7 @@ static int start_command(const char *program, char **command, slotshare *handle,
     sigset_t old_mask;
     struct sigaction default_action = {.sa_handler = SIG_DFL};
 
-    fill_forwarded_signal_set(&watched);
+    fill_watched_signal_set(&watched);
     /* If our parent ignored SIGCHLD, waitpid() would return no status. */
     (void)sigaction(SIGCHLD, &default_action, NULL);
     (void)sigprocmask(SIG_BLOCK, &watched, &old_mask);
@@ -255,10 +275,11 @@ static int start_command(const char *program, char **command, slotshare *handle,
     }
 
     (void)close(slot_fd);
-    return keeper < 0 ? EX_OSERR : wait_for_command(program, keeper, 0, stays);
+    return keeper < 0 ? EX_OSERR : wait_for_command(program, keeper, ANY_SENDER, stays);
 }
 
-/* Say which limit has refused. exhausted: the rate limit that admits nothing in time; NULL: none */
+/* Print which limit has refused, and return the exit status. `exhausted` is the rate limit that
+ * admits nothing within the time to wait, or NULL if there is none. */
 static int report_refusal(const struct command *self, slotshare *handle,
                           const struct slotshare_limit *exhausted) {
     struct slotshare_explanation why;
@@ -319,12 +340,14 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     const struct slotshare_limit *exhausted = rate != NULL ? &why.counter[rate->index] : NULL;
     const int wait_ms = exhausted != NULL ? 0 : (int)settings->wait_ms;
 
-    int result = slotshare_acquire_for(handle, &settings->to, recipients, &slot, wait_ms, -1);
+    int result =
+        slotshare_acquire_for(handle, &settings->to, recipients, &slot, wait_ms, NO_CANCEL_FD);
     if (result == SLOTSHARE_FULL && exhausted == NULL && refusal_awaits_checkpoint(handle)) {
-        result =
-            slotshare_acquire_for(handle, &settings->to, recipients, &slot, CHECKPOINT_MAX_MS, -1);
+        result = slotshare_acquire_for(handle, &settings->to, recipients, &slot, CHECKPOINT_MAX_MS,
+                                       NO_CANCEL_FD);
     }
 
+    /* slot_fd is a descriptor, or the negative error code of either call. */
     int status;
     const int slot_fd = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
     if (result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS) {
@@ -347,7 +370,7 @@ static int run_in_slot(const struct command *self, slotshare *handle,
 static int run_command_with_slot(const struct command *self, int argc, char **argv) {
     struct settings settings = {.recipients = 1};
     const int first = command_parse_or_exit(self, argc, argv, &settings);
-    char error[4096] = "";
+    char error[ERROR_TEXT_SIZE] = "";
     slotshare *handle = NULL;
     if (first >= argc) {
         return command_print_usage_error(self, "name the command to run");

@@ -1,5 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare status: show what the bridge knows about the cluster and its configurations. */
+/*
+ * slotshare status: show what is wrong, which mail waits, and what the bridge knows about the
+ * cluster.
+ *
+ * The facts come from a snapshot of the segment, and from the bridge's answer to "status", which
+ * is the JSON object `status` throughout this file. There are three forms of output: JSON, the
+ * short form for a terminal (status_brief.c), and the long form, which this file prints.
+ *
+ * A configuration has a digest, which is a hash of the settings on which all members must agree.
+ * Once it is committed, it also has an epoch, which numbers the commits. Before that, it is
+ * pending.
+ */
 #include <inttypes.h>
 #include <limits.h>
 #include <stddef.h>
@@ -60,7 +71,7 @@ static void print_uncommitted_config(const json_t *status) {
     print_what_change_waits_for(pending);
 }
 
-/* end: 0: there is no TLS */
+/* Print when the certificates expire. `end` is in seconds since 1970, or 0 without TLS. */
 static void print_certificate_expiry(int64_t end) {
     const int64_t days = (end - time(NULL)) / DAY_S;
     if (end != 0) {
@@ -102,7 +113,7 @@ static void print_bypass_status(const json_t *status) {
     putchar('\n');
 }
 
-/* adopted: the file from another member that replaces this host's own; "": none */
+/* Print this host's file. `adopted` is the file from another member that replaces it, or "". */
 static void print_config_file(const json_t *status, const char *adopted) {
     print_wrapped(LABEL_WIDTH, "file         %s%s%s", field_text(status, "file"),
                   *adopted != '\0' ? ", replaced by what another member has sent: " : "", adopted);
@@ -230,7 +241,7 @@ static void add_node_that_pushed_config(const struct bridge_client *client, json
     json_decref(answer);
 }
 
-static void print_member_table(const json_t *status, const struct problem_list *problems) {
+static void print_cluster_status(const json_t *status, const struct problem_list *problems) {
     size_t i;
     json_t *member;
     int name_width = NAME_WIDTH_MIN;
@@ -247,7 +258,8 @@ static void print_member_table(const json_t *status, const struct problem_list *
     }
 }
 
-/* Return the exit status for a monitoring system. */
+/* Return the exit status for a monitoring system. The levels of problems have the values of
+ * those statuses. `is_known` is false if nothing could be found out. */
 static int monitoring_exit_status(const struct problem_list *problems, bool is_known) {
     return is_known ? (int)problem_worst_level(problems) : EXIT_UNKNOWN;
 }
@@ -258,8 +270,9 @@ static bool wants_brief_status(const struct settings *settings, const json_t *st
            json_object_get(status, "foreign") == NULL;
 }
 
-static void print_status(const json_t *status, const json_t *mail,
-                         const struct problem_list *problems, bool is_known, bool is_single_host) {
+static void print_long_status(const json_t *status, const json_t *mail,
+                              const struct problem_list *problems, bool is_known,
+                              bool is_single_host) {
     if (is_known && problem_worst_level(problems) == PROBLEM_NOTE) {
         puts("OK");
     }
@@ -276,20 +289,21 @@ static void print_status(const json_t *status, const json_t *mail,
         print_bypass_status(status);
         quota_print_list(json_object_get(status, "quotas"));
     } else {
-        print_member_table(status, problems);
+        print_cluster_status(status, problems);
     }
 }
 
-/* Print what can be seen without the bridge.
- * @param result  of the request to the bridge
- * @return the exit status */
+/* Print what can be seen without the bridge, and return the exit status of the command.
+ * @param ask_status   the exit status of the failed request to the bridge
+ * @param read_result  the result of problems_read_segment() */
 static int show_status_without_bridge(const struct settings *settings,
-                                      const struct problem_list *problems, int result,
-                                      int reading) {
+                                      const struct problem_list *problems, int ask_status,
+                                      int read_result) {
     tables_print_problem_list(settings->check ? stdout : stderr, problems);
 
-    if (result == EX_UNAVAILABLE && problems->count == 0) {
-        const bool lacks_segment = reading == SLOTSHARE_ENOSEGMENT || reading == SLOTSHARE_EGONE;
+    if (ask_status == EX_UNAVAILABLE && problems->count == 0) {
+        const bool lacks_segment =
+            read_result == SLOTSHARE_ENOSEGMENT || read_result == SLOTSHARE_EGONE;
         if (lacks_segment) {
             print_line(stderr,
                        "%s: there is no segment yet, because slotshare does not run here. Write "
@@ -298,36 +312,39 @@ static int show_status_without_bridge(const struct settings *settings,
                        settings->client.program);
         }
     }
-    return settings->check ? monitoring_exit_status(problems, problems->count > 0) : result;
+    return settings->check ? monitoring_exit_status(problems, problems->count > 0) : ask_status;
 }
 
-/* reading: the result of snapshot_read() */
-static int show_status(const struct settings *settings, struct snapshot *snapshot, int reading) {
+/* Ask the bridge, print the status in the form that the options select, and return the exit
+ * status. `read_result` is that of problems_read_segment(). */
+static int show_status(const struct settings *settings, struct snapshot *snapshot,
+                       int read_result) {
     const struct bridge_client *client = &settings->client;
-    const bool has_segment = reading == SLOTSHARE_OK;
+    const bool has_segment = read_result == SLOTSHARE_OK;
     const bool is_single_host = has_segment && client->is_single_host;
     struct problem_list problems;
 
     /* A single host need not have a bridge, so an object stands in for its answer. */
     json_t *status = NULL;
-    int result = EX_OK;
+    int exit_status = EX_OK;
     if (is_single_host) {
-        status = json_pack("{s:b, s:o}", "segment", 1, "path",
+        status = json_pack("{s:b, s:o}", "segment", true, "path",
                            text_to_json_string(snapshot->segment.stat.path));
     } else {
-        result =
-            ask_bridge(client, json_pack("{s:s, s:b}", "command", "status", "reverts", 1), &status);
+        exit_status = ask_bridge(
+            client, json_pack("{s:s, s:b}", "command", "status", "reverts", true), &status);
     }
 
     if (json_object_get(status, "reverts") != NULL) {
         add_node_that_pushed_config(client, status);
     }
-    if (result == EX_OK && has_segment) {
+    if (exit_status == EX_OK && has_segment) {
         (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(client));
     }
-    problems_collect(client, snapshot, reading, result == EX_OK ? status : NULL, &problems);
-    if (result != EX_OK) {
-        return show_status_without_bridge(settings, &problems, result, reading);
+    problems_collect(client, snapshot, read_result, exit_status == EX_OK ? status : NULL,
+                     &problems);
+    if (exit_status != EX_OK) {
+        return show_status_without_bridge(settings, &problems, exit_status, read_result);
     }
 
     const bool is_known = has_segment || problems.count > 0;
@@ -335,42 +352,42 @@ static int show_status(const struct settings *settings, struct snapshot *snapsho
         (void)json_object_set_new(status, "trouble", problems_json(&problems));
         (void)json_object_set(status, "nodes", json_object_get(snapshot->status_file, "cluster"));
         (void)json_object_set(status, "mail", snapshot->mail);
-        result = command_print_json(client->program, status);
+        exit_status = command_print_json(client->program, status);
     } else {
         if (snapshot->mail != NULL && wants_brief_status(settings, status)) {
             status_print_brief(status, snapshot, &problems);
         } else {
-            print_status(status, snapshot->mail, &problems, is_known, is_single_host);
+            print_long_status(status, snapshot->mail, &problems, is_known, is_single_host);
         }
         json_decref(status);
-        result = command_flush_stdout(client->program, EX_OK);
+        exit_status = command_flush_stdout(client->program, EX_OK);
     }
 
-    if (settings->check && result == EX_OK) {
+    if (settings->check && exit_status == EX_OK) {
         return monitoring_exit_status(&problems, is_known);
     }
-    return result;
+    return exit_status;
 }
 
 static int run_status(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct snapshot snapshot = {0};
-    int result = command_parse(self, argc, argv, &settings, NULL);
+    int exit_status = command_parse(self, argc, argv, &settings, NULL);
 
-    if (result >= 0) {
-        const bool is_failed_check = result != EX_OK && settings.check;
-        return is_failed_check ? EXIT_UNKNOWN : result;
+    if (exit_status >= 0) { /* after --help or an error */
+        const bool is_failed_check = exit_status != EX_OK && settings.check;
+        return is_failed_check ? EXIT_UNKNOWN : exit_status;
     }
 
     bridge_client_init(&settings.client, self);
     struct segment_reader source = {.name = settings.client.name,
                                     .directory = settings.client.directory};
-    const int reading = problems_read_segment(&source, &snapshot);
-    result = show_status(&settings, &snapshot, reading);
+    const int read_result = problems_read_segment(&source, &snapshot);
+    exit_status = show_status(&settings, &snapshot, read_result);
 
     snapshot_free(&snapshot);
     segment_reader_close(&source);
-    return result;
+    return exit_status;
 }
 
 const struct command command_status = {
