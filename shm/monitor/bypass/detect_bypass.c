@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: MIT */
-/* Sample the host's SMTP connections and slots, and report a difference that several samples
- * confirm. The header explains why the comparison is sound. */
+/*
+ * Detect SMTP connections without a slot, and slots without a connection. The header explains why
+ * the comparison is sound.
+ *
+ * A *sample* lists the connections, counts the slots of all segments, and lists the connections
+ * again. Each sample compares the totals, and some also compare each process (socket_owners.h). A
+ * single sample can be wrong, so a number is reported only when CONFIRMATIONS of the last SAMPLES
+ * have reached it.
+ *
+ * A long-running program takes samples in a thread, and reads the latest result under the
+ * detector's lock. Other programs take a few samples themselves.
+ */
 #include "shm/monitor/bypass/detect_bypass.h"
 
 #include <dirent.h>
@@ -37,23 +47,24 @@ enum {
 struct bypass_detector {
     /* Only the sampling thread uses these. */
     struct segment_reader segment; /* the one that the caller named; its path tells the directory */
-    struct connections connections; /* listed before the slots are counted */
-    struct connections later;       /* listed after that */
-    struct ignored sample_ignored;  /* this sample's copy of `ignored`, for both lists */
-    struct ports further_ports;     /* further SMTP ports, for both lists */
-    uint64_t sample_idle_ms;        /* this sample's copy of `idle_ms` */
-    uint32_t found[SAMPLES];        /* a ring: the connections without a slot in each sample */
-    uint32_t samples;
-    uint32_t ticks;    /* of the thread, also those without a sample */
-    json_t *holders;   /* the result of the last search for holders */
-    json_t *idle;      /* as in the result; NULL: none */
-    int64_t was_idle;  /* the slots that were idle at the search before */
-    uint32_t slots;    /* the slots in use at the last sample */
-    char reason[1024]; /* why the last sample has failed */
+    struct connections connections;  /* listed before the slots are counted */
+    struct connections later;        /* listed after that */
+    struct ignored sample_ignored;   /* this sample's copy of `ignored`, for both lists */
+    struct ports further_ports;      /* further SMTP ports, for both lists */
+    uint64_t sample_idle_ms;         /* this sample's copy of `idle_ms` */
+    uint32_t recent_counts[SAMPLES]; /* a ring: the connections without a slot in each sample */
+    uint32_t sample_count;           /* modulo SAMPLES, the next place in that ring */
+    uint32_t ticks;                  /* the wake-ups of the thread, also those without a sample */
+    json_t *bypassers;   /* "holders" of the result, from a comparison of each process */
+    json_t *idle_report; /* "idle" of the result; NULL: no slot is idle */
+    int64_t
+        last_idle_count; /* idle slots at the last comparison of each process; can be negative */
+    uint32_t slots;      /* the slots in use at the last sample */
+    char reason[1024];   /* why the last sample has failed */
     struct periodic_task repeat;
 
     pthread_mutex_t lock; /* guards what follows */
-    json_t *latest;
+    json_t *latest;       /* the result of the last sample */
     struct ignored ignored;
     uint64_t idle_ms; /* a slot without a connection is idle after this time */
 };
@@ -67,9 +78,11 @@ static struct bypass_detector *create_detector(const char *name, const char *dir
 
     (void)pthread_mutex_init(&detector->lock, NULL);
     detector->segment = (struct segment_reader){.name = name, .directory = directory};
-    detector->holders = json_array();
-    detector->connections.ignored = detector->later.ignored = &detector->sample_ignored;
-    detector->connections.further = detector->later.further = &detector->further_ports;
+    detector->bypassers = json_array();
+    detector->later.ignored = &detector->sample_ignored;
+    detector->connections.ignored = &detector->sample_ignored;
+    detector->later.further = &detector->further_ports;
+    detector->connections.further = &detector->further_ports;
     detector->idle_ms = IDLE_MS;
     bypass_detector_set_ignored_networks(detector, conf);
     return detector;
@@ -91,8 +104,8 @@ void bypass_detector_set_ignored_networks(struct bypass_detector *detector,
 static void destroy_detector(struct bypass_detector *detector) {
     connections_free(&detector->connections);
     connections_free(&detector->later);
-    json_decref(detector->holders);
-    json_decref(detector->idle);
+    json_decref(detector->bypassers);
+    json_decref(detector->idle_report);
     json_decref(detector->latest);
     segment_reader_close(&detector->segment);
     (void)pthread_mutex_destroy(&detector->lock);
@@ -101,10 +114,10 @@ static void destroy_detector(struct bypass_detector *detector) {
 
 /* ---- the slots of all segments ---- */
 
-/* Add up the slots in use of a segment.
- * @return false: it cannot be read, so it may have any number of them */
+/* Add the slots in use of a segment to detector->slots, and its processes to `owners`, unless
+ * that is NULL. Return false, and set detector->reason, if the segment cannot be read. */
 static bool count_slots_of_segment(struct bypass_detector *detector, const char *name,
-                                   const char *directory, struct holders *owners) {
+                                   const char *directory, struct slot_owners *owners) {
     struct segment_reader source = {.name = name, .directory = directory};
     struct slotshare_segment_stat stat;
 
@@ -114,7 +127,7 @@ static bool count_slots_of_segment(struct bypass_detector *detector, const char 
         if (owners != NULL) {
             slot_holders_read(owners, source.handle);
         }
-    } else if (code != SLOTSHARE_ENOSEGMENT) { /* else it was removed just now */
+    } else if (code != SLOTSHARE_ENOSEGMENT) { /* a segment that was just removed has no slots */
         (void)snprintf(detector->reason, sizeof detector->reason,
                        "the slots of segment %s are not known: %.*s", name,
                        (int)strcspn(source.error, "\n"), source.error);
@@ -124,9 +137,11 @@ static bool count_slots_of_segment(struct bypass_detector *detector, const char 
     return code == SLOTSHARE_OK || code == SLOTSHARE_ENOSEGMENT;
 }
 
-/* Handle a file of the segments' directory: count a segment's slots, or note an SMTP port. */
-static bool scan_file(struct bypass_detector *detector, char *name, const char *directory,
-                      struct holders *owners) {
+/* Handle one file of the segments' directory. For NAME.seg, count the slots of that segment, and
+ * cut the ending off `name`. For NUMBER.port, note a further SMTP port. Return false if a
+ * segment cannot be read. */
+static bool read_directory_entry(struct bypass_detector *detector, char *name,
+                                 const char *directory, struct slot_owners *owners) {
     static const char segment_ending[] = ".seg";
 
     char *dot = strrchr(name, '.');
@@ -144,10 +159,12 @@ static bool scan_file(struct bypass_detector *detector, char *name, const char *
     return true;
 }
 
-/* Add up the slots in use, and find the further ports for the next list of connections.
+/* Add up the slots in use, and update the settings for the next list of connections: the further
+ * ports, and whether a gate holds back SYNs.
  * @param owners  add the processes that hold them; NULL: not wanted
  * @return false: detector->reason says why they are unknown */
-static bool count_slots_of_all_segments(struct bypass_detector *detector, struct holders *owners) {
+static bool count_slots_of_all_segments(struct bypass_detector *detector,
+                                        struct slot_owners *owners) {
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&detector->segment, &stat) != SLOTSHARE_OK) {
         (void)snprintf(detector->reason, sizeof detector->reason, "%.*s",
@@ -158,7 +175,8 @@ static bool count_slots_of_all_segments(struct bypass_detector *detector, struct
     struct gate_report gate;
     gate_report_read(stat.path, &gate);
     const bool gate_holds_syns = gate.state == GATE_RUNS && gate.mode == GATE_DIRECT;
-    detector->connections.omits_connecting = detector->later.omits_connecting = gate_holds_syns;
+    detector->later.omits_connecting = gate_holds_syns;
+    detector->connections.omits_connecting = gate_holds_syns;
 
     const char *directory = dirname(stat.path);
     DIR *files = opendir(directory);
@@ -172,9 +190,12 @@ static bool count_slots_of_all_segments(struct bypass_detector *detector, struct
     detector->slots = 0;
 
     bool ok = true;
-    struct dirent *file;
-    while (ok && (file = readdir(files)) != NULL) {
-        ok = scan_file(detector, file->d_name, directory, owners);
+    while (ok) {
+        struct dirent *file = readdir(files);
+        if (file == NULL) {
+            break;
+        }
+        ok = read_directory_entry(detector, file->d_name, directory, owners);
     }
     (void)closedir(files);
     return ok;
@@ -191,8 +212,8 @@ static bool list_connections(struct bypass_detector *detector, struct connection
  * @param owners     as for count_slots_of_all_segments()
  * @param with_slot  set to how many of all connections the slots are enough for. These include the
  *                   ones that have ended meanwhile, which on a slow machine can be all */
-static bool compare_socket_and_slot_totals(struct bypass_detector *detector, struct holders *owners,
-                                           size_t *with_slot) {
+static bool read_connections_and_slots(struct bypass_detector *detector, struct slot_owners *owners,
+                                       size_t *with_slot) {
     if (!list_connections(detector, &detector->connections) ||
         !count_slots_of_all_segments(detector, owners)) {
         return false;
@@ -216,78 +237,85 @@ static bool compare_socket_and_slot_totals(struct bypass_detector *detector, str
 
 /* Return the highest number that CONFIRMATIONS of the last samples have reached. */
 static uint32_t sustained_bypass_count(const struct bypass_detector *detector) {
-    uint32_t found[SAMPLES];
+    uint32_t sorted[SAMPLES];
 
-    memcpy(found, detector->found, sizeof found);
-    qsort(found, SAMPLES, sizeof *found, array_compare_numbers);
-    return found[SAMPLES - CONFIRMATIONS];
+    memcpy(sorted, detector->recent_counts, sizeof sorted);
+    qsort(sorted, SAMPLES, sizeof *sorted, array_compare_numbers);
+    return sorted[SAMPLES - CONFIRMATIONS];
 }
 
-static bool holder_pid_is_known(const json_t *holders) {
-    return field_number(json_array_get(holders, 0), "pid") != 0;
+static bool first_pid_is_known(const json_t *processes) {
+    return field_number(json_array_get(processes, 0), "pid") != 0;
 }
 
-static json_t *idle_slots_json(const struct holders_found *found, int64_t count,
-                               const struct holders *owners) {
-    const int64_t since = (clock_read_ms(CLOCK_REALTIME) - found->oldest_ms) / 1000;
-    const bool is_stuck = (uint64_t)found->oldest_ms > STUCK_FACTOR * owners->old_ms;
+static json_t *idle_slots_json(const struct socket_match *match, int64_t count,
+                               const struct slot_owners *owners) {
+    const int64_t since = (clock_read_ms(CLOCK_REALTIME) - match->oldest_ms) / 1000;
+    const bool is_stuck = (uint64_t)match->oldest_ms > STUCK_FACTOR * owners->idle_after_ms;
 
-    return json_pack("{s:I, s:I, s:b, s:O}", "count", (json_int_t)count, "since", (json_int_t)since,
-                     "stuck", is_stuck, "holders", found->idlers);
+    /* clang-format off */
+    return json_pack("{s:I, s:I, s:b, s:O}",
+                     "count", (json_int_t)count,
+                     "since", (json_int_t)since,
+                     "stuck", is_stuck,
+                     "holders", match->idle_owners);
+    /* clang-format on */
 }
 
-/* @return the number of connections without a slot */
+/* Match the connections against the slots of each process, and update `bypassers`, `idle_report`
+ * and `last_idle_count`. Return the number of connections without a slot. */
 static uint32_t compare_sockets_with_slots_per_process(struct bypass_detector *detector,
-                                                       struct holders *owners) {
-    const struct holders_found found =
+                                                       struct slot_owners *owners) {
+    const struct socket_match match =
         match_connections_to_slot_holders(owners, &detector->connections);
 
     /* Connections that are not in the list can have slots, too. */
     const int64_t idle =
-        found.idle - (int64_t)(detector->connections.local + detector->connections.omitted);
+        match.idle_slots - (int64_t)(detector->connections.local + detector->connections.omitted);
 
     /* A short connection may end before its process is found, so keep an earlier result that names
      * a process rather than only a user. */
-    if (holder_pid_is_known(found.holders) ||
-        (found.without_slot > 0 && !holder_pid_is_known(detector->holders))) {
-        json_decref(detector->holders);
-        detector->holders = json_incref(found.holders);
+    if (first_pid_is_known(match.bypassers) ||
+        (match.without_slot > 0 && !first_pid_is_known(detector->bypassers))) {
+        json_decref(detector->bypassers);
+        detector->bypassers = json_incref(match.bypassers);
     }
 
-    json_decref(detector->idle);
-    /* Idle slots count only if the search before has found some, too. */
-    if (idle > 0 && detector->was_idle > 0) {
-        detector->idle = idle_slots_json(&found, idle, owners);
+    json_decref(detector->idle_report);
+    /* Idle slots count only if the comparison before has found some, too. */
+    if (idle > 0 && detector->last_idle_count > 0) {
+        detector->idle_report = idle_slots_json(&match, idle, owners);
     } else {
-        detector->idle = NULL;
+        detector->idle_report = NULL;
     }
-    detector->was_idle = idle;
+    detector->last_idle_count = idle;
 
-    json_decref(found.holders);
-    json_decref(found.idlers);
-    return (uint32_t)found.without_slot;
+    json_decref(match.bypassers);
+    json_decref(match.idle_owners);
+    return (uint32_t)match.without_slot;
 }
 
 /* Compare each process at intervals, and also when the last sample has found something that is not
  * confirmed yet. */
 static bool should_compare_processes(const struct bypass_detector *detector) {
-    if (detector->samples % PER_PROCESS_EVERY == 0) {
+    if (detector->sample_count % PER_PROCESS_EVERY == 0) {
         return true;
     }
 
-    const uint32_t last_found = detector->found[(detector->samples - 1) % SAMPLES];
+    const uint32_t last_found = detector->recent_counts[(detector->sample_count - 1) % SAMPLES];
     return last_found > 0 && sustained_bypass_count(detector) == 0;
 }
 
-/* Take one sample. @return as bypass_detect_once() */
+/* Compare once, and enter the count into the ring. Return a new result, as bypass_detect_once()
+ * does. A failure discards the earlier counts. */
 static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
-    struct holders owners = {.old_ms = detector->sample_idle_ms};
+    struct slot_owners owners = {.idle_after_ms = detector->sample_idle_ms};
     const bool per_process = should_compare_processes(detector);
 
     size_t with_slot = 0;
-    if (!compare_socket_and_slot_totals(detector, per_process ? &owners : NULL, &with_slot)) {
+    if (!read_connections_and_slots(detector, per_process ? &owners : NULL, &with_slot)) {
         free(owners.row);
-        memset(detector->found, 0, sizeof detector->found);
+        memset(detector->recent_counts, 0, sizeof detector->recent_counts);
         return json_pack("{s:o}", "unknown", text_to_json_string(detector->reason));
     }
 
@@ -300,11 +328,14 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
     }
     free(owners.row);
 
-    detector->found[detector->samples++ % SAMPLES] = MAX(by_process, by_sums);
+    const uint32_t place = detector->sample_count % SAMPLES;
+    detector->sample_count++;
+    detector->recent_counts[place] = MAX(by_process, by_sums);
+
     const uint32_t count = sustained_bypass_count(detector);
     if (count == 0 && by_process == 0) {
-        json_decref(detector->holders);
-        detector->holders = json_array();
+        json_decref(detector->bypassers);
+        detector->bypassers = json_array();
     }
 
     /* clang-format off */
@@ -313,14 +344,15 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
                      "connections", (json_int_t)with_slot + by_sums,
                      "slots", (json_int_t)slots,
                      "local", (json_int_t)detector->connections.local,
-                     "holders", count > 0 ? json_incref(detector->holders) : json_array(),
-                     "idle", detector->idle);
+                     "holders", count > 0 ? json_incref(detector->bypassers) : json_array(),
+                     "idle", detector->idle_report);
     /* clang-format on */
 }
 
 /* ---- sampling ---- */
 
-static void run_detector(void *arg) {
+/* Compare with the current settings, and replace detector->latest by the result. */
+static void take_sample(void *arg) {
     struct bypass_detector *detector = arg;
 
     (void)pthread_mutex_lock(&detector->lock);
@@ -328,22 +360,25 @@ static void run_detector(void *arg) {
     detector->sample_idle_ms = detector->idle_ms;
     (void)pthread_mutex_unlock(&detector->lock);
 
-    json_t *found = compare_sockets_with_slots(detector);
+    json_t *result = compare_sockets_with_slots(detector);
 
     (void)pthread_mutex_lock(&detector->lock);
     json_decref(detector->latest);
-    detector->latest = found;
+    detector->latest = result;
     (void)pthread_mutex_unlock(&detector->lock);
 }
 
-static void run_detector_if_due(void *arg) {
+/* The periodic task of the thread. It skips most samples while the recent ones have found
+ * nothing. */
+static void take_sample_if_due(void *arg) {
     static const uint32_t none[SAMPLES];
     struct bypass_detector *detector = arg;
-    const bool calm = detector->was_idle <= 0 && memcmp(detector->found, none, sizeof none) == 0;
+    const bool calm =
+        detector->last_idle_count <= 0 && memcmp(detector->recent_counts, none, sizeof none) == 0;
 
     const uint32_t tick = ++detector->ticks;
     if (tick % CALM_EVERY == 0 || !calm) {
-        run_detector(detector);
+        take_sample(detector);
     }
 }
 
@@ -354,8 +389,8 @@ struct bypass_detector *bypass_detector_start(const char *name, const char *dire
         return NULL;
     }
 
-    run_detector(detector); /* the result is known from now on */
-    if (!periodic_start(&detector->repeat, run_detector_if_due, detector, SAMPLE_MS)) {
+    take_sample(detector); /* the result is known from now on */
+    if (!periodic_start(&detector->repeat, take_sample_if_due, detector, SAMPLE_MS)) {
         destroy_detector(detector);
         return NULL;
     }
@@ -379,8 +414,8 @@ bool bypass_is_suspected(const char *name, const char *directory, const struct c
         return false;
     }
 
-    run_detector(detector);
-    const bool is_suspected = detector->found[0] > 0 || detector->was_idle > 0 ||
+    take_sample(detector);
+    const bool is_suspected = detector->recent_counts[0] > 0 || detector->last_idle_count > 0 ||
                               bypass_connection_count(detector->latest) < 0;
     destroy_detector(detector);
     return is_suspected;
@@ -392,10 +427,11 @@ json_t *bypass_detect_once(const char *name, const char *directory, const struct
         return NULL;
     }
 
-    run_detector(detector);
+    /* Stop early if the result is unknown. */
+    take_sample(detector);
     for (int i = 1; i < ONCE_SAMPLES && bypass_connection_count(detector->latest) >= 0; i++) {
         (void)poll(NULL, 0, ONCE_PAUSE_MS);
-        run_detector(detector);
+        take_sample(detector);
     }
 
     json_t *found = json_incref(detector->latest);
@@ -410,17 +446,17 @@ int bypass_connection_count(const json_t *found) {
     return json_is_integer(count) ? (int)json_integer_value(count) : -1;
 }
 
-static void write_holder(FILE *out, const json_t *holder) {
-    if (field_number(holder, "pid") != 0) {
-        (void)fprintf(out, "%s (PID %d, user %s)", field_text(holder, "program"),
-                      (int)field_number(holder, "pid"), field_text(holder, "user"));
+static void write_process(FILE *out, const json_t *process) {
+    if (field_number(process, "pid") != 0) {
+        (void)fprintf(out, "%s (PID %d, user %s)", field_text(process, "program"),
+                      (int)field_number(process, "pid"), field_text(process, "user"));
     } else {
-        (void)fprintf(out, "user %s", field_text(holder, "user"));
+        (void)fprintf(out, "user %s", field_text(process, "user"));
     }
 
     size_t i;
     json_t *address;
-    json_array_foreach(json_object_get(holder, "to"), i, address) {
+    json_array_foreach(json_object_get(process, "to"), i, address) {
         const char *to = json_string_value(address);
         (void)fprintf(out, "%s%s", i == 0 ? " to " : ", ", to != NULL ? to : "?");
     }
@@ -429,12 +465,12 @@ static void write_holder(FILE *out, const json_t *holder) {
 void bypass_format_processes(const json_t *found, char *out, size_t size) {
     FILE *text = fmemopen(out, size, "w");
     size_t i;
-    json_t *holder;
+    json_t *process;
 
     out[0] = '\0';
-    json_array_foreach(text != NULL ? json_object_get(found, "holders") : NULL, i, holder) {
+    json_array_foreach(text != NULL ? json_object_get(found, "holders") : NULL, i, process) {
         (void)fputs(i > 0 ? "; " : "", text);
-        write_holder(text, holder);
+        write_process(text, process);
     }
 
     if (text != NULL) {

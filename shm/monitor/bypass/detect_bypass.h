@@ -26,13 +26,19 @@
  *
  * @param name, directory  of the segment, as for slotshare_open()
  * @param conf             has the networks to ignore; NULL: none
- * @return a new object, {"count", "connections", "slots", "local", "holders"}: connections without
- * a slot; all to SMTP ports of other hosts, and the slots in use, in the last sample; connections
- * that lead to this host itself. The most likely holders are [{"pid", "program", "user",
- * "connections", "slots", "to": [ADDRESS, ...]}]; pid 0: all processes of the user, because only
- * root may ask which process of another user has a connection. "idle", if slots have had no
- * connection for longer than `drain`: {"count", "since", "stuck": ten times as long,
- * "holders"}. Or {"unknown": the reason}. NULL: out of memory
+ * @return NULL: out of memory. {"unknown": REASON} if the comparison has failed. Otherwise a new
+ *         object with these fields:
+ *
+ *     count        the connections without a slot
+ *     connections  all connections to SMTP ports of other hosts, in the last sample
+ *     slots        the slots in use, in the last sample
+ *     local        the connections that lead to this host itself
+ *     holders      the processes that most likely have the connections without a slot:
+ *                  [{"pid", "program", "user", "connections", "slots", "to": [ADDRESS, ...]}].
+ *                  The pid 0 means all processes of the user, because only root may ask which
+ *                  process of another user has a connection
+ *     idle         only if slots have had no connection for longer than `drain`:
+ *                  {"count", "since", "stuck", "holders"}. They are stuck after ten times as long
  */
 json_t *bypass_detect_once(const char *name, const char *directory, const struct conf *conf);
 
@@ -49,8 +55,8 @@ struct bypass_detector;
 struct bypass_detector *bypass_detector_start(const char *name, const char *directory,
                                               const struct conf *conf);
 
-/** Ignore connections to these networks from now on, as configured. Does nothing if the detector is
- * NULL. */
+/** Ignore connections to these networks from now on, as configured, and adopt the configured
+ * time after which a slot is idle. Does nothing if the detector or `conf` is NULL. */
 void bypass_detector_set_ignored_networks(struct bypass_detector *detector,
                                           const struct conf *conf);
 

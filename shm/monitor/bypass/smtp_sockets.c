@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Ask the kernel for this host's outgoing SMTP connections, and leave out those that need no
- * slot. */
+/*
+ * List this host's outgoing SMTP connections, so that they can be compared with the slots in use.
+ * The kernel sends its sockets over netlink (sock_diag). Connections that need no slot are left
+ * out: those to this host itself, to ignored networks, and to the relay of slotshare-gate.
+ *
+ * Every address is stored as IPv6, so 192.0.2.1 becomes ::ffff:192.0.2.1. The list is sorted by the
+ * *cookie*, the kernel's unique number of a socket, so two lists can be intersected in one pass.
+ */
 #include "shm/monitor/bypass/smtp_sockets.h"
 
 #include <arpa/inet.h>
@@ -17,6 +23,7 @@
 #include "shm/system/ip.h"
 #include "shm/system/sock_diag.h"
 
+/* Return an IPv6 address unchanged, and an IPv4 address as ::ffff:a.b.c.d. */
 static struct in6_addr to_mapped_ipv6(int family, const void *address) {
     struct in6_addr out = {.s6_addr = {[10] = 0xff, [11] = 0xff}};
     memcpy(out.s6_addr + sizeof out - ip_size(family), address, ip_size(family));
@@ -27,17 +34,22 @@ static struct in6_addr to_mapped_ipv6(int family, const void *address) {
 static bool is_local_address(const struct ifaddrs *interfaces, const struct in6_addr *address) {
     /* Begin with 127.0.1.1, which Debian's /etc/hosts has for the name of the host. */
     struct in6_addr local = {.s6_addr = {[10] = 0xff, 0xff, 127, 0, 1, 1}};
-    bool found = memcmp(&local, address, sizeof local) == 0;
+    if (memcmp(&local, address, sizeof local) == 0) {
+        return true;
+    }
 
-    for (const struct ifaddrs *entry = interfaces; entry != NULL && !found;
-         entry = entry->ifa_next) {
+    for (const struct ifaddrs *entry = interfaces; entry != NULL; entry = entry->ifa_next) {
         const int family = entry->ifa_addr != NULL ? entry->ifa_addr->sa_family : AF_UNSPEC;
-        if (family == AF_INET || family == AF_INET6) {
-            local = to_mapped_ipv6(family, ip_bytes(entry->ifa_addr));
-            found = memcmp(&local, address, sizeof local) == 0;
+        if (family != AF_INET && family != AF_INET6) {
+            continue;
+        }
+
+        local = to_mapped_ipv6(family, ip_bytes(entry->ifa_addr));
+        if (memcmp(&local, address, sizeof local) == 0) {
+            return true;
         }
     }
-    return found;
+    return false;
 }
 
 static bool address_is_ignored(const struct ignored *ignored, const struct in6_addr *address) {
@@ -52,7 +64,8 @@ static bool address_is_ignored(const struct ignored *ignored, const struct in6_a
 /* ---- the kernel's list ---- */
 
 /* The kernel lists a program's connection to the gate's relay as one to the receiver, although only
- * the relay's own connection leads there. The relay's segment size tells them apart. */
+ * the relay's own connection leads there. The relay's TCP segment size distinguishes them. TCP
+ * timestamps, if they are in use, take some bytes of each segment. */
 static bool is_redirected_to_gate(const struct inet_diag_msg *found) {
     struct sock_diag_traffic traffic;
     if (!sock_diag_read_traffic(found, &traffic)) {
@@ -63,6 +76,8 @@ static bool is_redirected_to_gate(const struct inet_diag_msg *found) {
            traffic.segment == GATE_SEGMENT_BYTES - TCPOLEN_TSTAMP_APPA;
 }
 
+/* Add a socket that the kernel has listed to the struct connections in `arg`. Return false, and
+ * set errno, if memory runs out. */
 static bool add_smtp_socket(const struct inet_diag_msg *found, void *arg) {
     struct connections *out = arg;
     if (is_redirected_to_gate(found)) {
@@ -92,11 +107,11 @@ static uint32_t open_states(const struct connections *list) {
     return connecting | 1U << TCP_ESTABLISHED | 1U << TCP_CLOSE_WAIT;
 }
 
-/* @return false, and errno */
+/* Append the SMTP connections of one address family. Return false, and set errno, on failure. */
 static bool read_sockets_of_family(struct connections *out, uint8_t family) {
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = family,
-        .idiag_ext = 1 << (INET_DIAG_INFO - 1),
+        .idiag_ext = 1 << (INET_DIAG_INFO - 1), /* also send struct tcp_info */
         .idiag_states = open_states(out),
     };
 
@@ -165,7 +180,6 @@ bool connections_list_from_kernel(struct connections *connections, char *error, 
 
 void connections_intersect(struct connections *connections, const struct connections *other) {
     size_t kept = 0;
-
     size_t i = 0;
     size_t j = 0;
 
